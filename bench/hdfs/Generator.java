@@ -1,7 +1,4 @@
-import java.io.BufferedOutputStream;
-import java.io.DataOutputStream;
 import java.io.File;
-import java.io.FileOutputStream;
 import java.io.IOException;
 import java.io.RandomAccessFile;
 import java.nio.ByteBuffer;
@@ -11,19 +8,10 @@ import java.util.List;
 import java.util.Properties;
 import java.util.Random;
 import java.util.UUID;
-import java.util.stream.LongStream;
 import org.apache.hadoop.hdfs.protocol.proto.HdfsProtos.BlockProto;
 import org.apache.hadoop.hdfs.server.common.StorageInfo;
 import org.apache.hadoop.hdfs.server.datanode.BlockMetadataHeader;
 import org.apache.hadoop.hdfs.server.datanode.DatanodeUtil;
-import org.apache.hadoop.hdfs.server.namenode.FsImageProto.FileSummary;
-import org.apache.hadoop.hdfs.server.namenode.FsImageProto.INodeDirectorySection.DirEntry;
-import org.apache.hadoop.hdfs.server.namenode.FsImageProto.INodeSection;
-import org.apache.hadoop.hdfs.server.namenode.FsImageProto.INodeSection.INode;
-import org.apache.hadoop.hdfs.server.namenode.FsImageProto.NameSystemSection;
-import org.apache.hadoop.hdfs.server.namenode.FsImageProto.StringTableSection;
-import org.apache.hadoop.hdfs.util.MD5FileUtils;
-import org.apache.hadoop.thirdparty.protobuf.ByteString;
 import org.apache.hadoop.util.DataChecksum;
 
 /**
@@ -34,22 +22,13 @@ import org.apache.hadoop.util.DataChecksum;
  */
 public class Generator {
   private static final int FILES_PER_DIRECTORY = 500;
-  private static final long ROOT = 16385;
-  private static final long FIRST_BLOCK = (1L << 30) + 1;
-  /** HDFS recognizes a block from Hadoop 1 by its low generation stamp. */
-  private static final long LEGACY_STAMP = 1001, FIRST_STAMP = 1L << 40;
-  /** The user and the group are both the first entry of the string table. */
-  private static final long PERMISSION = 1L << 40 | 1L << 16 | 0755;
-  private static final long NOW = System.currentTimeMillis();
+  private static final long ROOT = ImageWriter.ROOT, FIRST_STAMP = 1L << 40;
 
   private final int files, replicas;
   private final long smallBlocks;
   private final File nameDir;
   private final Properties version;
   private final List<BlockProto> adopted = new ArrayList<>(), legacy = new ArrayList<>();
-  private final FileSummary.Builder summary = FileSummary.newBuilder().setOndiskVersion(1);
-  private DataOutputStream out;
-  private long sectionStart;
 
   private Generator(String[] arguments, int datanodes) throws IOException {
     files = Integer.parseInt(arguments[0]);
@@ -58,7 +37,7 @@ public class Generator {
     Random random = new Random(1);
     for (int i = 0; i < Integer.parseInt(arguments[2]); i++) {
       adopted.add(block(smallBlocks + i));
-      legacy.add(adopted.get(i).toBuilder().setBlockId(random.nextLong() >>> 1).setGenStamp(LEGACY_STAMP).build());
+      legacy.add(adopted.get(i).toBuilder().setBlockId(random.nextLong() >>> 1).setGenStamp(ImageWriter.LEGACY_STAMP).build());
     }
     nameDir = new File(arguments[3], "current");
     version = StorageInfo.readPropertiesFile(new File(nameDir, "VERSION"));
@@ -73,7 +52,7 @@ public class Generator {
   }
 
   private BlockProto block(long index) {
-    return BlockProto.newBuilder().setBlockId(FIRST_BLOCK + index).setGenStamp(FIRST_STAMP + index)
+    return BlockProto.newBuilder().setBlockId(ImageWriter.FIRST_BLOCK + index).setGenStamp(FIRST_STAMP + index)
         .setNumBytes(index < smallBlocks ? Downtime.SMALL_BYTES : Downtime.BLOCK_BYTES).build();
   }
 
@@ -81,77 +60,25 @@ public class Generator {
     int directories = (files + FILES_PER_DIRECTORY - 1) / FILES_PER_DIRECTORY;
     // HDFS expects each directory's entries to be sorted by name, so IDs are assigned in that order.
     long firstDirectory = ROOT + 2, firstFile = firstDirectory + directories + 1, end = firstFile + files;
-    File image = new File(nameDir, "fsimage_" + "0".repeat(19));
-    out = new DataOutputStream(new BufferedOutputStream(new FileOutputStream(image), 1 << 20));
-    out.writeBytes("HDFSIMG1");
-    sectionStart = out.size();
-
-    BlockProto last = adopted.get(adopted.size() - 1);
-    NameSystemSection.newBuilder().setNamespaceId(Integer.parseInt(version.getProperty("namespaceID"))).setTransactionId(0)
-        .setGenstampV1(LEGACY_STAMP).setGenstampV1Limit(FIRST_STAMP).setGenstampV2(last.getGenStamp())
-        .setLastAllocatedBlockId(last.getBlockId()).build().writeDelimitedTo(out);
-    endSection(image, "NS_INFO");
-
-    INodeSection.newBuilder().setLastInodeId(end - 1).setNumInodes(end - ROOT).build().writeDelimitedTo(out);
-    writeDirectory(ROOT, "");
-    writeFile(ROOT + 1, "adopted", adopted);
-    writeFile(firstFile - 1, "legacy", legacy);
+    ImageWriter image = new ImageWriter(nameDir, end, FIRST_STAMP, adopted.get(adopted.size() - 1));
+    image.writeFile(ROOT + 1, "adopted", 1, adopted);
+    image.writeFile(firstFile - 1, "legacy", 1, legacy);
     for (int i = 0; i < directories; i++) {
-      writeDirectory(firstDirectory + i, "d" + padded(i));
+      image.writeDirectory(firstDirectory + i, "d" + ImageWriter.padded(i, 10));
     }
     for (int i = 0; i < files; i++) {
-      writeFile(firstFile + i, "part-" + padded(i) + ".parquet", i < smallBlocks ? List.of(block(i)) : List.of());
+      String name = "part-" + ImageWriter.padded(i, 10) + ".parquet";
+      image.writeFile(firstFile + i, name, 1, i < smallBlocks ? List.of(block(i)) : List.of());
     }
-    endSection(image, "INODE");
+    image.endSection("INODE");
 
-    writeChildren(ROOT, ROOT + 1, firstFile);
+    image.writeChildren(ROOT, ROOT + 1, firstFile);
     for (long i = 0; i < directories; i++) {
       long first = firstFile + i * FILES_PER_DIRECTORY;
-      writeChildren(firstDirectory + i, first, Math.min(first + FILES_PER_DIRECTORY, end));
+      image.writeChildren(firstDirectory + i, first, Math.min(first + FILES_PER_DIRECTORY, end));
     }
-    endSection(image, "INODE_DIR");
-
-    StringTableSection.newBuilder().setNumEntry(1).build().writeDelimitedTo(out);
-    StringTableSection.Entry.newBuilder().setId(1).setStr("hdfs").build().writeDelimitedTo(out);
-    endSection(image, "STRING_TABLE");
-
-    summary.setLayoutVersion(Integer.parseInt(version.getProperty("layoutVersion"))).build().writeDelimitedTo(out);
-    out.flush();
-    out.writeInt((int) (image.length() - sectionStart));
-    out.close();
-    MD5FileUtils.saveMD5File(image, MD5FileUtils.computeMd5ForFile(image));
-  }
-
-  private static String padded(int number) {
-    return Long.toString(10_000_000_000L + number).substring(1);
-  }
-
-  private void endSection(File image, String name) throws IOException {
-    out.flush();
-    summary.addSectionsBuilder().setName(name).setOffset(sectionStart).setLength(image.length() - sectionStart);
-    sectionStart = image.length();
-  }
-
-  private static INode.Builder inode(INode.Type type, long id, String name) {
-    return INode.newBuilder().setType(type).setId(id).setName(ByteString.copyFromUtf8(name));
-  }
-
-  private void writeDirectory(long id, String name) throws IOException {
-    var directory = INodeSection.INodeDirectory.newBuilder().setPermission(PERMISSION).setModificationTime(NOW)
-        .setNsQuota(id == ROOT ? Long.MAX_VALUE : -1).setDsQuota(-1);
-    inode(INode.Type.DIRECTORY, id, name).setDirectory(directory).build().writeDelimitedTo(out);
-  }
-
-  private void writeFile(long id, String name, List<BlockProto> blocks) throws IOException {
-    var file = INodeSection.INodeFile.newBuilder().setPermission(PERMISSION).setModificationTime(NOW).setAccessTime(NOW)
-        .setReplication(1).setPreferredBlockSize(Downtime.BLOCK_BYTES).addAllBlocks(blocks);
-    inode(INode.Type.FILE, id, name).setFile(file).build().writeDelimitedTo(out);
-  }
-
-  private void writeChildren(long parent, long first, long end) throws IOException {
-    DirEntry.Builder entry = DirEntry.newBuilder().setParent(parent);
-    LongStream.range(first, end).forEach(entry::addChildren);
-    entry.build().writeDelimitedTo(out);
+    image.endSection("INODE_DIR");
+    image.finish();
   }
 
   private void writeVolume(File current, int node) throws IOException {

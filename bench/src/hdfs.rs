@@ -5,10 +5,10 @@
 //! Both clusters stay up throughout, and the load alternates between them, so that a temporary
 //! slowdown of the machine affects both.
 
-mod apache;
+pub(crate) mod apache;
 mod block_reports;
 pub mod import;
-mod java;
+pub(crate) mod java;
 mod plan;
 mod privacy;
 mod results;
@@ -82,7 +82,10 @@ pub fn run(
 }
 
 /// Runs `work` in a new directory, which is kept only if `work` fails.
-fn in_scratch_dir<T>(settings: &Settings, work: impl FnOnce(&Path) -> Result<T>) -> Result<T> {
+pub(crate) fn in_scratch_dir<T>(
+    settings: &Settings,
+    work: impl FnOnce(&Path) -> Result<T>,
+) -> Result<T> {
     let dir = tempfile::tempdir_in(&settings.dir)?;
     work(&std::path::absolute(dir.path())?)
         .with_context(|| format!("the logs are in {}", dir.keep().display()))

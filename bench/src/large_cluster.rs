@@ -3,6 +3,7 @@
 //!
 //! From the top layer to the bottom:
 //!
+//! * `hdfs` repeats some of the events on Apache HDFS.
 //! * `events` acts on the `testbed`, which ties everything else together.
 //! * `recorder`, `timeline` and `results` measure and publish.
 //! * `clients` and `probe` are the load, and speak `rpc`.
@@ -13,6 +14,7 @@ mod clients;
 mod disks;
 mod events;
 mod fleet;
+pub mod hdfs;
 mod image;
 mod layout;
 mod links;
@@ -61,8 +63,19 @@ pub fn run(settings: &Settings, command: String, out: &Path) -> Result<bool> {
     println!("{}\n\n{results}", results.title());
     if settings.operations.is_empty() {
         results.save(&out.join("large-cluster"), &timeline::draw(&results))?;
+        hdfs::page::refresh(out)?;
     }
     Ok(results.missed_goals().is_empty())
+}
+
+fn layout_of(settings: &Settings) -> Result<Layout> {
+    let datanodes = settings.datanodes.unwrap_or(DATANODES);
+    let blocks = match settings.blocks[..] {
+        [] => datanodes.saturating_mul(BLOCKS_PER_DATANODE),
+        [blocks] => blocks,
+        _ => bail!("large-cluster takes one value for --blocks"),
+    };
+    Layout::new(datanodes, blocks)
 }
 
 fn measure(settings: &Settings, command: String, timers: &[&str]) -> Result<Results> {
@@ -73,19 +86,13 @@ fn measure(settings: &Settings, command: String, timers: &[&str]) -> Result<Resu
             names.join(", ")
         );
     }
-    let datanodes = settings.datanodes.unwrap_or(DATANODES);
-    let blocks = match settings.blocks[..] {
-        [] => datanodes.saturating_mul(BLOCKS_PER_DATANODE),
-        [blocks] => blocks,
-        _ => bail!("large-cluster takes one value for --blocks"),
-    };
     let mtu = settings
         .datagram_bytes()
         .context("large-cluster starts its own cluster: omit --cluster")?;
     let mut results = Results {
         command,
         environment: Environment::read(&settings.dir),
-        layout: Layout::new(datanodes, blocks)?,
+        layout: layout_of(settings)?,
         connections: settings.connections.unwrap_or(CONNECTIONS),
         overrides: timers
             .iter()
@@ -99,7 +106,10 @@ fn measure(settings: &Settings, command: String, timers: &[&str]) -> Result<Resu
     let (_, limit) = getrlimit(Resource::RLIMIT_NOFILE)?;
     setrlimit(Resource::RLIMIT_NOFILE, limit, limit)?;
     // The balancer needs most of the DataNodes to listen.
-    let needed = results.connections + results.layout.racks() + datanodes * 3 / 4 + SPARE_FILES;
+    let needed = results.connections
+        + results.layout.racks()
+        + results.layout.datanodes * 3 / 4
+        + SPARE_FILES;
     ensure!(
         needed as u64 <= limit,
         "this size needs {needed} file descriptors, but `ulimit -Hn` is {limit}: raise it, or lower --connections"

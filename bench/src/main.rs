@@ -118,7 +118,12 @@ enum BenchCommand {
     },
     /// Put real NameNodes through failovers, lost racks and other events, with thousands of fake
     /// DataNodes and clients, and write a report to `--out`. Fails if a goal is missed.
-    LargeCluster,
+    LargeCluster {
+        /// Measure restart, failover and rack loss on Apache HDFS instead, and compare them with
+        /// Hadal's saved results for the same size.
+        #[arg(long)]
+        hdfs: bool,
+    },
     /// Compare disk I/O on threads with io_uring, and write a report to `--out`.
     Backends,
     /// Internal: the subprocess that `memory` spawns.
@@ -433,9 +438,13 @@ fn run(arguments: &Arguments, command: String) -> Result<ExitCode> {
             run_network(&arguments.options, baseline.as_deref(), &command)
         }
         BenchCommand::Import { replicas } => run_import(&arguments.options, *replicas, &command),
-        BenchCommand::LargeCluster => {
+        BenchCommand::LargeCluster { hdfs } => {
             let Options { settings, out, .. } = &arguments.options;
             print_environment(&arguments.options);
+            if *hdfs {
+                hadal_bench::large_cluster::hdfs::run(settings, &command, out)?;
+                return Ok(ExitCode::SUCCESS);
+            }
             let has_passed = hadal_bench::large_cluster::run(settings, command, out)?;
             Ok(ExitCode::from(if has_passed { 0 } else { FAILED }))
         }

@@ -62,11 +62,7 @@ impl<'a> Apache<'a> {
         dir: &Path,
         overrides: &[(&'static str, &str)],
     ) -> Result<Self> {
-        let conf = dir.join("conf");
-        // The daemons fail to start unless their web UI directories exist.
-        for page in ["hdfs", "datanode", "journal", "static"] {
-            fs::create_dir_all(conf.join("webapps").join(page))?;
-        }
+        let conf = create_conf(dir)?;
         let mut core = vec![
             ("fs.defaultFS", "hdfs://apache".into()),
             ("hadoop.tmp.dir", dir.display().to_string()),
@@ -158,6 +154,16 @@ impl<'a> Apache<'a> {
     }
 }
 
+/// Creates a configuration directory in `dir`, and returns its path.
+pub(crate) fn create_conf(dir: &Path) -> Result<PathBuf> {
+    let conf = dir.join("conf");
+    // The daemons fail to start unless their web UI directories exist.
+    for page in ["hdfs", "datanode", "journal", "static"] {
+        fs::create_dir_all(conf.join("webapps").join(page))?;
+    }
+    Ok(conf)
+}
+
 /// Builds `hdfs-site.xml`. Hadal uses the standard ports, so the HDFS ports are offset by 10,000.
 /// HDFS uses JournalNodes only if two NameNodes are configured, so this lists a second NameNode
 /// that is never started.
@@ -208,7 +214,7 @@ fn hdfs_site(hosts: &Hosts) -> Vec<(&'static str, String)> {
     ]
 }
 
-fn xml(properties: &[(&str, String)]) -> String {
+pub(crate) fn xml(properties: &[(&str, String)]) -> String {
     let property = |(name, value): &(&str, String)| {
         format!("<property><name>{name}</name><value>{value}</value></property>\n")
     };

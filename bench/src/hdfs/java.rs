@@ -27,7 +27,7 @@ const OPEN_PACKAGES: [&str; 7] = [
 
 /// A program's main class, and its libraries as `GROUP:ARTIFACT:VERSION[:TYPE]`.
 #[derive(Debug)]
-pub(super) struct Source {
+pub(crate) struct Source {
     pub(super) title: &'static str,
     class: &'static str,
     libraries: &'static [&'static str],
@@ -71,6 +71,11 @@ pub(super) const GENERATOR: Source = Source {
     ..CALLS
 };
 
+pub(crate) const FLEET: Source = Source {
+    class: "Fleet",
+    ..CALLS
+};
+
 pub(super) const DOWNTIME: Source = Source {
     class: "Downtime",
     ..CALLS
@@ -100,13 +105,13 @@ pub(super) const HBASE: Source = Source {
 };
 
 /// Downloaded Java libraries, cached in a directory next to this executable.
-pub(super) struct Java {
+pub(crate) struct Java {
     dir: PathBuf,
 }
 
 impl Java {
     /// Downloads the native library if it is missing.
-    pub(super) fn new() -> Result<Self> {
+    pub(crate) fn new() -> Result<Self> {
         let dir = std::env::current_exe()?.with_file_name("hdfs-comparison");
         if !dir.join("libhadoop.so").exists() {
             let unpacked = dir.join("native");
@@ -140,10 +145,9 @@ impl Java {
         Ok(dir)
     }
 
-    /// Builds a `java` command with all options set but no main class.
-    fn command(&self, hosts: &Hosts, host: Host, conf: &Path, libraries: &Path) -> Command {
+    /// Adds all options to a `java` command, but no main class.
+    pub(crate) fn command(&self, mut java: Command, conf: &Path, libraries: &Path) -> Command {
         let (conf, libraries) = (conf.display(), libraries.display());
-        let mut java = hosts.command(host, "java");
         java.args([
             "-Xmx2g",
             "-cp",
@@ -158,7 +162,7 @@ impl Java {
 
     /// Like [`Self::command`], but for HDFS's own daemons and tools.
     pub(super) fn hdfs(&self, hosts: &Hosts, host: Host, conf: &Path) -> Result<Command> {
-        Ok(self.command(hosts, host, conf, &self.libraries(&CALLS)?))
+        Ok(self.command(hosts.command(host, "java"), conf, &self.libraries(&CALLS)?))
     }
 
     /// Returns the output of `hadoop checknative`.
@@ -192,14 +196,8 @@ impl Java {
         Ok(())
     }
 
-    /// Compiles a program, and returns the command that runs it.
-    pub(super) fn compile(
-        &self,
-        source: &Source,
-        hosts: &Hosts,
-        host: Host,
-        conf: &Path,
-    ) -> Result<Command> {
+    /// Compiles a program, and returns the directory that holds it and its libraries.
+    pub(crate) fn build(&self, source: &Source) -> Result<PathBuf> {
         let libraries = self.libraries(source)?;
         let mut compiler = Command::new("javac");
         compiler
@@ -212,7 +210,19 @@ impl Java {
                 .current_dir(SOURCES)
                 .args(["Program.java", &format!("{}.java", source.class)]),
         )?;
-        let mut java = self.command(hosts, host, conf, &libraries);
+        Ok(libraries)
+    }
+
+    /// Compiles a program, and returns the command that runs it.
+    pub(super) fn compile(
+        &self,
+        source: &Source,
+        hosts: &Hosts,
+        host: Host,
+        conf: &Path,
+    ) -> Result<Command> {
+        let libraries = self.build(source)?;
+        let mut java = self.command(hosts.command(host, "java"), conf, &libraries);
         java.arg(source.class);
         Ok(java)
     }
@@ -227,24 +237,7 @@ impl Java {
     ) -> Result<Program> {
         let log = system.dir.join(format!("{}.log", source.class));
         let mut java = self.compile(source, hosts, host, &system.conf)?;
-        java.current_dir(&system.dir)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped());
-        let mut process = Process::start(&mut java, &log)?;
-        let (input, output) = process
-            .0
-            .stdin
-            .take()
-            .zip(process.0.stdout.take())
-            .context("stdin and stdout should be piped")?;
-        let mut program = Program {
-            _process: process,
-            input,
-            output: BufReader::new(output).lines(),
-            log,
-        };
-        program.next_line()?;
-        Ok(program)
+        Program::start(java.current_dir(&system.dir), log)
     }
 }
 
@@ -276,7 +269,7 @@ fn pom(libraries: &[&str]) -> String {
 }
 
 /// A running `Program.java`.
-pub(super) struct Program {
+pub(crate) struct Program {
     _process: Process,
     input: ChildStdin,
     output: Lines<BufReader<ChildStdout>>,
@@ -284,6 +277,31 @@ pub(super) struct Program {
 }
 
 impl Program {
+    /// Starts a program, and waits until it is ready.
+    pub(crate) fn start(java: &mut Command, log: PathBuf) -> Result<Self> {
+        java.stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut process = Process::start(java, &log)?;
+        let (input, output) = process
+            .0
+            .stdin
+            .take()
+            .zip(process.0.stdout.take())
+            .context("stdin and stdout should be piped")?;
+        let mut program = Self {
+            _process: process,
+            input,
+            output: BufReader::new(output).lines(),
+            log,
+        };
+        program.next_line()?;
+        Ok(program)
+    }
+
+    /// Runs an operation that has no parameters, and returns its result.
+    pub(crate) fn ask(&mut self, operation: &'static str) -> Result<f64> {
+        self.run(&Workload::new(operation, operation, 0, 0, 0))
+    }
+
     /// Runs a workload and returns its duration in seconds.
     pub(super) fn run(&mut self, workload: &Workload) -> Result<f64> {
         let Workload {
