@@ -89,9 +89,8 @@ fn release_sockets() -> io::Result<()> {
     let unbound = UnixDatagram::unbound()?;
     unbound.set_nonblocking(true)?;
     for entry in fs::read_dir("/proc/self/fd")?.flatten() {
-        let target = fs::read_link(entry.path()).unwrap_or_default();
         if let Ok(fd @ 3..) = entry.file_name().to_string_lossy().parse::<RawFd>()
-            && target.to_string_lossy().starts_with("socket:")
+            && has_address(fd)
         {
             // SAFETY: The descriptor stays open, so its number cannot be reused while its owner is
             // still running. Any write to it fails.
@@ -99,4 +98,12 @@ fn release_sockets() -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+/// Returns false for anything but a socket, and for socket pairs such as tokio's signal pipe.
+fn has_address(fd: RawFd) -> bool {
+    let (mut address, mut length) = ([0_u64; 16], 128);
+    // SAFETY: `address` has room for `length` bytes.
+    let status = unsafe { libc::getsockname(fd, address.as_mut_ptr().cast(), &raw mut length) };
+    status == 0 && length as usize > size_of::<libc::sa_family_t>()
 }

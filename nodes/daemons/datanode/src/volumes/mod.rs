@@ -14,7 +14,7 @@ use crate::config::{Admission, DatanodeConfig, DiskConfig, DiskHost};
 use crate::error::RunError;
 use dir::{DataDir, Device, Stage};
 use futures_util::future::{join, select};
-use hadal_env::{DiskHealth, Env, Notify};
+use hadal_env::{ALIGN, Disk, DiskHealth, Env, File, Notify, OpenOptions};
 use hadal_types::DatanodeUuid;
 use known::VolumeList;
 use std::cell::{Cell, RefCell};
@@ -270,16 +270,26 @@ impl<E: Env> Disks<E> {
     }
 
     async fn lock(&self, dir: &DataDir<E::Disk>) -> Result<(), RunError> {
-        for _ in 1..LOCK_ATTEMPTS {
-            match dir.lock().await {
-                // The hang that delayed this disk may have kept the previous process from exiting.
-                Err(RunError::Locked { .. })
-                    if self.uuid.get().is_some() && !dir.is_on_trial.get() => {}
-                outcome => return outcome,
+        let mut outcome = dir.lock().await;
+        let is_held =
+            |outcome: &Result<(), RunError>| matches!(outcome, Err(RunError::Locked { .. }));
+        if !is_held(&outcome) || dir.is_on_trial.get() || self.pools[0].config.disk_timeout_ms == 0
+        {
+            return outcome;
+        }
+        // The holder may be the previous process, which cannot exit while this disk hangs. Startup
+        // then continues without the disk, and the lock becomes free soon after the hang ends.
+        probe_once(dir).await;
+        let has_hung =
+            dir.device.watch.health() > DiskHealth::Responsive || self.uuid.get().is_some();
+        for _ in 0..LOCK_ATTEMPTS {
+            if !has_hung || !is_held(&outcome) {
+                break;
             }
             self.env.sleep_until(self.env.now().after_ms(POLL_MS)).await;
+            outcome = dir.lock().await;
         }
-        dir.lock().await
+        outcome
     }
 
     /// Rejects another DataNode's disk, or a copy of one of this DataNode's, before writing to it.
@@ -371,5 +381,17 @@ impl<E: Env> Disks<E> {
             tolerated,
             details: details.collect::<Vec<_>>().join("; "),
         })
+    }
+}
+
+/// Waits until a disk completes a write and a read, even with an error. This needs no lock, because
+/// the contents of the probe file never change.
+async fn probe_once<D: Disk>(dir: &DataDir<D>) {
+    let options = OpenOptions::write().direct();
+    if let Ok(file) = dir.disk.open(&dir.path.join(PROBE_FILE), options).await {
+        let mut page = dir.disk.buf(ALIGN).await;
+        page.as_mut().fill(0);
+        let (_, page) = file.write_at(page, 0..ALIGN, 0).await;
+        drop(file.read_at(page, 0..ALIGN, 0).await);
     }
 }
