@@ -149,6 +149,6 @@ fn disk_is_added_removed_and_replaced_without_a_restart() {
     original.mount();
     apply(&both, success);
     cluster.await_healthy("/", WAIT_LIMIT);
-    let other = both.replace("[datanode]\n", "[datanode]\nstreams_max = 77\n");
+    let other = both.replace("streams_max = 4096", "streams_max = 77");
     apply(&other, "datanode.streams_max cannot be reconfigured");
 }
