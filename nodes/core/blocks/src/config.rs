@@ -62,8 +62,8 @@ pub struct BlockConfig {
     /// Maximum number of replica reports that a standby queues for blocks whose edits it has not
     /// applied. Beyond this limit, the DataNode must re-register.
     pub queued_reports_max: usize,
-    /// Maximum number of pending deletions per DataNode. Replicas beyond this limit are found again
-    /// by a later full report.
+    /// While a DataNode has this many pending deletions, its orphaned replicas are left for a later
+    /// report.
     pub deletions_max: usize,
     /// How long to keep replicas that belong to discarded metadata. An operator discards newer
     /// metadata with `-safemode forceExit`.

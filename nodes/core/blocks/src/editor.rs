@@ -203,7 +203,9 @@ impl<'a> Editor<'a> {
                 }
             }
             Effect::Unknown { storage, block } => {
-                if self.status.is_populated() {
+                // The map bounds all other deletions, but a node can report any number of orphans.
+                let pending = self.nodes.node(self.nodes.node_of(storage)).deletions.len();
+                if self.status.is_populated() && pending < self.status.config().deletions_max {
                     self.nodes.delete(self.status, storage, block);
                 } else {
                     self.nodes.set_has_unknown(storage, true);

@@ -179,15 +179,10 @@ impl Registry {
         if !status.is_active() || !self.node(node).alive || status.newer().is_kept(&block) {
             return;
         }
-        let (cause, max) = (status.txid(), status.config().deletions_max);
-        if self.node(node).deletions.len() < max {
-            let key = mix(block.id);
-            self.deletions_mut(node).add(key, block, storage, cause);
-            if self.deletions.uncommitted.insert((key, node)) {
-                self.deletions.by_cause.push_back((cause, (key, node)));
-            }
-        } else {
-            self.storage_mut(storage).has_unknown = true;
+        let (cause, key) = (status.txid(), mix(block.id));
+        self.deletions_mut(node).add(key, block, storage, cause);
+        if self.deletions.uncommitted.insert((key, node)) {
+            self.deletions.by_cause.push_back((cause, (key, node)));
         }
     }
 

@@ -2,6 +2,7 @@
 //! runs twice.
 
 use crate::world::{EPOCH, RACK, World, config};
+use hadal_blocks::BlockConfig;
 use hadal_proto::datanode::Action;
 use hadal_types::{DatanodeUuid, Epoch, HaState};
 
@@ -186,4 +187,18 @@ fn no_commands_are_sent_on_a_standby_or_in_safe_mode() {
     w.round();
     assert_eq!(w.heartbeat(0), []);
     assert_eq!(w.m.stats().pending_deletion, 0);
+}
+
+#[test]
+fn the_limit_on_orphans_drops_no_other_deletion() {
+    let mut w = World::active(
+        BlockConfig {
+            deletions_max: 1,
+            ..config()
+        },
+        &[RACK],
+    );
+    let blocks = [(); 3].map(|()| w.stored_on(1, &[0]).id);
+    w.remove(&blocks);
+    assert_eq!(w.m.stats().pending_deletion, 3);
 }
