@@ -155,18 +155,25 @@ impl<D: Disk> ReplicaStore<D> {
     async fn remove_duplicate(&self, mut winner: Rc<Replica<D>>, mut loser: Rc<Replica<D>>) {
         let duplicates = &self.inner.duplicates;
         let key = |replica: &Replica<D>| (replica.id, replica.volume.storage);
-        // The winner may be a copy that exists only in the page cache, or its volume may have
-        // failed since the merge.
+        // The winner may be a copy that exists only in the page cache.
         let is_equal = || !is_better(&winner, &loser);
-        let is_unsafe = is_equal() && {
+        let is_volatile = is_equal() && {
             // Persisting rewrites the data in place, so keep writers out.
             let body = winner.body.lock().await;
-            winner.check_present().is_err() || (body.is_none() && winner.persist().await.is_err())
+            winner.check_present().is_ok() && body.is_none() && winner.persist().await.is_err()
         };
-        let is_replaced = self
-            .find(winner.id)
-            .is_ok_and(|it| !Rc::ptr_eq(&it, &winner));
-        if is_unsafe && is_equal() && !is_replaced && loser.check_present().is_ok() {
+        let is_needed = match self.find(winner.id) {
+            Ok(listed) => Rc::ptr_eq(&listed, &winner) && is_volatile && is_equal(),
+            // A deletion applies to both replicas. After a disk failure, even a worse replica may
+            // be the last one.
+            Err(_) => self
+                .inner
+                .map
+                .borrow()
+                .on_failed_volumes
+                .contains(&winner.id),
+        };
+        if is_needed && loser.state() != ReplicaState::Temporary && loser.check_present().is_ok() {
             duplicates.borrow_mut().remove(&key(&loser));
             duplicates.borrow_mut().insert(key(&winner));
             std::mem::swap(&mut winner, &mut loser);

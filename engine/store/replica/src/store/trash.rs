@@ -268,8 +268,15 @@ impl<D: Disk> ReplicaStore<D> {
                 continue;
             }
             if let TrashPlace::Adopted(block) = trashed.place {
-                if self.make_way(volume, trashed, block, foreign).await? {
+                let mut remains = self.make_way(volume, trashed, block, foreign).await?;
+                if remains {
                     volume.set_fate(block, Fate::Live).await?;
+                }
+                // A volume that was merged in the meantime may have brought another replica.
+                while remains && self.find(block.id).is_ok() {
+                    remains = self.make_way(volume, trashed, block, foreign).await?;
+                }
+                if remains {
                     self.list_adopted(volume, block);
                     restored += 1;
                 }

@@ -236,3 +236,27 @@ fn restored_replica_is_not_removed_in_place_of_a_duplicate() {
         assert_eq!(read_all(&store, 1).await, Ok(data));
     });
 }
+
+#[test]
+fn duplicate_survives_the_failure_of_the_winner_but_not_its_deletion() {
+    for (stamp, has_failed) in [(10, true), (20, true), (10, false), (20, false)] {
+        block_on(async {
+            let (disk, data) = (MemDisk::reordering(), content(1, 9_000));
+            let (late, _) = open(&disk, files_only()).await;
+            put(&late, 1, 10, &data, chunk(512)).await;
+            let opened = Store::open(disk.clone(), vec![volume(2)], identity(), files_only());
+            let (store, _) = opened.await.unwrap();
+            put(&store, 1, stamp, &data, chunk(512)).await;
+
+            let removal = store.merge(late);
+            if has_failed {
+                store.close_volume(store.volumes()[0].storage, false);
+            } else {
+                let deleted = store.delete(id(1), gs(stamp)).await.unwrap();
+                store.collect(deleted).await.unwrap();
+            }
+            assert_eq!(removal.await, 1);
+            assert_eq!(state(&store, 1).is_some(), has_failed, "stamp {stamp}");
+        });
+    }
+}

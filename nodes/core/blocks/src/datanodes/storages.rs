@@ -174,6 +174,11 @@ impl Registry {
         self.await_report(storage, true);
     }
 
+    /// Stops showing a lost storage as failed, because its DataNode no longer has it.
+    pub(crate) fn forget_storage_failure(&mut self, storage: u32) {
+        self.storage_mut(storage).report.failed = false;
+    }
+
     /// Returns the number of live storages that have not sent a full report since their DataNode
     /// registered.
     pub(crate) fn unreported(&self) -> u64 {

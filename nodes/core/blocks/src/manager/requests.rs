@@ -311,6 +311,9 @@ impl BlockManager {
                     this.departures
                         .remove_storage(&mut this.nodes, &mut this.reports, storage);
                 }
+                if !listed {
+                    this.nodes.forget_storage_failure(storage);
+                }
             }
             this.note_storages(node, &registration.storages)
         })?;

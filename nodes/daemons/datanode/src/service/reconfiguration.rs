@@ -4,7 +4,7 @@ use super::BlockPoolService;
 use super::failed_volumes::close_disk;
 use crate::config::DiskConfig;
 use crate::volumes::DataDisk;
-use crate::volumes::dir::{DataDir, Stage};
+use crate::volumes::dir::Stage;
 use futures_util::future::join_all;
 use hadal_env::{DiskHealth, Env};
 use hadal_proto::admin::{DATA_DIRS_SETTING, Reconfiguration, SettingChange};
@@ -82,7 +82,7 @@ async fn apply<E: Env>(
             .disks
             .list()
             .iter()
-            .any(|it| is_wanted(it) && is_dependable(it))
+            .any(|it| is_wanted(it) && is_dependable(service, it))
     };
     let mut outcomes = Vec::new();
     // Remove first if possible, because a disk may have moved to another path.
@@ -124,14 +124,22 @@ fn describe<'a>(disks: impl Iterator<Item = (&'a Path, StorageType)>) -> String 
     entries.collect::<Vec<_>>().join(",")
 }
 
-fn is_dependable<E: Env>(disk: &DataDisk<E>) -> bool {
-    // A directory stays locked for as long as its nameservice is unreachable.
-    let is_usable = |dir: &Rc<DataDir<E::Disk>>| {
-        matches!(dir.stage(), Stage::Locked | Stage::Serving)
+fn is_dependable<E: Env>(service: &BlockPoolService<E>, disk: &DataDisk<E>) -> bool {
+    let services = service.all();
+    let is_usable = services.iter().zip(&disk.dirs).all(|(service, dir)| {
+        // A directory stays locked for as long as its nameservice is unreachable, and its epoch
+        // is not updated until it is loaded.
+        let is_waiting = dir.stage() == Stage::Locked
+            && service.namespace.get().is_none()
+            && service
+                .dirs()
+                .iter()
+                .all(|it| it.epoch.get() <= dir.epoch.get());
+        (is_waiting || dir.stage() == Stage::Serving)
             && dir.found_storage().is_some()
             && !dir.is_on_trial.get()
-    };
-    !disk.device.is_hung() && disk.dirs.iter().all(is_usable)
+    });
+    is_usable && !disk.device.is_hung()
 }
 
 /// Whether a disk was changed, or what went wrong with it.
@@ -179,6 +187,11 @@ async fn provide<E: Env>(service: &BlockPoolService<E>, config: &DiskConfig) -> 
         disks.remove(old);
     }
     let (disk, services) = (disks.add(config), service.all());
+    if let Some(old) = &old {
+        for (dir, before) in disk.dirs.iter().zip(&old.dirs) {
+            dir.replaces_failed.set(before.counts_as_failed());
+        }
+    }
     services
         .iter()
         .for_each(|service| service.serve_disk(&disk));

@@ -77,6 +77,8 @@ pub(crate) struct DataDir<D: Disk> {
     /// Whether the directory was added at runtime and has not served yet. Its failure must not stop
     /// the DataNode.
     pub(crate) is_on_trial: Cell<bool>,
+    /// Whether the previous directory at this path counted as failed.
+    pub(crate) replaces_failed: Cell<bool>,
     /// The identity that the directory had when it was inspected, or `None` if it was empty.
     pub(crate) identity: RefCell<Option<VolumeIdentity>>,
     /// The namespace IDs of the imports that were rolled back on this disk.
@@ -111,6 +113,7 @@ impl<D: Disk> DataDir<D> {
             mistake: Cell::default(),
             is_failure_reported: Cell::default(),
             is_on_trial: Cell::default(),
+            replaces_failed: Cell::default(),
             identity: RefCell::default(),
             left_imports: RefCell::default(),
             storage: Cell::default(),
@@ -152,6 +155,11 @@ impl<D: Disk> DataDir<D> {
 
     pub(crate) fn failure(&self) -> Option<String> {
         self.failure.borrow().clone()
+    }
+
+    /// Returns whether the directory counts toward `datanode.failed_volumes_tolerated`.
+    pub(crate) fn counts_as_failed(&self) -> bool {
+        self.failure().is_some() && (!self.is_on_trial.get() || self.replaces_failed.get())
     }
 
     /// Records a failure. Only the first reason is kept.

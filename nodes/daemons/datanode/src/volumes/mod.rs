@@ -368,7 +368,7 @@ impl<E: Env> Disks<E> {
             .iter()
             .filter_map(|dir| Some((dir, dir.failure()?)))
             .collect();
-        let counted = failed.iter().filter(|(dir, _)| !dir.is_on_trial.get());
+        let counted = failed.iter().filter(|(dir, _)| dir.counts_as_failed());
         if failed.is_empty() || (counted.count() <= tolerated && failed.len() < dirs.len()) {
             return Ok(());
         }
