@@ -23,7 +23,7 @@ impl Counters {
     fn parse(metrics: &str) -> Option<Self> {
         let values =
             |name: &'static str| metrics.lines().filter_map(move |it| it.strip_prefix(name));
-        let counter = |name| values(name).next()?.parse().ok();
+        let counter = |name| Some(values(name).next()?.parse::<f64>().ok()? as u64);
         let bucket = |line: &str| {
             let (bound, count) = line.split_once("\"} ")?;
             Some((bound.parse().ok()?, count.parse().ok()?))

@@ -277,6 +277,12 @@ impl Testbed {
         self.settle().await?;
         self.scrape(0).await?;
         self.scrape(1).await?;
+        let Outcome {
+            pause_ms, wait_ms, ..
+        } = self.recorder.borrow().outcome;
+        self.progress(&format!(
+            "done; pauses up to {pause_ms} ms, longest wait {wait_ms:.0} ms"
+        ));
         let (fleet, recorder) = (
             &mut *self.fleet.borrow_mut(),
             &mut *self.recorder.borrow_mut(),
