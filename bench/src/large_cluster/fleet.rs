@@ -400,7 +400,7 @@ impl Fleet {
             }
             match command.action {
                 Action::Register => self.tell(node, namenode, Actor::handle_register_command),
-                Action::ReportNow => self.tell_all(node, Actor::report_now),
+                Action::ReportNow => self.tell(node, namenode, Actor::report_now),
                 Action::Invalidate { blocks } if !self.ignores_deletions => {
                     blocks.into_iter().for_each(|it| self.delete(node, it))
                 }

@@ -33,27 +33,27 @@ fn every_namenode_receives_registration_and_reports() {
             namenode.reported("dn1", block(1, 1, 5_000), ChangeKind::Received)
         });
     }
-    // A full report requested by one NameNode goes to both.
+    // A requested report goes only to the NameNode that asked for it.
+    let reports = |at: usize| scene.namenodes[at].count("dn1", "BlockReport");
+    let before = [reports(0), reports(1)];
+    assert!(!before.contains(&0));
     scene.namenodes[0].queue_command("dn1", 1, 1, Action::ReportNow);
-    scene.until("both NameNodes receive a second full report", |scene| {
-        scene
-            .namenodes
-            .iter()
-            .all(|namenode| namenode.count("dn1", "BlockReport") >= 2)
+    scene.until("the NameNode receives another full report", |_| {
+        reports(0) > before[0]
     });
-    for namenode in &scene.namenodes {
-        let received = namenode.received.borrow();
-        let last = received
-            .iter()
-            .rev()
-            .find_map(|(_, request)| match request {
-                Request::BlockReport { report } => Some(report.clone()),
-                _ => None,
-            });
-        let report = last.expect("a full report should have been received");
-        assert_eq!(report.finalized.len(), 24, "one packed entry is 24 bytes");
-        assert_eq!(report.acknowledged, Epoch(1));
-    }
+    scene.world.run_for(std::time::Duration::from_secs(5));
+    assert_eq!(reports(1), before[1]);
+    let received = scene.namenodes[0].received.borrow();
+    let last = received
+        .iter()
+        .rev()
+        .find_map(|(_, request)| match request {
+            Request::BlockReport { report } => Some(report),
+            _ => None,
+        });
+    let report = last.expect("a full report should have been received");
+    assert_eq!(report.finalized.len(), 24, "one packed entry is 24 bytes");
+    assert_eq!(report.acknowledged, Epoch(1));
 }
 
 /// A replica is reported as RECEIVING when it is opened, RECEIVED when it is finalized, and DELETED

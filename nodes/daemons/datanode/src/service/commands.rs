@@ -79,10 +79,8 @@ fn run<E: Env>(service: &Rc<BlockPoolService<E>>, slot: &ActorSlot, action: Acti
         }
         Action::Register => slot.actor.borrow_mut().handle_register_command(now),
         Action::ReportNow => {
-            for slot in service.slots() {
-                slot.actor.borrow_mut().report_now(now);
-                slot.wake.notify();
-            }
+            slot.actor.borrow_mut().report_now(now);
+            slot.wake.notify();
         }
         Action::RecoverBlock { work } => {
             for work in work {
