@@ -58,4 +58,3 @@ jobs:
             tests/FIGURES.md
             tests/faults/RESULTS.md
             bench/results
-            bench/SCALE.md

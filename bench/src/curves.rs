@@ -1,8 +1,7 @@
-//! `curves`: measures how costs scale with size, and generates tables, charts and the cost model in
-//! `SCALE.md`.
+//! `curves`: measures how costs scale with size, and generates tables and charts.
 
 use crate::growth::{self, Series};
-use crate::report::{BenchmarkResult, Document, Row, number};
+use crate::report::{BenchmarkResult, Document, Row};
 use crate::settings::Settings;
 use crate::{block_report, image, memory, namespace, restart};
 use anyhow::{Context, Result};
@@ -14,8 +13,6 @@ const LARGE_SIZES: [usize; 3] = [100_000, 1_000_000, 10_000_000];
 /// Sizes for the image and restart benchmarks.
 const FILES: [usize; 3] = [100_000, 1_000_000, 5_000_000];
 const CALLERS: [usize; 4] = [1, 16, 64, 256];
-const BEGIN: &str = "<!-- figures: hadal-bench curves -->";
-const END: &str = "<!-- end of figures -->";
 
 /// Selects whether to measure individual components or a whole cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -201,12 +198,11 @@ fn series(document: &Document, curve: &Curve) -> Vec<Series> {
     curve.lines.iter().filter_map(series_for).collect()
 }
 
-/// Writes the tables, charts and JSON document to `out`, and updates the figures in `model` if that
-/// file exists.
+/// Writes the tables, charts and JSON document to `out`.
 ///
 /// # Errors
 /// Fails if a file cannot be written.
-pub fn save(document: &Document, out: &Path, model: &Path) -> Result<()> {
+pub fn save(document: &Document, out: &Path) -> Result<()> {
     std::fs::create_dir_all(out).with_context(|| format!("cannot create {}", out.display()))?;
     document.save(&out.join("curves.json"))?;
     let mut page = format!(
@@ -237,15 +233,6 @@ pub fn save(document: &Document, out: &Path, model: &Path) -> Result<()> {
     }
     let path = out.join("README.md");
     std::fs::write(&path, page).with_context(|| format!("cannot write {}", path.display()))?;
-    if let Ok(text) = std::fs::read_to_string(model) {
-        let text = with_figures(&text, &figures(document)).with_context(|| {
-            format!(
-                "{} has no markers for the generated figures",
-                model.display()
-            )
-        })?;
-        std::fs::write(model, text).with_context(|| format!("cannot write {}", model.display()))?;
-    }
     Ok(())
 }
 
@@ -256,173 +243,13 @@ fn machine_was_busy(document: &Document) -> bool {
         .is_some_and(|load| load > 0.2)
 }
 
-/// Replaces the text between the markers with `figures`.
-fn with_figures(text: &str, figures: &str) -> Option<String> {
-    let begin = text.find(BEGIN)? + BEGIN.len();
-    let end = begin + text[begin..].find(END)?;
-    Some(format!("{}\n\n{figures}\n{}", &text[..begin], &text[end..]))
-}
-
-/// The cluster size to which the model extrapolates.
-const TARGET_BLOCKS: f64 = 1e9;
-const TARGET_REPLICAS: f64 = 3e9;
-const TARGET_DATANODES: f64 = 5_000.0;
-const TARGET_STORAGES: f64 = 50_000.0;
-/// The interval between a storage's reports, in seconds.
-const REPORT_PERIOD: f64 = 6.0 * 3_600.0;
-
-/// Builds the cost model table: per-item costs at the largest measured size, and the extrapolated
-/// totals.
-fn figures(document: &Document) -> String {
-    let largest = |benchmark: &str, figure: &str| -> Option<&Row> {
-        let benchmark = document.benchmarks.iter().find(|it| it.name == benchmark)?;
-        let rows = benchmark.rows.iter().filter(|row| row.figure == figure);
-        rows.max_by(|a, b| {
-            size_of(a)
-                .unwrap_or(0.0)
-                .total_cmp(&size_of(b).unwrap_or(0.0))
-        })
-    };
-    let mut table = format!(
-        "Measured on: {}.\n\n| Cost | Measured per unit, at size | Extrapolated to 1 B single-block files, 3 B replicas, 5,000 DataNodes with 10 storages each |\n|---|---|---|\n",
-        document.environment.line()
-    );
-    let mut row = |label: &str, unit: Option<(f64, &str, &Row)>, total: &dyn Fn(f64) -> String| {
-        if let Some((value, unit, row)) = unit {
-            let at = size_of(row).unwrap_or(0.0);
-            table.push_str(&format!(
-                "| {label} | {} {unit}, at {} | {} |\n",
-                number(value),
-                number(at),
-                total(value)
-            ));
-        }
-    };
-    let median = |benchmark: &str, figure: &str, unit: &'static str| {
-        largest(benchmark, figure).map(|row| (row.median, unit, row))
-    };
-    let cpu = |benchmark: &str, figure: &str, times: f64, unit: &'static str| {
-        let row = largest(benchmark, figure)?;
-        Some((row.cpu.as_ref()?.seconds * times, unit, row))
-    };
-    let gib = |bytes: f64| format!("{} GiB", number(bytes / f64::from(1u32 << 30)));
-    let seconds = |seconds: f64| format!("{} s on one core", number(seconds));
-    row(
-        "NameNode memory, resident",
-        median("memory", "resident", "B/file"),
-        &|it| gib(it * TARGET_BLOCKS),
-    );
-    row(
-        "image with locations",
-        median("restart", "image with locations", "B/file"),
-        &|it| {
-            format!(
-                "{}; {} s to read at 2 GB/s",
-                gib(it * TARGET_BLOCKS),
-                number(it * TARGET_BLOCKS / 2e9)
-            )
-        },
-    );
-    row("image load", cpu("image", "load", 1e3, "ns/inode"), &|it| {
-        seconds(it * TARGET_BLOCKS / 1e9)
-    });
-    row("image save", cpu("image", "save", 1e3, "ns/inode"), &|it| {
-        seconds(it * TARGET_BLOCKS / 1e9)
-    });
-    let reporting = |kind: &str| {
-        let row = largest("restart", &format!("start to all reported, {kind}"))?;
-        let startup_seconds = largest("restart", "image to started")?.median;
-        let replicas = size_of(row)? * 3.0;
-        Some((
-            (row.median - startup_seconds).max(0.0) / replicas * 1e9,
-            "ns/replica",
-            row,
-        ))
-    };
-    row(
-        "restart: digests confirm locations",
-        reporting("digests"),
-        &|it| seconds(it * TARGET_REPLICAS / 1e9),
-    );
-    row(
-        "restart: digest traffic",
-        median("restart", "bytes per storage, digests", "B/storage"),
-        &|it| format!("{} MB", number(it * TARGET_STORAGES / 1e6)),
-    );
-    row(
-        "restart with full reports instead",
-        reporting("full reports"),
-        &|it| {
-            format!(
-                "{}, {} GB",
-                seconds(it * TARGET_REPLICAS / 1e9),
-                number(24.0 * TARGET_REPLICAS / 1e9)
-            )
-        },
-    );
-    row(
-        "steady state: digests every 6 h",
-        cpu(
-            "block-report",
-            "digest report, nothing changed",
-            1e3,
-            "ms/storage",
-        ),
-        &|it| {
-            let share = it / 1e3 * TARGET_STORAGES / REPORT_PERIOD;
-            format!("{} % of one core", number(share * 100.0))
-        },
-    );
-    row(
-        "steady state with full reports instead",
-        cpu(
-            "block-report",
-            "full report, nothing changed",
-            1e3,
-            "ns/replica",
-        ),
-        &|it| {
-            let share = it / 1e9 * TARGET_REPLICAS / REPORT_PERIOD;
-            let rate = 24.0 * TARGET_REPLICAS / REPORT_PERIOD / 1e6;
-            format!(
-                "{} % of one core, {} MB/s",
-                number(share * 100.0),
-                number(rate)
-            )
-        },
-    );
-    row(
-        "one DataNode dies",
-        median("restart", "bytes per storage, digests", "B/storage")
-            .map(|(_, _, row)| (TARGET_REPLICAS / TARGET_DATANODES, "replicas to copy", row)),
-        &|it| {
-            format!(
-                "{} transfers, spread over {} sources",
-                number(it),
-                number(TARGET_DATANODES - 1.0)
-            )
-        },
-    );
-    row(
-        "mkdirs, all processes",
-        cpu("namespace", "mkdirs", 1e3, "us/operation"),
-        &|it| format!("{} operations/s per core", number(1e6 / it)),
-    );
-    row(
-        "getFileInfo, all processes",
-        cpu("namespace", "fileStatus", 1e3, "us/operation"),
-        &|it| format!("{} operations/s per core", number(1e6 / it)),
-    );
-    table
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::environment::Environment;
 
     #[test]
-    fn save_writes_tables_charts_and_cost_model() {
+    fn save_writes_tables_and_charts() {
         let settings = Settings {
             files: Some(2_000),
             ..Settings::new(std::env::temp_dir())
@@ -437,9 +264,8 @@ mod tests {
         let environment = Environment::read(Path::new("/"));
         let document = Document::new(environment, "curves".into(), benchmarks);
         let dir = tempfile::tempdir().unwrap();
-        let (out, model) = (dir.path().join("results"), dir.path().join("SCALE.md"));
-        std::fs::write(&model, format!("before\n{BEGIN}\nold\n{END}\nbehind\n")).unwrap();
-        save(&document, &out, &model).unwrap();
+        let out = dir.path().join("results");
+        save(&document, &out).unwrap();
         let page = std::fs::read_to_string(out.join("README.md")).unwrap();
         assert!(page.contains("digest-report.svg") && page.contains("digest report, first"));
         assert!(
@@ -455,20 +281,7 @@ mod tests {
         ] {
             assert!(out.join(file).is_file(), "{file}");
         }
-        let text = std::fs::read_to_string(&model).unwrap();
-        assert!(
-            text.starts_with("before") && text.ends_with("behind\n") && !text.contains("old\n")
-        );
-        assert!(text.contains("digests confirm locations"), "{text}");
-        assert!(text.contains("restart with full reports"), "{text}");
         // Save again, overwriting the existing files.
-        save(&document, &out, &model).unwrap();
-        assert_eq!(
-            std::fs::read_to_string(&model)
-                .unwrap()
-                .matches("| Cost |")
-                .count(),
-            1
-        );
+        save(&document, &out).unwrap();
     }
 }

@@ -83,7 +83,7 @@ enum BenchCommand {
     One(Benchmark),
     /// Run all the benchmarks listed above.
     All,
-    /// Measure how costs scale, and write tables, charts and the cost model to `--out`.
+    /// Measure how costs scale, and write tables and charts to `--out`.
     Curves,
     /// Compare results with the performance goals, and write a report to `--out`.
     Goals {
@@ -143,8 +143,7 @@ struct Options {
     /// Also write the result as JSON.
     #[arg(long, global = true, value_name = "FILE")]
     json: Option<PathBuf>,
-    /// Output directory for the commands that write a report. The cost model is written to
-    /// `SCALE.md` in the parent of this directory.
+    /// Output directory for the commands that write a report.
     #[arg(
         long,
         global = true,
@@ -391,8 +390,7 @@ fn run_curves(options: &Options, command: String) -> Result<ExitCode> {
     for benchmark in &document.benchmarks {
         println!("{}", benchmark.table());
     }
-    let parent_dir = options.out.parent().unwrap_or(std::path::Path::new("."));
-    curves::save(&document, &options.out, &parent_dir.join("SCALE.md"))?;
+    curves::save(&document, &options.out)?;
     Ok(code)
 }
 

@@ -22,7 +22,8 @@ use tokio::time::sleep;
 
 const COLD_START_GOAL_SECONDS: f64 = 60.0;
 const FIRST_WRITE_GOAL_MS: f64 = 500.0;
-/// The number of callers in a burst of edits.
+/// The calls in flight during the burst of edits, and the clients that abandon their files.
+const EDITS_IN_FLIGHT: usize = 1000;
 const CALLERS: usize = 100;
 /// The file descriptors to leave free when the DataNodes start listening.
 pub(super) const SPARE_FILES: usize = 200;
@@ -171,7 +172,7 @@ async fn checkpoint(bed: &Testbed) -> Result<()> {
     let files = &bed.layout.files(Area::Logs);
     let caller = async |number: usize| {
         let mut random = Random::new(number as u64);
-        for time in 0..edits / CALLERS as u64 {
+        for time in 0..edits / EDITS_IN_FLIGHT as u64 {
             let path = file_path(Area::Logs, files.start + random.below(files.len()));
             let outcome = bed.servers.admin.set_times(&path, Some(time), None).await;
             bed.recorder
@@ -179,7 +180,7 @@ async fn checkpoint(bed: &Testbed) -> Result<()> {
                 .record_operation(outcome.map_err(Into::into));
         }
     };
-    join_all((0..CALLERS).map(caller)).await;
+    join_all((0..EDITS_IN_FLIGHT).map(caller)).await;
     bed.figure(
         "edits per second",
         edits as f64 / started.elapsed().as_secs_f64(),
