@@ -41,7 +41,7 @@ fn every_namenode_receives_registration_and_reports() {
     scene.until("the NameNode receives another full report", |_| {
         reports(0) > before[0]
     });
-    scene.world.run_for(std::time::Duration::from_secs(5));
+    scene.world.run_for(Duration::from_secs(5));
     assert_eq!(reports(1), before[1]);
     let received = scene.namenodes[0].received.borrow();
     let last = received

@@ -9,9 +9,11 @@ use hadal_proto::admin::{self, AdminProtocol};
 use hadal_proto::datanode::{self, DatanodeProtocol};
 use hadal_quic::Responder;
 use hadal_types::Principal;
+use std::collections::HashMap;
 use std::convert::Infallible;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 /// How long a queue is served before its task yields.
@@ -64,6 +66,8 @@ pub(crate) struct DatanodePeer {
 /// The next event on a DataNode's stream.
 pub(crate) struct DatanodeCall {
     pub(crate) peer: Arc<DatanodePeer>,
+    /// Streams are numbered in the order in which they were opened.
+    stream: u64,
     /// `None` if the stream has ended.
     pub(crate) call: Option<(datanode::Request, Responder<DatanodeProtocol>)>,
     /// The stream queues nothing more until this is dropped.
@@ -79,9 +83,35 @@ pub(crate) struct Queues {
     pub(crate) datanodes: Queue<Box<DatanodeCall>>,
     /// Each call comes with the number of the shard that accepted it.
     pub(crate) admin: Queue<Box<(u16, admin::Request, Responder<AdminProtocol>)>>,
+    streams: AtomicU64,
+    /// The address and the stream of each DataNode's latest registration.
+    registrations: Mutex<HashMap<Principal, (SocketAddr, u64)>>,
 }
 
 impl Queues {
+    /// Returns `false` if the DataNode has registered on a newer stream while this call was queued.
+    /// Sequence numbers restart at a registration, so an old report could pass for a new one.
+    pub(crate) fn admit(&self, event: &DatanodeCall) -> bool {
+        let DatanodePeer {
+            principal, origin, ..
+        } = &*event.peer;
+        let mut registrations = self
+            .registrations
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        // The block manager deals with calls from other addresses, which may come from a clone.
+        if registrations
+            .get(principal)
+            .is_some_and(|(from, stream)| from == origin && *stream > event.stream)
+        {
+            return false;
+        }
+        if let Some((datanode::Request::Register { .. }, _)) = event.call {
+            registrations.insert(principal.clone(), (*origin, event.stream));
+        }
+        true
+    }
+
     /// Queues the calls that `next` returns, and then the end of their stream.
     pub(crate) async fn post(
         &self,
@@ -90,6 +120,7 @@ impl Queues {
     ) {
         use datanode::Request::{BlockReport, DigestReport};
         let (peer, mut previous) = (Arc::new(peer), None);
+        let stream = self.streams.fetch_add(1, Ordering::Relaxed);
         loop {
             let call = next().await;
             // Queuing one call at a time keeps a DataNode's calls in order across both queues, and
@@ -105,6 +136,7 @@ impl Queues {
             let (peer, has_ended) = (Arc::clone(&peer), call.is_none());
             let call = Box::new(DatanodeCall {
                 peer,
+                stream,
                 call,
                 receipt,
             });
@@ -138,17 +170,51 @@ mod tests {
         }
     }
 
-    #[test]
-    fn calls_of_one_datanode_stay_in_order_across_queues() {
-        let queues = Queues::default();
-        let peer = DatanodePeer {
+    fn peer() -> DatanodePeer {
+        DatanodePeer {
             principal: Principal {
                 role: Role::Datanode,
                 name: "dn1".into(),
             },
             origin: ([10, 0, 0, 1], 1).into(),
             shard: 0,
+        }
+    }
+
+    #[test]
+    fn registration_supersedes_the_calls_of_older_streams() {
+        let registration = datanode::Registration {
+            uuid: DatanodeUuid(1),
+            name: "dn1".into(),
+            address: peer().origin,
+            http_address: Default::default(),
+            shards: 1,
+            rack: String::new(),
+            formats: Default::default(),
+            info: Default::default(),
+            software: String::new(),
+            storages: Vec::new(),
+            newest: Default::default(),
+            registered_epoch: Epoch(0),
         };
+        let queues = Queues::default();
+        let [old, register, new] = [
+            Request::VersionRequest,
+            Request::Register { registration },
+            Request::VersionRequest,
+        ]
+        .map(|request| {
+            let next = async || Some((request.clone(), Responder::local().0));
+            queues.post(peer(), next).now_or_never();
+            queues.datanodes.rx.try_recv().unwrap()
+        });
+        let admitted = [&old, &register, &old, &new].map(|it| queues.admit(it));
+        assert_eq!(admitted, [true, true, false, true]);
+    }
+
+    #[test]
+    fn calls_of_one_datanode_stay_in_order_across_queues() {
+        let queues = Queues::default();
         let report = Request::BlockReport {
             report: datanode::BlockReport {
                 uuid: DatanodeUuid(1),
@@ -164,7 +230,7 @@ mod tests {
         };
         let mut requests = [report, Request::VersionRequest].into_iter();
         let next = async || Some((requests.next()?, Responder::local().0));
-        let mut posting = pin!(queues.post(peer, next));
+        let mut posting = pin!(queues.post(peer(), next));
         let Queues {
             reports, datanodes, ..
         } = &queues;

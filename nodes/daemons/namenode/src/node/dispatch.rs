@@ -158,14 +158,16 @@ impl<E: Env> Node<E> {
     }
 
     /// Handles a call from a DataNode, or the end of its stream.
-    fn datanode_event(
-        &self,
-        DatanodeCall {
+    fn datanode_event(&self, event: DatanodeCall) {
+        if !self.calls.queues.admit(&event) {
+            return;
+        }
+        let DatanodeCall {
             peer,
             call,
             receipt,
-        }: DatanodeCall,
-    ) {
+            ..
+        } = event;
         if let Some((request, responder)) = call {
             self.env.name_work(request.name());
             self.calls.requests_of(peer.shard).update(|count| count + 1);
