@@ -45,11 +45,10 @@ const DATANODES: usize = 500;
 const BLOCKS_PER_DATANODE: usize = 10_000;
 const CONNECTIONS: usize = 15_000;
 /// With the defaults, the benchmark would spend an hour and a half waiting for these timers.
-const TIMERS: [&str; 5] = [
+const TIMERS: [&str; 4] = [
     "namenode.stale_interval=15s",
     "namenode.dead_interval=20s",
-    "namenode.lease_soft_limit=30s",
-    "namenode.lease_hard_limit=45s",
+    "namenode.lease_hard_limit=75s",
     "namenode.checkpoint_check_period=5s",
 ];
 

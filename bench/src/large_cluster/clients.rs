@@ -149,9 +149,8 @@ impl Client {
         Ok(())
     }
 
-    /// Creates a file under a lease of its own, and gives its block to the fake DataNodes, as
-    /// either an open or a finalized replica. The file stays open.
-    pub(super) async fn write(&mut self, kind: ChangeKind) -> Result<(String, ExtendedBlockProto)> {
+    /// Creates a file under a lease of its own, and leaves it open.
+    pub(super) async fn create(&mut self) -> Result<String> {
         self.files += 1;
         let path = format!("{}/{}", self.home, self.files);
         let request = CreateRequestProto {
@@ -165,6 +164,12 @@ impl Client {
             ..Default::default()
         };
         self.rpc.call::<EmptyProto>("create", request).await?;
+        Ok(path)
+    }
+
+    /// Like [`Self::create`], and gives the fake DataNodes an open or a finalized block.
+    pub(super) async fn write(&mut self, kind: ChangeKind) -> Result<(String, ExtendedBlockProto)> {
+        let path = self.create().await?;
         let request = AddBlockRequestProto {
             src: path.clone(),
             client_name: path.clone(),

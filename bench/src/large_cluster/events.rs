@@ -378,8 +378,13 @@ async fn leases(bed: &Testbed) -> Result<()> {
         .next_multiple_of(CALLERS);
     let caller = async |number| {
         let mut client = bed.client(number);
-        for _ in 0..count / CALLERS {
-            client.write(ChangeKind::Receiving).await?;
+        for file in 0..count / CALLERS {
+            // Writing to all of the files would take longer than the first leases last.
+            if file.is_multiple_of(10) {
+                client.write(ChangeKind::Receiving).await?;
+            } else {
+                client.create().await?;
+            }
         }
         anyhow::Ok(())
     };
@@ -388,6 +393,12 @@ async fn leases(bed: &Testbed) -> Result<()> {
     bed.fail_over().await?;
     let (_, before) = bed.active().await?;
     bed.figure("open files", before.open_files as f64, None);
+    let early = (count as u64).saturating_sub(before.open_files);
+    bed.figure(
+        "leases that expired before the others",
+        early as f64,
+        Some(0.0),
+    );
     // The other clients always have a few files open.
     let is_done = |it: &NamenodeStats| it.leases_in_recovery == 0 && it.open_files < CALLERS as u64;
     bed.wait_for_active("the leases to expire", |it| {
