@@ -179,7 +179,7 @@ impl Default for NamesystemConfig {
             retry_cache_max: 2_000_000,
             awaiting_commit_max: 65_536,
             standby_read_wait_ms: 500,
-            standby_reads_max: 4_096,
+            standby_reads_max: 65_536,
             min_block_size: 1 << 20,
             max_block_size: 1 << 40,
             max_blocks_per_file: 10_000,

@@ -63,7 +63,7 @@ impl StandbyReads {
         let (count, total) = (self.len(), self.bytes);
         if count >= config.standby_reads_max || total + bytes > WAITING_BYTES_MAX {
             return Err(format!(
-                "{count} reads ({total} bytes) are already waiting for edits (standby_reads_max)"
+                "{count} reads ({total} bytes) are already waiting for edits (namenode.max_waiting_calls)"
             ));
         }
         let (seen, ticket) = (pending.call.seen, pending.ticket);
