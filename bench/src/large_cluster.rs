@@ -212,6 +212,25 @@ mod tests {
         for outcome in &results.outcomes {
             assert_eq!((outcome.failures, outcome.elections), (0, 0), "{outcome:?}");
             assert!(!outcome.is_uneven(), "{outcome:?}");
+            // Both NameNodes together look up a block about a hundred times while it is repaired.
+            // The allowance for the clients is too small to hide one pass over the block map.
+            if [
+                "scrapes",
+                "planned-failover",
+                "dead-disk",
+                "dead-rack",
+                "decommission",
+            ]
+            .contains(&&*outcome.event)
+            {
+                let allowance = blocks as u64 / 4 + 10 * outcome.operations;
+                assert!(
+                    outcome.block_visits <= 160 * outcome.repairs + allowance,
+                    "{outcome:?}"
+                );
+            }
+            let placements = outcome.repairs + outcome.operations + 100;
+            assert!(outcome.placement_probes <= 10 * placements, "{outcome:?}");
         }
         let dir = tempfile::tempdir().unwrap();
         results.save(dir.path(), &timeline::draw(&results)).unwrap();

@@ -3,43 +3,10 @@
 use super::disks::Redundancy;
 use super::probe::Write;
 use super::results::{Figure, Outcome, Sample};
-use anyhow::{Context, Result};
-use hadal_proto::admin::NamenodeStats;
+use anyhow::Result;
+use hadal_proto::admin::{NamenodeStats, Pauses};
 use hadal_types::{Epoch, HaState};
 use std::time::Instant;
-
-const PAUSES: &str = "hadal_namenode_pause_cpu_seconds_bucket{le=\"";
-
-/// A NameNode's counters, from `/metrics`.
-#[derive(Clone, Default)]
-struct Counters {
-    /// Each bucket's upper bound in seconds, and the number of pauses that were longer.
-    pauses: Vec<(f64, u64)>,
-    block_visits: u64,
-    placement_probes: u64,
-}
-
-impl Counters {
-    fn parse(metrics: &str) -> Option<Self> {
-        let values =
-            |name: &'static str| metrics.lines().filter_map(move |it| it.strip_prefix(name));
-        let counter = |name| Some(values(name).next()?.parse::<f64>().ok()? as u64);
-        let bucket = |line: &str| {
-            let (bound, count) = line.split_once("\"} ")?;
-            Some((bound.parse().ok()?, count.parse().ok()?))
-        };
-        let buckets: Vec<(f64, u64)> = values(PAUSES).map(bucket).collect::<Option<_>>()?;
-        let total = buckets.last()?.1;
-        Some(Self {
-            pauses: buckets
-                .into_iter()
-                .map(|(bound, count)| (bound, total - count))
-                .collect(),
-            block_visits: counter("hadal_namenode_block_visits_total ")?,
-            placement_probes: counter("hadal_namenode_placement_probes_total ")?,
-        })
-    }
-}
 
 pub(super) struct Recorder {
     pub(super) started: Instant,
@@ -51,7 +18,8 @@ pub(super) struct Recorder {
     pub(super) serving: Option<(usize, Instant)>,
     pub(super) memory: u64,
     epoch: Epoch,
-    counters: [Counters; 2],
+    /// The statistics whose counters are already part of an outcome.
+    counters: [NamenodeStats; 2],
 }
 
 impl Recorder {
@@ -128,31 +96,23 @@ impl Recorder {
         self.stats[namenode] = stats;
     }
 
-    /// Adds what a NameNode has counted since its previous metrics.
-    pub(super) fn record_metrics(&mut self, namenode: usize, metrics: &str) -> Result<()> {
-        let new =
-            Counters::parse(metrics).context("/metrics lacks the pauses or the counts of work")?;
+    /// Adds what a NameNode has counted since the previous call.
+    pub(super) fn record_counters(&mut self, namenode: usize, new: NamenodeStats) {
         let old = &self.counters[namenode];
-        let before = old
-            .pauses
-            .iter()
-            .map(|(_, longer)| *longer)
-            .chain(std::iter::repeat(0));
-        let unchanged = new
-            .pauses
-            .iter()
-            .zip(before)
-            .find(|((_, longer), before)| longer == before);
-        let ((bound, _), _) = unchanged.expect("no pause is longer than the last bound");
-        // JSON has no infinity, and no pause is longer than the run.
-        let bound = bound.min(self.started.elapsed().as_secs_f64());
-        self.outcome.pause_ms = self.outcome.pause_ms.max((bound * 1e3).round());
+        for (at, count) in new.pauses.buckets.iter().enumerate() {
+            if count > old.pauses.buckets.get(at).unwrap_or(&0) {
+                // The last bucket has no bound, but no pause is longer than the run.
+                let bound = Pauses::BOUNDS_MS
+                    .get(at)
+                    .map_or(self.started.elapsed().as_millis() as f64, |ms| *ms as f64);
+                self.outcome.pause_ms = self.outcome.pause_ms.max(bound);
+            }
+        }
         // A NameNode starts these counts over if it reloads its namespace.
         let growth = |new: u64, old| new.checked_sub(old).unwrap_or(new);
         self.outcome.block_visits += growth(new.block_visits, old.block_visits);
         self.outcome.placement_probes += growth(new.placement_probes, old.placement_probes);
         self.counters[namenode] = new;
-        Ok(())
     }
 
     pub(super) fn record_exit(&mut self, namenode: usize) {

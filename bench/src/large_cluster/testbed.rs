@@ -235,7 +235,7 @@ impl Testbed {
 
     /// Returns the time of the kill.
     pub(super) async fn kill_namenode(&self, namenode: usize) -> Result<Instant> {
-        self.scrape(namenode).await?;
+        self.read_counters(namenode).await?;
         let killed = Instant::now();
         self.servers.kill(NAMENODES[namenode]).await?;
         self.recorder.borrow_mut().record_exit(namenode);
@@ -260,11 +260,10 @@ impl Testbed {
         Ok(())
     }
 
-    async fn scrape(&self, namenode: usize) -> Result<()> {
-        let metrics = self.servers.get(namenode, "/metrics").await?;
-        self.recorder
-            .borrow_mut()
-            .record_metrics(namenode, &metrics)
+    async fn read_counters(&self, namenode: usize) -> Result<()> {
+        let stats = self.servers.stats(namenode).await?;
+        self.recorder.borrow_mut().record_counters(namenode, stats);
+        Ok(())
     }
 
     pub(super) fn begin_event(&self, name: &str) {
@@ -275,8 +274,8 @@ impl Testbed {
 
     pub(super) async fn finish_event(&self) -> Result<Outcome> {
         self.settle().await?;
-        self.scrape(0).await?;
-        self.scrape(1).await?;
+        self.read_counters(0).await?;
+        self.read_counters(1).await?;
         let Outcome {
             pause_ms, wait_ms, ..
         } = self.recorder.borrow().outcome;
