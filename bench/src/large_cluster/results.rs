@@ -193,10 +193,10 @@ impl fmt::Display for Results {
             "elections",
             "repairs",
             "start, s",
-            "share",
-            "most",
+            "mean",
+            "max",
             "visits",
-            "probes",
+            "candidates",
         ]);
         for it in &self.outcomes {
             let if_repaired = |text: String| if it.repairs > 0 { text } else { String::new() };
