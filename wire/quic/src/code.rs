@@ -73,6 +73,14 @@ pub fn fault(code: u64, detail: &str) -> Option<Fault> {
     ))
 }
 
+/// Returns whether a dial failed because the listener answered that it has too many handshakes.
+#[must_use]
+pub fn is_at_capacity(error: &hadal_env::NetError) -> bool {
+    // The error's kind is that of a timeout, because other callers treat the two alike.
+    let refused = quinn::TransportErrorCode::CONNECTION_REFUSED;
+    error.detail.contains(&refused.to_string())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -91,12 +99,4 @@ mod tests {
         assert_eq!(class(0), None);
         assert_eq!(class(u64::MAX), None);
     }
-}
-
-/// Returns whether a dial failed because the listener answered that it has too many handshakes.
-#[must_use]
-pub fn is_at_capacity(error: &hadal_env::NetError) -> bool {
-    // The error's kind is that of a timeout, because other callers treat the two alike.
-    let refused = quinn::TransportErrorCode::CONNECTION_REFUSED;
-    error.detail.contains(&refused.to_string())
 }
