@@ -22,7 +22,13 @@ use target::Target;
 #[ignore = "needs the MIT KDC and curl"]
 fn attacks_are_refused_and_audited() {
     let rule = "[{ name = 'alice', hosts = ['*'], users = ['bob'] }]";
-    let target = Target::start(1, &[("HADAL_HADOOP__PROXY_USERS", rule)]);
+    let target = Target::start(
+        1,
+        &[
+            ("HADAL_HADOOP__PROXY_USERS", rule),
+            ("HADAL_HADOOP__LOGINS_MAX", "4096"),
+        ],
+    );
     logins::no_credentials(&target);
     web::anonymous_requests(&target);
     logins::downgrades(&target);
