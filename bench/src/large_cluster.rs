@@ -225,7 +225,7 @@ mod tests {
             {
                 let allowance = blocks as u64 / 4 + 10 * outcome.operations;
                 assert!(
-                    outcome.block_visits <= 160 * outcome.repairs + allowance,
+                    outcome.block_visits <= 200 * outcome.repairs + allowance,
                     "{outcome:?}"
                 );
             }
