@@ -3,10 +3,10 @@
 use super::scene::{Plan, Scene, block, claim, content, pool_of};
 use hadal_env::{Disk, Env, File, OpenOptions};
 use hadal_proto::admin::{Request, Response};
-use hadal_proto::datanode::Action;
+use hadal_proto::datanode::{Action, RolledBack};
 use hadal_proto::frame::FrameKind;
 use hadal_proto::transfer::{self, WriteStage};
-use hadal_types::{GenerationStamp, HaState};
+use hadal_types::{GenerationStamp, HaState, TxId};
 use sim::{Crash, FaultRates, Hang, SimDisk};
 use std::cell::RefCell;
 use std::path::{Path, PathBuf};
@@ -299,6 +299,34 @@ fn newer_replica_wins_when_a_disk_returns() {
             }
             host.restart();
             host.wait(2);
+        }
+    }
+}
+
+#[test]
+fn disk_that_missed_a_rollback_displaces_no_valid_replica() {
+    // Stamps 3 and 4 were abandoned.
+    for (returning, present, expected) in [(3, 2, 2), (4, 2, 2), (2, 1, 2), (5, 2, 5)] {
+        let host = Host::start(Plan::new(1));
+        for (dir, stamp) in [("/a", returning), ("/b", present)] {
+            host.reconfigure(&[dir]).unwrap();
+            for id in [1, 2] {
+                host.scene.put(block(id, stamp, 0), &data(id), &[0]);
+            }
+        }
+        let namenode = &host.scene.namenodes[0];
+        namenode.rolled_back.set(Some(RolledBack {
+            upgrade: TxId(50),
+            last_stamp: GenerationStamp(2),
+            last_abandoned_stamp: GenerationStamp(4),
+        }));
+        namenode.queue_command("dn1", 1, 1, Action::Register);
+        host.wait(5);
+        host.reconfigure(&["/a", "/b"]).unwrap();
+        for id in [1, 2] {
+            let replica = host.scene.replica(0, id).unwrap();
+            assert_eq!(replica.block.generation_stamp.0, expected);
+            assert_eq!(host.scene.read(0, id), Ok(data(id)));
         }
     }
 }

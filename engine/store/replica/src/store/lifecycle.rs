@@ -16,8 +16,9 @@ use crate::volume::{Volume, VolumeParts};
 use crate::{ReplicaStore, StartupReport, StoreError, StoreIdentity, StoreOptions, VolumeSpec};
 use futures_util::future::join_all;
 use hadal_env::Disk;
-use hadal_types::{ReplicaState, StorageUuid, shard_of, unmix};
+use hadal_types::{GenerationStamp, ReplicaState, StorageUuid, shard_of, unmix};
 use std::cell::RefCell;
+use std::ops::RangeInclusive;
 use std::rc::Rc;
 
 /// One shard's part of a store, as plain data that can be sent between threads.
@@ -114,6 +115,24 @@ impl<D: Disk> ReplicaStore<D> {
         store
     }
 
+    /// Records the generation stamps that a rollback abandoned. In later calls to [`Self::merge`],
+    /// a replica with such a stamp does not displace one from the namespace's own history.
+    pub fn note_abandoned(&self, stamps: RangeInclusive<GenerationStamp>) {
+        let mut abandoned = self.inner.abandoned.borrow_mut();
+        if !abandoned.contains(&stamps) {
+            abandoned.push(stamps);
+        }
+    }
+
+    fn displaces(&self, joining: &Replica<D>, listed: &Replica<D>) -> bool {
+        let abandoned = self.inner.abandoned.borrow();
+        let is_abandoned = |stamp: GenerationStamp| abandoned.iter().any(|it| it.contains(&stamp));
+        let is_protected = is_abandoned(joining.stamp())
+            && !is_abandoned(listed.stamp())
+            && listed.state() != ReplicaState::Temporary;
+        !is_protected && is_better(joining, listed)
+    }
+
     /// Takes over the volumes of `other`, which must be an unused store for the same shard. This
     /// store may be in use. If both have a replica of a block, the better one stays.
     ///
@@ -131,7 +150,7 @@ impl<D: Disk> ReplicaStore<D> {
         let mut pairs = Vec::new();
         for mut loser in map.absorb(other.map.replace(ReplicaMap::new(Vec::new(), 0))) {
             let mut winner = map.get(loser.id).expect("a duplicate has a counterpart");
-            if is_better(&loser, &winner) {
+            if self.displaces(&loser, &winner) {
                 std::mem::swap(&mut winner, &mut loser);
                 loser.take_over();
                 map.insert(winner.clone());

@@ -67,6 +67,8 @@ pub(crate) struct Inner<D: Disk> {
     pub(crate) moving: RefCell<BTreeSet<BlockId>>,
     /// The blocks that have a duplicate outside the map, each with the duplicate's storage.
     duplicates: RefCell<BTreeSet<(BlockId, StorageUuid)>>,
+    /// The generation stamps of upgrades that were rolled back, with one range per rollback.
+    abandoned: RefCell<Vec<RangeInclusive<GenerationStamp>>>,
 }
 
 impl<D: Disk> Inner<D> {
@@ -89,6 +91,7 @@ impl<D: Disk> ReplicaStore<D> {
                 map: RefCell::new(ReplicaMap::new(volumes.clone(), options.cached_replicas)),
                 volumes: RefCell::new(volumes),
                 duplicates: RefCell::default(),
+                abandoned: RefCell::default(),
                 options,
                 counters,
                 next_instance: Cell::new(1),

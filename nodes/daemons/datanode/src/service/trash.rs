@@ -35,6 +35,15 @@ pub(crate) async fn restore_from_trash<E: Env>(
     let Ok(store) = service.store() else {
         return;
     };
+    for rollback in rolled_back {
+        // A disk that missed the rollback may join later.
+        let stamps = rollback.last_stamp.next()..=rollback.last_abandoned_stamp;
+        service.on_each(move |shard| {
+            if let Ok(store) = shard.store() {
+                store.note_abandoned(stamps.clone());
+            }
+        });
+    }
     // Take the lock so that the other actors also wait for the restore before they report.
     // Reporting too early could lose data: once all DataNodes have reported, a NameNode abandons
     // the last block of an open file if no DataNode has a replica.
