@@ -52,7 +52,7 @@ pub use replica::names::meta_path;
 pub use space::DiskSpace;
 pub use store::ReplicaStore;
 pub use store::directory::DirectoryFindings;
-pub use store::lifecycle::StorePart;
+pub use store::lifecycle::{Merged, StorePart};
 pub use store::reader::ReplicaReader;
 pub use store::relocate::ReplicaMove;
 pub use store::upkeep::UPKEEP_INTERVAL_MS;

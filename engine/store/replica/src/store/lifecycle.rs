@@ -32,6 +32,16 @@ pub struct StorePart {
     next_instance: u64,
 }
 
+/// The outcome of [`ReplicaStore::merge`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Merged {
+    /// The number of blocks that both stores had.
+    pub duplicates: usize,
+    /// How many duplicates returned to the map because the preferred replica was lost or could not
+    /// be synced. Block reports that were built in the meantime omit them.
+    pub reinstated: usize,
+}
+
 /// Returns the lowest key that belongs to `shard` or a later shard. A key's top byte selects its
 /// partition, and shards own consecutive partitions.
 fn first_key(shard: u16, shards: u16) -> Option<u64> {
@@ -71,8 +81,8 @@ impl<D: Disk> ReplicaStore<D> {
             let counters = store.inner.counters.clone();
             match Volume::open(&disk, spec, &identity, options, counters).await {
                 Ok(volume) => {
-                    let removed = store.merge(Self::recover(volume, &report).await).await;
-                    report.borrow_mut().removed += removed;
+                    let merged = store.merge(Self::recover(volume, &report).await).await;
+                    report.borrow_mut().removed += merged.duplicates;
                 }
                 Err(error) => report.borrow_mut().failed.push((spec.dir.clone(), error)),
             }
@@ -138,7 +148,7 @@ impl<D: Disk> ReplicaStore<D> {
     ///
     /// The replicas are available as soon as this function returns. The future removes the
     /// duplicates and counts them. It can wait for any volume, and must not be canceled.
-    pub fn merge(&self, other: Self) -> impl Future<Output = usize> + use<D> {
+    pub fn merge(&self, other: Self) -> impl Future<Output = Merged> + use<D> {
         self.forget_failed();
         other.forget_failed();
         let (inner, other) = (&self.inner, &other.inner);
@@ -163,15 +173,24 @@ impl<D: Disk> ReplicaStore<D> {
         }
         let store = self.clone();
         async move {
-            let count = pairs.len();
+            let duplicates = pairs.len();
+            let mut reinstated = 0;
             for (winner, loser) in pairs {
-                store.remove_duplicate(winner, loser).await;
+                reinstated += usize::from(store.remove_duplicate(winner, loser).await);
             }
-            count
+            Merged {
+                duplicates,
+                reinstated,
+            }
         }
     }
 
-    async fn remove_duplicate(&self, mut winner: Rc<Replica<D>>, mut loser: Rc<Replica<D>>) {
+    /// Returns whether `loser` took the place of `winner` instead of being removed.
+    async fn remove_duplicate(
+        &self,
+        mut winner: Rc<Replica<D>>,
+        mut loser: Rc<Replica<D>>,
+    ) -> bool {
         let duplicates = &self.inner.duplicates;
         let key = |replica: &Replica<D>| (replica.id, replica.volume.storage);
         // The winner may be a copy that exists only in the page cache.
@@ -192,7 +211,9 @@ impl<D: Disk> ReplicaStore<D> {
                 .on_failed_volumes
                 .contains(&winner.id),
         };
-        if is_needed && loser.state() != ReplicaState::Temporary && loser.check_present().is_ok() {
+        let is_reinstated =
+            is_needed && loser.state() != ReplicaState::Temporary && loser.check_present().is_ok();
+        if is_reinstated {
             duplicates.borrow_mut().remove(&key(&loser));
             duplicates.borrow_mut().insert(key(&winner));
             std::mem::swap(&mut winner, &mut loser);
@@ -203,6 +224,7 @@ impl<D: Disk> ReplicaStore<D> {
             Err(error) => loser.volume.fail(&error),
         }
         duplicates.borrow_mut().remove(&key(&loser));
+        is_reinstated
     }
 
     /// Takes a volume out of service and closes this shard's files on it, so that its disk can be

@@ -231,7 +231,7 @@ fn restored_replica_is_not_removed_in_place_of_a_duplicate() {
         let foreign = [gs(11)..=gs(90)];
         let removal = store.merge(late);
         store.restore_from_trash(UPGRADE, &foreign, gs(90)).await;
-        assert_eq!(removal.await, 1);
+        assert_eq!(removal.await.duplicates, 1);
         store.restore_from_trash(UPGRADE, &foreign, gs(90)).await;
         assert_eq!(read_all(&store, 1).await, Ok(data));
     });
@@ -255,7 +255,9 @@ fn duplicate_survives_the_failure_of_the_winner_but_not_its_deletion() {
                 let deleted = store.delete(id(1), gs(stamp)).await.unwrap();
                 store.collect(deleted).await.unwrap();
             }
-            assert_eq!(removal.await, 1);
+            let merged = removal.await;
+            assert_eq!(merged.duplicates, 1);
+            assert_eq!(merged.reinstated, usize::from(has_failed));
             assert_eq!(state(&store, 1).is_some(), has_failed, "stamp {stamp}");
         });
     }

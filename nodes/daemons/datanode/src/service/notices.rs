@@ -55,6 +55,7 @@ fn handle<E: Env>(service: &Rc<BlockPoolService<E>>, notice: Notice) {
             });
         }
         Notice::VolumesSuspected => service.volumes_suspected.notify(),
+        Notice::Reinstated => service.each_actor(hadal_blockpool::Actor::report_now),
         Notice::ForActive { request, answer } => {
             // The requester may have stopped waiting, so errors from sending these replies are
             // ignored.

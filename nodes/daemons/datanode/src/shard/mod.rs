@@ -182,8 +182,13 @@ impl<E: Env> Shard<E> {
         if self.is_scanning.get() {
             scanner::scan(self, &volume);
         }
+        let notices = self.notices.clone();
         self.env.spawn("datanode duplicates", async move {
-            if let count @ 1.. = removal.await {
+            let merged = removal.await;
+            if merged.reinstated > 0 {
+                notices.send(Notice::Reinstated);
+            }
+            if let count @ 1.. = merged.duplicates {
                 tracing::info!(
                     "{count} blocks in {} were on another volume too",
                     volume.dir.display()

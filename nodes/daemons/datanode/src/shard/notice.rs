@@ -59,6 +59,9 @@ pub(crate) enum Notice {
     ReadSource { source: Block, parts: PartSender },
     /// An operation failed in a way that suggests a volume failure.
     VolumesSuspected,
+    /// Duplicates that awaited removal are back in service. This takes a full block report, because
+    /// an incremental one cannot describe a replica that is waiting for recovery.
+    Reinstated,
     /// A request for the currently active NameNode. The reply is an error if there is no active
     /// NameNode or the request is rejected.
     ForActive {
