@@ -225,3 +225,23 @@ fn checkpoint_never_overtakes_the_rollback_image() {
     cluster.until("an image is saved", |it| !it.images(0).is_empty());
     assert!(cluster.stats(0).has_rollback_image);
 }
+
+/// The standby fails twice to save its rollback image, and is offered an image before it retries.
+#[test]
+fn upload_never_overtakes_the_rollback_image() {
+    let setup = pair().tune_namenode(|config| config.checkpoint.enabled = false);
+    let cluster = Cluster::start(3, &setup);
+    let active = cluster.elected();
+    let standby = 1 - active;
+    cluster.mkdirs("/first");
+    let disk = cluster.world.disk_of(cluster.namenodes[standby]);
+    disk.set_capacity(0);
+    let action = UpgradeAction::Prepare;
+    cluster
+        .send_admin(active, Request::RollingUpgrade { action })
+        .unwrap();
+    cluster.world.run_for(Duration::from_secs(35));
+    disk.set_capacity(1 << 40);
+    cluster.until("an image is received", |it| !it.images(standby).is_empty());
+    assert!(cluster.stats(standby).has_rollback_image);
+}

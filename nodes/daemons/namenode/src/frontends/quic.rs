@@ -386,7 +386,8 @@ fn serve<E: Env>(node: &Rc<Node<E>>, shard: u16, stream: PeerStream<NetConn<E>>)
         }),
         Stream::ImageUpload(stream) => env.spawn("namenode image arrives", async move {
             let images = Rc::clone(&node.images);
-            let received = upload::receive(images, stream, peer.role).await;
+            let is_pending = node.upgrade.snapshot.borrow().is_some();
+            let received = upload::receive(images, stream, peer.role, is_pending).await;
             let mut slot = node.namesystem.borrow_mut();
             if let Some((txid, namesystem)) = received.zip(slot.as_mut()) {
                 namesystem.set_last_checkpoint(txid);

@@ -21,7 +21,7 @@ const RESPONSE_TIMEOUT_MS: u64 = 30_000;
 /// The timeout for the receiver's last ack, which is sent after it has read back and synced the
 /// image.
 const PUBLISH_WAIT_MS: u64 = 600_000;
-/// How long a sender should wait before retrying while another image is being received.
+/// How long a sender should wait before retrying while another image is being received or saved.
 const BUSY_MS: u64 = 1_000;
 
 /// Uploads image `txid` to another NameNode. Stops shortly after `stop` returns true, for example
@@ -141,11 +141,12 @@ pub(crate) async fn receive<E: Env, C: Conn>(
     images: Rc<Images<E>>,
     stream: AppendReceiver<C>,
     role: Role,
+    is_rollback_image_pending: bool,
 ) -> Option<TxId> {
     let header = stream.header::<PutImage>();
     let (mut frames, mut acks) = stream.into_parts();
     let admitted = match header {
-        Ok(header) => admit(&images, &header, role).await,
+        Ok(header) => admit(&images, &header, role, is_rollback_image_pending).await,
         Err(error) => Err(Fault::new(FaultClass::BadRequest, error.to_string())),
     };
     let mut incoming = match admitted {
@@ -189,6 +190,7 @@ async fn admit<E: Env>(
     images: &Rc<Images<E>>,
     header: &PutImage,
     role: Role,
+    is_rollback_image_pending: bool,
 ) -> Result<IncomingUpload<E>, Fault> {
     if role != Role::Namenode {
         return Err(Fault::new(
@@ -228,6 +230,11 @@ async fn admit<E: Env>(
             let reason = "another image was received too recently";
             return Err(Fault::new(FaultClass::Busy, reason).with_value(ms));
         }
+    }
+    // A restart from a newer image would not replay the edit that starts the upgrade.
+    if is_rollback_image_pending {
+        let reason = "the rollback image must be saved first";
+        return Err(Fault::new(FaultClass::Busy, reason).with_value(BUSY_MS));
     }
     if images.receiving.replace(true) {
         let reason = "another image is being received";
