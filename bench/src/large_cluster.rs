@@ -193,7 +193,9 @@ mod tests {
         "namenode.lease_soft_limit=8s",
         "namenode.lease_hard_limit=8s",
         "namenode.checkpoint_check_period=500ms",
-        "namenode.checkpoint_txns=3000",
+        // A checkpoint visits every block, so the probe's edits must not trigger one during an
+        // event with few repairs.
+        "namenode.checkpoint_txns=12000",
         "ha.lease_ttl=3s",
         "ha.renew_interval=200ms",
     ];
