@@ -218,8 +218,17 @@ impl Testbed {
 
     pub(super) async fn fail_over(&self) -> Result<()> {
         let (from, _) = self.active().await?;
-        self.hadal(&["haadmin", "-failover", NAMENODES[from], NAMENODES[1 - from]])
-            .await?;
+        let command = ["haadmin", "-failover", NAMENODES[from], NAMENODES[1 - from]];
+        let started = Instant::now();
+        while let Err(error) = self.hadal(&command).await {
+            // The standby may lag after a burst of work. This refusal changes nothing.
+            let is_early = format!("{error:#}").contains("is not ready to become active");
+            if !is_early || started.elapsed() > harness::WAIT_LIMIT {
+                return Err(error);
+            }
+            self.progress(&format!("retrying: {error:#}"));
+            sleep(POLL).await;
+        }
         self.await_successor(from).await.map(drop)
     }
 
