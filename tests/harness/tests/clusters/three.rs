@@ -141,8 +141,7 @@ fn wiped_journalnode_rejoins_the_quorum(cluster: &TestCluster, load: &Load<'_>) 
     cluster.start_node("jn1");
 }
 
-/// Checks that every NameNode has images. The active NameNode does not create any, so its images
-/// must be exact copies of a standby's.
+/// Checks that every NameNode has images, and that the active has an exact copy of a standby's.
 fn images_reach_all_namenodes(cluster: &TestCluster, active: &str) {
     eventually("the active NameNode has a standby's image", || {
         // The load has stopped, so generate an edit to trigger the next checkpoint.
@@ -150,19 +149,18 @@ fn images_reach_all_namenodes(cluster: &TestCluster, active: &str) {
         let all = NAMENODES.map(|id| (id, images(cluster, id)));
         let at_active = images(cluster, active);
         let all_have_images = all.iter().all(|(_, images)| !images.is_empty());
-        let shared = at_active.iter().find_map(|(name, path)| {
+        // NameNodes that save at the same txid may know different block locations, so an image
+        // with the same name is not necessarily the original.
+        let is_shared = at_active.iter().any(|(name, path)| {
             let others = all.iter().filter(|(id, _)| *id != active);
-            let standby_copy = others.filter_map(|(_, images)| images.get(name)).next()?;
+            let mut candidates = others.filter_map(|(_, images)| images.get(name));
             // Either file may have just been replaced by a newer image.
-            Some(std::fs::read(path).ok()? == std::fs::read(standby_copy).ok()?)
+            let bytes = std::fs::read(path).ok();
+            bytes.is_some() && candidates.any(|it| std::fs::read(it).ok() == bytes)
         });
-        match (all_have_images, shared) {
-            (true, Some(equal)) => {
-                assert!(equal, "the image differs from the standby's original");
-                Ok(())
-            }
-            _ => Err(format!("{all:?}")),
-        }
+        (all_have_images && is_shared)
+            .then_some(())
+            .ok_or_else(|| format!("{all:?}"))
     });
 }
 
