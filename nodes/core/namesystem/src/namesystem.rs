@@ -6,6 +6,7 @@ mod holders;
 mod resume;
 mod role;
 mod timers;
+mod unconfirmed;
 
 pub use admin::MemoryEstimate;
 
@@ -29,6 +30,7 @@ use hadal_namespace::tree::Tree;
 use hadal_proto::edit::Edit;
 use hadal_types::{Epoch, FormatVersion, HaState, InodeId, Tick, TxId};
 use holders::Holders;
+use unconfirmed::UnconfirmedSearch;
 
 /// A NameNode's namespace: the tree, leases, retry cache, edits and commit barrier, layered on the
 /// block manager. See the crate documentation for how to drive it.
@@ -47,8 +49,7 @@ pub struct Namesystem {
     /// Whether the block manager has yet to learn about the image's groups.
     has_unannounced_groups: bool,
     has_caught_up: bool,
-    /// The earliest time for the next [`State::excuse_unconfirmed_blocks`].
-    next_excuse: Tick,
+    unconfirmed_search: UnconfirmedSearch,
     /// The number of evictions from the retry cache that the driver knows about.
     reported_evictions: u64,
     last_checkpoint: TxId,
@@ -133,7 +134,7 @@ impl Namesystem {
             holders: Holders::default(),
             has_unannounced_groups: !state.tree().groups().is_empty(),
             has_caught_up: false,
-            next_excuse: Tick::default(),
+            unconfirmed_search: UnconfirmedSearch::default(),
             reported_evictions: 0,
             last_checkpoint: state.counters().txid,
             format_limit: config.formats.newest,

@@ -147,26 +147,32 @@ impl BlockManager {
         counters.safe < counters.complete
     }
 
+    /// Returns whether startup safe mode is waiting although every live DataNode has reported, and
+    /// excusing up to `count_max` blocks could be enough to end it.
+    #[must_use]
+    pub fn is_worth_excusing(&self, count_max: u64) -> bool {
+        let progress = self.reader().progress();
+        let lacking = progress.lacking(self.status.config());
+        // After an import, blocks beyond the threshold can still save the extension.
+        let can_help =
+            (1..=count_max).contains(&lacking) || self.status.import_is(ImportPhase::Open);
+        self.status.safe_mode().is_startup()
+            && can_help
+            && progress.safe < progress.total
+            && progress.live > 0
+            && self.nodes.unreported() == 0
+    }
+
     /// Lets startup safe mode end without the `unconfirmed` blocks, which writers have committed
-    /// but may never have written. Call this periodically. The blocks are examined only if safe
-    /// mode is waiting although every live DataNode has reported, and `count_max`, an upper bound
-    /// on their number, would be enough.
+    /// but may never have written. Call this periodically. The blocks are examined only if
+    /// [`Self::is_worth_excusing`] holds for `count_max`, an upper bound on their number.
     pub fn excuse_from_safe_mode(
         &mut self,
         count_max: u64,
         unconfirmed: impl Iterator<Item = BlockId>,
     ) {
-        let mut progress = self.reader().progress();
-        let lacking = progress.lacking(self.status.config());
-        // After an import, blocks beyond the threshold can still save the extension.
-        let can_help =
-            (1..=count_max).contains(&lacking) || self.status.import_is(ImportPhase::Open);
-        if self.status.safe_mode().is_startup()
-            && can_help
-            && progress.safe < progress.total
-            && progress.live > 0
-            && self.nodes.unreported() == 0
-        {
+        if self.is_worth_excusing(count_max) {
+            let mut progress = self.reader().progress();
             progress.safe += unconfirmed.filter(|it| self.is_awaited(*it)).count() as u64;
             self.editor().advance_safe_mode(progress);
         }

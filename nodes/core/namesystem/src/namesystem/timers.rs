@@ -9,6 +9,7 @@ use hadal_types::Tick;
 enum Timer {
     PolicyWalk,
     Blocks,
+    UnconfirmedBlocks,
     Walks,
     Trash,
     Reclaim,
@@ -24,9 +25,10 @@ enum Timer {
 impl Timer {
     /// Every timer, in the order in which they fire. The policy walk comes first, because it may
     /// have to pause the block manager's moves.
-    const ALL: [Self; 12] = [
+    const ALL: [Self; 13] = [
         Self::PolicyWalk,
         Self::Blocks,
+        Self::UnconfirmedBlocks,
         Self::Walks,
         Self::Trash,
         Self::Reclaim,
@@ -43,6 +45,7 @@ impl Timer {
         match self {
             Self::PolicyWalk => "storage policy walk",
             Self::Blocks => "block manager jobs",
+            Self::UnconfirmedBlocks => "unconfirmed blocks",
             Self::Walks => "finished walks",
             Self::Trash => "trash emptier",
             Self::Reclaim => "reclaiming deleted files",
@@ -100,6 +103,7 @@ impl Namesystem {
         match timer {
             Timer::PolicyWalk => backlog.policy_walk.poll_timeout(),
             Timer::Blocks => self.blocks.poll_timeout(),
+            Timer::UnconfirmedBlocks => self.unconfirmed_search.deadline(),
             Timer::Walks => self.parked.walks.poll_timeout(),
             Timer::Trash => jobs.trash.deadline(ns),
             Timer::Reclaim => reclaim_deadline(ns, backlog),
@@ -123,10 +127,13 @@ impl Namesystem {
             Timer::Blocks => {
                 self.blocks.expire_discarded_metadata(wall_ms);
                 self.blocks.handle_timeout(now);
-                if now >= self.next_excuse {
-                    self.next_excuse = now.after_ms(self.config.lease_check_ms);
-                    self.state.excuse_unconfirmed_blocks(&mut self.blocks);
-                }
+                self.unconfirmed_search
+                    .start_if_due(now, self.config.lease_check_ms);
+            }
+            Timer::UnconfirmedBlocks => {
+                let files_max = usize::try_from(self.config.inodes_per_step).unwrap_or(usize::MAX);
+                self.unconfirmed_search
+                    .step(&self.state, &mut self.blocks, files_max);
             }
             Timer::Walks => self.finish_walks(now, wall_ms),
             Timer::Trash => jobs.trash.step(&mut tx),

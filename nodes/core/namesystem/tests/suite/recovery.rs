@@ -197,6 +197,43 @@ fn unwritten_blocks_of_recovered_files_do_not_prolong_safe_mode() {
     assert!(leaves_safe_mode(&world, &[]));
 }
 
+#[test]
+fn safe_mode_searches_open_files_in_steps_and_counts_no_block_twice() {
+    let (mut world, mut nodes) = cluster();
+    let mut unconfirmed = Vec::new();
+    for file in 0..40 {
+        let path = format!("/open{file}");
+        let inode = open_replicated(&mut world, &path);
+        let first = with_length(expect_block(world.ok(add(&path, inode, None))).block, BLOCK);
+        world.ok(add(&path, inode, Some(first)));
+        unconfirmed.push(first);
+    }
+    // The threshold tolerates the loss of only one of these.
+    let written = ["/a", "/b"].map(|path| {
+        let inode = open_replicated(&mut world, path);
+        let block = with_length(expect_block(world.ok(add(path, inode, None))).block, BLOCK);
+        report_received(&mut world, &mut nodes, block);
+        assert_eq!(world.ok(complete(path, inode, Some(block))), YES);
+        block
+    });
+    let mut world = World::standby(reload(&world.ns));
+    let mut node = Node::register(1, &mut world);
+    world.now = world.now.after_ms(5_000);
+    world.ns.handle_timeout(world.now, world.wall_ms);
+    node.reports(&mut world, ChangeKind::Received, unconfirmed[0]);
+    let mut steps = 1;
+    while world.ns.poll_timeout().is_some_and(|due| due <= world.now) {
+        world.ns.handle_timeout(world.now, world.wall_ms);
+        steps += 1;
+    }
+    assert!(steps >= 40 / world.ns.config().inodes_per_step, "{steps}");
+    let message = world.ns.blocks().safe_mode_summary();
+    assert!(message.contains("once the thresholds"), "{message}");
+    node.reports(&mut world, ChangeKind::Received, written[0]);
+    world.advance(60_000);
+    assert!(!world.ns.in_safe_mode());
+}
+
 /// A file can be recovered even if all replicas of an earlier, complete block are lost.
 #[test]
 fn lost_complete_blocks_do_not_block_lease_recovery() {
