@@ -282,6 +282,9 @@ section! {
         pub safe_mode_extension: Duration = Duration(30_000),
         /// Maximum number of concurrent block reports. Up to 64 small storages share one slot.
         pub report_slots: usize = 6,
+        /// Maximum number of replica reports that a standby queues until it has applied their
+        /// edits. A DataNode whose report exceeds the limit must register and report again.
+        pub max_queued_reports: usize = 1_000_000,
         /// Maximum number of edit batches that can be awaiting acknowledgment from the
         /// JournalNodes.
         pub batches_in_flight: usize = 4,

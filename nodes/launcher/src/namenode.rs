@@ -101,6 +101,7 @@ fn block_config(config: &Config) -> BlockConfig {
         max_transfers_hard: section.max_transfers.saturating_mul(2),
         move_reserve_percent: section.move_reserve_percent,
         report_slots: section.report_slots,
+        queued_reports_max: section.max_queued_reports,
         safe_mode_threshold: section.safe_mode_threshold,
         safe_mode_min_datanodes: section.safe_mode_min_datanodes,
         safe_mode_extension_ms: section.safe_mode_extension.0,

@@ -375,6 +375,7 @@ impl Namesystem {
                 BlockEvent::Registered { .. } => {
                     self.backlog.lease_monitor.wake_all();
                 }
+                BlockEvent::ReportsDropped { .. } => self.limit_reached(Limit::QueuedReports, 1),
                 _ => {}
             }
             self.event(Event::Block(event));

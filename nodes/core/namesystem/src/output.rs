@@ -123,4 +123,6 @@ pub enum Limit {
     WaitingCalls,
     /// A call could not wait for a tree walk or for the restore of a converted group.
     LongCalls,
+    /// A standby dropped a DataNode's reports, because too many were waiting for edits.
+    QueuedReports,
 }

@@ -357,6 +357,28 @@ fn early_evictions_from_the_retry_cache_are_reported_once() {
     assert_eq!(world.ns.namenode_stats().retry_cache_entries, 2);
 }
 
+#[test]
+fn overflow_of_the_report_queue_is_reported() {
+    let (mut active, _nodes) = cluster();
+    let inode = active.open("/f");
+    let block = expect_block(active.ok(add("/f", inode, None))).block;
+    let small_queue = hadal_blocks::BlockConfig {
+        queued_reports_max: 1,
+        ..hadal_blocks::BlockConfig::default()
+    };
+    let mut world = World::standby(hadal_namesystem::Namesystem::format(
+        config(),
+        small_queue,
+        1,
+    ));
+    world.ns.start(world.now);
+    let mut node = Node::register(1, &mut world);
+    node.reports(&mut world, ChangeKind::Receiving, block);
+    assert_eq!(limits_reached(&world), []);
+    node.reports(&mut world, ChangeKind::Received, block);
+    assert_eq!(limits_reached(&world), [(Limit::QueuedReports, 1)]);
+}
+
 fn limits_reached(world: &World) -> Vec<(Limit, u64)> {
     let reached = world.events.iter().filter_map(|event| match event {
         Event::LimitReached { limit, count } => Some((*limit, *count)),

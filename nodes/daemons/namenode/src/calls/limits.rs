@@ -8,11 +8,12 @@ use std::cell::Cell;
 /// The minimum time between two log lines about one limit.
 const LOG_INTERVAL_MS: u64 = 60_000;
 
-const ALL: [Limit; 4] = [
+const ALL: [Limit; 5] = [
     Limit::BlocksPerFile,
     Limit::RetryCache,
     Limit::WaitingCalls,
     Limit::LongCalls,
+    Limit::QueuedReports,
 ];
 
 /// Returns a limit's label in metrics, and its log message.
@@ -37,6 +38,11 @@ fn describe(limit: Limit) -> (&'static str, &'static str) {
             "long_calls",
             "calls must retry because too many are queued for large directories, converted files \
              or DataNode reports; make fewer such calls at a time",
+        ),
+        Limit::QueuedReports => (
+            "queued_reports",
+            "DataNodes must report again because too many replica reports are waiting for edits; \
+             check why this NameNode lags behind the journal, or raise namenode.max_queued_reports",
         ),
     }
 }

@@ -238,7 +238,7 @@ fn log_block_event(event: &BlockEvent) {
         }
         BlockEvent::ReportsDropped { name } => {
             tracing::info!(
-                "dropped reports from DataNode {name} because a limit was reached; it will register and report again"
+                "dropped reports from DataNode {name} because namenode.max_queued_reports was reached; it will register and report again"
             );
         }
     }
