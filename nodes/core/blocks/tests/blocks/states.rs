@@ -212,3 +212,17 @@ fn former_active_accepts_the_recovery_of_a_block_that_it_had_completed() {
     w.m.become_active(w.now, hadal_types::Epoch(9));
     assert_eq!((w.live(open.id), w.m.stats().corrupt), (1, 0));
 }
+
+#[test]
+fn no_event_is_lost_in_a_burst() {
+    let mut w = World::active(config(), &[RACK]);
+    for _ in 0..10_000 {
+        let done = with_length(w.allocate(1), 64);
+        let txid = w.next_txid();
+        w.m.committed(txid, done);
+        w.received(0, done);
+    }
+    let events = std::iter::from_fn(|| w.m.poll_event());
+    let completed = events.filter(|it| matches!(it, BlockEvent::Completed { .. }));
+    assert_eq!(completed.count(), 10_000);
+}
