@@ -101,16 +101,19 @@ fn samples_match_their_manifests_and_roll_back_unchanged() {
 fn import_works_without_io_uring_and_with_little_locked_memory() {
     let _turn = take_turn();
     let cluster = unpack("a", 1);
+    // The sample has a corrupt replica on dn1, and a missing one on dn2.
     let verify = format!(
         "hadal --config '{}' import verify",
-        cluster.config_file("dn1").display()
+        cluster.config_file("dn3").display()
     );
     crate::platforms::on_linux_4_18(|| {
         cluster.up().ok();
         assert_matches_manifest(&cluster, "a");
         cluster.script(&verify).ok();
     });
-    let damage = "block=$(find hdfs/dn1 -path '*finalized*' -name 'blk_*[0-9]' -size +8 | head -1)
+    // Otherwise, the block scanner could have the damaged replica deleted first.
+    cluster.kill_node("dn3");
+    let damage = "block=$(find hdfs/dn3 -name blk_1073741896)
         echo damaged | dd of=$block bs=1 seek=2000 conv=notrunc";
     cluster.script(damage).ok();
     let output = cluster.script(&format!("ulimit -l 64; {verify} 2>&1"));
