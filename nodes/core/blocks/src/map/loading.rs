@@ -174,19 +174,48 @@ pub struct Sorting {
 #[derive(Debug)]
 pub struct Sorted {
     partition: Box<Partition>,
-    /// Each remembered location with its image index, by key.
-    locations: Vec<(Location, u32)>,
+    /// The remembered locations, by image index and then by key.
+    locations: Vec<Location>,
+    /// Where the locations of each image index end.
+    ends: Vec<usize>,
 }
 
 impl Sorting {
     /// Sorts the blocks.
     #[must_use]
     pub fn run(mut self) -> Sorted {
+        // Appending locations one by one to tens of thousands of lists would miss the cache every
+        // time, and on the thread that collects all partitions. So group them here.
+        let by_key = self.partition.unstage();
+        let mut ends = count_indices(by_key.iter().map(|it| it.1));
+        let mut total = 0;
+        for end in &mut ends {
+            total += core::mem::replace(end, total);
+        }
+        let mut locations = alloc::vec![Location::default(); total];
+        for (location, image_index) in by_key {
+            let end = &mut ends[image_index as usize];
+            locations[*end] = location;
+            *end += 1;
+        }
         Sorted {
-            locations: self.partition.unstage(),
             partition: self.partition,
+            locations,
+            ends,
         }
     }
+}
+
+/// Returns how often each image index occurs, up to the highest one.
+fn count_indices(indices: impl Iterator<Item = u32>) -> Vec<usize> {
+    let mut counts = Vec::new();
+    indices.map(|it| it as usize).for_each(|at| {
+        if counts.len() <= at {
+            counts.resize(at + 1, 0);
+        }
+        counts[at] += 1;
+    });
+    counts
 }
 
 impl BlockMap {
@@ -274,8 +303,10 @@ impl BlockMap {
             // The lists must not change once reports may have referred to their positions.
             return;
         }
-        for (location, image_index) in sorted.locations {
-            self.remembered[image_index as usize].keys.push(location);
+        let mut start = 0;
+        for (list, end) in self.remembered.iter_mut().zip(sorted.ends) {
+            list.keys.extend_from_slice(&sorted.locations[start..end]);
+            start = end;
         }
         if self.partitions_out == 0 {
             // This is cheap, because the partitions usually return in order.
@@ -288,18 +319,10 @@ impl BlockMap {
 
     /// Sizes the lists exactly, because they add to the peak of the NameNode's memory use.
     fn reserve_remembered(&mut self) {
-        let mut counts = alloc::vec![0; self.remembered.len()];
-        let all = self
-            .partitions
-            .iter()
-            .flat_map(|it| it.table.staged_locations());
-        all.map(|it| it as usize).for_each(|at| {
-            if counts.len() <= at {
-                counts.resize(at + 1, 0);
-            }
-            counts[at] += 1;
-        });
-        self.remembered.resize_with(counts.len(), Default::default);
+        let tables = self.partitions.iter().map(|it| &it.table);
+        let counts = count_indices(tables.flat_map(|it| it.staged_locations()));
+        let lists = counts.len().max(self.remembered.len());
+        self.remembered.resize_with(lists, Default::default);
         for (list, count) in self.remembered.iter_mut().zip(counts) {
             list.keys.reserve_exact(count);
         }

@@ -24,7 +24,7 @@ use core::ops::Range;
 use hadal_types::{Digest, ReplicaState};
 
 /// A block that is remembered on a storage.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 #[repr(C, packed)]
 pub(super) struct Location {
     pub(super) key: u64,
