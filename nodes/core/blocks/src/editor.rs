@@ -322,6 +322,11 @@ impl<'a> Editor<'a> {
         }
     }
 
+    /// Prolongs the safe mode extension, in case other storages are still waiting to report.
+    pub(crate) fn note_first_report(&mut self) {
+        self.status.safe_mode_mut().last_arrival = Some(self.status.now());
+    }
+
     pub(crate) fn check_safe_mode(&mut self) {
         if self.status.safe_mode().is_startup() {
             self.advance_safe_mode(self.reader().progress());
@@ -338,7 +343,11 @@ impl<'a> Editor<'a> {
             .has_expected_datanodes(progress.live)
             || (self.status.import_is(ImportPhase::Open)
                 && progress.is_complete(self.reader().totals().under, self.status.config()));
-        let skips_extension = is_complete && self.nodes.unreported() == 0;
+        let have_all_reported = self.nodes.unreported() == 0;
+        if have_all_reported {
+            self.status.safe_mode_mut().last_arrival = None;
+        }
+        let skips_extension = is_complete && have_all_reported;
         if self.status.advance_safe_mode(progress, skips_extension) {
             self.events.push(BlockEvent::LeftSafeMode {
                 safe: progress.safe,

@@ -351,6 +351,10 @@ impl Reports {
         let entry = self.sessions_mut(storage);
         entry.last_report = Some(summary.report_id);
         entry.digest = None;
+        // A DataNode that keeps restarting adds no replicas, so it cannot prolong safe mode.
+        if !editor.nodes.storage(storage).reported && summary.tally.added > 0 {
+            editor.note_first_report();
+        }
         if editor.nodes.note_reported(storage, is_current_epoch) {
             editor.schedule.request_recheck(storage, 0);
         }

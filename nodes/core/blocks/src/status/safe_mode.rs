@@ -51,6 +51,8 @@ pub(crate) struct SafeMode {
     pub(super) skips_extension: bool,
     /// How many DataNodes are known to be running, if this startup is a reload.
     pub(crate) expected_datanodes: Option<u64>,
+    /// When a storage last sent its first report, if other live storages have yet to send theirs.
+    pub(crate) last_arrival: Option<Tick>,
 }
 
 impl SafeMode {
@@ -60,6 +62,7 @@ impl SafeMode {
             manual: false,
             skips_extension: false,
             expected_datanodes: None,
+            last_arrival: None,
         }
     }
 
@@ -103,11 +106,17 @@ impl SafeMode {
     /// Returns when the extension ends, if it has started.
     pub(crate) fn deadline(&self, config: &BlockConfig) -> Option<Tick> {
         match self.phase {
-            Phase::Startup { reached: Some(at) } => {
-                Some(at.after_ms(config.safe_mode_extension_ms))
-            }
+            Phase::Startup { reached: Some(at) } => Some(self.extension_end(at, config)),
             _ => None,
         }
+    }
+
+    /// With three replicas, the threshold is `reached` while a tenth of the storages are still
+    /// waiting for their turn to report. Replacing their replicas would take millions of needless
+    /// copies, which in turn delay the reports. So the extension lasts while those keep arriving.
+    fn extension_end(&self, reached: Tick, config: &BlockConfig) -> Tick {
+        let start = self.last_arrival.map_or(reached, |it| it.max(reached));
+        start.after_ms(config.safe_mode_extension_ms)
     }
 
     /// Updates the state from new counts. Returns `true` if startup has just finished.
@@ -126,7 +135,7 @@ impl SafeMode {
         };
         // As in HDFS, an empty namespace skips the extension.
         let immediately = self.skips_extension || (reached.is_none() && progress.total == 0);
-        if immediately || now.ms_since(since) >= config.safe_mode_extension_ms {
+        if immediately || now >= self.extension_end(since, config) {
             self.phase = Phase::Off;
             return true;
         }
@@ -181,7 +190,7 @@ impl SafeMode {
                 text += "Edits are still being read from the journal. Blocks will be counted once the latest committed edit has been applied."
             }
             Phase::Startup { reached: Some(at) } => {
-                let end = at.after_ms(config.safe_mode_extension_ms);
+                let end = self.extension_end(at, config);
                 text += &format!(
                     "In safe mode extension. Safe mode will be turned off automatically in {} seconds.",
                     end.ms_since(now).div_ceil(1000)

@@ -263,3 +263,35 @@ fn trash_is_restored_during_startup() {
     assert!(w.m.in_safe_mode());
     assert!(matches!(w.execute(0)[..], [Action::RestoreTrash { .. }]));
 }
+
+#[test]
+fn extension_lasts_while_first_reports_keep_arriving() {
+    for last_node_reports in [true, false] {
+        let mut w = World::new(BlockConfig::default(), &[RACK; 4]);
+        w.m.become_standby(w.now, HaState::Standby);
+        let blocks: Vec<Block> = (0..5).map(|_| w.create(4, 10)).collect();
+        w.m.start(w.now);
+        for node in 0..4 {
+            w.register(node);
+            w.heartbeat(node);
+        }
+        let wait = |w: &mut World| {
+            w.now = w.now.after_ms(20_000);
+            w.m.handle_timeout(w.now);
+        };
+        for node in 0..3 {
+            w.report(node, &blocks);
+            wait(&mut w);
+            assert!(w.m.in_safe_mode(), "after node {node}");
+        }
+        if last_node_reports {
+            w.report(3, &blocks);
+        } else {
+            w.register(0);
+            w.heartbeat(0);
+            w.report(0, &blocks);
+            wait(&mut w);
+        }
+        assert!(!w.m.in_safe_mode());
+    }
+}
