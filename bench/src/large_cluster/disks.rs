@@ -180,7 +180,8 @@ impl Disks {
 
     /// Stops or resumes counting the replicas on these storages.
     pub(super) fn set_withdrawn(&mut self, storages: Range<usize>, is_withdrawn: bool) {
-        for disk in &mut self.disks[storages] {
+        let disks = self.disks[storages].iter_mut();
+        for disk in disks.filter(|it| it.is_withdrawn != is_withdrawn) {
             let change = i8::from(disk.is_withdrawn) - i8::from(is_withdrawn);
             disk.is_withdrawn = is_withdrawn;
             for number in &disk.finalized {

@@ -112,11 +112,17 @@ async fn cold_start(bed: &mut Testbed) -> Result<()> {
         Some(COLD_START_GOAL_SECONDS),
     );
     bed.active().await?;
+    bed.wait("the reports", |fleet, _| {
+        fleet.has_reported(0).then_some(())
+    })
+    .await?;
     start_namenode(bed, 1).await?;
     bed.wait_for_active("the end of safe mode", |it| !it.safe_mode)
         .await?;
     bed.start_load()?;
     sleep(bed.client_period).await;
+    let copies = bed.fleet.borrow().work.moves;
+    bed.figure("needless copies", copies as f64, Some(0.0));
     Ok(())
 }
 
