@@ -1,15 +1,66 @@
 //! Returns freed memory to the kernel.
 
-// Links the C library, whose Rust wrapper does not export this function.
+use crate::region::HUGE_BYTES;
+// Links the C library, whose Rust wrapper does not export these functions.
 use mimalloc as _;
+use nix::unistd::{SysconfVar, sysconf};
+use std::ffi::{c_int, c_long};
 
-// SAFETY: This is the signature in mimalloc.h, and any thread may call the function at any time.
+/// `mi_option_minimal_purge_size`, in KiB.
+const MINIMAL_PURGE_SIZE: c_int = 44;
+/// From this size on, a process releases memory in units of huge pages, so that few are split.
+///
+/// The kernel closes a killed process's sockets only after it has freed its memory, which takes
+/// about 80 ms per GiB of small pages and 10 ms per GiB of huge ones. Beyond this size, clients
+/// would wait longer for their old connections to close than for the failover.
+const LARGE_PROCESS_BYTES: usize = 3 << 30;
+
+// SAFETY: These are the signatures in mimalloc.h. Any thread may collect or read an option. Setting
+// one is not synchronized, but only the watchdog does so, it stores one aligned word, and a
+// concurrent purge is correct with either value.
 unsafe extern "C" {
     safe fn mi_collect(force: bool);
+    safe fn mi_option_get(option: c_int) -> c_long;
+    safe fn mi_option_set(option: c_int, value: c_long);
 }
 
 /// Releases the pages that any thread freed more than a second ago. By itself, mimalloc does so only
 /// when it frees another page, so a process that becomes idle would stay at its peak size.
 pub(crate) fn release_free_pages() {
+    // A nonzero `MIMALLOC_MINIMAL_PURGE_SIZE` takes precedence.
+    if mi_option_get(MINIMAL_PURGE_SIZE) == 0
+        && resident_bytes().is_some_and(|it| it >= LARGE_PROCESS_BYTES)
+    {
+        mi_option_set(MINIMAL_PURGE_SIZE, (HUGE_BYTES >> 10) as c_long);
+    }
     mi_collect(false);
+}
+
+fn resident_bytes() -> Option<usize> {
+    let sizes = std::fs::read_to_string("/proc/self/statm").ok()?;
+    let pages: usize = sizes.split(' ').nth(1)?.parse().ok()?;
+    Some(pages * sysconf(SysconfVar::PAGE_SIZE).ok()?? as usize)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::process::Command;
+
+    /// A new version of mimalloc may renumber its options.
+    #[test]
+    fn option_number_matches_the_library() {
+        const VARIABLE: &str = "MIMALLOC_MINIMAL_PURGE_SIZE";
+        if std::env::var_os(VARIABLE).is_some_and(|it| it == "192KiB") {
+            assert_eq!(mi_option_get(MINIMAL_PURGE_SIZE), 192);
+            return;
+        }
+        let output = Command::new(std::env::current_exe().unwrap())
+            .arg("option_number_matches_the_library")
+            .env(VARIABLE, "192KiB")
+            .output()
+            .unwrap();
+        let printed = String::from_utf8_lossy(&output.stdout);
+        assert!(printed.contains("ok. 1 passed"), "{printed}");
+    }
 }
