@@ -45,9 +45,9 @@ const DATANODES: usize = 500;
 const BLOCKS_PER_DATANODE: usize = 10_000;
 const CONNECTIONS: usize = 15_000;
 /// With the defaults, the benchmark would spend an hour and a half waiting for these timers.
-const TIMERS: [&str; 4] = [
-    "namenode.stale_interval=15s",
-    "namenode.dead_interval=20s",
+const TIMERS: [&str; 3] = [
+    // On saturated cores, heartbeats can be more than 20 seconds late.
+    "namenode.dead_interval=60s",
     "namenode.lease_hard_limit=75s",
     "namenode.checkpoint_check_period=5s",
 ];
