@@ -25,10 +25,12 @@ use hadal_types::{
 const LEAVES_MAX: usize = DIGEST_LEAVES / 2;
 /// The approximate number of replicas per round after startup, when each may be an excess replica
 /// or an orphan.
-const ROUND_REPLICAS: usize = 4_096;
+const ROUND_REPLICAS: usize = 2_048;
 /// The same limit during startup, when nearly every replica takes the fast path.
 const STARTUP_ROUND_REPLICAS: usize = REPORT_PART_MAX;
-/// During startup, a storage with up to this many remembered locations is confirmed by its root.
+/// After startup, a storage with up to this many remembered locations is confirmed by its root.
+const ROOT_REPLICAS: usize = 8_192;
+/// The same limit during startup.
 const STARTUP_ROOT_REPLICAS: usize = 1 << 19;
 
 impl Reports {
@@ -168,7 +170,7 @@ impl Reports {
                 let limit = if is_starting(editor) {
                     STARTUP_ROOT_REPLICAS
                 } else {
-                    2 * ROUND_REPLICAS
+                    ROOT_REPLICAS
                 };
                 if remembered > limit {
                     session.nodes = (0..DIGEST_FAN_OUT as u16).collect();

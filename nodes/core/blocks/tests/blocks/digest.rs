@@ -403,7 +403,7 @@ fn active_with(blocks: u64) -> (World, Disk) {
         .collect();
     let cost = digest(&mut w, 0, &disk);
     // After startup, a large storage is listed in several rounds.
-    let listing = if blocks > 4_096 { "Replicas" } else { "Full" };
+    let listing = if blocks > 2_048 { "Replicas" } else { "Full" };
     assert_eq!(cost.rounds[..2], ["Root", listing], "first contact");
     (w, disk)
 }
