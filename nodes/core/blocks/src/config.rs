@@ -50,6 +50,9 @@ pub struct BlockConfig {
     /// The number of blocks examined in each step of the scan that fills the replication queues
     /// (HDFS: 10,000).
     pub scan_batch: usize,
+    /// No further DataNode is declared dead while more than this many lost replicas are waiting to
+    /// be removed from the block map (compare `dfs.namenode.remove.dead.datanode.batchnum`).
+    pub departing_replicas_max: usize,
     /// Whether to compare digest reports. If false, the NameNode responds to every digest report by
     /// requesting a full report.
     pub digest_reports: bool,
@@ -108,6 +111,7 @@ impl Default for BlockConfig {
             max_transfers_hard: 4,
             invalidate_limit: 1_000,
             scan_batch: 1_000,
+            departing_replicas_max: 2_000_000,
             digest_reports: true,
             report_slots: 6,
             report_slot_ms: 300_000,

@@ -46,10 +46,12 @@ impl Departures {
 
     /// Marks DataNodes that have stopped sending heartbeats as stale, and later as dead.
     pub(crate) fn check_heartbeats(&mut self, editor: &mut Editor<'_>, reports: &mut Reports) {
+        let queued = self.queue.iter();
+        let mut departing: usize = queued.map(|it| replicas_on(editor, &it.storages)).sum();
         for node in editor.nodes.alive().to_vec() {
             let entry = editor.nodes.node(node);
-            let silent_ms = editor.now().ms_since(entry.last_heartbeat);
-            if silent_ms < editor.config().dead_interval_ms {
+            if !editor.view().is_overdue(node) {
+                let silent_ms = editor.now().ms_since(entry.last_heartbeat);
                 let is_stale = silent_ms >= editor.config().stale_interval_ms;
                 editor.nodes.set_stale(node, is_stale);
             } else if matches!(entry.admin_state, AdminState::InMaintenance { .. }) {
@@ -62,7 +64,12 @@ impl Departures {
                     replicas: 0,
                 };
                 editor.events.push(event);
+            } else if departing > editor.config().departing_replicas_max {
+                // Its replicas would have to wait their turn anyway. While it is only stale,
+                // one heartbeat brings it back, without a report or a single copy.
+                editor.nodes.set_stale(node, true);
             } else {
+                departing += replicas_on(editor, &entry.storages);
                 self.begin(editor, reports, node, DepartureKind::Datanode);
             }
         }
@@ -139,6 +146,11 @@ impl Departures {
             }
         }
     }
+}
+
+fn replicas_on(editor: &Editor<'_>, storages: &[u32]) -> usize {
+    let map = editor.map();
+    storages.iter().map(|it| map.replica_count(*it)).sum()
 }
 
 /// Removes a DataNode from the live list and returns its storages.

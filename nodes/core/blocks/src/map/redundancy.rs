@@ -433,10 +433,12 @@ fn choose_replica_to_delete(
     hint: Option<u32>,
     view: &View<'_>,
 ) -> Option<u32> {
-    // Never delete a readable replica in favor of one on a hung disk, which may never recover.
-    let mut storages = candidates.iter().copied();
-    if let Some(unreadable) = storages.find(|storage| view.nodes.is_unreadable(*storage)) {
-        return Some(unreadable);
+    // Never delete a readable replica in favor of one that may never be readable again.
+    let is_doubtful = |storage: &u32| {
+        view.nodes.is_unreadable(*storage) || view.is_overdue(view.nodes.node_of(*storage))
+    };
+    if let Some(doubtful) = candidates.iter().copied().find(is_doubtful) {
+        return Some(doubtful);
     }
     let mut racks: BTreeMap<u32, usize> = BTreeMap::new();
     for storage in candidates {

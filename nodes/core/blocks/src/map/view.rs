@@ -37,6 +37,11 @@ impl<'a> View<'a> {
         }
     }
 
+    /// Returns whether a DataNode has been silent for long enough to be declared dead.
+    pub(crate) fn is_overdue(&self, node: u32) -> bool {
+        self.now.ms_since(self.nodes.node(node).last_heartbeat) >= self.config.dead_interval_ms
+    }
+
     /// Returns whether group work should do without a DataNode. Waiting until the node is stale
     /// would use up most of the time for which an append can be held.
     pub(crate) fn is_silent(&self, node: u32) -> bool {

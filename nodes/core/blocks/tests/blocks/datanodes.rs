@@ -262,6 +262,66 @@ fn dead_datanode_replicas_are_removed_incrementally() {
     assert_eq!(w.m.stats().under_replicated, 0);
 }
 
+/// Returns a cluster in which ten of eleven DataNodes, with 2,000 replicas each, have just been
+/// silent for the dead interval.
+fn after_long_partition() -> World {
+    let mut config = config();
+    config.departing_replicas_max = 3_000;
+    let mut w = World::active(config, &[RACK; 11]);
+    for number in 0..20_000 {
+        w.stored_on(2, &[number % 10, 10]);
+    }
+    w.run_due();
+    while w.m.stats().live_datanodes == 11 {
+        w.advance(3_000);
+        w.heartbeat(10);
+        w.m.handle_timeout(w.now);
+    }
+    w
+}
+
+#[test]
+fn datanodes_that_return_during_mass_removal_keep_their_replicas() {
+    let mut w = after_long_partition();
+    for node in 0..10 {
+        w.heartbeat(node);
+    }
+    w.run_due();
+    let stats = w.m.stats();
+    assert_eq!((stats.live_datanodes, stats.under_replicated), (9, 4_000));
+}
+
+#[test]
+fn overdue_datanode_is_not_trusted_with_a_replica() {
+    let mut config = config();
+    config.departing_replicas_max = 0;
+    let mut w = World::active(config, &["/a", "/a", "/b", "/b"]);
+    w.stored_on(1, &[0]);
+    let b = w.stored_on(2, &[1, 2]);
+    while w.m.stats().live_datanodes == 4 {
+        w.advance(3_000);
+        w.heartbeat(2);
+        w.heartbeat(3);
+        w.m.handle_timeout(w.now);
+    }
+    assert_eq!(w.m.stats().live_datanodes, 3);
+    // The racks alone would favor keeping dn1's replica.
+    w.received(3, b);
+    assert_eq!(w.locations(b.id), ["dn2", "dn3"]);
+}
+
+#[test]
+fn mass_removal_reaches_every_silent_datanode() {
+    let mut w = after_long_partition();
+    for live in [9, 7, 5, 3, 1] {
+        w.run_due();
+        assert_eq!(w.m.stats().live_datanodes, live);
+        w.advance(3_000);
+        w.heartbeat(10);
+    }
+    assert_eq!(w.m.stats().under_replicated, 20_000);
+}
+
 /// Replicas on a live DataNode's failed volume are also removed incrementally. Reports from that
 /// volume are ignored in the meantime.
 #[test]
