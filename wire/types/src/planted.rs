@@ -155,6 +155,12 @@ faults! {
     SkipReplication,
     /// A standby does not flag the blocks that will need work once it is active.
     SkipStandbyFlags,
+    /// The safe mode extension ends while storages are still sending their first reports.
+    IgnoreLateReports,
+    /// All silent DataNodes are declared dead at once.
+    UnlimitedDepartures,
+    /// A readable replica is deleted in favor of one whose DataNode is about to be declared dead.
+    TrustOverdueDatanode,
     /// An excess replica counts as live again after it moves to another volume of its DataNode.
     ForgetExcessOnMove,
     /// Moves between storage types may use all of a volume's space.

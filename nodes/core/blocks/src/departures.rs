@@ -9,6 +9,7 @@ use crate::reports::Reports;
 use crate::schedule::Budget;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
+use hadal_types::Planted;
 
 /// The kind of loss that requires replicas to be removed from the block map.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -64,7 +65,9 @@ impl Departures {
                     replicas: 0,
                 };
                 editor.events.push(event);
-            } else if departing > editor.config().departing_replicas_max {
+            } else if departing > editor.config().departing_replicas_max
+                && !Planted::UnlimitedDepartures.is_on()
+            {
                 // Its replicas would have to wait their turn anyway. While it is only stale,
                 // one heartbeat brings it back, without a report or a single copy.
                 editor.nodes.set_stale(node, true);

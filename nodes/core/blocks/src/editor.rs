@@ -22,7 +22,7 @@ use alloc::vec::Vec;
 use hadal_proto::client::BadReplica;
 use hadal_proto::datanode::Action;
 use hadal_proto::import::ImportPhase;
-use hadal_types::{BlockId, Tick, TxId, mix, partition_of, unmix};
+use hadal_types::{BlockId, Planted, Tick, TxId, mix, partition_of, unmix};
 
 /// Borrows the parts that a change to a block can affect, for the duration of one call.
 pub(crate) struct Editor<'a> {
@@ -344,7 +344,7 @@ impl<'a> Editor<'a> {
             || (self.status.import_is(ImportPhase::Open)
                 && progress.is_complete(self.reader().totals().under, self.status.config()));
         let have_all_reported = self.nodes.unreported() == 0;
-        if have_all_reported {
+        if have_all_reported || Planted::IgnoreLateReports.is_on() {
             self.status.safe_mode_mut().last_arrival = None;
         }
         let skips_extension = is_complete && have_all_reported;

@@ -8,7 +8,7 @@ use crate::schedule::{Budget, Wait};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use hadal_proto::storage::PolicyFit;
-use hadal_types::Tick;
+use hadal_types::{Planted, Tick};
 use smallvec::SmallVec;
 
 /// The number of priority levels.
@@ -435,7 +435,9 @@ fn choose_replica_to_delete(
 ) -> Option<u32> {
     // Never delete a readable replica in favor of one that may never be readable again.
     let is_doubtful = |storage: &u32| {
-        view.nodes.is_unreadable(*storage) || view.is_overdue(view.nodes.node_of(*storage))
+        view.nodes.is_unreadable(*storage)
+            || (view.is_overdue(view.nodes.node_of(*storage))
+                && !Planted::TrustOverdueDatanode.is_on())
     };
     if let Some(doubtful) = candidates.iter().copied().find(is_doubtful) {
         return Some(doubtful);

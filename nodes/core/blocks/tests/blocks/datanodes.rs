@@ -288,7 +288,19 @@ fn datanodes_that_return_during_mass_removal_keep_their_replicas() {
     }
     w.run_due();
     let stats = w.m.stats();
-    assert_eq!((stats.live_datanodes, stats.under_replicated), (9, 4_000));
+    assert_eq!(
+        (stats.live_datanodes, stats.under_replicated),
+        (9, 4_000),
+        "too many were declared dead"
+    );
+}
+
+#[cfg(planted_faults)]
+#[test]
+#[should_panic(expected = "too many were declared dead")]
+fn planted_unlimited_departures_lose_every_silent_datanode() {
+    let _planted = hadal_types::plant(&[hadal_types::Planted::UnlimitedDepartures]);
+    datanodes_that_return_during_mass_removal_keep_their_replicas();
 }
 
 #[test]
@@ -307,7 +319,15 @@ fn overdue_datanode_is_not_trusted_with_a_replica() {
     assert_eq!(w.m.stats().live_datanodes, 3);
     // The racks alone would favor keeping dn1's replica.
     w.received(3, b);
-    assert_eq!(w.locations(b.id), ["dn2", "dn3"]);
+    assert_eq!(w.locations(b.id), ["dn2", "dn3"], "wrong replicas kept");
+}
+
+#[cfg(planted_faults)]
+#[test]
+#[should_panic(expected = "wrong replicas kept")]
+fn planted_trust_in_overdue_datanode_deletes_a_readable_replica() {
+    let _planted = hadal_types::plant(&[hadal_types::Planted::TrustOverdueDatanode]);
+    overdue_datanode_is_not_trusted_with_a_replica();
 }
 
 #[test]

@@ -295,3 +295,11 @@ fn extension_lasts_while_first_reports_keep_arriving() {
         assert!(!w.m.in_safe_mode());
     }
 }
+
+#[cfg(planted_faults)]
+#[test]
+#[should_panic(expected = "after node 1")]
+fn planted_ignore_late_reports_ends_safe_mode_early() {
+    let _planted = hadal_types::plant(&[hadal_types::Planted::IgnoreLateReports]);
+    extension_lasts_while_first_reports_keep_arriving();
+}
