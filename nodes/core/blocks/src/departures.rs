@@ -161,7 +161,7 @@ fn mark_dead(editor: &mut Editor<'_>, reports: &mut Reports, node: u32) -> Vec<u
     editor.nodes.interrupt_transfers(editor.now(), node);
     reports.stop_recording(node);
     let had_multiple_racks = editor.nodes.has_multiple_racks();
-    editor.nodes.set_dead(node);
+    editor.nodes.set_dead(node, &mut editor.schedule.garbage);
     if had_multiple_racks && !editor.nodes.has_multiple_racks() {
         // No group counts as badly distributed anymore.
         editor.groups.review_all();

@@ -174,16 +174,17 @@ impl BlockManager {
         self.status.set_role(now, role, epoch);
         self.schedule.set_scan(None);
         self.replication = Replication::default();
-        self.schedule.waiting.clear();
+        self.schedule.waiting.clear(&mut self.schedule.garbage);
         self.editor().abandon_jobs();
-        self.groups.forget_decisions();
+        self.groups.forget_decisions(&mut self.schedule.garbage);
         if was_active {
             self.sweeps.step_down(&mut editor!(self));
         }
         if role == HaState::Active {
             self.sweeps.finish_stepping_down(&mut editor!(self));
         }
-        self.nodes.restart_commands(epoch);
+        self.nodes
+            .restart_commands(epoch, &mut self.schedule.garbage);
     }
 
     /// Returns whether every live DataNode has fully reported all of its storages, so that no block

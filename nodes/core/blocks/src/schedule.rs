@@ -1,8 +1,10 @@
 //! When background work is due, and how much of it may run at a time. Any layer can request work
 //! here without knowing the part that does it. `manager/jobs.rs` runs the work.
 
+mod garbage;
 mod waiting;
 
+pub(crate) use garbage::Garbage;
 pub(crate) use waiting::{ListId, Space, Urgency, Wait};
 
 use alloc::collections::BTreeMap;
@@ -67,6 +69,7 @@ pub(crate) enum Timer {
 #[derive(Debug, Default)]
 pub(crate) struct Schedule {
     pub(crate) waiting: WaitLists,
+    pub(crate) garbage: Garbage,
     /// Indexed by [`Timer`].
     timers: [Option<Tick>; 3],
     /// The position (see `scan_step`) of the scan that fills the replication queues, or `None` if

@@ -1,11 +1,9 @@
 //! Housekeeping that runs in steps on every NameNode, whatever its role.
 
-use crate::datanodes::Deletions;
 use crate::editor::Editor;
 use crate::map::partition_at;
 use crate::schedule::Budget;
 use alloc::collections::BTreeMap;
-use alloc::vec::Vec;
 use core::ops::Range;
 use hadal_types::PARTITION_COUNT;
 
@@ -13,27 +11,19 @@ use hadal_types::PARTITION_COUNT;
 pub(crate) struct Sweeps {
     /// The partitions that still hold decisions from when this NameNode was active.
     decided: Range<usize>,
-    /// The deletions from that time, which only need to be freed.
-    discarded: Vec<Deletions>,
     /// The storages whose rack or type has changed, each with the next key to reconsider.
     changed: BTreeMap<u32, u64>,
 }
 
 impl Sweeps {
     pub(crate) fn has_work(&self) -> bool {
-        !(self.decided.is_empty() && self.discarded.is_empty() && self.changed.is_empty())
+        !(self.decided.is_empty() && self.changed.is_empty())
     }
 
     /// Starts to drop the decisions of a NameNode that is no longer active.
     pub(crate) fn step_down(&mut self, editor: &mut Editor<'_>) {
         for at in 0..PARTITION_COUNT {
             editor.with_partition(at, |partition, _| partition.forget_recoveries());
-        }
-        for node in 0..editor.nodes.all().len() as u32 {
-            if editor.nodes.node(node).deletions.len() > 0 {
-                self.discarded
-                    .push(core::mem::take(&mut *editor.nodes.deletions_mut(node)));
-            }
         }
         self.decided = 0..PARTITION_COUNT;
         self.step(editor, &mut Budget::for_step());
@@ -60,9 +50,6 @@ impl Sweeps {
                     partition.forget_decisions(budget, cx)
                 });
                 self.decided.start += usize::from(is_done);
-            } else if let Some(deletions) = self.discarded.pop() {
-                // Freeing a deletion is far cheaper than updating a block.
-                budget.spend(deletions.len().div_ceil(32));
             } else if let Some((storage, from)) = self.changed.pop_first() {
                 let (keys, next) = editor.map().scan_storages(&[storage], from, budget);
                 editor.with_partition(partition_at(from), |partition, cx| {

@@ -1,6 +1,7 @@
 //! The commands for one DataNode. Each command is held until the edit that caused it is committed.
 //! It is then assigned a sequence number and resent until the DataNode executes it.
 
+use crate::schedule::Garbage;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use core::mem::discriminant;
@@ -151,8 +152,8 @@ impl Deletions {
         self.internal_blocks
     }
 
-    pub(crate) fn clear(&mut self) {
-        *self = Self::default();
+    pub(crate) fn clear(&mut self, garbage: &mut Garbage) {
+        garbage.add(core::mem::take(self).pending);
     }
 
     /// Schedules a replica for deletion, unless it is already listed with the same generation

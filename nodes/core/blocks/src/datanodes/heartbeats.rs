@@ -3,6 +3,7 @@
 use super::commands::{Deletion, Deletions};
 use super::storages::Incoming;
 use super::{Flag, Registry};
+use crate::schedule::Garbage;
 use crate::status::{Status, deletions};
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
@@ -91,7 +92,7 @@ impl Registry {
         self.node_mut(node).interrupted_at = Some(now);
     }
 
-    pub(crate) fn set_dead(&mut self, node: u32) {
+    pub(crate) fn set_dead(&mut self, node: u32, garbage: &mut Garbage) {
         let entry = self.node_mut(node);
         entry.alive = false;
         entry.stale = false;
@@ -99,7 +100,7 @@ impl Registry {
         entry.receiving = 0;
         entry.incoming = Incoming::default();
         entry.suspects.clear();
-        self.deletions_mut(node).clear();
+        self.deletions_mut(node).clear(garbage);
         self.reindex(node);
     }
 
@@ -116,17 +117,17 @@ impl Registry {
     }
 
     /// Drops all commands on a role change, and marks every storage as content stale.
-    pub(crate) fn restart_commands(&mut self, epoch: Epoch) {
+    pub(crate) fn restart_commands(&mut self, epoch: Epoch, garbage: &mut Garbage) {
         for node in &mut self.nodes {
             node.outbox.restart(epoch);
             node.suspects.clear();
-            node.deletions.clear();
+            node.deletions.clear(garbage);
             node.report_requested = false;
         }
         for storage in &mut self.storages {
             storage.content_stale = true;
         }
-        self.deletions = DeletionIndex::default();
+        garbage.add(core::mem::take(&mut self.deletions).uncommitted);
         (0..self.nodes.len() as u32).for_each(|node| self.reindex(node));
     }
 

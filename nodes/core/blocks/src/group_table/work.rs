@@ -2,6 +2,7 @@
 
 use super::{Groups, Indices};
 use crate::map::{FailedCopies, Pending};
+use crate::schedule::Garbage;
 use crate::status::Status;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -85,11 +86,11 @@ impl Groups {
     }
 
     /// Drops all decisions on a role change, since the next active makes its own.
-    pub(crate) fn forget_decisions(&mut self) {
+    pub(crate) fn forget_decisions(&mut self, garbage: &mut Garbage) {
         debug_assert!(self.jobs.is_empty(), "jobs still hold transfer windows");
-        self.progress.clear();
-        self.changed.clear();
-        self.to_journal.clear();
+        garbage.add(core::mem::take(&mut self.progress));
+        garbage.add(core::mem::take(&mut self.changed));
+        garbage.add(core::mem::take(&mut self.to_journal));
     }
 
     pub(crate) fn next_attempt(&mut self, epoch: Epoch) -> u64 {

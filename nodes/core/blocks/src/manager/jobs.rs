@@ -14,7 +14,7 @@ use hadal_types::Tick;
 const SCANS: [Job; 2] = [Job::Scan, Job::Postponed];
 /// The jobs that share the budget of a step. Each one that has work gets an equal part, so that
 /// none can starve another.
-const STEPS: [Job; 8] = [
+const STEPS: [Job; 9] = [
     Job::Round,
     Job::Replication,
     Job::Backlog,
@@ -23,6 +23,7 @@ const STEPS: [Job; 8] = [
     Job::Recounts,
     Job::Checks,
     Job::Sweeps,
+    Job::Garbage,
 ];
 
 #[derive(Clone, Copy, Debug)]
@@ -37,6 +38,7 @@ enum Job {
     Recounts,
     Checks,
     Sweeps,
+    Garbage,
 }
 
 impl BlockManager {
@@ -83,6 +85,7 @@ impl BlockManager {
             Job::Recounts => self.decommission.recounts() > 0,
             Job::Checks => self.decommission.has_checks(),
             Job::Sweeps => self.sweeps.has_work(),
+            Job::Garbage => !self.schedule.garbage.is_empty(),
         }
     }
 
@@ -116,6 +119,7 @@ impl BlockManager {
                 ),
                 Job::Checks => self.decommission.continue_checks(editor, budget),
                 Job::Sweeps => self.sweeps.step(editor, budget),
+                Job::Garbage => editor.schedule.garbage.step(budget),
             }
         }
     }

@@ -4,6 +4,7 @@
 //! Every queued block is on at least one list. Entries are only hints: a block can be on several
 //! lists, and can stay on them for a while after it has left its queue.
 
+use super::Garbage;
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::ops::Bound;
 use hadal_proto::storage::StorageType;
@@ -112,8 +113,9 @@ pub(crate) struct WaitLists {
 }
 
 impl WaitLists {
-    pub(crate) fn clear(&mut self) {
-        *self = Self::default();
+    pub(crate) fn clear(&mut self, garbage: &mut Garbage) {
+        let levels = core::mem::take(self).lists.into_values();
+        garbage.add(levels.flatten().flat_map(|(_, list)| list.keys));
     }
 
     /// Adds a block, and returns two other blocks on the list. If the caller removes those that are
