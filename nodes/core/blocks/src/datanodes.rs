@@ -16,7 +16,6 @@ mod topology;
 
 pub use admin::HostLists;
 pub(crate) use admin::{AdminState, Standing, WantedState};
-pub(crate) use commands::Deletions;
 pub(crate) use index::{COPY_PARTS, Flag, Total};
 pub use pipeline::{PIPELINE_MAX, Pipeline};
 pub(crate) use refusals::Refusals;
@@ -29,7 +28,7 @@ use admin::Recount;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
-use commands::Outbox;
+use commands::{Deletions, Outbox};
 use core::net::{IpAddr, SocketAddr};
 use hadal_proto::client::ReplicaTarget;
 use hadal_proto::datanode::{HttpAddress, Impairment, Registration, StorageReport};

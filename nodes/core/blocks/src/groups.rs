@@ -22,11 +22,12 @@ use survey::survey_group;
 
 /// Returns whether a member's group can be read from DataNodes that are in service.
 pub(crate) fn is_group_served(reader: Reader<'_>, member: BlockId) -> bool {
+    let is_serving = |it| reader.nodes.is_serving(it) && !reader.view().is_doubtful(it);
     reader.groups.containing(member).is_some_and(|group| {
         let survey = survey_group(reader, group);
         group.is_complete()
             && group.contradicting.is_none()
-            && survey.having(|it| reader.nodes.is_serving(it)).len() >= survey.needed
+            && survey.having(is_serving).len() >= survey.needed
     })
 }
 

@@ -225,6 +225,11 @@ impl BlockManager {
                 });
             }
         };
+        if self.reader().view().is_overdue(node) {
+            for storage in &self.nodes.node(node).storages {
+                self.schedule.request_recheck(*storage, 0);
+            }
+        }
         let (status, nodes) = (&mut self.status, &mut self.nodes);
         nodes.note_heartbeat(status.now(), node, heartbeat);
         status.newer_mut().note(&heartbeat.newest);

@@ -8,7 +8,7 @@ use crate::schedule::{Budget, Wait};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use hadal_proto::storage::PolicyFit;
-use hadal_types::{Planted, Tick};
+use hadal_types::Tick;
 use smallvec::SmallVec;
 
 /// The number of priority levels.
@@ -110,7 +110,7 @@ impl Partition {
             return;
         };
         if entry.is_member() {
-            self.keep_excess(entry, 1_usize.saturating_sub(self.live(entry)), cx.effects);
+            self.keep_excess(entry, 1_usize.saturating_sub(self.live(entry)), cx);
             cx.effects.push(Effect::MemberChanged {
                 block: entry.block().id,
                 hint: self.hint,
@@ -182,7 +182,7 @@ impl Partition {
         if live < wanted
             && let Some(entry) = self.table.get(key)
         {
-            self.keep_excess(entry, wanted - live, cx.effects);
+            self.keep_excess(entry, wanted - live, cx);
         }
         // The choice depends on the block's policy, which may be unknown while moves are paused.
         // Resuming them starts a scan that finds the block again.
@@ -205,13 +205,16 @@ impl Partition {
         replicas.len() >= 2 && view.nodes.sole_rack(replicas).is_some()
     }
 
-    /// Tries to cancel the deletion of `count` excess replicas.
-    fn keep_excess(&self, entry: &Entry, count: usize, out: &mut Vec<Effect>) {
-        let excess = self.excess.get(&entry.key).into_iter().flatten();
-        out.extend(excess.take(count).map(|&storage| Effect::Keep {
-            storage,
-            block: entry.block(),
-        }));
+    /// Tries to cancel the deletion of `count` excess replicas, not counting doubtful ones.
+    fn keep_excess(&self, entry: &Entry, mut count: usize, cx: &mut Context<'_>) {
+        for &storage in self.excess.get(&entry.key).into_iter().flatten() {
+            if count == 0 {
+                return;
+            }
+            count -= usize::from(!cx.view.is_doubtful(storage));
+            let block = entry.block();
+            cx.effects.push(Effect::Keep { storage, block });
+        }
     }
 
     pub(crate) fn enter_level(&mut self, key: u64, level: Option<usize>) {
@@ -422,24 +425,20 @@ fn level_of(live: usize, wanted: usize) -> usize {
     }
 }
 
-/// Picks a replica to delete. The hinted replica is chosen unless deleting it would leave the
-/// remaining replicas concentrated on one rack. The fallback is a replica that shares its rack with
-/// another. Among those replicas, one on a stale DataNode is preferred, followed by the one whose
-/// storage has the least free space. As far as the racks allow, only replicas on a storage type
-/// with a surplus are considered.
+/// Picks a replica to delete, starting with those that are [doubtful](View::is_doubtful).
+///
+/// Otherwise, the hinted replica is chosen unless deleting it would leave the remaining replicas
+/// concentrated on one rack. The fallback is a replica that shares its rack with another. Among
+/// those replicas, one on a stale DataNode is preferred, followed by the one whose storage has the
+/// least free space. As far as the racks allow, only replicas on a storage type with a surplus are
+/// considered.
 fn choose_replica_to_delete(
     candidates: &[u32],
     fit: PolicyFit,
     hint: Option<u32>,
     view: &View<'_>,
 ) -> Option<u32> {
-    // Never delete a readable replica in favor of one that may never be readable again.
-    let is_doubtful = |storage: &u32| {
-        view.nodes.is_unreadable(*storage)
-            || (view.is_overdue(view.nodes.node_of(*storage))
-                && !Planted::TrustOverdueDatanode.is_on())
-    };
-    if let Some(doubtful) = candidates.iter().copied().find(is_doubtful) {
+    if let Some(&doubtful) = candidates.iter().find(|it| view.is_doubtful(**it)) {
         return Some(doubtful);
     }
     let mut racks: BTreeMap<u32, usize> = BTreeMap::new();

@@ -239,9 +239,9 @@ impl Partition {
         let readable = self.readable(key, cx.view);
         let (nodes, replicas) = (cx.view.nodes, self.live_replicas(key));
         if readable < live {
-            // Check again when a hung disk recovers.
-            for hung in replicas.iter().filter(|it| nodes.is_unreadable(**it)) {
-                self.postpone(key, *hung, cx);
+            // Check again when the disk or its DataNode recovers.
+            for doubtful in replicas.iter().filter(|it| cx.view.is_doubtful(**it)) {
+                self.postpone(key, *doubtful, cx);
             }
         }
         let has_min_replication = readable >= minimum;

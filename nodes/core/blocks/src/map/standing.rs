@@ -21,12 +21,10 @@ impl Partition {
         }
     }
 
-    /// Like [`Self::in_service`], but leaves out replicas on disks whose reads hang. Those disks
-    /// may never recover, so their replicas must not count when deciding whether another replica is
-    /// still needed.
+    /// Like [`Self::in_service`], but leaves out [doubtful](View::is_doubtful) replicas.
     pub(super) fn readable(&self, key: u64, view: &View<'_>) -> usize {
         let mut replicas = self.in_service_replicas(key, view);
-        replicas.retain(|storage| !view.nodes.is_unreadable(*storage));
+        replicas.retain(|storage| !view.is_doubtful(*storage));
         replicas.len()
     }
 
@@ -95,10 +93,7 @@ impl Partition {
                 let open = self.open.get(&key);
                 let expected = open.into_iter().flat_map(|open| open.expected(view.nodes));
                 for storage in expected.chain(self.table.replicas(key)) {
-                    if view.nodes.is_usable(storage)
-                        && !view.nodes.is_unreadable(storage)
-                        && !view.nodes.owner(storage).is_leaving()
-                    {
+                    if !view.is_doubtful(storage) && !view.nodes.owner(storage).is_leaving() {
                         nodes.insert(view.nodes.node_of(storage));
                     }
                 }

@@ -5,7 +5,7 @@ use crate::datanodes::Registry;
 use crate::schedule::ListId;
 use crate::status::Status;
 use alloc::vec::Vec;
-use hadal_types::{Block, BlockId, InodeId, Tick};
+use hadal_types::{Block, BlockId, InodeId, Planted, Tick};
 
 /// A DataNode is silent after this many missed heartbeats, or the stale interval divided by this,
 /// whichever is longer.
@@ -40,6 +40,15 @@ impl<'a> View<'a> {
     /// Returns whether a DataNode has been silent for long enough to be declared dead.
     pub(crate) fn is_overdue(&self, node: u32) -> bool {
         self.now.ms_since(self.nodes.node(node).last_heartbeat) >= self.config.dead_interval_ms
+    }
+
+    /// Returns whether a storage's replicas may never be readable again, although they are still in
+    /// the map. They must not count when deciding whether another replica is needed.
+    pub(crate) fn is_doubtful(&self, storage: u32) -> bool {
+        !self.nodes.is_usable(storage)
+            || self.nodes.is_unreadable(storage)
+            || (self.is_overdue(self.nodes.node_of(storage))
+                && !Planted::TrustOverdueDatanode.is_on())
     }
 
     /// Returns whether group work should do without a DataNode. Waiting until the node is stale

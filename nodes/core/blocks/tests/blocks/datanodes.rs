@@ -5,8 +5,8 @@ use hadal_blocks::BlockEvent;
 use hadal_proto::FaultClass;
 use hadal_proto::datanode::{Action, Heartbeat, IncrementalReport, Request, Response};
 use hadal_types::{
-    BlockPoolId, ClusterId, DatanodeUuid, Epoch, FormatRange, FormatVersion, HaState, StorageUuid,
-    Tick, TxId,
+    Block, BlockPoolId, ClusterId, DatanodeUuid, Epoch, FormatRange, FormatVersion, HaState,
+    StorageUuid, Tick, TxId,
 };
 
 #[test]
@@ -303,13 +303,14 @@ fn planted_unlimited_departures_lose_every_silent_datanode() {
     datanodes_that_return_during_mass_removal_keep_their_replicas();
 }
 
-#[test]
-fn overdue_datanode_is_not_trusted_with_a_replica() {
+/// Returns a cluster in which dn0 has just died, and dn1 will in the next round. The block has one
+/// replica on each of the `holders`.
+fn with_overdue_datanode(holders: &[usize]) -> (World, Block) {
     let mut config = config();
     config.departing_replicas_max = 0;
     let mut w = World::active(config, &["/a", "/a", "/b", "/b"]);
     w.stored_on(1, &[0]);
-    let b = w.stored_on(2, &[1, 2]);
+    let b = w.stored_on(holders.len() as u16, holders);
     while w.m.stats().live_datanodes == 4 {
         w.advance(3_000);
         w.heartbeat(2);
@@ -317,17 +318,49 @@ fn overdue_datanode_is_not_trusted_with_a_replica() {
         w.m.handle_timeout(w.now);
     }
     assert_eq!(w.m.stats().live_datanodes, 3);
+    (w, b)
+}
+
+#[test]
+fn corrupt_replica_is_kept_until_an_overdue_datanode_returns() {
+    let (mut w, b) = with_overdue_datanode(&[1, 2]);
+    w.mark_corrupt(2, b);
+    w.set_replication(b.id, 1);
+    assert_eq!(w.deletions(2), []);
+    w.heartbeat(1);
+    w.run_due();
+    assert_eq!(w.deletions(2), [b]);
+}
+
+#[test]
+fn readable_excess_replica_is_reinstated_in_place_of_an_overdue_one() {
+    let (mut w, b) = with_overdue_datanode(&[1, 2, 3]);
+    w.set_replication(b.id, 1);
+    assert_eq!(w.locations(b.id), ["dn3"]);
+    w.deleted(3, b);
+    assert_eq!(w.deletions(2), []);
+    assert_eq!(w.locations(b.id), ["dn2"]);
+}
+
+#[test]
+fn overdue_datanode_is_not_trusted_with_a_replica() {
+    let (mut w, b) = with_overdue_datanode(&[1, 2]);
     // The racks alone would favor keeping dn1's replica.
     w.received(3, b);
-    assert_eq!(w.locations(b.id), ["dn2", "dn3"], "wrong replicas kept");
+    assert_eq!(w.locations(b.id), ["dn2", "dn3"]);
 }
 
 #[cfg(planted_faults)]
 #[test]
-#[should_panic(expected = "wrong replicas kept")]
-fn planted_trust_in_overdue_datanode_deletes_a_readable_replica() {
+fn planted_trust_in_overdue_datanode_deletes_readable_replicas() {
     let _planted = hadal_types::plant(&[hadal_types::Planted::TrustOverdueDatanode]);
-    overdue_datanode_is_not_trusted_with_a_replica();
+    for test in [
+        corrupt_replica_is_kept_until_an_overdue_datanode_returns,
+        readable_excess_replica_is_reinstated_in_place_of_an_overdue_one,
+        overdue_datanode_is_not_trusted_with_a_replica,
+    ] {
+        assert!(std::panic::catch_unwind(test).is_err());
+    }
 }
 
 #[test]
