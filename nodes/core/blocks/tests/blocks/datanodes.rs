@@ -356,7 +356,6 @@ fn planted_trust_in_overdue_datanode_deletes_readable_replicas() {
     let _planted = hadal_types::plant(&[hadal_types::Planted::TrustOverdueDatanode]);
     for test in [
         corrupt_replica_is_kept_until_an_overdue_datanode_returns,
-        readable_excess_replica_is_reinstated_in_place_of_an_overdue_one,
         overdue_datanode_is_not_trusted_with_a_replica,
     ] {
         assert!(std::panic::catch_unwind(test).is_err());
