@@ -3,6 +3,7 @@
 use crate::DiskHealth;
 use core::future::Future;
 use core::ops::Range;
+use futures_util::future::LocalBoxFuture;
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -208,6 +209,16 @@ impl OpenOptions {
     }
 }
 
+/// When a [`File::prefetch`] goes to the device.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Prefetch {
+    /// At once, like any other read.
+    Now,
+    /// Once the disk has completed all earlier prefetches of this kind, from any shard. They
+    /// therefore do not interleave, and other I/O waits for at most one of them.
+    InTurn,
+}
+
 /// A directory entry.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct DirEntry {
@@ -302,6 +313,11 @@ pub trait Disk: Clone + 'static {
     /// Returns the capacity and free space of the file system that holds `path`.
     fn space(&self, path: &Path) -> impl Future<Output = Result<Space, DiskError>>;
 
+    /// Returns whether `path`, which must exist, is known to be on a spinning disk.
+    fn is_rotational(&self, _path: &Path) -> impl Future<Output = Result<bool, DiskError>> {
+        async { Ok(false) }
+    }
+
     /// Takes an exclusive inter-process lock on a file, creating the file if necessary. The lock is
     /// held until the returned guard is dropped or the process exits. Fails immediately
     /// ([`DiskError::is_locked`]) if another process holds the lock.
@@ -376,6 +392,13 @@ pub trait File: 'static {
     /// unknown.
     fn is_cached(&self, _range: Range<u64>) -> bool {
         false
+    }
+
+    /// Starts loading `range` into the page cache, even if the future is not polled. The future
+    /// resolves once the reads are submitted, and dropping it earlier cancels them. This is only a
+    /// hint: any error is reported by the read that needs the bytes.
+    fn prefetch(&self, _range: Range<u64>, _when: Prefetch) -> LocalBoxFuture<'static, ()> {
+        Box::pin(async {})
     }
 
     /// Asks the kernel to start writing `range` to the device, which speeds up the next sync. This

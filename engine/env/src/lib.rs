@@ -26,7 +26,7 @@ mod watched_disk;
 pub use address::{Address, InvalidAddress};
 pub use compute::Compute;
 pub use disk::{
-    ALIGN, Create, DirEntry, Disk, DiskBuf, DiskError, DiskOp, File, OpenOptions, Space,
+    ALIGN, Create, DirEntry, Disk, DiskBuf, DiskError, DiskOp, File, OpenOptions, Prefetch, Space,
 };
 pub use formats::formats;
 pub use io_watch::{DiskHealth, IoWatch};

@@ -3,11 +3,11 @@
 use crate::io_watch::IoClass;
 use crate::{
     ALIGN, Clock, Create, DirEntry, Disk, DiskError, DiskHealth, DiskOp, File, IoWatch,
-    OpenOptions, Space, within,
+    OpenOptions, Prefetch, Space, within,
 };
 use core::future::Future;
 use core::ops::Range;
-use futures_util::future::join;
+use futures_util::future::{LocalBoxFuture, join};
 use std::io;
 use std::path::Path;
 
@@ -157,6 +157,10 @@ impl<D: Disk> Disk for WatchedDisk<D> {
         track(&self.watch, IoClass::Read, self.disk.space(path))
     }
 
+    fn is_rotational(&self, path: &Path) -> impl Future<Output = Result<bool, DiskError>> {
+        track(&self.watch, IoClass::Read, self.disk.is_rotational(path))
+    }
+
     fn lock(&self, path: &Path) -> impl Future<Output = Result<D::Lock, DiskError>> {
         track(&self.watch, IoClass::Write, self.disk.lock(path))
     }
@@ -218,6 +222,14 @@ impl<F: File> File for WatchedFile<F> {
     fn reserve(&self, offset: u64, length: u64) -> impl Future<Output = Result<(), DiskError>> {
         let reserve = self.file.reserve(offset, length);
         track(&self.watch, IoClass::Write, reserve)
+    }
+
+    fn prefetch(&self, range: Range<u64>, when: Prefetch) -> LocalBoxFuture<'static, ()> {
+        if self.watch.is_closed() {
+            return Box::pin(async {});
+        }
+        // Not tracked, because waiting for a turn is not a hang. The reads that follow are tracked.
+        self.file.prefetch(range, when)
     }
 
     fn is_cached(&self, range: Range<u64>) -> bool {

@@ -3,6 +3,7 @@
 use crate::descriptor::{self, Descriptor};
 use crate::directory::{create_all, list, visit_entries};
 use crate::page_cache;
+use crate::rotational::is_rotational;
 use crate::workers::{DiskWorkers, reading, writing};
 use crate::{DirLock, IoBackend, Pool, ShardBuf, ShardFile};
 use hadal_env::{Create, DirEntry, Disk, DiskError, DiskOp, OpenOptions, Space};
@@ -167,6 +168,11 @@ impl Disk for ShardDisk {
             capacity: bytes(stat.blocks()),
             available: bytes(stat.blocks_available()),
         })
+    }
+
+    async fn is_rotational(&self, path: &Path) -> Result<bool, DiskError> {
+        let found = reading(path, is_rotational).await;
+        found.map_err(|source| DiskError::new(DiskOp::Directory, path, source))
     }
 
     async fn lock(&self, path: &Path) -> Result<DirLock, DiskError> {

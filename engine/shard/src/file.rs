@@ -5,12 +5,13 @@ use crate::descriptor::Descriptor;
 use crate::page_cache;
 use crate::workers::{DiskWorkers, Workers};
 use futures_util::future::{FutureExt, LocalBoxFuture, Shared};
-use hadal_env::{ALIGN, DiskError, DiskOp, File, OpenOptions};
+use hadal_env::{ALIGN, DiskError, DiskOp, File, OpenOptions, Prefetch};
 use nix::sys::stat::fstat;
 use std::cell::RefCell;
 use std::io;
 use std::ops::Range;
 use std::os::fd::{AsFd, BorrowedFd};
+use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -269,6 +270,28 @@ impl File for ShardFile {
             .allocate(offset, length)
             .await
             .map_err(|source| self.error(DiskOp::Allocate, explain_unsupported(source)))
+    }
+
+    fn prefetch(&self, range: Range<u64>, when: Prefetch) -> LocalBoxFuture<'static, ()> {
+        let workers = match when {
+            Prefetch::Now => &self.workers.reads,
+            Prefetch::InTurn => &self.workers.turns,
+        };
+        let (tx, submitted) = tokio::sync::oneshot::channel::<()>();
+        if let Ok(file) = self.file.share() {
+            workers.spawn(move || {
+                if tx.is_closed() || range.is_empty() {
+                    return;
+                }
+                page_cache::prefetch(&file, range.clone());
+                drop(tx);
+                if when == Prefetch::InTurn {
+                    // The turn lasts until its last page has arrived.
+                    let _ = file.read_at(&mut [0], range.end - 1);
+                }
+            });
+        }
+        Box::pin(submitted.map(|_| ()))
     }
 
     fn is_cached(&self, range: Range<u64>) -> bool {

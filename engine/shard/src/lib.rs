@@ -33,6 +33,7 @@ mod pool;
 mod region;
 mod resources;
 mod ring;
+mod rotational;
 mod shared_words;
 mod start;
 mod systemd;

@@ -4,10 +4,10 @@
 use hadal_env::ALIGN;
 use nix::sys::mman::{MapFlags, ProtFlags, mmap, munmap};
 use nix::unistd::{SysconfVar, sysconf};
-use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, openat2};
+use rustix::fs::{Advice, CWD, Mode, OFlags, ResolveFlags, fadvise, openat2};
 use rustix::io::{ReadWriteFlags, preadv2};
 use std::io::{self, IoSliceMut};
-use std::num::NonZeroUsize;
+use std::num::{NonZeroU64, NonZeroUsize};
 use std::ops::Range;
 use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::fs::FileExt;
@@ -58,6 +58,20 @@ pub(crate) fn holds(file: BorrowedFd<'_>, range: Range<u64>) -> bool {
     // SAFETY: this is the mapping from above, and nothing refers to it.
     unsafe { munmap(address, length.get()) }.expect("the range is mapped");
     status == 0 && pages.iter().all(|flags| flags & 1 == 1)
+}
+
+/// Submits reads for the uncached pages of `range`. Unlike a read, this does not set off the
+/// kernel's own read-ahead. It can block on metadata, or while the device's queue is full.
+pub(crate) fn prefetch(file: &std::fs::File, range: Range<u64>) {
+    const REQUEST_BYTES: usize = 1 << 20;
+    /// The kernel silently shortens each call to a per-device limit, by default at least this.
+    const ACCEPTED_BYTES: usize = 128 << 10;
+    for request in range.clone().step_by(REQUEST_BYTES) {
+        let end = range.end.min(request + REQUEST_BYTES as u64);
+        for start in (request..end).step_by(ACCEPTED_BYTES) {
+            let _ = fadvise(file, start, NonZeroU64::new(end - start), Advice::WillNeed);
+        }
+    }
 }
 
 /// Reads `range` into the page cache, blocking until it is loaded.

@@ -61,6 +61,8 @@ pub async fn isolate_disk(dir: &Path, has_siblings: bool) {
 pub(crate) struct DiskWorkers {
     pub(crate) reads: Workers,
     pub(crate) writes: Workers,
+    /// A single thread, whose queue orders [`hadal_env::Prefetch::InTurn`].
+    pub(crate) turns: Workers,
     is_remote: AtomicBool,
     is_isolated: AtomicBool,
 }
@@ -68,8 +70,9 @@ pub(crate) struct DiskWorkers {
 impl DiskWorkers {
     fn new(name: &str) -> Self {
         Self {
-            reads: Workers::new(format!("{name} read")),
-            writes: Workers::new(format!("{name} write")),
+            reads: Workers::new(format!("{name} read"), THREADS_MAX),
+            writes: Workers::new(format!("{name} write"), THREADS_MAX),
+            turns: Workers::new(format!("{name} prefetch"), 1),
             is_remote: AtomicBool::new(false),
             is_isolated: AtomicBool::new(false),
         }
@@ -100,9 +103,9 @@ impl DiskWorkers {
 pub(crate) struct Workers(Runtime);
 
 impl Workers {
-    fn new(name: String) -> Self {
+    fn new(name: String, threads_max: usize) -> Self {
         let runtime = Builder::new_current_thread()
-            .max_blocking_threads(THREADS_MAX)
+            .max_blocking_threads(threads_max)
             .thread_name(name)
             .on_thread_start(|| Cores.unpin_thread())
             .build();
@@ -205,7 +208,7 @@ mod tests {
 
     #[test]
     fn canceled_work_keeps_what_it_owns_only_if_it_has_begun() {
-        let workers = Workers::new("test".into());
+        let workers = Workers::new("test".into(), THREADS_MAX);
         let (buffer, disk) = (Arc::new(()), Arc::new(Barrier::new(THREADS_MAX + 1)));
         let (begin, begun) = mpsc::channel();
         for number in 0..2 * THREADS_MAX {

@@ -410,6 +410,10 @@ section! {
         /// Number of volumes that can fail before the DataNode shuts down.
         #[hadoop("dfs.datanode.failed.volumes.tolerated", Number)]
         pub failed_volumes_tolerated: u32 = 0,
+        /// The kind of disk to tune I/O for: `auto`, `rotational` or `solid_state`. `auto` asks the
+        /// kernel about each volume. It treats virtual disks, ZFS, Btrfs and network file systems
+        /// as solid-state, so set `rotational` if they are backed by spinning disks.
+        pub disk_kind: DiskKind = DiskKind::Auto,
         /// A volume is considered hung if its reads, writes or syncs stop making progress for this
         /// long, or if a single operation takes six times as long. A hung volume gets no new
         /// replicas, and its writers continue on other DataNodes. The volume returns to service
@@ -693,6 +697,18 @@ section! {
         /// How to perform disk I/O: `auto`, `io_uring` or `threads`. `auto` uses io_uring where it
         /// works, and threads elsewhere. With `io_uring`, a node that cannot use it does not start.
         pub backend: DiskBackend = DiskBackend::Auto,
+    }
+}
+
+choice! {
+    /// The kind of disk that a DataNode tunes its I/O for.
+    pub enum DiskKind {
+        /// Detect the kind of each volume.
+        Auto = "auto",
+        /// Spinning disks, on which seeks are slow.
+        Rotational = "rotational",
+        /// Disks that do not seek.
+        SolidState = "solid_state",
     }
 }
 

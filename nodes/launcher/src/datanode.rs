@@ -10,7 +10,7 @@ use crate::security::NodeSecurity;
 use crate::{NodeArgs, bind, domain_socket, hadoop, http};
 use anyhow::{Context, Result, bail};
 use hadal_blockpool::{ActorConfig, ScannerConfig};
-use hadal_config::config::{Config, Datanode, Member};
+use hadal_config::config::{Config, Datanode, DiskKind, Member};
 use hadal_datanode::{DatanodeConfig, NamenodeList, NamenodePeer, RunError};
 use hadal_proto::transfer::pause_timeout_ms;
 use hadal_quic::TransportOptions;
@@ -226,6 +226,11 @@ fn settings(config: &Config, view: &Config, id: &str, shards: u16) -> Result<Dat
                 bytes => bytes,
             },
             small_bytes: u32::try_from(section.small_replica.0).unwrap_or(u32::MAX),
+            rotational: match section.disk_kind {
+                DiskKind::Auto => None,
+                DiskKind::Rotational => Some(true),
+                DiskKind::SolidState => Some(false),
+            },
             ..StoreOptions::default()
         },
         scanner: ScannerConfig {

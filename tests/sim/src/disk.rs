@@ -381,6 +381,10 @@ impl Disk for SimDisk {
         }
     }
 
+    async fn is_rotational(&self, _: &Path) -> Result<bool, DiskError> {
+        Ok(self.cell.state.borrow().config.rotational)
+    }
+
     async fn lock(&self, path: &Path) -> Result<SimLock, DiskError> {
         match self
             .perform_op(

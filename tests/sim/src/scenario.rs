@@ -61,6 +61,8 @@ impl<'a> Run<'a> {
     pub fn world(&mut self, tune: impl FnOnce(&mut WorldConfig)) -> World {
         let mut config = WorldConfig::new(self.seed);
         config.repeat.clone_from(&self.repeat);
+        // Hashed, so that the choice is independent of others that scenarios derive from the seed.
+        config.disk.rotational = self.seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 63 == 1;
         tune(&mut config);
         let world = World::with_config(config);
         if let Some(log) = self.log.take() {

@@ -107,6 +107,8 @@ pub struct VolumeStatus {
     pub failed: Option<String>,
     /// Whether the disk is completing its operations. A hung volume has no remaining space.
     pub health: DiskHealth,
+    /// Whether the volume is treated as a spinning disk.
+    pub is_rotational: bool,
 }
 
 /// A summary of what the store found at startup.

@@ -36,6 +36,8 @@ pub struct StoreOptions {
     /// A volume gets a restart index once it holds this many replicas, or this many MiB. Smaller
     /// volumes are quick to scan, and a scan also finds damaged headers. Defaults to 1,000.
     pub index_replicas_min: usize,
+    /// Whether to treat the volumes as spinning disks. Defaults to `None`, which asks each disk.
+    pub rotational: Option<bool>,
 }
 
 impl Default for StoreOptions {
@@ -52,6 +54,7 @@ impl Default for StoreOptions {
             block_bytes_max: 16 << 30,
             cached_replicas: 64,
             index_replicas_min: 1_000,
+            rotational: None,
         }
     }
 }

@@ -25,6 +25,8 @@ pub struct DiskConfig {
     /// On average, one in this many operations takes an extra 10 to 50 ms. Set to 0 to disable
     /// these delays.
     pub hiccup_one_in: u64,
+    /// Whether the disk claims to be a spinning disk. This does not change its latencies.
+    pub rotational: bool,
 }
 
 impl Default for DiskConfig {
@@ -39,6 +41,7 @@ impl Default for DiskConfig {
             metadata_us: (2, 30),
             bytes_per_us: 1500,
             hiccup_one_in: 2000,
+            rotational: false,
         }
     }
 }

@@ -40,6 +40,7 @@ struct DiskState {
     locks: BTreeSet<PathBuf>,
     jitter: Option<Rng>,
     capacity: Option<u64>,
+    is_rotational: bool,
     operations: u64,
     bytes_read: u64,
     direct_reads: u64,
@@ -133,6 +134,11 @@ impl MemDisk {
         self.state().unreadable.push((path.to_owned(), bytes));
     }
 
+    /// Makes this disk and its forks claim to be spinning disks.
+    pub fn set_rotational(&self) {
+        self.state().is_rotational = true;
+    }
+
     /// Sets the capacity, beyond which reservations fail.
     pub fn set_room(&self, bytes: u64) {
         self.state().capacity = Some(bytes);
@@ -156,6 +162,7 @@ impl MemDisk {
         Self(Rc::new(RefCell::new(DiskState {
             fs: state.fs.clone(),
             jitter: state.jitter.clone(),
+            is_rotational: state.is_rotational,
             ..DiskState::default()
         })))
     }

@@ -192,6 +192,10 @@ impl Disk for MemDisk {
         self.apply(DiskOp::Directory, path, |it| it.space()).await
     }
 
+    async fn is_rotational(&self, _: &Path) -> Result<bool> {
+        Ok(self.state().is_rotational)
+    }
+
     async fn lock(&self, path: &Path) -> Result<MemLock> {
         let lock = |state: &mut DiskState| match state.locks.insert(path.to_owned()) {
             true => Ok(()),

@@ -129,11 +129,15 @@ impl<D: Disk> Volume<D> {
         disk.create_dir_all(&spec.dir.join(REPLICAS)).await?;
         disk.create_dir_all(&spec.dir.join(EXTENTS)).await?;
         spec.space.set(disk.space(&spec.dir).await?);
+        let is_rotational = match options.rotational {
+            Some(configured) => configured,
+            None => disk.is_rotational(&spec.dir).await?,
+        };
         let parts = VolumeParts {
             dir: spec.dir.clone(),
             storage,
             digest_key: DigestKey::new(&identity.namespace),
-            shared: Arc::new(SharedVolumeState::new(spec.space.clone())),
+            shared: Arc::new(SharedVolumeState::new(spec.space.clone(), is_rotational)),
         };
         Ok(Self::new(disk, parts, 0, options, counters, Some(lock)))
     }
@@ -390,6 +394,7 @@ impl<D: Disk> Volume<D> {
             replicas: self.shared.listed(),
             failed,
             health,
+            is_rotational: self.shared.is_rotational(),
         }
     }
 }

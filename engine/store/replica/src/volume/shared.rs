@@ -18,6 +18,7 @@ use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 pub(crate) struct SharedVolumeState {
     /// The reason the volume failed. Once set, it is never cleared.
     failed: OnceLock<String>,
+    is_rotational: bool,
     sequence: AtomicU64,
     /// Space accounting for the disk, which may be shared with the volumes of other block pools.
     space: DiskSpace,
@@ -74,9 +75,10 @@ impl Drop for ExtentNumber<'_> {
 }
 
 impl SharedVolumeState {
-    pub(crate) fn new(space: DiskSpace) -> Self {
+    pub(crate) fn new(space: DiskSpace, is_rotational: bool) -> Self {
         Self {
             failed: OnceLock::new(),
+            is_rotational,
             sequence: AtomicU64::new(0),
             space,
             used: AtomicU64::new(0),
@@ -91,6 +93,11 @@ impl SharedVolumeState {
 
     fn slots(&self) -> MutexGuard<'_, Slots> {
         self.slots.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether the volume is treated as a spinning disk. This never changes while it is open.
+    pub(crate) fn is_rotational(&self) -> bool {
+        self.is_rotational
     }
 
     // ---- failure

@@ -178,8 +178,21 @@ async fn recover<E: Env>(
         ReplicaStore::open(dir.disk.clone(), vec![spec], identity, service.config.store).await?;
     restart_meta::resume(&service.env, &dir.disk, &dir.path, &store).await;
     note_findings(service, &dir.path, &store, &report);
-    let storage = store.volumes()[0].storage;
-    Ok((store, storage))
+    let volume = store.volumes().swap_remove(0);
+    let kind = if volume.is_rotational {
+        "rotational"
+    } else {
+        "solid-state"
+    };
+    let reason = match service.config.store.rotational {
+        Some(_) => "set by datanode.disk_kind",
+        None => "set datanode.disk_kind to override",
+    };
+    tracing::info!(
+        "treating volume {} as {kind} ({reason})",
+        dir.path.display()
+    );
+    Ok((store, volume.storage))
 }
 
 /// Records the format version on a volume that is not in the first shard's store yet.
