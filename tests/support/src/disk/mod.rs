@@ -1,5 +1,6 @@
 //! An in-memory disk, and the controls that tests use to inspect and break it.
 
+mod cold;
 mod file_system;
 mod operations;
 
@@ -43,6 +44,7 @@ struct DiskState {
     is_rotational: bool,
     operations: u64,
     bytes_read: u64,
+    cold: Option<cold::ColdReads>,
     direct_reads: u64,
     direct_writes: u64,
     /// The injected fault, and the number of the operation that it hits.
@@ -99,6 +101,15 @@ impl MemDisk {
     /// The number of bytes read so far.
     pub fn bytes_read(&self) -> u64 {
         self.state().bytes_read
+    }
+
+    /// Runs `reads` with an empty page cache. Returns the number of seeks that a spinning disk
+    /// would make for them, and the number of bytes that it would transfer.
+    pub async fn cold_reads<T>(&self, reads: impl Future<Output = T>) -> (u64, u64) {
+        self.state().cold = Some(cold::ColdReads::default());
+        reads.await;
+        let cold = self.state().cold.take().expect("calls do not overlap");
+        (cold.seeks, cold.bytes)
     }
 
     /// The number of direct reads and the number of direct writes so far.

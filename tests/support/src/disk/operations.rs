@@ -4,12 +4,13 @@ use super::file_system::{Change, Inode, NameChange};
 use super::{DiskState, Fault, MemDisk, name_in};
 use crate::Rng;
 use hadal_env::{
-    ALIGN, Create, DirEntry, Disk, DiskBuf, DiskError, DiskOp, File, OpenOptions, Space,
+    ALIGN, Create, DirEntry, Disk, DiskBuf, DiskError, DiskOp, File, OpenOptions, Prefetch, Space,
 };
 use std::future::{pending, poll_fn};
 use std::io::{self, ErrorKind};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::pin::Pin;
 use std::task::Poll;
 
 type Result<T> = std::result::Result<T, DiskError>;
@@ -277,9 +278,35 @@ impl File for MemFile {
             let count = range.len().min(rest.len());
             buf.0[range.start..][..count].copy_from_slice(&rest[..count]);
             state.bytes_read += count as u64;
+            if let Some(cold) = &mut state.cold {
+                cold.read(
+                    self.inode,
+                    offset..offset + count as u64,
+                    self.options.direct,
+                );
+            }
             Ok(count)
         });
         (read.await, buf)
+    }
+
+    fn prefetch(&self, range: Range<u64>, _: Prefetch) -> Pin<Box<dyn Future<Output = ()>>> {
+        let Range { start, end } = range;
+        self.check(DiskOp::Read, &(0..(end - start) as usize), start as usize);
+        let state = &mut *self.disk.state();
+        let length = state.fs.inodes[self.inode].visible.len() as u64;
+        if let Some(cold) = &mut state.cold {
+            cold.read(self.inode, start..end.min(length), false);
+        }
+        Box::pin(async {})
+    }
+
+    fn is_cached(&self, range: Range<u64>) -> bool {
+        let state = self.disk.state();
+        state
+            .cold
+            .as_ref()
+            .is_some_and(|it| it.holds(self.inode, range))
     }
 
     async fn write_at(&self, buf: MemBuf, range: Range<usize>, at: u64) -> (Result<()>, MemBuf) {

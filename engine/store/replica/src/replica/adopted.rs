@@ -201,9 +201,15 @@ impl<D: Disk> AdoptedFiles<D> {
         Ok(bytes)
     }
 
-    async fn read_meta(&self, range: Range<u64>) -> Result<Vec<u8>, StoreError> {
+    /// Returns the meta file, and where it holds the checksums of `range`.
+    pub(crate) fn checksum_span(&self, range: Range<u64>) -> (&D::File, Range<u64>) {
         let range = self.header.meta_length(range.start)..self.header.meta_length(range.end);
-        self.read_exact(&self.meta, range).await
+        (&self.meta, range)
+    }
+
+    async fn read_meta(&self, range: Range<u64>) -> Result<Vec<u8>, StoreError> {
+        let (meta, range) = self.checksum_span(range);
+        self.read_exact(meta, range).await
     }
 
     /// Returns the stored checksums of `range`, whatever their type.

@@ -1,13 +1,17 @@
-//! Reads a replica in parts, with one part of read-ahead, or lends it to a short-circuit reader.
+//! Reads a replica in parts, with read-ahead, or lends it to a short-circuit reader.
 
 use crate::layout::format::verified;
 use crate::layout::geometry::{Geometry, round_up};
 use crate::replica::Replica;
 use crate::replica::file::Access;
-use crate::replica::location::{CachePolicy, CachedPart, Source, truncated_error};
+use crate::replica::location::{
+    CHECKSUM_GROUPS, CachePolicy, CachedPart, Source, TURN_GROUPS, Turns, truncated_error,
+};
 use crate::{Borrower, Loan, LocalReplicaFile, ReadPart, ReplicaStore, StoreError};
+use bytes::Bytes;
 use futures_util::future::{LocalBoxFuture, ready};
-use hadal_env::Disk;
+use futures_util::stream::{FuturesOrdered, StreamExt};
+use hadal_env::{Disk, File, Prefetch};
 use hadal_types::{Block, BlockId, GenerationStamp, WriterCrc};
 use std::ops::Range;
 use std::rc::Rc;
@@ -29,6 +33,8 @@ pub struct ReplicaReader<D: Disk> {
     end: u64,
     reads_ahead: bool,
     prefetch: Option<LocalBoxFuture<'static, Result<ReadPart, StoreError>>>,
+    /// Replaces `prefetch` on a spinning disk.
+    turns: Option<Box<Turns>>,
 }
 
 impl<D: Disk> ReplicaStore<D> {
@@ -152,6 +158,10 @@ impl<D: Disk> ReplicaReader<D> {
         } else {
             (offset / chunk * chunk, round_up(end, chunk).min(visible))
         };
+        let takes_turns =
+            policy.takes_turns(&replica, length) && source.data_span(position..end).is_some();
+        let turns =
+            takes_turns.then(|| Box::new(Turns::new(geometry.group, position, end == visible)));
         Ok(Self {
             replica,
             source,
@@ -163,6 +173,7 @@ impl<D: Disk> ReplicaReader<D> {
             end,
             reads_ahead: true,
             prefetch: None,
+            turns,
         })
     }
 
@@ -224,6 +235,7 @@ impl<D: Disk> ReplicaReader<D> {
     /// Returns [`StoreError::OutOfRange`] if the replica has since been truncated or deleted,
     /// [`StoreError::Corrupt`] if it is corrupt, or the error from a failed read.
     pub async fn next(&mut self) -> Result<Option<ReadPart>, StoreError> {
+        self.await_turn().await;
         let read = match self.prefetch.take() {
             Some(read) => read,
             None if self.position < self.end => self.read(),
@@ -234,7 +246,11 @@ impl<D: Disk> ReplicaReader<D> {
             return Err(truncated_error(&self.replica, self.position, self.end));
         }
         self.position = part.offset + part.data.len() as u64;
-        if self.reads_ahead && self.position < self.end && self.cached_range().is_none() {
+        if self.reads_ahead
+            && self.turns.is_none()
+            && self.position < self.end
+            && self.cached_range().is_none()
+        {
             let mut read = self.read();
             self.prefetch = Some(match futures_util::poll!(&mut read) {
                 Poll::Ready(result) => Box::pin(ready(result)),
@@ -255,6 +271,7 @@ impl<D: Disk> ReplicaReader<D> {
     /// # Errors
     /// Same as [`Self::next`].
     pub async fn next_cached(&mut self) -> Result<Option<CachedPart<D>>, StoreError> {
+        self.await_turn().await;
         let range = self
             .prefetch
             .is_none()
@@ -268,6 +285,13 @@ impl<D: Disk> ReplicaReader<D> {
         let counters = &self.replica.volume.counters;
         counters.update(|c| c.bytes_read += range.end - range.start);
         Ok(Some(part))
+    }
+
+    async fn await_turn(&mut self) {
+        let rest = self.range();
+        if let Some(turns) = &mut self.turns {
+            Box::pin(turns.advance(&self.replica, &self.source, rest, self.reads_ahead)).await;
+        }
     }
 
     /// Returns the range of the next part, if that part can be sent straight from the page cache by
@@ -288,12 +312,66 @@ impl<D: Disk> ReplicaReader<D> {
         let Some(part) = self.next().await? else {
             return Ok(None);
         };
+        self.verify(&part)?;
+        Ok(Some(part))
+    }
+
+    /// Verifies the next part, or a whole turn on a spinning disk, and shows the intact parts to
+    /// `inspect` in order. This is for the scanner, which cannot read ahead into the page cache.
+    pub(crate) async fn verify_turn(
+        &mut self,
+        mut inspect: impl FnMut(&ReadPart),
+    ) -> Result<(), StoreError> {
+        let (volume, group) = (&self.replica.volume, self.geometry.group as u64);
+        if !volume.shared.is_rotational() || self.end - self.position <= group {
+            self.next_verified().await?.inspect(inspect);
+            return Ok(());
+        }
+        let span = CHECKSUM_GROUPS * group;
+        if self.position.is_multiple_of(span)
+            && let Some((meta, range)) = self
+                .source
+                .checksum_span(self.position..self.end.min(self.position + span))
+        {
+            meta.prefetch(range, Prefetch::Now).await;
+        }
+        let starts = self
+            .range()
+            .step_by(group as usize)
+            .take(TURN_GROUPS as usize);
+        let mut reads = FuturesOrdered::from_iter(starts.map(|start| {
+            let read = self
+                .source
+                .read(self.replica.clone(), start..self.end, self.access);
+            // A part that arrives early gives up its buffer, which an earlier one may be waiting for.
+            async {
+                read.await.map(|part| ReadPart {
+                    data: Bytes::copy_from_slice(&part.data),
+                    ..part
+                })
+            }
+        }));
+        while let Some(part) = reads.next().await.transpose()? {
+            if part.offset != self.position || part.data.is_empty() {
+                return Err(truncated_error(&self.replica, self.position, self.end));
+            }
+            self.verify(&part)?;
+            self.position += part.data.len() as u64;
+            volume
+                .counters
+                .update(|c| c.bytes_read += part.data.len() as u64);
+            inspect(&part);
+        }
+        Ok(())
+    }
+
+    fn verify(&self, part: &ReadPart) -> Result<(), StoreError> {
         let checksums: Vec<u32> = part.crcs().collect();
         let chunk = self.geometry.bytes_per_checksum;
         if verified(chunk, &part.data, &checksums) < part.data.len() {
             return Err(StoreError::bad_checksum(self.replica.id));
         }
-        Ok(Some(part))
+        Ok(())
     }
 
     fn read(&self) -> LocalBoxFuture<'static, Result<ReadPart, StoreError>> {

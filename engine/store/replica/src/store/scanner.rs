@@ -50,8 +50,8 @@ impl<D: Disk> ReplicaStore<D> {
             .await
     }
 
-    /// Like [`ReplicaStore::verify`], but awaits `ready` before reading each part and `done`
-    /// afterward. `done` receives the length of the part in bytes. `inspect` sees each intact part.
+    /// Like [`ReplicaStore::verify`], but awaits `ready` before each turn on the disk and `done`
+    /// afterward. `done` receives the number of bytes read. `inspect` sees each intact part.
     pub async fn verify_paced(
         &self,
         id: BlockId,
@@ -84,15 +84,13 @@ impl<D: Disk> ReplicaStore<D> {
         while let Some(reader) = reader.as_mut().filter(|reader| !reader.range().is_empty()) {
             let chunk = reader.bytes_per_checksum();
             ready().await;
-            match reader.next_verified().await {
-                Ok(Some(part)) => {
-                    let read = part.data.len() as u64;
-                    inspect(&part);
-                    drop(part);
-                    bytes += read;
-                    done(read).await;
-                }
-                Ok(None) => break,
+            let start = bytes;
+            let turn = reader.verify_turn(|part| {
+                inspect(part);
+                bytes += part.data.len() as u64;
+            });
+            match turn.await {
+                Ok(()) => done(bytes - start).await,
                 Err(StoreError::Corrupt { .. }) => {
                     corrupt_chunk = Some(bytes / chunk as u64);
                     break;

@@ -73,6 +73,14 @@ fn entry(hdfs_id: i64, length: u64) -> IndexEntry {
     }
 }
 
+/// Gives volume 1 the adopted replicas `1..=count`.
+pub(super) fn adopt(disk: &MemDisk, count: i64, length: u64) {
+    let mut hdfs = Hdfs::new(disk, 1);
+    for n in 1..=count {
+        hdfs.add(entry(n, length));
+    }
+}
+
 fn open_entry(hdfs_id: i64) -> IndexEntry {
     IndexEntry {
         is_open: true,

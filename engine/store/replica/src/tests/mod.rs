@@ -2,6 +2,7 @@
 
 mod adopted;
 mod caching;
+mod cold_reads;
 mod crash;
 mod directory;
 mod flow;

@@ -3,7 +3,7 @@
 use super::group_sync::GroupSync;
 use crate::layout::geometry::SlotClass;
 use hadal_env::Disk;
-use std::cell::{OnceCell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 
 /// An extent file, named `x<class>_<number>`, with slots of one class. The file has no
 /// header of its own, because each slot's header records the class, extent number and slot index.
@@ -16,6 +16,8 @@ pub(crate) struct Extent<D: Disk> {
     pub(crate) sync: GroupSync,
     /// The sequence numbers of completed slot writes that have not been flushed yet.
     pub(crate) written: RefCell<Vec<u64>>,
+    /// The slot that this shard read last, on a spinning disk.
+    pub(crate) last_read: Cell<Option<u32>>,
 }
 
 impl<D: Disk> Extent<D> {
@@ -26,6 +28,7 @@ impl<D: Disk> Extent<D> {
             file: OnceCell::new(),
             sync: GroupSync::default(),
             written: RefCell::default(),
+            last_read: Cell::new(None),
         }
     }
 

@@ -10,7 +10,7 @@ use hadal_types::{BlockId, TxId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU16, AtomicU64, AtomicUsize};
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 /// The shared state of one volume. The mutex is locked only when a small replica acquires or
 /// releases a slot, never per packet.
@@ -32,6 +32,8 @@ pub(crate) struct SharedVolumeState {
     trash: Mutex<BTreeMap<TxId, Vec<Trashed>>>,
     /// Set at startup if the volume was imported from HDFS.
     pub(crate) lower: OnceLock<LowerLayer>,
+    /// Counts the readers that are waiting for a turn on a spinning disk. Each holds a clone.
+    pub(crate) turn_waiters: Arc<()>,
 }
 
 /// The slots of all extents. Each extent has a home shard that allocates its slots, so a shard
@@ -88,6 +90,7 @@ impl SharedVolumeState {
             index: SharedIndex::default(),
             trash: Mutex::default(),
             lower: OnceLock::new(),
+            turn_waiters: Arc::default(),
         }
     }
 

@@ -328,11 +328,13 @@ async fn open_stored<E: Env>(
     shard.disk_of(id).check(DiskHealth::ReadsHang)?;
     let visible = info.readable_length(header.block.length).unwrap_or(0);
     let length = length.min(visible.saturating_sub(header.offset));
-    let policy = if background_class(header.purpose).is_some() {
-        CachePolicy::Never
-    } else {
-        shard.common.background.handle_client(shard.env.now());
-        policy
+    let policy = match header.purpose {
+        ReadPurpose::Check => CachePolicy::Never,
+        ReadPurpose::Rebuild => CachePolicy::ShortReads,
+        ReadPurpose::Client | ReadPurpose::Decode => {
+            shard.common.background.handle_client(shard.env.now());
+            policy
+        }
     };
     let reader = store.open_located(header.block, header.offset, length, policy);
     let mut reader = guarded(shard, header.block, reader).await?;

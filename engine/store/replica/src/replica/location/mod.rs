@@ -7,10 +7,12 @@ mod files;
 mod part;
 mod slot;
 mod source;
+mod turns;
 
 pub(crate) use part::truncated_error;
 pub(crate) use source::Source;
 pub use source::{CachePolicy, CachedPart};
+pub(crate) use turns::{CHECKSUM_GROUPS, TURN_GROUPS, Turns};
 
 use super::Replica;
 use super::adopted::AdoptedReplica;

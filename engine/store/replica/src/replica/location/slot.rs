@@ -9,13 +9,17 @@ use crate::replica::body::Body;
 use crate::volume::slot_lease::SlotLease;
 use crate::volume::trashed::Trashed;
 use crate::{ReadPart, StoreError};
-use hadal_env::Disk;
+use hadal_env::{Disk, File, Prefetch};
 use hadal_types::TxId;
 use std::rc::Rc;
 
 /// The maximum gap, in bytes, between a slot's header and the requested data that a single read may
 /// span. If the gap is larger, the header and the data are read separately.
 const MAX_READ_GAP: u64 = 32 << 10;
+/// How much of an extent a spinning disk loads when its slots are read in order, in bytes.
+const NEIGHBORHOOD_BYTES: u64 = 2 << 20;
+/// Each DataNode gets about a third of the reads, so loading fewer slots saves no time.
+const NEIGHBORS_MIN: u32 = 6;
 
 /// Like [`read`], for a caller that does not hold the replica's lock.
 pub(super) async fn read_unlocked<D: Disk>(
@@ -42,6 +46,23 @@ fn slot_holds_replica<D: Disk>(replica: &Replica<D>, lease: &Rc<SlotLease<D>>) -
         && matches!(&meta.location, Location::Slot(at) if Rc::ptr_eq(at, lease))
 }
 
+/// Loads the slots around this one if the previous read was nearby. Small files tend to be read in
+/// about the order in which they were written.
+async fn prefetch_neighbors<D: Disk>(lease: &SlotLease<D>, file: &D::File) {
+    let (extent, slot) = (&lease.extent, lease.slot);
+    let count = (NEIGHBORHOOD_BYTES / extent.class.slot()) as u32;
+    let last = extent.last_read.replace(Some(slot));
+    if count >= NEIGHBORS_MIN
+        && last.is_some_and(|last| (1..=count / 2).contains(&last.abs_diff(slot)))
+        && !file.is_cached(lease.offset()..lease.offset() + 1)
+    {
+        // With fixed boundaries, concurrent readers on all shards ask for the same pages.
+        let first = slot / count * count;
+        let range = extent.offset(first)..extent.offset(first + count);
+        file.prefetch(range, Prefetch::Now).await;
+    }
+}
+
 pub(super) async fn read<D: Disk>(
     replica: &Replica<D>,
     lease: &SlotLease<D>,
@@ -54,6 +75,9 @@ pub(super) async fn read<D: Disk>(
     let skipped = if position > MAX_READ_GAP { position } else { 0 };
     let bytes = header + (data_end - skipped) as usize;
     let (volume, file, offset) = (&replica.volume, lease.file().await?, lease.offset());
+    if volume.shared.is_rotational() {
+        prefetch_neighbors(lease, file).await;
+    }
     let buf = volume.disk.buf(bytes).await;
     let buf = if skipped == 0 {
         volume.read(id, file, buf, 0..bytes, offset).await?

@@ -20,7 +20,8 @@ const LONG_READ: u64 = 256 << 10;
 const CACHED_PART_MIN: u64 = 128 << 10;
 
 /// Selects which reads of a data file go through the page cache. All other reads use direct I/O,
-/// which takes less CPU time and evicts nothing.
+/// which takes less CPU time and evicts nothing. On a spinning disk, seeks matter more, and only
+/// [`Self::Never`] bypasses the cache.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum CachePolicy {
     /// Bypass the cache whenever possible. Used to verify what is on the device.
@@ -33,6 +34,13 @@ pub enum CachePolicy {
 }
 
 impl CachePolicy {
+    /// Returns whether a read of `length` bytes uses [`super::Turns`].
+    pub(crate) fn takes_turns<D: Disk>(self, replica: &Replica<D>, length: u64) -> bool {
+        self != Self::Never
+            && length >= LONG_READ.min(replica.geometry.group as u64)
+            && replica.volume.shared.is_rotational()
+    }
+
     /// Chooses how to read `length` bytes, and notes a client's long read in `was_scanned`.
     fn access(self, length: u64, was_scanned: &Cell<bool>) -> Access {
         let is_cached = match self {
@@ -74,10 +82,14 @@ impl<D: Disk> Source<D> {
         length: u64,
         policy: CachePolicy,
     ) -> Result<(Self, Access), StoreError> {
+        let access = |was_scanned: &Cell<bool>| match policy.takes_turns(replica, length) {
+            true => Access::Cached,
+            false => policy.access(length, was_scanned),
+        };
         Ok(match replica.location() {
             Location::Slot(lease) => (Self::Slot(lease), Access::Cached),
             Location::File(file) if length > 0 => {
-                let access = policy.access(length, &file.was_scanned);
+                let access = access(&file.was_scanned);
                 let start = offset - offset % file.geometry.bytes_per_checksum as u64;
                 let mut handles = file.open().await?;
                 if access == Access::Direct || file.required_access(start) == Some(Access::Direct) {
@@ -86,7 +98,7 @@ impl<D: Disk> Source<D> {
                 (Self::File(file, handles), access)
             }
             Location::Adopted(adopted) => {
-                let access = policy.access(length, &adopted.was_scanned);
+                let access = access(&adopted.was_scanned);
                 (Self::Adopted(adopted.open(access).await?), access)
             }
             Location::Memory | Location::File(_) => (Self::Empty, Access::Cached),
@@ -122,6 +134,39 @@ impl<D: Disk> Source<D> {
                 let files = files.clone();
                 Box::pin(async move { files.read_part(start, end, access).await })
             }
+        }
+    }
+
+    /// Returns the data file, and as much of `range` as may be loaded into the page cache.
+    pub(crate) fn data_span(&self, range: Range<u64>) -> Option<(&Rc<D::File>, Range<u64>)> {
+        match self {
+            Self::File(file, handles) => {
+                let range = range.start..range.end.min(file.in_place.get());
+                let is_direct = file.required_access(range.start) == Some(Access::Direct);
+                (!is_direct && !range.is_empty()).then_some((&handles.data, range))
+            }
+            Self::Adopted(files) => Some((&files.data, range)),
+            Self::Empty | Self::Slot(_) => None,
+        }
+    }
+
+    /// Returns the meta file, and a range of it that covers the checksums of `range`.
+    pub(crate) fn checksum_span(&self, range: Range<u64>) -> Option<(&D::File, Range<u64>)> {
+        match self {
+            Self::File(file, handles) => {
+                let (geometry, group) = (file.geometry, file.geometry.group as u64);
+                let start = match range.start / group {
+                    // Include the tail records, which would cost another seek at the end.
+                    0 => geometry.tail_offset(0),
+                    first => geometry.head_offset(first),
+                };
+                Some((
+                    &handles.meta,
+                    start..geometry.head_offset(range.end.div_ceil(group)),
+                ))
+            }
+            Self::Adopted(files) => Some(files.checksum_span(range)),
+            Self::Empty | Self::Slot(_) => None,
         }
     }
 
