@@ -405,6 +405,13 @@ pub trait File: 'static {
     /// does not make anything durable, and any error is reported by the next sync.
     fn start_writeback(&self, _range: Range<u64>) {}
 
+    /// Writes the dirty pages of `range` to the device and waits for them, so that the caller
+    /// decides in which order files reach the disk. This does not make anything durable, but an
+    /// error is a failed sync ([`DiskOp::Sync`]).
+    fn write_back(&self, _range: Range<u64>) -> impl Future<Output = Result<(), DiskError>> {
+        async { Ok(()) }
+    }
+
     /// Sets the file's length.
     fn truncate(&self, length: u64) -> impl Future<Output = Result<(), DiskError>>;
 

@@ -240,6 +240,10 @@ impl<F: File> File for WatchedFile<F> {
         self.file.start_writeback(range);
     }
 
+    fn write_back(&self, range: Range<u64>) -> impl Future<Output = Result<(), DiskError>> {
+        track(&self.watch, IoClass::Sync, self.file.write_back(range))
+    }
+
     fn truncate(&self, length: u64) -> impl Future<Output = Result<(), DiskError>> {
         let truncate = self.file.truncate(length);
         track(&self.watch, IoClass::Write, truncate)

@@ -306,6 +306,19 @@ impl File for ShardFile {
         }
     }
 
+    async fn write_back(&self, range: Range<u64>) -> Result<(), DiskError> {
+        // If the process is out of descriptors, leave the work to the next sync.
+        let Ok(fd) = self.fd().try_clone_to_owned() else {
+            return Ok(());
+        };
+        let write = self
+            .workers()
+            .writes
+            .run(move || page_cache::write_back(&fd, range));
+        let result = self.syncs.run(write).await;
+        result.map_err(|errno| self.error(DiskOp::Sync, io::Error::from_raw_os_error(errno)))
+    }
+
     async fn truncate(&self, length: u64) -> Result<(), DiskError> {
         // Use a blocking thread, because io_uring cannot truncate and freeing a large file's space
         // is slow.

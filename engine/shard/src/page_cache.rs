@@ -82,11 +82,28 @@ pub(crate) fn load(file: OwnedFd, range: Range<u64>) -> io::Result<()> {
 
 /// Starts writing the dirty pages of `range`. This can block while the device's queue is full.
 pub(crate) fn start_writeback(file: &OwnedFd, range: Range<u64>) {
-    let (Ok(start), Ok(length)) = (range.start.try_into(), (range.end - range.start).try_into())
-    else {
-        return;
-    };
     // Without the wait flags, this call leaves write errors for the next sync to report.
+    let _ = sync_range(file, range, libc::SYNC_FILE_RANGE_WRITE);
+}
+
+/// Writes the dirty pages of `range` and waits for them. If this reports a lost write, the kernel
+/// does not report it to the next sync.
+pub(crate) fn write_back(file: &OwnedFd, range: Range<u64>) -> io::Result<()> {
+    let wait = libc::SYNC_FILE_RANGE_WAIT_BEFORE | libc::SYNC_FILE_RANGE_WAIT_AFTER;
+    match sync_range(file, range, libc::SYNC_FILE_RANGE_WRITE | wait) {
+        // Some sandboxes lack the call.
+        Err(error) if error.raw_os_error() == Some(libc::ENOSYS) => Ok(()),
+        result => result,
+    }
+}
+
+fn sync_range(file: &OwnedFd, range: Range<u64>, flags: u32) -> io::Result<()> {
+    // To the kernel, a length of zero means the rest of the file.
+    let length = range.end.saturating_sub(range.start);
+    let (Ok(start), Ok(length @ 1..)) = (i64::try_from(range.start), i64::try_from(length)) else {
+        return Ok(());
+    };
     // SAFETY: The call takes no pointers, and `file` keeps the descriptor open.
-    unsafe { libc::sync_file_range(file.as_raw_fd(), start, length, libc::SYNC_FILE_RANGE_WRITE) };
+    let status = unsafe { libc::sync_file_range(file.as_raw_fd(), start, length, flags) };
+    Ok(nix::errno::Errno::result(status).map(drop)?)
 }

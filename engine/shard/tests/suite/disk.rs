@@ -188,6 +188,23 @@ fn sync_failure_is_sticky() {
     });
 }
 
+#[test]
+fn failed_writeback_fails_the_next_sync() {
+    on_each_backend(async |shard, _| {
+        let opened = shard
+            .disk()
+            .open(Path::new("/dev/full"), OpenOptions::write());
+        let file = opened.await.unwrap();
+        // On its own, the sync would fail with `EINVAL`.
+        for result in [file.write_back(0..1).await, file.sync_data().await] {
+            assert_eq!(
+                result.unwrap_err().source.raw_os_error(),
+                Some(libc::ESPIPE)
+            );
+        }
+    });
+}
+
 /// Returns the descriptor that this process has open for `path`.
 fn descriptor_of(path: &Path) -> RawFd {
     let mut open = std::fs::read_dir("/proc/self/fd").unwrap().flatten();

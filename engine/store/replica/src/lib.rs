@@ -49,6 +49,7 @@ pub use offline::{StoredReplica, compute_checksums, verify_file};
 pub use options::{CreateSpec, StoreIdentity, StoreOptions, VolumeSpec};
 pub use replica::location::{CachePolicy, CachedPart};
 pub use replica::names::meta_path;
+pub use replica::writeback::Scheduler;
 pub use space::DiskSpace;
 pub use store::ReplicaStore;
 pub use store::directory::DirectoryFindings;

@@ -47,6 +47,7 @@ struct DiskState {
     cold: Option<cold::ColdReads>,
     direct_reads: u64,
     direct_writes: u64,
+    writebacks: Vec<(PathBuf, Range<u64>)>,
     /// The injected fault, and the number of the operation that it hits.
     fault: Option<(u64, Fault)>,
     failed: Option<DiskOp>,
@@ -116,6 +117,11 @@ impl MemDisk {
     pub fn direct_io(&self) -> (u64, u64) {
         let state = self.state();
         (state.direct_reads, state.direct_writes)
+    }
+
+    /// Returns the ranges whose writeback was requested, in order.
+    pub fn writebacks(&self) -> Vec<(PathBuf, Range<u64>)> {
+        self.state().writebacks.clone()
     }
 
     /// Lets `after` more operations succeed, then injects `fault` into the next one.

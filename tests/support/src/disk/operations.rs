@@ -336,6 +336,18 @@ impl File for MemFile {
             .await
     }
 
+    fn start_writeback(&self, range: Range<u64>) {
+        self.disk
+            .state()
+            .writebacks
+            .push((self.path.clone(), range));
+    }
+
+    async fn write_back(&self, range: Range<u64>) -> Result<()> {
+        self.start_writeback(range);
+        self.apply(DiskOp::Sync, |_| ()).await
+    }
+
     async fn truncate(&self, length: u64) -> Result<()> {
         let truncate = |inode: &mut Inode| inode.change(Change::Truncate(length as usize), false);
         self.apply(DiskOp::Truncate, truncate).await

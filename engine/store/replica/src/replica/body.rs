@@ -2,6 +2,7 @@
 //! them to disk.
 
 use super::file::{Access, Handles, ReplicaFile, TailRef};
+use super::writeback::Writeback;
 use crate::layout::geometry::Geometry;
 use crate::volume::slot_lease::SlotLease;
 use futures_util::future::LocalBoxFuture;
@@ -61,6 +62,8 @@ pub(crate) struct Body<D: Disk> {
     pub(crate) handles: Option<Handles<D>>,
     /// How full groups are written. Only a new replica that has never been flushed uses direct I/O.
     pub(crate) access: Access,
+    /// Present if the writer will sync on close.
+    pub(crate) writeback: Option<Writeback>,
     /// The number of flushes into slots so far.
     pub(crate) flushes: u32,
     /// The start offsets of the unit writes that are still in flight.

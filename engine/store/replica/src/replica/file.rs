@@ -2,9 +2,9 @@
 //!
 //! The meta file always goes through the page cache. The data file starts out with direct I/O,
 //! which uses the least CPU time for bulk transfers. At the first flush, it permanently switches to
-//! the page cache. As a result, no page is written in both modes. A reader must use the same mode
-//! as any unsynced writes, but may use either mode after a sync. See
-//! [`ReplicaFile::required_access`].
+//! the page cache, unless [`crate::ReplicaWriter::plan_close`] has already done so. As a result, no
+//! page is written in both modes. A reader must use the same mode as any unsynced writes, but may
+//! use either mode after a sync. See [`ReplicaFile::required_access`].
 
 use super::names::{self, meta_path};
 use crate::StoreError;
@@ -341,10 +341,18 @@ impl<D: Disk> ReplicaFile<D> {
 
     /// Preallocates space for data up to `end` and beyond. Returns the number of newly allocated
     /// bytes.
-    pub(crate) async fn allocate_data(&self, end: u64) -> Result<u64, StoreError> {
+    pub(crate) async fn allocate_data(&self, access: Access, end: u64) -> Result<u64, StoreError> {
         let current_len = self.data_length.get();
         if end <= current_len {
             return Ok(0);
+        }
+        // Without preallocation, the file system places data in the order of writeback, so the head
+        // does not move between files. A log that is synced in small steps would be scattered.
+        if self.volume.shared.is_rotational()
+            && access == Access::Cached
+            && !self.name_durable.get()
+        {
+            return Ok(self.grow(&self.data_length, end));
         }
         // The step grows with the replica, so that a small one wastes little space, and a bulk
         // writer still reaches the full step with its third allocation.

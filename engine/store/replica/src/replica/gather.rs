@@ -71,6 +71,7 @@ impl<D: Disk> Body<D> {
             file: None,
             handles: None,
             access: Access::Direct,
+            writeback: None,
             flushes: 0,
             units_in_flight: BTreeSet::new(),
             in_flight: FuturesUnordered::new(),

@@ -11,6 +11,7 @@ pub(crate) mod location;
 pub(crate) mod map;
 pub(crate) mod names;
 pub(crate) mod placement;
+pub(crate) mod writeback;
 
 use crate::layout::geometry::Geometry;
 use crate::volume::Volume;

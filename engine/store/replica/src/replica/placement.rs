@@ -14,10 +14,6 @@ use std::ops::Range;
 use std::rc::Rc;
 use store_record::checksum::crc32c;
 
-/// The number of groups to write through the page cache before starting writeback. Starting
-/// writeback early leaves little to sync on close.
-const WRITEBACK_GROUPS: u64 = 8;
-
 impl<D: Disk> Body<D> {
     // ---- dedicated files
 
@@ -87,18 +83,20 @@ impl<D: Disk> Body<D> {
         } else {
             self.spare = self.gather.take();
         }
-        let full = self.group_start();
         self.group += 1;
         self.fill = 0;
         self.checksums.clear();
-        if self.access == Access::Cached
-            && self.group.is_multiple_of(WRITEBACK_GROUPS)
-            && let Some(handles) = &self.handles
-        {
-            let run = WRITEBACK_GROUPS * self.geometry.group as u64;
-            handles.data.start_writeback(full.saturating_sub(run)..full);
-        }
+        self.write_behind(&file).await;
         Ok(())
+    }
+
+    /// Lets writeback follow the cached writes that have completed.
+    async fn write_behind(&self, file: &ReplicaFile<D>) {
+        if let (Access::Cached, Some(writeback), Some(handles)) =
+            (self.access, &self.writeback, &self.handles)
+        {
+            writeback.advance(file, &handles.data).await;
+        }
     }
 
     /// Starts writing the current group's head (its checksums), along with any units before `end`
@@ -117,7 +115,7 @@ impl<D: Disk> Body<D> {
             self.submitted,
         );
         let stop = start + end as u64;
-        let new = file.allocate_data(stop).await?;
+        let new = file.allocate_data(self.access, stop).await?;
         replica.release_reservation(new);
         let (data, meta) = (file.open_data(self.access).await?, file.open_meta().await?);
         if let (Access::Direct, Some(handles)) = (self.access, &mut self.handles) {
@@ -321,6 +319,9 @@ impl<D: Disk> Body<D> {
     pub(crate) async fn sync(&mut self, replica: &Replica<D>) -> Result<(), StoreError> {
         self.flush(replica).await?;
         replica.sync_data().await?;
+        if let Some(writeback) = &self.writeback {
+            writeback.synced(self.submitted);
+        }
         Self::free_stale(replica).await
     }
 
@@ -442,7 +443,12 @@ impl<D: Disk> Body<D> {
         // replica as settled (known to be durable). That header needs no flush of its own. If it is
         // lost, the next startup simply verifies the data.
         if durable {
+            let batch = match &self.writeback {
+                Some(writeback) => Box::pin(writeback.prepare_sync(file)).await?,
+                None => None,
+            };
             replica.sync_data().await?;
+            drop(batch);
             file.truncate_to(length).await?;
             let settled = FileHeader {
                 settled: true,

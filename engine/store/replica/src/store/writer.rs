@@ -2,6 +2,8 @@
 
 use crate::replica::Replica;
 use crate::replica::body::Body;
+use crate::replica::file::Access;
+use crate::replica::writeback::{Scheduler, Writeback};
 use crate::{ReplicaInfo, ReplicaStore, StoreError};
 use bytes::Bytes;
 use futures_util::lock::MutexGuard;
@@ -60,6 +62,24 @@ impl<D: Disk> ReplicaWriter<D> {
         self.replica.info()
     }
 
+    /// Announces, before the first write, whether [`ReplicaWriter::finish`] will be `durable`. If so,
+    /// data goes to the device while more arrives. Otherwise, it is left to the kernel's writeback.
+    /// This is a hint, and affects no guarantee.
+    pub fn plan_close(&mut self, durable: bool, scheduler: impl Scheduler) {
+        let (replica, volume) = (&self.replica, &self.replica.volume);
+        if self.is_current()
+            && let Some(mut guard) = replica.body.try_lock()
+            && let Some(body) = guard.as_mut()
+        {
+            // Direct writes wait for the device, and are too short to be worth a seek each.
+            if !durable || volume.shared.is_rotational() {
+                body.access = Access::Cached;
+            }
+            let synced = replica.meta.borrow().durable;
+            body.writeback = durable.then(|| Writeback::new(volume, synced, scheduler));
+        }
+    }
+
     /// Writes one packet, which may be split into any number of slices. `checksums` holds a
     /// little-endian CRC32C for every chunk that the packet touches. The data is verified as it is
     /// copied into the aligned buffer. On [`StoreError::ChecksumMismatch`], the chunks before the
@@ -74,8 +94,8 @@ impl<D: Disk> ReplicaWriter<D> {
     /// Resent bytes that predate this writer are not compared with the replica. The writer may lack
     /// read permission, and could otherwise work them out from which checksums are accepted.
     ///
-    /// This normally returns without waiting for the disk. It waits only if no buffer is free, or
-    /// if the maximum number of writes is already in flight.
+    /// This normally returns without waiting for the disk. It waits only if no buffer is free, if
+    /// the maximum number of writes is already in flight, or if writeback has fallen far behind.
     pub async fn write(
         &mut self,
         offset: u64,

@@ -71,10 +71,11 @@ async fn write_tracked(
 async fn finish_tracked(
     ledger: &Ledger,
     store: &Store,
-    writer: Writer,
+    mut writer: Writer,
     n: u64,
     stamp: u64,
 ) -> Result<(), StoreError> {
+    writer.plan_close(true, writeback::Tasks::default());
     let block = writer.finish(true).await?;
     record(ledger, n, |g| {
         assert_eq!(block.length as usize, g.content.len());
@@ -338,8 +339,9 @@ async fn check(
     }
 }
 
-fn store_configs() -> [StoreOptions; 4] {
+fn store_configs() -> [StoreOptions; 5] {
     [
+        writeback::rotational(),
         indexed(small()),
         indexed(files_only()),
         small(),
@@ -753,7 +755,7 @@ fn guarantees_hold_after_crash_in_random_workload() {
     let mut crashes = 0;
     for seed in 0..3000 {
         let mut rng = Rng::new(seed);
-        let options = store_configs()[(seed % 4) as usize];
+        let options = store_configs()[(seed % 5) as usize];
         let disk = MemDisk::reordering();
         let ledger = Ledger::default();
         block_on(async {

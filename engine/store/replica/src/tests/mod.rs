@@ -17,6 +17,7 @@ mod shards;
 mod space;
 mod trash;
 mod unreadable;
+mod writeback;
 
 use crate::{
     CreateSpec, DiskSpace, ReplicaStore, ReplicaWriter, StartupReport, StoreError, StoreIdentity,

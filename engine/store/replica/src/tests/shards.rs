@@ -7,10 +7,14 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 /// One store per shard.
-struct Shards(Vec<Store>);
+pub(super) struct Shards(pub(super) Vec<Store>);
 
 impl Shards {
-    async fn open(disk: &MemDisk, options: StoreOptions, shards: u16) -> (Self, StartupReport) {
+    pub(super) async fn open(
+        disk: &MemDisk,
+        options: StoreOptions,
+        shards: u16,
+    ) -> (Self, StartupReport) {
         let (first, report) = open(disk, options).await;
         let parts = first.split(shards);
         let mut stores = vec![first];
@@ -20,7 +24,7 @@ impl Shards {
         (Self(stores), report)
     }
 
-    fn store_for(&self, n: u64) -> &Store {
+    pub(super) fn store_for(&self, n: u64) -> &Store {
         let shards = u16::try_from(self.0.len()).expect("the shard count fits in a u16");
         &self.0[usize::from(shard_of(id(n), shards))]
     }

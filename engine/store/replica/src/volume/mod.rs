@@ -10,6 +10,7 @@ pub(crate) mod lower;
 pub(crate) mod shared;
 pub(crate) mod slot_lease;
 pub(crate) mod trashed;
+pub(crate) mod write_queue;
 
 use crate::layout::geometry::{PAGE, SlotClass};
 use crate::layout::identity::{self, VolumeIdentity};

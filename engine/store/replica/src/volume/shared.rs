@@ -4,10 +4,12 @@
 use super::index::SharedIndex;
 use super::lower::LowerLayer;
 use super::trashed::Trashed;
+use super::write_queue::WriteQueue;
 use crate::layout::geometry::SlotClass;
 use crate::space::{DiskSpace, subtract};
 use hadal_types::{BlockId, TxId};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU16, AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -27,6 +29,9 @@ pub(crate) struct SharedVolumeState {
     listed: AtomicUsize,
     shards: AtomicU16,
     slots: Mutex<Slots>,
+    /// Held while an extent is being added to a rotational volume.
+    pub(super) growing: futures_util::lock::Mutex<()>,
+    pub(crate) write_queue: WriteQueue,
     pub(super) index: SharedIndex,
     /// The replicas in the trash, by upgrade.
     trash: Mutex<BTreeMap<TxId, Vec<Trashed>>>,
@@ -37,7 +42,8 @@ pub(crate) struct SharedVolumeState {
 }
 
 /// The slots of all extents. Each extent has a home shard that allocates its slots, so a shard
-/// rarely needs to open another shard's extents.
+/// rarely needs to open another shard's extents. On a rotational volume, all shards allocate from
+/// the first shard's extents, lowest slot first, so that replicas lie in the order written.
 #[derive(Debug, Default)]
 struct Slots {
     /// Free slots, keyed by class, home shard and extent.
@@ -45,6 +51,8 @@ struct Slots {
     free_bytes: u64,
     /// The number of slots in each extent.
     extents: BTreeMap<(SlotClass, u32), u32>,
+    /// For each extent, the slot at which [`SharedVolumeState::take_slots_to_zero`] continues.
+    zeroed: BTreeMap<(SlotClass, u32), u32>,
     /// For each class, the next unused extent number.
     next_extent: BTreeMap<SlotClass, u32>,
     /// Sequence numbers of writes that are not yet known to be durable.
@@ -87,6 +95,8 @@ impl SharedVolumeState {
             listed: AtomicUsize::new(0),
             shards: AtomicU16::new(1),
             slots: Mutex::default(),
+            growing: futures_util::lock::Mutex::new(()),
+            write_queue: WriteQueue::default(),
             index: SharedIndex::default(),
             trash: Mutex::default(),
             lower: OnceLock::new(),
@@ -173,7 +183,12 @@ impl SharedVolumeState {
 
     /// Returns the shard that allocates this extent's slots.
     pub(crate) fn home(&self, extent: u32) -> u16 {
-        (extent % u32::from(self.shards())) as u16
+        self.allocator((extent % u32::from(self.shards())) as u16)
+    }
+
+    /// Returns the shard from whose extents `shard` takes its slots.
+    pub(super) fn allocator(&self, shard: u16) -> u16 {
+        if self.is_rotational() { 0 } else { shard }
     }
 
     /// Sets the number of shards that use the volume, and distributes its extents among them.
@@ -218,6 +233,7 @@ impl SharedVolumeState {
         let is_empty = slots.extents.get(&(class, extent)) == Some(&free);
         if is_empty {
             slots.extents.remove(&(class, extent));
+            slots.zeroed.remove(&(class, extent));
             slots.free.remove(&key);
             slots.free_bytes -= class.slot() * u64::from(free);
         }
@@ -249,7 +265,8 @@ impl SharedVolumeState {
         }
     }
 
-    /// Adds slots to the free list. The last one is allocated first.
+    /// Adds slots to the free list. The last one is allocated first, or on a rotational volume, the
+    /// lowest.
     pub(crate) fn free_slots(
         &self,
         class: SlotClass,
@@ -260,7 +277,13 @@ impl SharedVolumeState {
         let key = (class, self.home(extent), extent);
         let list = slots.free.entry(key).or_default();
         let before = list.len();
-        list.extend(free);
+        if self.is_rotational() {
+            for slot in free {
+                list.insert(list.partition_point(|other| *other > slot), slot);
+            }
+        } else {
+            list.extend(free);
+        }
         let added = list.len() - before;
         if list.is_empty() {
             slots.free.remove(&key);
@@ -300,6 +323,33 @@ impl SharedVolumeState {
             slots.free_bytes -= class.slot();
         }
         slot
+    }
+
+    /// Takes the consecutive free slots at the start of `wanted`, unless an earlier call has covered
+    /// that start. The volume must be rotational.
+    pub(super) fn take_slots_to_zero(
+        &self,
+        class: SlotClass,
+        extent: u32,
+        wanted: Range<u32>,
+    ) -> Option<Range<u32>> {
+        let slots = &mut *self.slots();
+        let zeroed = slots.zeroed.entry((class, extent)).or_default();
+        if wanted.start < *zeroed {
+            return None;
+        }
+        *zeroed = wanted.end;
+        let key = (class, self.home(extent), extent);
+        let list = slots.free.get_mut(&key)?;
+        let end = list.partition_point(|slot| *slot >= wanted.start);
+        let pairs = list[..end].iter().rev().zip(wanted.clone());
+        let count = pairs.take_while(|(free, slot)| *free == slot).count();
+        list.drain(end - count..end);
+        if list.is_empty() {
+            slots.free.remove(&key);
+        }
+        slots.free_bytes -= class.slot() * count as u64;
+        (count > 0).then(|| wanted.start..wanted.start + count as u32)
     }
 
     // ---- trash

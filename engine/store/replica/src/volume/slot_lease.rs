@@ -6,11 +6,19 @@ use super::{EXTENTS, Volume};
 use crate::StoreError;
 use crate::layout::format::{SlotHeader, SlotLocation};
 use crate::layout::geometry::{PAGE, SLOT_FIXED, SlotClass};
+use futures_util::FutureExt;
 use hadal_env::{Disk, File, OpenOptions};
 use hadal_types::{BlockId, TxId};
 use std::cell::{Cell, RefCell};
 use std::path::PathBuf;
 use std::rc::Rc;
+
+/// The number of bytes of free slots to zero at a time.
+const ZERO_RUN: u64 = if cfg!(test) { 64 << 10 } else { 4 << 20 };
+/// Zeroing starts this many slots ahead, which leaves some for concurrent writers meanwhile.
+const ZERO_LEAD: u32 = if cfg!(test) { 2 } else { 16 };
+/// Writing a slot of more bytes than this twice costs about as much as it saves.
+const ZERO_SLOT_MAX: usize = 256 << 10;
 
 /// The writes covered by a flush in progress. If the flush is canceled, they are marked as
 /// unflushed again.
@@ -64,6 +72,33 @@ impl<D: Disk> Extent<D> {
             volume.shared.took(bytes - length);
         }
         Ok(slots)
+    }
+
+    /// Writes zeros to the free slots that will be used soon after `slot`. The first write to
+    /// preallocated space changes the file's metadata, so its sync seeks to the file system's
+    /// journal and back. This way, a whole run of slots pays for that once.
+    async fn zero_ahead(&self, volume: &Volume<D>, slot: u32) -> Result<(), StoreError> {
+        const WRITE_BYTES: u64 = ZERO_RUN / 4;
+        let (class, file) = (self.class, self.file(volume).await?);
+        let first = slot.saturating_add(ZERO_LEAD);
+        let wanted = first..first.saturating_add((ZERO_RUN / class.slot()) as u32);
+        // If this call is canceled, the slots stay taken, because its write may still happen.
+        let Some(slots) = volume.shared.take_slots_to_zero(class, self.number, wanted) else {
+            return Ok(());
+        };
+        let mut result = Ok(());
+        // The caller holds a buffer, so waiting for another could deadlock.
+        if let Some(mut buf) = volume.disk.buf(WRITE_BYTES as usize).now_or_never() {
+            buf.as_mut().fill(0);
+            let (mut at, end) = (self.offset(slots.start), self.offset(slots.end));
+            while at < end && result.is_ok() {
+                let bytes = WRITE_BYTES.min(end - at);
+                (result, buf) = file.write_at(buf, 0..bytes as usize, at).await;
+                at += bytes;
+            }
+        }
+        volume.shared.free_slots(class, self.number, slots.rev());
+        volume.check(result)
     }
 
     /// Returns the location that the header of `slot` must record.
@@ -228,8 +263,9 @@ pub(crate) async fn take_slot<D: Disk>(
     class: SlotClass,
 ) -> Result<SlotLease<D>, StoreError> {
     volume.alive()?;
+    let shard = volume.shared.allocator(volume.shard);
     loop {
-        let number = match volume.shared.extent_with_room(class, volume.shard) {
+        let number = match volume.shared.extent_with_room(class, shard) {
             Some(number) => number,
             None => match grow(volume, class).await {
                 Ok(()) => continue,
@@ -246,6 +282,9 @@ pub(crate) async fn take_slot<D: Disk>(
             // The slot is still free on disk, so give it back if the file does not open.
             lease.detached.set(true);
             lease.file().await?;
+            if volume.shared.is_rotational() && class.data() <= ZERO_SLOT_MAX {
+                Box::pin(lease.extent.zero_ahead(volume, slot)).await?;
+            }
             lease.detached.set(false);
             volume.shared.use_bytes(class.slot());
             return Ok(lease);
@@ -255,8 +294,13 @@ pub(crate) async fn take_slot<D: Disk>(
 
 /// Adds an extent, unless another task has already done so.
 async fn grow<D: Disk>(volume: &Rc<Volume<D>>, class: SlotClass) -> Result<(), StoreError> {
-    let _guard = volume.growing.lock().await;
-    let (shared, shard) = (&volume.shared, volume.shard);
+    let (shared, shard) = (&volume.shared, volume.shared.allocator(volume.shard));
+    let growing = if shared.is_rotational() {
+        &shared.growing
+    } else {
+        &volume.growing
+    };
+    let _guard = growing.lock().await;
     if shared.extent_with_room(class, shard).is_some() {
         return Ok(());
     }

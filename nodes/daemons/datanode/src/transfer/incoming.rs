@@ -43,7 +43,9 @@ pub(crate) async fn open_with_timeout<E: Env>(
     let open = disk.run_for_writer(is_only_node, open);
     let opened = shard.within(shard.work_timeout_ms(), open).await;
     let opened = opened.unwrap_or_else(|| Err(shard.busy(header.block)));
-    opened.map_err(PipelineError::here)?
+    let mut writer = opened.map_err(PipelineError::here)??;
+    writer.plan_close(header.sync_on_close, shard.env.clone());
+    Ok(writer)
 }
 
 async fn open_writer<E: Env>(

@@ -1,0 +1,162 @@
+//! Moves a replica that will be synced on close from the page cache to the device while it is being
+//! received. On a rotational volume, this also orders the writes of concurrent closes.
+
+use super::file::ReplicaFile;
+use crate::StoreError;
+use crate::volume::Volume;
+use crate::volume::write_queue::{Member, QueuedWriter};
+use futures_util::future::LocalBoxFuture;
+use hadal_env::{Disk, Env, File, Notify};
+use std::cell::Cell;
+use std::rc::Rc;
+
+/// The bytes to write back at a time. Short runs leave little to do on close.
+pub(crate) const SHORT_RUN: u64 = if cfg!(test) { 32 << 10 } else { 4 << 20 };
+/// The run of a writer that shares a rotational volume with others. Their runs alternate on the
+/// disk, so this is also how much a reader gets per seek. It takes about 80 ms.
+pub(crate) const LONG_RUN: u64 = 4 * SHORT_RUN;
+/// How many bytes a writer may be ahead of a rotational disk. This bounds the time to close.
+pub(crate) const BACKLOG_MAX: u64 = 2 * LONG_RUN;
+/// The longest that a close waits for others, which is about what two batches cost the disk.
+const LINGER_MS: u64 = 50;
+
+/// The part of [`Env`] that writeback needs.
+pub trait Scheduler: 'static {
+    /// Runs `task` to completion on this shard.
+    fn detach(&self, task: LocalBoxFuture<'static, ()>);
+
+    /// Resolves after `ms` milliseconds.
+    fn delay(&self, ms: u64) -> LocalBoxFuture<'_, ()>;
+}
+
+impl<E: Env> Scheduler for E {
+    fn detach(&self, task: LocalBoxFuture<'static, ()>) {
+        self.spawn("writeback", task);
+    }
+
+    fn delay(&self, ms: u64) -> LocalBoxFuture<'_, ()> {
+        Box::pin(self.sleep_until(self.now().after_ms(ms)))
+    }
+}
+
+/// The writeback of one writer.
+pub(crate) struct Writeback {
+    progress: Rc<Progress>,
+    /// Present if the volume is rotational.
+    queued: Option<(QueuedWriter, Box<dyn Scheduler>)>,
+}
+
+/// Shared with the task that writes the runs.
+#[derive(Default)]
+struct Progress {
+    /// The offset up to which the data file has been written back.
+    done: Cell<u64>,
+    /// The offset up to which it should be.
+    target: Cell<u64>,
+    is_running: Cell<bool>,
+    changed: Notify,
+}
+
+impl Progress {
+    /// Writes one run per turn, up to the target.
+    async fn catch_up<D: Disk>(
+        &self,
+        volume: &Volume<D>,
+        data: &D::File,
+    ) -> Result<(), StoreError> {
+        let next_run = || self.done.get()..self.target.get().min(self.done.get() + LONG_RUN);
+        while !next_run().is_empty() {
+            let run = next_run();
+            let _turn = volume.shared.write_queue.turn(run.end - run.start).await;
+            volume.alive()?;
+            volume.check(data.write_back(run.clone()).await)?;
+            self.done.set(self.done.get().max(run.end));
+            self.changed.notify();
+        }
+        Ok(())
+    }
+}
+
+impl Writeback {
+    pub(crate) fn new<D: Disk>(
+        volume: &Volume<D>,
+        durable: u64,
+        scheduler: impl Scheduler,
+    ) -> Self {
+        let shared = &volume.shared;
+        let register = || (shared.write_queue.register(), Box::new(scheduler) as _);
+        let progress = Progress {
+            done: Cell::new(durable),
+            ..Progress::default()
+        };
+        Self {
+            progress: Rc::new(progress),
+            queued: shared.is_rotational().then(register),
+        }
+    }
+
+    /// Records that an `hsync` has made `length` bytes durable.
+    pub(crate) fn synced(&self, length: u64) {
+        self.progress.done.set(length);
+        if let Some((writer, _)) = &self.queued {
+            writer.stay_open();
+        }
+    }
+
+    /// Starts writing back the complete runs in `data`, which is the data file of `file`. Waits only
+    /// while more than [`BACKLOG_MAX`] bytes are queued.
+    pub(crate) async fn advance<D: Disk>(&self, file: &ReplicaFile<D>, data: &Rc<D::File>) {
+        let (progress, length) = (&self.progress, file.in_place.get());
+        let end = length / SHORT_RUN * SHORT_RUN;
+        if end <= progress.done.get() {
+            return;
+        }
+        let Some((writer, scheduler)) = &self.queued else {
+            return data.start_writeback(progress.done.replace(end)..end);
+        };
+        let run = if writer.stream() { SHORT_RUN } else { LONG_RUN };
+        progress.target.set(length / run * run);
+        let backlog = || progress.target.get().saturating_sub(progress.done.get());
+        if backlog() > 0 && !progress.is_running.replace(true) {
+            let (progress, volume, data) = (progress.clone(), file.volume.clone(), data.clone());
+            // A task of its own, because a writer that waits for its client must not hold a turn.
+            scheduler.detach(Box::pin(async move {
+                if let Err(error) = progress.catch_up(&volume, &*data).await {
+                    volume.fail(&error);
+                }
+                progress.is_running.set(false);
+                progress.changed.notify();
+            }));
+        }
+        progress
+            .changed
+            .until(|| backlog() <= BACKLOG_MAX || !progress.is_running.get())
+            .await;
+    }
+
+    /// Prepares the sync of a complete replica on a rotational volume. The caller must still sync
+    /// `file`, and then drop the result.
+    ///
+    /// Data files, meta files and the file system's journal lie in three regions of the disk. A
+    /// batch visits each region once. Its directory sync commits the journal, which leaves nothing
+    /// for the syncs of its files to write.
+    pub(crate) async fn prepare_sync<D: Disk>(
+        &self,
+        file: &ReplicaFile<D>,
+    ) -> Result<Option<Member>, StoreError> {
+        let Some((writer, scheduler)) = &self.queued else {
+            return Ok(None);
+        };
+        let (progress, volume, handles) = (&self.progress, &file.volume, file.open().await?);
+        progress.target.set(file.data_length.get());
+        progress.changed.until(|| !progress.is_running.get()).await;
+        progress.catch_up(volume, &*handles.data).await?;
+        let mut member = writer.join_batch();
+        member.gather(scheduler.delay(LINGER_MS)).await;
+        volume.check(handles.meta.write_back(0..file.meta_length.get()).await)?;
+        if member.commit(volume.sync_replicas_dir()).await? {
+            file.name_durable.set(true);
+        }
+        Ok(Some(member))
+    }
+}

@@ -1,0 +1,278 @@
+//! Tests when and in which order data reaches the device.
+
+use super::shards::Shards;
+use super::*;
+use crate::Scheduler;
+use crate::replica::location::Location;
+use crate::replica::writeback::{BACKLOG_MAX, LONG_RUN, SHORT_RUN};
+use futures_util::future::{LocalBoxFuture, join_all};
+use std::cell::{Cell, RefCell};
+use std::future::poll_fn;
+use std::pin::pin;
+use std::rc::Rc;
+use std::task::Poll;
+
+/// Too long for a slot, and too short for a run.
+const MEDIUM: usize = 20_000;
+
+pub(super) fn rotational() -> StoreOptions {
+    StoreOptions {
+        rotational: Some(true),
+        ..small()
+    }
+}
+
+/// A scheduler on which a millisecond lasts ten polls.
+#[derive(Clone, Default)]
+pub(super) struct Tasks {
+    detached: Rc<RefCell<Vec<LocalBoxFuture<'static, ()>>>>,
+    timeouts: Rc<Cell<u32>>,
+}
+
+async fn polls(mut count: u64) {
+    poll_fn(|cx| {
+        cx.waker().wake_by_ref();
+        count = count.saturating_sub(1);
+        if count == 0 {
+            Poll::Ready(())
+        } else {
+            Poll::Pending
+        }
+    })
+    .await;
+}
+
+impl Scheduler for Tasks {
+    fn detach(&self, task: LocalBoxFuture<'static, ()>) {
+        self.detached.borrow_mut().push(task);
+    }
+
+    fn delay(&self, ms: u64) -> LocalBoxFuture<'_, ()> {
+        Box::pin(async move {
+            polls(10 * ms).await;
+            self.timeouts.set(self.timeouts.get() + 1);
+        })
+    }
+}
+
+/// A volume with three shards.
+struct Rig {
+    disk: MemDisk,
+    shards: Shards,
+    tasks: Tasks,
+}
+
+impl Rig {
+    fn new(options: StoreOptions) -> Self {
+        let disk = MemDisk::reordering();
+        let shards = block_on(Shards::open(&disk, options, 3)).0;
+        Self {
+            disk,
+            shards,
+            tasks: Tasks::default(),
+        }
+    }
+
+    fn run<T>(&self, future: impl Future<Output = T>) -> T {
+        let mut future = pin!(future);
+        block_on(poll_fn(|cx| {
+            let poll = future.as_mut().poll(cx);
+            self.tasks
+                .detached
+                .borrow_mut()
+                .retain_mut(|task| task.as_mut().poll(cx).is_pending());
+            poll
+        }))
+    }
+
+    async fn write(&self, n: u64, length: usize, durable: bool) -> Result<Writer, StoreError> {
+        let mut writer = self
+            .shards
+            .store_for(n)
+            .create_rbw(id(n), gs(1), chunk(512))
+            .await?;
+        writer.plan_close(durable, self.tasks.clone());
+        // Writers start at different times.
+        polls(2 + n % 8 * 10).await;
+        send(&mut writer, &content(n, length), 0, length).await?;
+        Ok(writer)
+    }
+
+    async fn put(&self, n: u64, length: usize) -> Result<Block, StoreError> {
+        self.write(n, length, true).await?.finish(true).await
+    }
+
+    /// Checks that the closed blocks survive a power failure.
+    fn check_durable(&self, closed: &[Block], seed: u64) {
+        for keep in [Keep::Mask(0), Keep::Torn(seed)] {
+            let (store, _) = block_on(open(&self.disk.after_crash(keep), rotational()));
+            for block in closed {
+                let n = block.id.0;
+                assert_eq!(state(&store, n), Some(ReplicaState::Finalized), "{seed}");
+                assert!(
+                    block_on(read_all(&store, n)) == Ok(content(n, block.length as usize)),
+                    "{seed}"
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn only_a_replica_that_will_be_synced_is_written_back_early() {
+    for options in [small(), rotational()] {
+        for durable in [false, true] {
+            let (rig, length) = (Rig::new(options), 10 * SHORT_RUN as usize);
+            rig.run(async {
+                let mut writer = rig.write(1, 100, durable).await.unwrap();
+                if durable {
+                    writer.flush().await.unwrap();
+                }
+                let direct = rig.disk.direct_io();
+                send(&mut writer, &content(1, length), 100, length)
+                    .await
+                    .unwrap();
+                assert_eq!(rig.disk.direct_io(), direct);
+            });
+            let end = rig.disk.writebacks().last().map_or(0, |(_, run)| run.end);
+            assert!(
+                if durable {
+                    end >= 6 * SHORT_RUN
+                } else {
+                    end == 0
+                },
+                "{end}"
+            );
+        }
+    }
+}
+
+#[test]
+fn concurrent_bulk_writers_write_long_runs() {
+    let rig = Rig::new(rotational());
+    let closed = rig.run(join_all(
+        (1..=8).map(|n| rig.put(8 * n, 3 * LONG_RUN as usize)),
+    ));
+    assert!(closed.iter().all(Result::is_ok));
+    // Each has three runs and a meta file. The first and the last writer are briefly alone.
+    let requests = rig.disk.writebacks();
+    assert!(requests.len() <= 8 * 4 + 3, "{requests:?}");
+    assert!(
+        requests
+            .iter()
+            .all(|(_, run)| run.end - run.start <= LONG_RUN)
+    );
+}
+
+#[test]
+fn writer_waits_for_a_disk_that_is_far_behind() {
+    let rig = Rig::new(rotational());
+    let mut write = pin!(rig.write(1, 2 * BACKLOG_MAX as usize, true));
+    assert!(poll_and_drop(&mut write, 10_000).is_none());
+    assert!(rig.run(write).is_ok());
+}
+
+#[test]
+fn concurrent_closes_share_seeks_and_a_commit_across_shards() {
+    let rig = Rig::new(rotational());
+    let commits = || {
+        rig.shards
+            .0
+            .iter()
+            .map(|it| it.counters().dir_syncs)
+            .sum::<u64>()
+    };
+    let before = commits();
+    let closed = rig.run(join_all((1..=8).map(|n| rig.put(n, MEDIUM))));
+    assert!(closed.iter().all(Result::is_ok));
+    let is_meta = Vec::from_iter(
+        rig.disk
+            .writebacks()
+            .iter()
+            .map(|it| it.0.extension().is_some()),
+    );
+    assert_eq!(is_meta, [[false; 8], [true; 8]].concat());
+    assert_eq!((commits() - before, rig.tasks.timeouts.get()), (1, 0));
+}
+
+#[test]
+fn lone_close_does_not_wait_and_an_idle_writer_delays_only_one() {
+    let rig = Rig::new(rotational());
+    rig.run(async {
+        let _bulk = rig.write(1, LONG_RUN as usize, true).await.unwrap();
+        let _unsynced = rig.write(2, MEDIUM, false).await.unwrap();
+        let mut log = rig.write(3, 100, true).await.unwrap();
+        log.sync().await.unwrap();
+        rig.put(4, MEDIUM).await.unwrap();
+        assert_eq!(rig.tasks.timeouts.get(), 0);
+        let _idle = rig.write(5, 100, true).await.unwrap();
+        for n in 6..9 {
+            rig.put(n, MEDIUM).await.unwrap();
+        }
+        assert_eq!(rig.tasks.timeouts.get(), 1);
+    });
+}
+
+#[test]
+fn concurrent_closes_survive_a_fault_at_any_operation() {
+    let lengths = [MEDIUM, 900, MEDIUM, 800, 700, 100_000, 600, MEDIUM];
+    for fault in [Fault::Crash, IO_ERROR, Fault::Full, Fault::FullFlush] {
+        for k in 0.. {
+            let rig = Rig::new(rotational());
+            let start = rig.disk.operations();
+            rig.disk.inject(k, fault);
+            let puts = (1..).zip(lengths).map(|(n, length)| rig.put(n, length));
+            let closed = Vec::from_iter(rig.run(join_all(puts)).into_iter().flatten());
+            let is_unreported = rig.disk.failed().is_some() && closed.len() == lengths.len();
+            assert!(!is_unreported || fault == Fault::Full, "{k}");
+            rig.check_durable(&closed, k);
+            if rig.disk.operations() - start <= k {
+                break;
+            }
+        }
+    }
+}
+
+#[test]
+fn canceled_close_leaves_the_others_durable() {
+    // The first writer leads the batch.
+    for (canceled, others) in [(1, [2, 4]), (2, [1, 4])] {
+        for k in 0..120 {
+            let rig = Rig::new(rotational());
+            let cancel = async {
+                futures_util::future::select(pin!(rig.put(canceled, MEDIUM)), pin!(polls(k))).await;
+            };
+            let others = join_all(others.map(async |n| rig.put(n, MEDIUM).await.unwrap()));
+            let ((), closed) = rig.run(futures_util::future::join(cancel, others));
+            rig.check_durable(&closed, k);
+        }
+    }
+}
+
+#[test]
+fn small_replicas_lie_in_the_order_written_across_shards() {
+    let rig = Rig::new(StoreOptions {
+        extent_bytes: 256 << 10,
+        ..rotational()
+    });
+    rig.run(async {
+        for first in [100, 200] {
+            for n in first..first + 20 {
+                rig.put(n, 1000).await.unwrap();
+                let replica = rig.shards.store_for(n).find(id(n)).unwrap();
+                let Location::Slot(lease) = replica.meta.borrow().location.clone() else {
+                    panic!("{n} is not in a slot");
+                };
+                assert_eq!((lease.extent.number, u64::from(lease.slot)), (0, n - first));
+            }
+            for n in (0..20).map(|it| first + it * 7 % 20) {
+                let store = rig.shards.store_for(n);
+                assert_eq!(read_all(store, n).await, Ok(content(n, 1000)));
+                store
+                    .collect(store.delete(id(n), gs(1)).await.unwrap())
+                    .await
+                    .unwrap();
+            }
+        }
+    });
+}
