@@ -590,7 +590,9 @@ section! {
         /// How long to wait for the last block's replicas to be reported when closing a file.
         pub close_timeout: Duration = Duration(60_000),
         /// Require all DataNodes in the pipeline to sync a finished block to disk before its last
-        /// packet is acknowledged. This is off by default in HDFS. WebHDFS uploads always sync.
+        /// packet is acknowledged. For Hadoop's clients, the DataNode's value applies. WebHDFS
+        /// uploads always sync. HDFS does not sync by default, and an import keeps its setting.
+        #[hadoop("dfs.datanode.synconclose", Flag)]
         pub sync_on_close: bool = true,
         /// When to replace a failed DataNode in a pipeline: `never`, `default` or `always`. With
         /// `default`, a node is replaced only if the replication factor is at least three and one

@@ -32,6 +32,7 @@ pub(super) fn translate(site: &Properties, output: &mut Output) -> Result<()> {
             Err(error) => output.warn(key, format!("{error}. Set {setting} by hand")),
         }
     }
+    keep_sync_on_close(site, output);
     // HDFS uses 0 for no minimum, but a block must hold at least one byte.
     if output
         .settings
@@ -71,6 +72,24 @@ pub(super) fn translate(site: &Properties, output: &mut Output) -> Result<()> {
         output.warn("dfs.client.use.datanode.hostname", "clients will reach DataNodes by IP address. Behind a NAT, set datanode.address to each host's external name");
     }
     Ok(())
+}
+
+/// HDFS and Hadal have opposite defaults, and the choice affects both durability and speed, so the
+/// operator is always told. A malformed value has its own warning, and leaves syncing on.
+fn keep_sync_on_close(site: &Properties, output: &mut Output) {
+    let key = Config::hadoop_name("client.sync_on_close");
+    let Ok(flag) = site.flag(key) else { return };
+    let syncs = flag.unwrap_or(false);
+    output.set("client.sync_on_close", syncs);
+    let effect = if syncs {
+        "closing a file waits until its data is on disk"
+    } else {
+        "a power failure can lose files that were closed shortly before. Set it to true, the default for new clusters, to make closing wait for the disks"
+    };
+    let message = format!(
+        "carried over as client.sync_on_close = {syncs}. As in this HDFS cluster, {effect}"
+    );
+    output.warn(key, message);
 }
 
 fn convert(

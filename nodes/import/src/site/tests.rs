@@ -123,6 +123,28 @@ fn missing_client_settings_are_recommended() {
 }
 
 #[test]
+fn sync_on_close_is_carried_over_and_reported() {
+    for (line, syncs, message) in [
+        ("", false, "sync_on_close = false"),
+        ("dfs.datanode.synconclose=false", false, "power failure"),
+        (
+            "dfs.datanode.synconclose=true",
+            true,
+            "sync_on_close = true",
+        ),
+        ("dfs.datanode.synconclose=maybe", true, "by hand"),
+    ] {
+        let site = format!("fs.defaultFS=hdfs://192.0.2.1\n{line}");
+        let mut found = run(-67, &site, "").unwrap();
+        assert_eq!(found.config.client.sync_on_close, syncs, "{line}");
+        let warnings = &mut found.warnings;
+        warnings.retain(|it| it.to_string().contains("synconclose"));
+        assert_eq!(warnings.len(), 1, "{warnings:?}");
+        assert!(warnings[0].message.contains(message), "{warnings:?}");
+    }
+}
+
+#[test]
 fn security_is_kept_or_warned_about() {
     let site = "fs.defaultFS=hdfs://192.0.2.1
         hadoop.security.authentication=KERBEROS
