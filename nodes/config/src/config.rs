@@ -577,6 +577,9 @@ section! {
         /// Maximum number of UDP sockets for file data, each of which can keep one core busy. 0
         /// uses one per thread of the client, up to four.
         pub sockets: u16 = 0,
+        /// Maximum number of a file's blocks that `dfs -get` and the library's large reads fetch at
+        /// once. With 1 or 0, `-get` writes the local file in order.
+        pub parallel_blocks: u16 = 4,
         /// A block stream fails if it receives no acknowledgment for this long.
         pub stream_timeout: Duration = Duration(60_000),
         /// If a replica sends no data for this long, a reader also requests the data from another

@@ -8,6 +8,7 @@ mod visible_length;
 
 pub(crate) use fetch::SharedHedging;
 
+use crate::budget::Reservation;
 use crate::dfs::DistributedFileSystem;
 use crate::error::ClientError;
 use crate::file_handle::FileHandle;
@@ -30,6 +31,8 @@ use striped::GroupReader;
 /// The longest forward seek, in bytes, that reuses the current stream. Up to this distance, reading
 /// and discarding the skipped bytes is faster than opening a new stream.
 const SKIP_MAX: u64 = 1 << 20;
+/// The usual size of a frame from a DataNode, in bytes.
+const FRAME_BYTES: usize = 1 << 20;
 
 /// A file that is open for reading, returned by [`DistributedFileSystem::open`].
 ///
@@ -100,6 +103,27 @@ impl<R: Runtime> DfsInputStream<R> {
             avoided: self.failed.list(),
             ..Self::new(self.dfs.clone(), &self.path, located)
         }
+    }
+
+    /// Returns an independent stream over the rest of the current block or striped group, and skips
+    /// those bytes in this one, which must not be at its end.
+    pub(crate) async fn split_block(&mut self) -> Result<Self, ClientError> {
+        debug_assert!(self.position < self.length);
+        let block = self.block_at_position().await?;
+        let split = self.range(self.position..block.offset + block.block.length);
+        self.seek(split.length);
+        Ok(split)
+    }
+
+    /// Decides whether another block may be read alongside `running` others. Returns the memory for
+    /// the bytes that its stream will buffer. The stream reserves its own read-ahead.
+    pub(crate) fn admit_extra_block(&self, running: usize) -> Option<Reservation> {
+        let (options, budget) = (&self.dfs.shared.options, &self.dfs.shared.budget);
+        let members = self.located.ec_policy.map_or(1, |policy| policy.data());
+        let bytes = FRAME_BYTES * usize::from(members);
+        // Extra blocks only add speed, so they leave memory for the first block of other files.
+        let is_spare = budget.available() >= options.memory_budget / 2 + bytes;
+        (is_spare && running < options.parallel_blocks.into()).then(|| budget.try_reserve(bytes))?
     }
 
     /// Creates a reader for a single block, on which the caller can use [`Self::last_chunk`]. The
@@ -262,6 +286,15 @@ impl<R: Runtime> DfsInputStream<R> {
         let bytes = self.ready.pop_front()?;
         self.position += bytes.len() as u64;
         Some(bytes)
+    }
+
+    /// Like [`Self::read_chunk`], but returns all buffers of a frame or stripe at once.
+    pub(crate) async fn read_pieces(&mut self) -> Result<Vec<Bytes>, ClientError> {
+        while !self.has_next() {
+            self.fill().await?;
+        }
+        self.position += self.ready.iter().map(Bytes::len).sum::<usize>() as u64;
+        Ok(std::mem::take(&mut self.ready).into())
     }
 
     /// Reads bytes into `buffer` and returns how many were read. Returns 0 at the end of the file.

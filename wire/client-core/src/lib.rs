@@ -75,7 +75,9 @@ pub use options::{
 };
 pub use output::DfsOutputStream;
 pub use snapshot::{is_snapshot_path, pinned_path};
-pub use tokio_client::{Dfs, Reader, Stats, Writer, connect, connect_as_configured, connect_on};
+pub use tokio_client::{
+    Dfs, Order, Part, PartReader, Reader, Stats, Writer, connect, connect_as_configured, connect_on,
+};
 pub use tokio_runtime::TokioRuntime;
 pub use trash::{Restored, Trash};
 pub use xattr::XAttrEncoding;

@@ -86,6 +86,8 @@ pub struct ClientOptions {
     pub memory_budget: usize,
     /// The maximum number of UDP sockets, or 0 to derive it from the runtime's threads.
     pub sockets: u16,
+    /// The maximum number of blocks that a [`PartReader`](crate::PartReader) reads at once.
+    pub parallel_blocks: u16,
 }
 
 impl ClientOptions {
@@ -177,6 +179,7 @@ impl ClientOptions {
             proxied: None,
             memory_budget: usize::try_from(client.memory_budget.0).unwrap_or(usize::MAX),
             sockets: client.sockets,
+            parallel_blocks: client.parallel_blocks,
         })
     }
 }

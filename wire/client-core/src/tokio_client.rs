@@ -5,8 +5,10 @@
 
 mod calls;
 mod management;
+mod parts;
 mod streams;
 
+pub use parts::{Order, Part, PartReader};
 pub use streams::{Reader, Writer};
 
 use crate::dfs::DistributedFileSystem;

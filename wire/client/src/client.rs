@@ -133,9 +133,10 @@ impl Client {
         Ok(File::new(self.dfs.open(path).await?))
     }
 
-    /// Reads a whole file.
+    /// Reads a whole file, several blocks at a time.
     pub async fn read(&self, path: &str) -> Result<Vec<u8>> {
-        Ok(self.dfs.open(path).await?.read_to_end().await?)
+        let file = self.open(path).await?;
+        file.read_vec(0..file.len()).await
     }
 
     /// Reads a whole file. Fails with `InvalidData` if it is not UTF-8.

@@ -4,8 +4,8 @@ use crate::error::Result;
 use crate::polled::Polled;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use futures_util::stream::{self, Stream, StreamExt, TryStreamExt};
-use hadal_client_core::Reader;
+use futures_util::stream::{self, BoxStream, Stream, StreamExt, TryStreamExt};
+use hadal_client_core::{Order, Part, PartReader, Reader};
 use std::fmt;
 use std::io::{self, SeekFrom};
 use std::ops::{Bound, Range, RangeBounds};
@@ -20,6 +20,8 @@ const GAP_MAX: u64 = 64 << 10;
 const MERGED_MAX: u64 = 4 << 20;
 /// The maximum number of concurrent requests per vectored read.
 const REQUESTS_MAX: usize = 16;
+/// A shorter range, in bytes, is not worth spawning tasks for.
+const PARALLEL_MIN: u64 = 4 << 20;
 
 /// A file that is open for reading, returned by [`Client::open`](crate::Client::open).
 ///
@@ -63,10 +65,27 @@ impl File {
     }
 
     /// Reads a byte range without moving the position. The result is shorter than the range only if
-    /// the file ends first.
+    /// the file ends first. The blocks of a large range are read in parallel.
     pub async fn read_at(&self, range: impl RangeBounds<u64>) -> Result<Bytes> {
-        let mut reader = self.origin.range(self.clamp(&range));
-        Ok(reader.read_to_end().await?.into())
+        Ok(self.read_vec(self.clamp(&range)).await?.into())
+    }
+
+    /// Reads a range that lies within the file.
+    pub(crate) async fn read_vec(&self, range: Range<u64>) -> Result<Vec<u8>> {
+        let (start, len) = (range.start, range.end - range.start);
+        if len < PARALLEL_MIN {
+            return Ok(self.origin.range(range).read_to_end().await?);
+        }
+        let mut contents = vec![0; usize::try_from(len).unwrap_or(usize::MAX)];
+        let mut parts = self.parts(range, Order::Any);
+        while let Some(part) = parts.next_part().await? {
+            let mut at = (part.offset - start) as usize;
+            for piece in part.pieces {
+                contents[at..][..piece.len()].copy_from_slice(&piece);
+                at += piece.len();
+            }
+        }
+        Ok(contents)
     }
 
     /// Like [`read_at`](Self::read_at) for each range, but concurrent, and with one request for
@@ -93,6 +112,18 @@ impl File {
     /// Streams a byte range without moving the position, and without copying the data.
     pub fn chunks(&self, range: impl RangeBounds<u64>) -> Chunks {
         Chunks(Some(Cursor::new(self.origin.range(self.clamp(&range)))))
+    }
+
+    /// Like [`chunks`](Self::chunks), but reads in background tasks, and with [`Order::Any`] from
+    /// several blocks at once. This is the fastest way to copy a large file. Each byte is returned
+    /// once, and each block in progress buffers only one part in addition to its read-ahead.
+    pub fn parts(&self, range: impl RangeBounds<u64>, order: Order) -> Parts {
+        let reader = PartReader::new(self.origin.range(self.clamp(&range)), order);
+        Parts(
+            stream::try_unfold(reader, PartReader::next_part)
+                .err_into()
+                .boxed(),
+        )
     }
 
     fn clamp(&self, range: &impl RangeBounds<u64>) -> Range<u64> {
@@ -217,6 +248,31 @@ impl Stream for Chunks {
 impl fmt::Debug for Chunks {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Chunks").finish_non_exhaustive()
+    }
+}
+
+/// A stream of a file's parts, returned by [`File::parts`]. It ends after an error.
+#[must_use = "streams do nothing unless polled"]
+pub struct Parts(BoxStream<'static, Result<Part>>);
+
+impl Parts {
+    /// Returns the next part, or `None` at the end. This method is cancel safe.
+    pub async fn next_part(&mut self) -> Result<Option<Part>> {
+        self.try_next().await
+    }
+}
+
+impl Stream for Parts {
+    type Item = Result<Part>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        self.0.poll_next_unpin(cx)
+    }
+}
+
+impl fmt::Debug for Parts {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Parts").finish_non_exhaustive()
     }
 }
 

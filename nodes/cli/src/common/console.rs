@@ -1,5 +1,7 @@
 //! Command output. Results go to standard output, and errors go to standard error.
 
+use super::vectored::write_pieces;
+use bytes::Bytes;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use std::borrow::Cow;
 use std::io::{BufWriter, ErrorKind, IsTerminal, Stdout, Write, stderr, stdout};
@@ -104,6 +106,12 @@ impl Console {
     pub(crate) fn bytes(&self, bytes: &[u8]) {
         let mut out = self.out.lock().unwrap_or_else(PoisonError::into_inner);
         exit_on_write_error(out.write_all(bytes));
+    }
+
+    /// Like [`Console::bytes`] for each piece, but does not copy large amounts into the buffer.
+    pub(crate) fn pieces(&self, pieces: &[Bytes]) {
+        let mut out = self.out.lock().unwrap_or_else(PoisonError::into_inner);
+        exit_on_write_error(write_pieces(&mut *out, pieces));
     }
 
     /// Pretty-prints a JSON value, followed by a newline.

@@ -12,3 +12,4 @@ pub(crate) mod signals;
 pub(crate) mod spelling;
 pub(crate) mod unsupported;
 pub(crate) mod uri;
+pub(crate) mod vectored;

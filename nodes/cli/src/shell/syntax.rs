@@ -86,7 +86,7 @@ pub(crate) static VERBS: &[Verb] = &[
     verb!("dus", DU_FLAGS, [], 0, UNLIMITED, "<path> ...", "Deprecated: use -du -s"),
     verb!("expunge", ["immediate"], [], 0, 0, "[-immediate] [-fs <path>]", "Delete files from the trash that are older than the retention threshold, and make a new checkpoint. With -immediate, delete everything in the trash"),
     verb!("find", ["print", "print0", "a", "and", "H", "L"], ["name", "iname"], 0, UNLIMITED, "<path> ... <expression> ...", "Find files and directories that match an expression. The supported expressions are -name PATTERN, -iname PATTERN, -print and -print0"),
-    verb!("get", GET_FLAGS, ["t", "q"], 1, UNLIMITED, GET_USAGE, "Copy files and directories to the local file system. If the destination is -, write to standard output"),
+    verb!("get", GET_FLAGS, ["t", "q"], 1, UNLIMITED, GET_USAGE, "Copy files and directories to the local file system, reading several blocks of a file at once (client.parallel_blocks). If the destination is -, write to standard output"),
     verb!("getfacl", ["R"], [], 0, UNLIMITED, "[-R] <path>", "Show the access control list (ACL) of a file or directory. With -R, list recursively"),
     verb!("getfattr", ["R", "d"], ["n", "e"], 0, UNLIMITED, "[-R] {-n name | -d} [-e en] <path>", "Show one extended attribute (-n) or all of them (-d). Use -e to encode values as text, hex or base64, and -R to list recursively"),
     verb!("getmerge", ["nl", "skip-empty-file"], [], 2, UNLIMITED, "[-nl] [-skip-empty-file] <src> ... <localdst>", "Concatenate files into one local file. With -nl, add a newline after each file"),

@@ -3,8 +3,8 @@
 use futures_util::TryStreamExt;
 use futures_util::future::try_join_all;
 use hadal_client::{
-    Access, Client, ClientBuilder, CreateOptions, DifferenceKind, EventKind, Permissions, ReadDir,
-    XAttrMode,
+    Access, Client, ClientBuilder, CreateOptions, DifferenceKind, EventKind, Order, Parts,
+    Permissions, ReadDir, XAttrMode,
 };
 use harness::{TestClient, TestCluster, example, run, take_turn};
 use std::io::{ErrorKind, SeekFrom};
@@ -140,6 +140,99 @@ fn positioned_reads_do_not_call_the_namenode() {
         }
         Ok(())
     });
+}
+
+/// Asserts that `parts` returns each byte of `data[start..]` exactly once. Returns whether they
+/// were in order.
+async fn check_parts(parts: Parts, data: &[u8], start: usize) -> bool {
+    let mut parts: Vec<_> = parts.try_collect().await.unwrap();
+    let was_sorted = parts.is_sorted_by_key(|part| part.offset);
+    parts.sort_by_key(|part| part.offset);
+    let mut at = start;
+    for part in parts {
+        let bytes = part.pieces.concat();
+        assert!(part.offset == at as u64 && data[at..].starts_with(&bytes));
+        at += bytes.len();
+    }
+    assert_eq!(at, data.len());
+    was_sorted
+}
+
+#[test]
+fn parallel_reads_return_every_byte_once() {
+    let _turn = take_turn();
+    let cluster = TestCluster::start(3);
+    let builder = Client::builder()
+        .config_file(cluster.root().join("client.toml"))
+        .set("client.block_size", "2MiB");
+    let remote = || builder.clone().set("client.local_reads", false).sockets(8);
+    let (data, policy) = (content(19_000_001), "XOR-2-1-1024k");
+    let paths = ["/closed", "/striped", "/open"];
+    let test = async {
+        let local = builder.clone().build().await?;
+        local.admin().set_ec_policy_enabled(policy, true).await?;
+        local.write("/closed", &data).await?;
+        let options = CreateOptions::new().striped(policy);
+        let mut striped = local.create_with("/striped", &options).await?;
+        striped.write_all(&data).await?;
+        striped.close().await?;
+        let mut open = local.create("/open").await?;
+        open.write_all(&data).await?;
+        open.flush().await?;
+
+        // Concurrent streams take a socket each, so the sockets count the blocks in progress.
+        for (builder, blocks) in [
+            (remote(), 2..=4),
+            (remote().set("client.parallel_blocks", 0), 1..=1),
+            (remote().memory_budget(1 << 20), 1..=1),
+        ] {
+            let builder = builder.set("client.hedged_read_threshold", 0);
+            let client = builder.build().await?;
+            assert!(client.read("/closed").await? == data);
+            let stats = client.stats();
+            assert!(blocks.contains(&stats.sockets), "{stats:?}");
+            assert_eq!(stats.reserved_memory, 0);
+        }
+
+        let client = remote().build().await?;
+        for path in paths {
+            for client in [&local, &client] {
+                let file = client.open(path).await?;
+                check_parts(
+                    file.parts(77..18_999_999, Order::Any),
+                    &data[..18_999_999],
+                    77,
+                )
+                .await;
+                assert!(check_parts(file.parts(.., Order::Sequential), &data, 0).await);
+                assert!(file.parts(5..5, Order::Any).next_part().await?.is_none());
+            }
+            cluster.dfs(&["-get", "-f", path, "got"]).ok();
+            assert!(std::fs::read(cluster.local("got"))? == data);
+            assert!(cluster.dfs(&["-cat", path]).ok().bytes == data);
+        }
+
+        // The files were opened before these changes, so their locations and lengths are stale.
+        let files = try_join_all(paths.map(|path| client.open(path))).await?;
+        open.write_all(b"later").await?;
+        open.flush().await?;
+        cluster.kill_node("dn1");
+        for file in &files {
+            check_parts(file.parts(.., Order::Any), &data, 0).await;
+        }
+
+        let impatient = remote()
+            .set("client.stream_timeout", "50ms")
+            .build()
+            .await?;
+        let mut parts = impatient.open("/striped").await?.parts(.., Order::Any);
+        client.remove("/striped").await?;
+        cluster.kill_node("dn2");
+        assert_eq!(kind(parts.next_part().await), ErrorKind::NotFound);
+        assert!(parts.next_part().await?.is_none());
+        std::io::Result::Ok(())
+    };
+    TestClient::new(&cluster).block_on(test).unwrap();
 }
 
 #[test]

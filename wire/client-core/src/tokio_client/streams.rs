@@ -35,7 +35,7 @@ macro_rules! forward {
 }
 
 /// A [`DfsInputStream`] on tokio.
-pub struct Reader(Box<DfsInputStream<TokioRuntime>>);
+pub struct Reader(pub(super) Box<DfsInputStream<TokioRuntime>>);
 
 impl Reader {
     pub(super) fn new(stream: DfsInputStream<TokioRuntime>) -> Self {

@@ -1,10 +1,11 @@
 //! `-cat`, `-text`, `-head` and `-tail`, which print file contents.
 
 use crate::shell::context::Shell;
-use crate::shell::failure::Failure;
+use crate::shell::failure::{At, Failure};
 use crate::shell::fs::Reader;
 use crate::shell::fs::path::PathData;
 use bytes::Bytes;
+use hadal_client::Order;
 use std::time::Duration;
 
 /// Number of bytes that `-head` and `-tail` print.
@@ -37,6 +38,12 @@ pub(crate) async fn print_all(
 
 async fn print(shell: &Shell, path: &PathData, text: bool) -> Result<(), Failure> {
     let mut file = Reader::open(path).await?;
+    if !text && let Some(mut parts) = file.parts(Order::Sequential) {
+        while let Some(part) = parts.next_part().await.at(&path.display_path)? {
+            shell.console.pieces(&part.pieces);
+        }
+        return Ok(());
+    }
     let mut first = text;
     while let Some(bytes) = file.next().await? {
         if std::mem::replace(&mut first, false)

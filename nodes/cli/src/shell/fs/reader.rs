@@ -4,13 +4,13 @@ use super::local_reader::LocalReader;
 use super::path::PathData;
 use crate::shell::failure::{At, Failure};
 use bytes::Bytes;
-use hadal_client::{Chunks, Client, File};
+use hadal_client::{Chunks, Client, File, Order, Parts};
 use hadal_types::InodeId;
 use std::os::unix::fs::MetadataExt;
 
 /// An open file, or standard input.
 pub(crate) struct Reader {
-    display_path: String,
+    pub(crate) display_path: String,
     source: Source,
     /// Offset of the next byte.
     pub(crate) position: u64,
@@ -86,6 +86,14 @@ impl Reader {
         };
         self.position += bytes.as_ref().map_or(0, |bytes| bytes.len() as u64);
         Ok(bytes)
+    }
+
+    /// Returns the rest of a file in the cluster in large parts, or `None` for any other source.
+    pub(crate) fn parts(&self, order: Order) -> Option<Parts> {
+        match &self.source {
+            Source::Cluster(_, file, _) => Some(file.parts(self.position.., order)),
+            Source::Local(_) => None,
+        }
     }
 
     /// Resumes a read that reached the end of the file, to pick up newly appended bytes. This works

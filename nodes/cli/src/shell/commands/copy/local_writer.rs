@@ -1,15 +1,16 @@
 //! Writes local files on background threads, so that disk writes overlap with network transfers.
 
+use crate::common::vectored::write_pieces;
 use bytes::Bytes;
 use std::fs::File;
-use std::io::{self, IoSlice, Write};
+use std::io::{self, Seek, SeekFrom};
 use tokio::sync::mpsc;
 use tokio::task::{JoinHandle, spawn_blocking};
 
 /// Number of bytes to batch per write. Data arrives from the network in small pieces, so batching
 /// reduces the number of system calls.
 const BATCH_BYTES: usize = 1 << 20;
-/// Maximum number of pieces per batch, which is the limit for a single `writev`.
+/// Number of pieces that fills a batch, which is the limit for a single `writev`.
 const BATCH_PIECES: usize = 1024;
 /// Maximum number of batches queued for the disk.
 const MAX_QUEUED_BATCHES: usize = 4;
@@ -21,13 +22,14 @@ type OpenFn = Box<dyn FnOnce() -> io::Result<File> + Send>;
 pub(super) struct LocalWriter {
     /// The function that opens the file. It is consumed by the first write to disk.
     open: Option<OpenFn>,
-    batch: Vec<Bytes>,
-    batch_bytes: usize,
+    batch: Batch,
+    /// The offset after the most recently queued byte.
+    position: u64,
     thread: Option<Thread>,
 }
 
 struct Thread {
-    batches: mpsc::Sender<Vec<Bytes>>,
+    batches: mpsc::Sender<Batch>,
     outcome: JoinHandle<io::Result<File>>,
 }
 
@@ -36,27 +38,49 @@ impl LocalWriter {
     pub(super) fn new(open: impl FnOnce() -> io::Result<File> + Send + 'static) -> Self {
         Self {
             open: Some(Box::new(open)),
-            batch: Vec::new(),
-            batch_bytes: 0,
+            batch: Batch::default(),
+            position: 0,
             thread: None,
         }
     }
 
     /// Queues bytes for writing. Any error returned may come from an earlier write.
     pub(super) async fn write(&mut self, bytes: Bytes) -> io::Result<()> {
-        self.batch_bytes += bytes.len();
-        self.batch.push(bytes);
-        if self.batch_bytes < BATCH_BYTES && self.batch.len() < BATCH_PIECES {
+        self.write_at(self.position, [bytes]).await
+    }
+
+    /// Like [`Self::write`], but at a given offset.
+    pub(super) async fn write_at(
+        &mut self,
+        offset: u64,
+        pieces: impl IntoIterator<Item = Bytes>,
+    ) -> io::Result<()> {
+        if offset != self.position {
+            if self.batch.bytes > 0 {
+                self.send_batch().await?;
+            }
+            (self.batch.seek, self.position) = (Some(offset), offset);
+        }
+        for piece in pieces {
+            self.position += piece.len() as u64;
+            self.batch.bytes += piece.len();
+            self.batch.pieces.push(piece);
+        }
+        if self.batch.bytes < BATCH_BYTES && self.batch.pieces.len() < BATCH_PIECES {
             return Ok(());
         }
-        let batch = self.take_batch();
+        self.send_batch().await
+    }
+
+    async fn send_batch(&mut self) -> io::Result<()> {
+        let batch = std::mem::take(&mut self.batch);
         let thread = self.thread.get_or_insert_with(|| {
-            let (batches, mut queue) = mpsc::channel::<Vec<Bytes>>(MAX_QUEUED_BATCHES);
+            let (batches, mut queue) = mpsc::channel::<Batch>(MAX_QUEUED_BATCHES);
             let open = self.open.take().expect("the file is opened only once");
             let outcome = spawn_blocking(move || {
                 let mut file = open()?;
                 while let Some(batch) = queue.blocking_recv() {
-                    write_all(&mut file, batch)?;
+                    batch.write_to(&mut file)?;
                 }
                 Ok(file)
             });
@@ -72,14 +96,14 @@ impl LocalWriter {
 
     /// Writes the remaining bytes and returns the finished file.
     pub(super) async fn finish(mut self) -> io::Result<File> {
-        let batch = self.take_batch();
+        let batch = std::mem::take(&mut self.batch);
         let outcome = match self.thread.take() {
             // The file is small, so write it in one go.
             None => {
                 let open = self.open.take().ok_or_else(thread_exited_error)?;
                 spawn_blocking(move || {
                     let mut file = open()?;
-                    write_all(&mut file, batch)?;
+                    batch.write_to(&mut file)?;
                     Ok(file)
                 })
             }
@@ -93,30 +117,28 @@ impl LocalWriter {
         };
         outcome.await.map_err(io::Error::other)?
     }
-
-    fn take_batch(&mut self) -> Vec<Bytes> {
-        self.batch_bytes = 0;
-        std::mem::take(&mut self.batch)
-    }
 }
 
 fn thread_exited_error() -> io::Error {
     io::Error::other("the writer thread exited unexpectedly")
 }
 
-fn write_all(file: &mut File, batch: Vec<Bytes>) -> io::Result<()> {
-    let pieces = batch.iter().filter(|piece| !piece.is_empty());
-    let mut slices: Vec<_> = pieces.map(|piece| IoSlice::new(piece)).collect();
-    let mut rest = &mut slices[..];
-    while !rest.is_empty() {
-        match file.write_vectored(rest) {
-            Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
-            Ok(written) => IoSlice::advance_slices(&mut rest, written),
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) => return Err(error),
+/// Consecutive bytes to write.
+#[derive(Default)]
+struct Batch {
+    /// Where the bytes go, unless they follow the previous batch. A pipe cannot seek.
+    seek: Option<u64>,
+    pieces: Vec<Bytes>,
+    bytes: usize,
+}
+
+impl Batch {
+    fn write_to(self, file: &mut File) -> io::Result<()> {
+        if let Some(offset) = self.seek {
+            file.seek(SeekFrom::Start(offset))?;
         }
+        write_pieces(file, &self.pieces)
     }
-    Ok(())
 }
 
 #[cfg(test)]
@@ -150,6 +172,22 @@ mod tests {
         write(&[1200; 3000]).await;
         write(&[BATCH_BYTES; 9]).await;
         write(&[BATCH_BYTES - 1, 2, 3 * BATCH_BYTES, 1]).await;
+    }
+
+    #[tokio::test]
+    async fn parts_can_arrive_in_any_order() {
+        for size in [3, BATCH_BYTES - 1, BATCH_BYTES] {
+            let dir = tempfile::tempdir().unwrap();
+            let mut writer = create(dir.path().join("file"));
+            let part = |index: usize| Bytes::from(vec![index as u8 + 1; size]);
+            for index in [3, 4, 0, 5, 1, 2] {
+                let offset = (index * size) as u64;
+                writer.write_at(offset, [part(index)]).await.unwrap();
+            }
+            writer.finish().await.unwrap();
+            let written = std::fs::read(dir.path().join("file")).unwrap();
+            assert!(written == [0, 1, 2, 3, 4, 5].map(part).concat(), "{size}");
+        }
     }
 
     #[tokio::test]

@@ -301,6 +301,17 @@ impl<'a> TargetFile<'a> {
         self.output.write(bytes, &self.target.display_path).await
     }
 
+    /// Returns the writer if it accepts bytes in any order. A file that is written in place does
+    /// not qualify, because a failure would leave it with holes, and possibly at its full length.
+    pub(super) fn random_access(&mut self) -> Option<&mut LocalWriter> {
+        match (&mut self.output, &self.staging) {
+            (Output::Local(writer), Staging::Local(local)) => {
+                matches!(**local, LocalTarget::Staged { .. }).then_some(writer)
+            }
+            _ => None,
+        }
+    }
+
     /// Completes the file if `outcome`, the result of writing its contents, is `Ok`. Otherwise,
     /// removes the file.
     pub(super) async fn finish(self, outcome: Result<(), Failure>) -> Result<(), Failure> {

@@ -9,9 +9,11 @@ use crate::common::session;
 use crate::shell::commands::namespace::{check_destination, check_not_into_itself, target_of};
 use crate::shell::commands::read;
 use crate::shell::context::Shell;
-use crate::shell::failure::Failure;
+use crate::shell::failure::{At, Failure};
 use crate::shell::fs::Reader;
 use crate::shell::fs::path::{Kind, PathData};
+use bytes::Bytes;
+use hadal_client::Order;
 use std::sync::Arc;
 
 /// Maximum number of concurrent local-to-local copies. Each copy needs a reader thread and a writer
@@ -285,6 +287,14 @@ impl Copier {
         let mut file =
             TargetFile::create(&self.shell, target, self.flags, attributes, has_data).await?;
         let copied = self.shell.interrupt.unless_stopped(async {
+            if let Some((mut parts, writer)) = reader.parts(Order::Any).zip(file.random_access()) {
+                while let Some(part) = parts.next_part().await.at(&reader.display_path)? {
+                    self.progress.add(part.pieces.iter().map(Bytes::len).sum());
+                    let written = writer.write_at(part.offset, part.pieces).await;
+                    written.at(&target.display_path)?;
+                }
+                return Ok(());
+            }
             while let Some(bytes) = reader.next().await? {
                 self.progress.add(bytes.len());
                 file.write(bytes).await?;
