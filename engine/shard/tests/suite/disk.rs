@@ -4,7 +4,7 @@ use crate::common::on_each_backend;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
-use hadal_env::{ALIGN, Disk, DiskOp, File, OpenOptions};
+use hadal_env::{ALIGN, Disk, DiskOp, File, OpenOptions, Prefetch};
 use hadal_shard::{IoBackend, ShardBuf, ShardDisk, ShardFile, ShardOptions, run_on_this_thread};
 use std::fs::{DirEntry, read_link};
 use std::io::ErrorKind;
@@ -53,6 +53,23 @@ fn direct_durable_writes_can_be_read_back() {
                 .zip(0u8..)
                 .all(|(unit, byte)| unit.iter().all(|actual| *actual == byte))
         );
+    });
+}
+
+#[test]
+fn prefetch_completes_before_the_next_turn_without_being_polled() {
+    on_each_backend(async |shard, dir| {
+        let (disk, path) = (shard.disk(), dir.path().join("data"));
+        let options = OpenOptions::create_new().direct().dsync();
+        let direct = disk.open(&path, options).await.unwrap();
+        for mib in 0..8 {
+            write(disk, &direct, 1 << 20, 7, mib << 20).await;
+        }
+        let file = disk.open(&path, OpenOptions::read()).await.unwrap();
+        let end = 8 << 20;
+        let _first = file.prefetch(1 << 20..end, Prefetch::InTurn);
+        file.prefetch(0..1, Prefetch::InTurn).await;
+        assert!(file.is_cached(end - 1..end));
     });
 }
 
