@@ -5,7 +5,7 @@
 //! than attacking it, so each test runs several attacks.
 
 mod blocks;
-mod connection;
+pub(crate) mod connection;
 mod keytab;
 mod logins;
 mod native;

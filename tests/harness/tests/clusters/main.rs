@@ -48,6 +48,7 @@ mod short_circuit;
 mod sick_nodes;
 mod stale_metadata;
 mod startup;
+mod system_calls;
 mod tail;
 mod terminal;
 mod three;

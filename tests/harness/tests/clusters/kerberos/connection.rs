@@ -12,17 +12,17 @@ use std::net::{Ipv4Addr, TcpStream};
 
 /// An error is what the server said when it refused, or [`CLOSED`]. Other failures panic, so that
 /// they cannot pass for a refusal.
-pub(super) type Outcome<T = ()> = Result<T, String>;
+pub(crate) type Outcome<T = ()> = Result<T, String>;
 
 pub(super) const CLOSED: &str = "the server closed the connection";
 
-pub(super) struct Connection {
+pub(crate) struct Connection {
     stream: TcpStream,
     input: BytesMut,
 }
 
 impl Connection {
-    pub(super) fn open(port: u16) -> Self {
+    pub(crate) fn open(port: u16) -> Self {
         let stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).unwrap();
         stream.set_read_timeout(Some(WAIT_LIMIT)).unwrap();
         stream.set_nodelay(true).unwrap();
@@ -32,13 +32,13 @@ impl Connection {
         }
     }
 
-    pub(super) fn send(&mut self, bytes: &[u8]) {
+    pub(crate) fn send(&mut self, bytes: &[u8]) {
         // If the server has hung up, the next read returns its reason.
         drop(self.stream.write_all(bytes));
     }
 
     /// Reads until `take` finds a complete item.
-    pub(super) fn receive<T>(&mut self, take: impl Fn(&mut BytesMut) -> Option<T>) -> Outcome<T> {
+    pub(crate) fn receive<T>(&mut self, take: impl Fn(&mut BytesMut) -> Option<T>) -> Outcome<T> {
         let mut buffer = [0; 4096];
         loop {
             if let Some(item) = take(&mut self.input) {

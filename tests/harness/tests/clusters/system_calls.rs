@@ -1,0 +1,239 @@
+//! Counts the system calls of real DataNodes. Unlike times, the counts barely depend on the
+//! machine.
+
+use crate::console::expect;
+use crate::kerberos::connection::Connection;
+use bytes::BytesMut;
+use hadal_client_core::CreateOptions;
+use hadal_hadoop::hdfs::LocatedBlockProto;
+use hadal_hadoop::transfer::{
+    BaseHeaderProto, BlockConstructionStage, BlockOpResponseProto, ClientOperationHeaderProto,
+    DataChecksum, OpWriteBlockProto, Operation, PacketHeaderProto, PipelineAckProto, Status,
+    put_operation, put_packet_head, take_message,
+};
+use hadal_proto::client::{Request, Response};
+use harness::{TestClient, TestCluster, eventually, report_skipped, take_turn};
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::path::PathBuf;
+use std::process::{Child, Command};
+
+const DATANODES: [&str; 3] = ["dn1", "dn2", "dn3"];
+/// A development cluster's short timers would add calls, and would give up on a node that is slow
+/// because it is traced.
+const SETTINGS: [(&str, &str); 6] = [
+    ("HADAL_CLUSTER__CONNECTION_TIMEOUT", "30s"),
+    ("HADAL_DATANODE__HEARTBEAT_INTERVAL", "3s"),
+    ("HADAL_DATANODE__PEER_CHECK_INTERVAL", "0"),
+    ("HADAL_DATANODE__STREAM_TIMEOUT", "60s"),
+    ("HADAL_NAMENODE__STALE_INTERVAL", "300s"),
+    ("HADAL_NAMENODE__DEAD_INTERVAL", "600s"),
+];
+const RECORD: [u8; 512] = [7; 512];
+const CHECKSUM: DataChecksum = DataChecksum::crc32c(512);
+const BATCHES: usize = 250;
+/// Few enough that many batches fit between two timers. A single flush would not do, because a
+/// node's last calls for it may come after the acknowledgment.
+const FLUSHES_PER_BATCH: usize = 4;
+
+/// A DataNode that runs under `strace`.
+struct Traced {
+    strace: Child,
+    trace: PathBuf,
+    /// The length of the trace at the end of each batch.
+    ends: Vec<usize>,
+}
+
+impl Traced {
+    /// Restarts the node as a child of `strace`, because attaching to it may need privileges.
+    fn restart(cluster: &TestCluster, id: &str) -> Self {
+        cluster.dev(&["stop", id]).ok();
+        let [trace, log] = ["trace", "log"].map(|kind| cluster.local(&format!("{id}.{kind}")));
+        let strace = Command::new("strace")
+            .args(["-f", "-e", "raw=all", "-o"])
+            .arg(&trace)
+            .arg(harness::hadal())
+            .args(["datanode", "--id", id, "--config"])
+            .arg(cluster.config_file(id))
+            .env_clear()
+            .envs(std::env::vars().filter(|(name, _)| !name.starts_with("HADAL_")))
+            .envs(SETTINGS)
+            .env("HADAL_DISK__BACKEND", "io_uring")
+            .stderr(File::create(&log).unwrap())
+            .spawn()
+            .unwrap();
+        let traced = Self {
+            strace,
+            trace,
+            ends: Vec::new(),
+        };
+        eventually("the DataNode has registered", || {
+            let log = fs::read_to_string(&log).unwrap();
+            log.contains("registered with NameNode")
+                .then_some(())
+                .ok_or(log)
+        });
+        traced
+    }
+
+    fn end_batch(&mut self) {
+        // `strace` writes each call's name before the call runs.
+        self.ends
+            .push(self.trace.metadata().unwrap().len() as usize);
+    }
+
+    /// Returns how often the node makes each call per flush.
+    fn calls_per_flush(&self) -> BTreeMap<String, f64> {
+        let trace = fs::read_to_string(&self.trace).unwrap();
+        let mut batches: Vec<_> = self
+            .ends
+            .windows(2)
+            .map(|ends| &trace[ends[0]..ends[1]])
+            .collect();
+        batches.sort_by_cached_key(|batch| calls(batch).count());
+        // On a slow machine, timers and heartbeats add calls to most batches. The very cheapest
+        // ones were lucky with their scheduling, so take the lower quartile.
+        let mut counts = BTreeMap::new();
+        for name in calls(batches[batches.len() / 4]) {
+            *counts.entry(name.into()).or_default() += 1.0 / FLUSHES_PER_BATCH as f64;
+        }
+        assert!(!counts.is_empty(), "found no calls in the trace");
+        counts
+    }
+}
+
+impl Drop for Traced {
+    fn drop(&mut self) {
+        // The cluster kills the DataNode itself.
+        drop(self.strace.kill());
+        drop(self.strace.wait());
+    }
+}
+
+/// Returns the names of the calls that begin in part of a trace, from lines like `PID name(...`.
+fn calls(trace: &str) -> impl Iterator<Item = &str> {
+    trace.lines().filter_map(|line| {
+        let (thread, name) = line.split_once('(')?.0.split_once(' ')?;
+        let name = name.trim_start();
+        let is_name = name
+            .chars()
+            .all(|it| it.is_ascii_alphanumeric() || it == '_');
+        (is_name && thread.parse::<u32>().is_ok()).then_some(name)
+    })
+}
+
+/// Writes a block as Hadoop's client does.
+struct Pipeline {
+    connection: Connection,
+    seqno: i64,
+}
+
+impl Pipeline {
+    fn open(block: &LocatedBlockProto) -> Result<Self, String> {
+        let request = OpWriteBlockProto {
+            header: ClientOperationHeaderProto {
+                base_header: BaseHeaderProto {
+                    block: block.b.clone(),
+                    token: Some(block.block_token.clone()),
+                },
+                client_name: "DFSClient_test".into(),
+            },
+            targets: block.locs[1..].to_vec(),
+            target_storage_ids: block.storage_ids[1..].to_vec(),
+            stage: BlockConstructionStage::PipelineSetupCreate.into(),
+            pipeline_size: block.locs.len() as u32,
+            requested_checksum: CHECKSUM.to_proto(),
+            ..OpWriteBlockProto::default()
+        };
+        let mut bytes = BytesMut::new();
+        put_operation(&mut bytes, &Operation::WriteBlock(Box::new(request)));
+        let mut connection = Connection::open(block.locs[0].id.xfer_port as u16);
+        connection.send(&bytes);
+        let response: BlockOpResponseProto = connection
+            .receive(|input| take_message(input, "response").unwrap())
+            .unwrap();
+        match response.status() {
+            Status::Success => Ok(Self {
+                connection,
+                seqno: 0,
+            }),
+            _ => Err(format!("{response:?}")),
+        }
+    }
+
+    /// Sends a record, and waits until all three DataNodes have acknowledged it.
+    fn hflush(&mut self) {
+        let header = PacketHeaderProto {
+            offset_in_block: self.seqno * RECORD.len() as i64,
+            seqno: self.seqno,
+            data_len: RECORD.len() as i32,
+            ..PacketHeaderProto::default()
+        };
+        let mut packet = BytesMut::new();
+        put_packet_head(&mut packet, &header, &CHECKSUM.compute(&RECORD));
+        packet.extend_from_slice(&RECORD);
+        self.connection.send(&packet);
+        let ack = self
+            .connection
+            .receive(|input| take_message(input, "ack").unwrap());
+        assert_eq!(ack, Ok(PipelineAckProto::new(self.seqno, DATANODES.len())));
+        self.seqno += 1;
+    }
+}
+
+#[test]
+fn hflush_costs_three_datanodes_at_most_24_system_calls() {
+    let probe = Command::new("strace").arg("true").output();
+    if !probe.is_ok_and(|it| it.status.success()) {
+        return report_skipped("strace is not installed, or ptrace is forbidden");
+    }
+    let _turn = take_turn();
+    let cluster = TestCluster::unstarted(1, 1, 3, &SETTINGS, &["--shards", "2"]);
+    cluster.up().ok();
+    let metrics = expect(&cluster, "dn1", "/metrics", 200, "hadal_disk_backend_info");
+    if metrics.contains(r#"hadal_disk_backend_info{backend="threads"} 1"#) {
+        return report_skipped("io_uring is unavailable");
+    }
+    let mut nodes = DATANODES.map(|id| Traced::restart(&cluster, id));
+
+    let client = TestClient::new(&cluster);
+    let (dfs, mut attempts) = (client.dfs(), 0);
+    let (_file, mut pipeline) = eventually("a pipeline has all the DataNodes", || {
+        attempts += 1;
+        let path = format!("/log{attempts}");
+        let file = client
+            .block_on(dfs.create(&path, &CreateOptions::default()))
+            .unwrap();
+        let pool = client.block_on(dfs.locations(&path, 0, 1)).unwrap().pool;
+        let request = Request::AddBlock {
+            path,
+            inode: file.written_file().inode,
+            previous: None,
+            exclude: Vec::new(),
+            favored: Vec::new(),
+            writer_host: None,
+        };
+        let block = match client.block_on(dfs.call(request)) {
+            Ok(Response::LocatedBlock { block: Some(block) }) => {
+                LocatedBlockProto::new(&pool, &block)
+            }
+            other => return Err(format!("{other:?}")),
+        };
+        if block.locs.len() < DATANODES.len() {
+            return Err(format!("{:?}", block.locs));
+        }
+        Ok((file, Pipeline::open(&block)?))
+    });
+
+    for _ in 0..=BATCHES {
+        for _ in 0..FLUSHES_PER_BATCH {
+            pipeline.hflush();
+        }
+        nodes.iter_mut().for_each(Traced::end_batch);
+    }
+    let counts = nodes.each_ref().map(Traced::calls_per_flush);
+    let total: f64 = counts.iter().flat_map(BTreeMap::values).sum();
+    let by_node = counts.map(|it| format!("{it:?}")).join("\n");
+    println!("{total} system calls per hflush. By DataNode:\n{by_node}");
+    assert!(total <= 24.0, "an hflush costs {total} system calls");
+}
