@@ -8,6 +8,7 @@ import org.apache.hadoop.fs.FSDataInputStream;
 import org.apache.hadoop.fs.FSDataOutputStream;
 import org.apache.hadoop.fs.FileSystem;
 import org.apache.hadoop.fs.Path;
+import org.apache.hadoop.io.nativeio.NativeIO;
 
 /** Benchmarks individual Hadoop FileSystem calls. Read workloads use the files that earlier write workloads created. */
 public class FileSystemCalls extends Program {
@@ -24,10 +25,11 @@ public class FileSystemCalls extends Program {
   }
 
   private final List<FileSystem> clients = new ArrayList<>();
-  /** The size of the largest file written so far. The "pread" workload reads from that file. */
+  /** The size of the largest file written in this round. The "pread" workload reads from that file. */
   private long largest;
 
   FileSystemCalls() throws IOException {
+    check(NativeIO.isAvailable(), "NativeIO is unavailable");
     while (clients.size() < CLIENTS) {
       clients.add(FileSystem.newInstance(new Configuration()));
     }
@@ -55,7 +57,15 @@ public class FileSystemCalls extends Program {
           inParallel(workload, (thread, index) -> fs(thread).getFileStatus(entry("dirs", index % ENTRIES_PER_DIRECTORY)));
       case "list" -> inParallel(workload, (thread, index) ->
           check(fs(thread).listStatus(entry("dirs", 0).getParent()).length == ENTRIES_PER_DIRECTORY, "incomplete listing"));
-      case "clean" -> seconds(() -> fs(0).delete(ROOT, true));
+      case "use-archive" -> seconds(() -> {
+        fs(0).mkdirs(ROOT);
+        fs(0).setStoragePolicy(ROOT, "COLD");
+        return null;
+      });
+      case "clean" -> {
+        largest = 0;
+        yield seconds(() -> fs(0).delete(ROOT, true));
+      }
       default -> throw new IllegalArgumentException(workload.operation());
     };
   }

@@ -14,7 +14,16 @@ use std::collections::BTreeMap;
 /// # Errors
 /// Returns any error from the kernel.
 pub fn own_cpu_seconds() -> Result<f64> {
-    let usage = getrusage(UsageWho::RUSAGE_SELF)?;
+    cpu_seconds(UsageWho::RUSAGE_SELF)
+}
+
+/// Like [`own_cpu_seconds`], but for the child processes that have been waited for.
+pub(crate) fn children_cpu_seconds() -> Result<f64> {
+    cpu_seconds(UsageWho::RUSAGE_CHILDREN)
+}
+
+fn cpu_seconds(who: UsageWho) -> Result<f64> {
+    let usage = getrusage(who)?;
     let us = usage.user_time().num_microseconds() + usage.system_time().num_microseconds();
     Ok(us as f64 / 1e6)
 }

@@ -7,30 +7,40 @@
 
 pub(crate) mod apache;
 mod block_reports;
+mod disks;
 pub mod import;
 pub(crate) mod java;
 mod plan;
 mod privacy;
 mod results;
 pub mod striped;
+mod targets;
 
+pub use plan::{Plan, TableId};
 pub use results::{Results, Table};
 
-use crate::cpu::{ThreadTimes, process_seconds};
+use crate::cpu::{ThreadTimes, children_cpu_seconds, process_seconds};
 use crate::hosted::HostedCluster;
-use crate::hosts::{Host, Hosts, Process};
+use crate::hosts::{Host, Hosts, Process, finish};
 use crate::settings::Settings;
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
+use apache::Apache;
+use disks::Spindles;
 use java::{Java, Program};
-use plan::{Encryption, Section, Setup, WARM_UP_ROUNDS};
+use plan::{Section, WARM_UP_ROUNDS, Workload};
 use privacy::Realm;
 use results::{Comparison, Measurement};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::process::Stdio;
+use std::time::{Duration, Instant};
 
 /// The pause between rounds, which lets the DataNodes delete the previous round's data.
 const SETTLE: Duration = Duration::from_secs(6);
+/// How much smaller a table's own warm-up round is, if its clients are already warm.
+const SHORT_WARM_UP: u16 = 4;
+/// The index of the first DataNode in [`System::servers`].
+const FIRST_DATANODE: usize = Host::SERVERS.len() + 1;
 
 /// A running cluster of either system.
 struct System {
@@ -43,11 +53,11 @@ struct System {
 }
 
 impl System {
-    fn of_hadal(cluster: HostedCluster<'_>, dir: &Path) -> Result<Self> {
+    fn of_hadal(cluster: &mut HostedCluster<'_>, dir: &Path) -> Result<Self> {
         Ok(Self {
             dir: dir.into(),
             conf: cluster.write_hadoop_conf()?,
-            servers: cluster.servers,
+            servers: std::mem::take(&mut cluster.servers),
         })
     }
 
@@ -61,21 +71,26 @@ impl System {
 }
 
 /// Runs the comparison. `settings.operations` selects the workloads, and `settings.mtu` selects the
-/// network. With `has_privacy`, both systems use Kerberos and encryption. Each table is passed to
-/// `keep` as soon as it is complete, so that earlier results survive a later failure.
+/// network. A table is passed to `keep` after each of its rounds, so that the results so far
+/// survive a failure or an interruption.
 ///
 /// # Errors
 /// Returns an error if the process is not running as root, a cluster does not start, Maven cannot
 /// download a program, or a workload fails.
 pub fn run(
     settings: &Settings,
-    has_privacy: bool,
-    mut keep: impl FnMut(Table) -> Result<()>,
+    plan: &Plan,
+    mut keep: impl FnMut(TableId, &Table) -> Result<()>,
 ) -> Result<()> {
+    let sections = plan.sections(&settings.operations, settings.mtu)?;
     let java = Java::new()?;
-    for setup in plan::setups(&settings.operations, settings.mtu, has_privacy)? {
+    // A download that fails should do so before the long part.
+    for section in &sections {
+        java.build(section.id.client().0)?;
+    }
+    for sections in sections.chunk_by(|a, b| a.id.mtu() == b.id.mtu()) {
         in_scratch_dir(settings, |dir| {
-            run_setup(&setup, &java, dir, settings, &mut keep)
+            run_on_one_network(sections, plan, &java, dir, settings, &mut keep)
         })?;
     }
     Ok(())
@@ -91,18 +106,23 @@ pub(crate) fn in_scratch_dir<T>(
         .with_context(|| format!("the logs are in {}", dir.keep().display()))
 }
 
-fn run_setup(
-    setup: &Setup,
+/// Runs all `sections` on the same two clusters, so that HDFS has to warm up only once.
+fn run_on_one_network(
+    sections: &[Section],
+    plan: &Plan,
     java: &Java,
     dir: &Path,
     settings: &Settings,
-    keep: &mut impl FnMut(Table) -> Result<()>,
+    keep: &mut impl FnMut(TableId, &Table) -> Result<()>,
 ) -> Result<()> {
-    let mut hosts = Hosts::create(setup.mtu)?;
-    if setup.encryption == Encryption::Privacy {
+    let mut hosts = Hosts::create(sections[0].id.mtu())?;
+    let has_spindles = sections.iter().any(|it| it.id == TableId::Spinning);
+    let spindles = has_spindles.then(|| Spindles::create(dir)).transpose()?;
+    if plan.has_privacy {
         java.enable_openssl(&mut hosts, dir)?;
     }
-    let realm = (setup.encryption == Encryption::Privacy)
+    let realm = plan
+        .has_privacy
         .then(|| Realm::start(&mut hosts, &dir.join("realm")))
         .transpose()?;
     let (hadal_settings, hdfs_settings) = realm
@@ -110,60 +130,200 @@ fn run_setup(
         .map(|realm| (realm.hadal_settings(), realm.hdfs_settings()))
         .unwrap_or_default();
     let hadal_dir = dir.join("hadal");
-    let cluster = HostedCluster::start_with(&hosts, harness::hadal(), &hadal_dir, &hadal_settings)?;
-    let systems = [
-        System::of_hadal(cluster, &hadal_dir)?,
-        apache::start(&hosts, java, &dir.join("hdfs"), &hdfs_settings)?,
-    ];
-    let warm_up = setup.warm_up();
-    let unmeasured = warm_up.iter().map(|section| (section, 0));
-    let measured = setup
-        .sections
-        .iter()
-        .map(|section| (section, settings.runs));
-    for (section, rounds) in unmeasured.chain(measured) {
-        let start = |system| java.start(section.program, &hosts, section.host, system);
-        let programs = [start(&systems[0])?, start(&systems[1])?];
-        let rows = run_section(section, &systems, programs, rounds)?;
-        if rounds > 0 {
-            let title = section.title(setup);
-            keep(Table { title, rows })?;
-        }
+    let mut hadal =
+        HostedCluster::start_with(&hosts, harness::hadal(), &hadal_dir, &hadal_settings)?;
+    let apache = Apache::configure(&hosts, java, &dir.join("hdfs"), &hdfs_settings)?;
+    let mut clusters = Clusters {
+        systems: [
+            System::of_hadal(&mut hadal, &hadal_dir)?,
+            apache::start(apache.switchable(spindles.as_ref())?)?,
+        ],
+        hadal,
+        hadal_syncs: None,
+        spindles: spindles.as_ref(),
+    };
+    let connect = |id: TableId, [hadal, hdfs]: &[System; 2]| {
+        let (program, host) = id.client();
+        let start = |system| java.start(program, &hosts, host, system);
+        anyhow::Ok([start(hadal)?, start(hdfs)?])
+    };
+
+    // A table's own workloads may leave HDFS's JVMs cold, which can triple their CPU time.
+    let all_calls = plan.section(TableId::Synced, &[]);
+    clusters.set_syncs(all_calls.id.syncs())?;
+    let mut warm_clients = connect(all_calls.id, &clusters.systems)?;
+    for round in 0..WARM_UP_ROUNDS.div_ceil(plan.shrink.into()) {
+        clusters.run_round(&all_calls, &mut warm_clients, round)?;
     }
-    if setup.has_reports {
-        keep(block_reports::run(settings, java, &hosts, &systems[1])?)?;
+
+    for section in sections {
+        let id = section.id;
+        if id == TableId::Reports {
+            let (reports, hdfs) = (&section.workloads[0], &clusters.systems[1]);
+            keep(
+                id,
+                &block_reports::run(reports, settings, java, &hosts, hdfs)?,
+            )?;
+            continue;
+        }
+        // A client such as HBase starts writing at once, and must not lose its DataNodes.
+        clusters.set_syncs(id.syncs())?;
+        let mut new_clients;
+        let (clients, warm_up) = if id.client() == all_calls.id.client() {
+            (&mut warm_clients, &section.shrunk(SHORT_WARM_UP))
+        } else {
+            new_clients = connect(id, &clusters.systems)?;
+            (&mut new_clients, section)
+        };
+        if id != all_calls.id {
+            clusters.run_round(warm_up, clients, 1)?;
+        }
+        let mut table = Table {
+            title: id.title(plan.has_privacy),
+            rows: section
+                .workloads
+                .iter()
+                .map(Comparison::for_workload)
+                .collect(),
+        };
+        for round in 0..settings.runs {
+            // HBase deletes nothing between rounds.
+            if id != TableId::Hbase {
+                std::thread::sleep(SETTLE / u32::from(plan.shrink));
+            }
+            let runs = clusters.run_round(section, clients, round)?;
+            for (row, [hadal, hdfs]) in table.rows.iter_mut().zip(runs) {
+                row.hadal.push(hadal);
+                row.hdfs.push(hdfs);
+            }
+            keep(id, &table)?;
+        }
     }
     Ok(())
 }
 
-fn run_section(
-    section: &Section,
-    systems: &[System; 2],
-    mut programs: [Program; 2],
-    rounds: usize,
-) -> Result<Vec<Comparison>> {
-    let mut rows: Vec<_> = section
-        .workloads
-        .iter()
-        .map(Comparison::for_workload)
-        .collect();
-    for round in 0..WARM_UP_ROUNDS + rounds {
-        for (workload, row) in section.workloads.iter().zip(&mut rows) {
-            for turn in [round % 2, 1 - round % 2] {
-                let system = &systems[turn];
-                let measurement =
-                    measure(&system.pids(), &system.dir, || programs[turn].run(workload))?;
-                if round >= WARM_UP_ROUNDS {
-                    [&mut row.hadal, &mut row.hdfs][turn].push(measurement);
-                }
+/// The two running clusters. In every pair, Hadal comes first.
+struct Clusters<'a> {
+    systems: [System; 2],
+    hadal: HostedCluster<'a>,
+    /// `None` until Hadal's DataNodes have been started with their final volumes.
+    hadal_syncs: Option<bool>,
+    spindles: Option<&'a Spindles>,
+}
+
+impl Clusters<'_> {
+    /// Sets whether each system syncs blocks on close.
+    fn set_syncs(&mut self, [hadal_syncs, hdfs_syncs]: [bool; 2]) -> Result<()> {
+        let [hadal, hdfs] = &mut self.systems;
+        apache::set_sync_on_close(&mut hdfs.servers[FIRST_DATANODE..], hdfs_syncs)?;
+        if self.hadal_syncs.replace(hadal_syncs) == Some(hadal_syncs) {
+            return Ok(());
+        }
+        let datanodes = hadal.servers.split_off(FIRST_DATANODE);
+        for (old, host) in datanodes.into_iter().zip(Host::SERVERS) {
+            let mut volumes = vec![self.hadal.volume(host).display().to_string()];
+            if let Some(spindles) = self.spindles {
+                volumes.push(spindles.volume("hadal", host)?);
+            }
+            let overrides = [
+                ("HADAL_CLIENT__SYNC_ON_CLOSE", hadal_syncs.to_string()),
+                ("HADAL_DATANODE__DIRS", serde_json::to_string(&volumes)?),
+            ];
+            hadal
+                .servers
+                .push(self.hadal.restart_datanode(old, host, &overrides)?);
+        }
+        Ok(())
+    }
+
+    /// Runs each workload on both systems, and removes the files. The systems take turns going
+    /// first.
+    fn run_round(
+        &self,
+        section: &Section,
+        clients: &mut [Program; 2],
+        round: usize,
+    ) -> Result<Vec<[Measurement; 2]>> {
+        let start = Instant::now();
+        let spindles = self.spindles.filter(|_| section.id == TableId::Spinning);
+        if let Some(spindles) = spindles {
+            spindles.trim()?;
+            for client in &mut *clients {
+                client.run(&plan::USE_ARCHIVE)?;
             }
         }
-        for program in &mut programs {
-            program.run(&plan::CLEAN)?;
+        let mut pairs = Vec::new();
+        for workload in &section.workloads {
+            let mut pair = [Measurement::default(); 2];
+            for turn in [round % 2, 1 - round % 2] {
+                let mut run = || self.run_workload(workload, turn, &mut clients[turn]);
+                pair[turn] = match spindles {
+                    None => run()?,
+                    Some(spindles) => {
+                        let (run, work) = spindles.observe(run)?;
+                        ensure!(
+                            work.bytes > 0,
+                            "{} did not use the spinning disks",
+                            workload.name
+                        );
+                        Measurement {
+                            disks: Some(work),
+                            ..run
+                        }
+                    }
+                };
+            }
+            pairs.push(pair);
         }
-        std::thread::sleep(SETTLE);
+        for client in clients {
+            client.run(&plan::CLEAN)?;
+        }
+        eprintln!(
+            "hadal-bench: {:?}: a round took {:.0?}",
+            section.id,
+            start.elapsed()
+        );
+        Ok(pairs)
     }
-    Ok(rows)
+
+    fn run_workload(
+        &self,
+        workload: &Workload,
+        turn: usize,
+        client: &mut Program,
+    ) -> Result<Measurement> {
+        let system = &self.systems[turn];
+        // Neither system should pay for the dirty pages that the other left behind.
+        disks::write_back(&system.dir)?;
+        let is_sustained = workload.name == plan::SUSTAINED_WRITE.name;
+        let _limit = is_sustained.then(disks::limit_dirty_pages).transpose()?;
+        // Hadal's own client is the only child process that exits in the meantime.
+        let pid = client.pid();
+        let client_cpu = || anyhow::Ok(process_seconds(pid)? + children_cpu_seconds()?);
+        let before = client_cpu()?;
+        let run = measure(&system.pids(), &system.dir, || {
+            if turn == 0 && workload.name == plan::OWN_READ.name {
+                self.read_with_own_client(workload)
+            } else {
+                client.run(workload)
+            }
+        })?;
+        Ok(Measurement {
+            client_cpu_seconds: Some(client_cpu()? - before),
+            ..run
+        })
+    }
+
+    /// Reads the file that `FileSystemCalls.java` wrote, and returns the duration in seconds.
+    fn read_with_own_client(&self, workload: &Workload) -> Result<f64> {
+        let mut cat = self.hadal.hadal(Host::CLIENT);
+        // The hosts share a file system, but a remote client must not benefit from that.
+        cat.env("HADAL_CLIENT__LOCAL_READS", "false");
+        cat.args(["dfs", "-cat", &format!("/calls/{}/0", workload.bytes)]);
+        let start = Instant::now();
+        finish(cat.stdout(Stdio::null()))?;
+        Ok(start.elapsed().as_secs_f64())
+    }
 }
 
 /// Runs `work`, which returns its duration in seconds, and measures the load it puts on `servers`
@@ -186,6 +346,7 @@ fn measure(servers: &[i32], dir: &Path, work: impl FnOnce() -> Result<f64>) -> R
         cpu_seconds: cpu()? - cpu_before,
         disk_requests: disk_requests(dir)? - requests_before,
         busiest_thread: busiest / all.max(f64::MIN_POSITIVE),
+        ..Measurement::default()
     })
 }
 

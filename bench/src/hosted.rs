@@ -119,6 +119,29 @@ impl<'a> HostedCluster<'a> {
         }
     }
 
+    /// Returns the volume that a DataNode is configured with.
+    pub(crate) fn volume(&self, host: Host) -> PathBuf {
+        self.config(host).with_file_name("datanode")
+    }
+
+    /// Restarts a DataNode with more `overrides`, and waits until it has registered again.
+    pub(crate) fn restart_datanode(
+        &self,
+        old: Process,
+        host: Host,
+        overrides: &[(&str, String)],
+    ) -> Result<Process> {
+        old.stop()?;
+        let id = node_id("datanode", host);
+        let log = self.dir.join(format!("{id}.log"));
+        let mut command = self.hadal(host);
+        command.envs(overrides.iter().cloned());
+        let process = Process::start(command.args(["datanode", "--id", &id]), &log)?;
+        // `dfsadmin -report` would not do, because the NameNode never considered the node dead.
+        retry(Command::new("cat").arg(log), "registered with NameNode")?;
+        Ok(process)
+    }
+
     pub(crate) fn start_node(&self, role: &str, host: Host) -> Result<Process> {
         let id = node_id(role, host);
         let log = self.dir.join(format!("{id}.log"));

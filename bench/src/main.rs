@@ -22,6 +22,9 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const FAILED: u8 = 1;
 const USAGE: u8 = 255;
 
+/// The directory of the published results.
+const PUBLISHED: &str = "bench/results";
+
 /// Measures Hadal's throughput, latency and resource usage, and compares them with the limits of
 /// the hardware.
 #[derive(Parser)]
@@ -92,15 +95,13 @@ enum BenchCommand {
         redraw: bool,
     },
     /// Compare Hadal with Apache HDFS using the same Java programs, and write a report to `--out`.
-    /// Requires root, iproute2, a JDK and Maven.
+    /// Requires root, iproute2, a JDK, Maven, a C compiler and libfuse3.
     Hdfs {
         /// Redraw the page and the chart from the saved results instead of measuring.
         #[arg(long)]
         redraw: bool,
-        /// Run both systems with Kerberos and with encrypted RPC and block transfers. Also requires
-        /// the MIT KDC and a C compiler.
-        #[arg(long)]
-        privacy: bool,
+        #[command(flatten)]
+        plan: hdfs::Plan,
     },
     /// Compare the downtime of switching to Hadal in place with that of restarting HDFS, and write
     /// a report to `--out`. Requires root, iproute2, a JDK and Maven.
@@ -148,7 +149,7 @@ struct Options {
         long,
         global = true,
         value_name = "DIR",
-        default_value = "bench/results"
+        default_value = PUBLISHED
     )]
     out: PathBuf,
     /// Measure only the in-process curves, without starting a cluster.
@@ -161,10 +162,15 @@ struct Options {
 impl Arguments {
     /// A median needs three runs. Rounds against HDFS are so slow that a subset may use fewer.
     fn has_enough_runs(&self) -> bool {
-        let is_comparison = matches!(self.benchmark, BenchCommand::Hdfs { .. });
-        self.options.settings.runs >= 3
-            || matches!(self.benchmark, BenchCommand::Import { .. })
-            || (is_comparison && !self.options.settings.operations.is_empty())
+        let settings = &self.options.settings;
+        settings.runs >= 3
+            || match &self.benchmark {
+                BenchCommand::Import { .. } => true,
+                BenchCommand::Hdfs { plan, .. } => {
+                    !settings.operations.is_empty() || !plan.tables.is_empty()
+                }
+                _ => false,
+            }
     }
 }
 
@@ -267,16 +273,16 @@ fn run_benchmarks(
     })
 }
 
-fn run_hdfs(options: &Options, has_privacy: bool, command: String) -> Result<ExitCode> {
-    let mut settings = options.settings.clone();
+fn run_hdfs(options: &Options, plan: &hdfs::Plan, command: &str) -> Result<ExitCode> {
+    ensure!(
+        plan.shrink == 1 || options.out != std::path::Path::new(PUBLISHED),
+        "--shrink would overwrite the published results: choose another directory with --out"
+    );
+    let (mut settings, has_privacy) = (options.settings.clone(), plan.has_privacy);
     let environment = print_environment(options);
-    let mut results = hdfs::Results {
-        command,
-        has_privacy,
-        environment,
-        tables: Vec::new(),
-    };
-    let is_full_run = settings.operations.is_empty() && settings.mtu.is_none();
+    let mut results = hdfs::Results::load(&options.out, has_privacy)?;
+    let has_all_rows = settings.operations.is_empty();
+    let is_full_run = has_all_rows && settings.mtu.is_none() && plan.tables.is_empty();
     let names_striped = settings
         .operations
         .iter()
@@ -287,11 +293,13 @@ fn run_hdfs(options: &Options, has_privacy: bool, command: String) -> Result<Exi
     );
     settings.operations.retain(|it| it != striped::OPERATION);
     if !names_striped || !settings.operations.is_empty() {
-        hdfs::run(&settings, has_privacy, |table| {
-            println!("{table}");
-            results.tables.push(table);
-            // A partial run must not overwrite the published page.
-            if is_full_run {
+        hdfs::run(&settings, plan, |id, table| {
+            let section = results.insert(id, table, command, &environment);
+            if table.rounds() == settings.runs {
+                println!("{section}");
+            }
+            // A few rows must not replace a published table.
+            if has_all_rows {
                 results.save(&options.out)?;
             }
             Ok(())
@@ -300,7 +308,7 @@ fn run_hdfs(options: &Options, has_privacy: bool, command: String) -> Result<Exi
     if (is_full_run && !has_privacy) || names_striped {
         let table = striped::run(&settings)?;
         println!("{table}");
-        let page = striped::page(&results.command, &results.environment, &table);
+        let page = striped::page(command, &environment, &table);
         std::fs::create_dir_all(&options.out)?;
         std::fs::write(options.out.join(striped::PAGE), page)?;
     }
@@ -426,12 +434,13 @@ fn run(arguments: &Arguments, command: String) -> Result<ExitCode> {
         BenchCommand::Goals { redraw: false } => run_goals(&arguments.options, command),
         BenchCommand::Hdfs {
             redraw: false,
-            privacy,
-        } => run_hdfs(&arguments.options, *privacy, command),
-        BenchCommand::Hdfs {
-            redraw: true,
-            privacy,
-        } => hdfs::Results::redraw(&arguments.options.out, *privacy).map(|()| ExitCode::SUCCESS),
+            plan,
+        } => run_hdfs(&arguments.options, plan, &command),
+        BenchCommand::Hdfs { redraw: true, plan } => {
+            let out = &arguments.options.out;
+            hdfs::Results::load(out, plan.has_privacy)?.save(out)?;
+            Ok(ExitCode::SUCCESS)
+        }
         BenchCommand::Network { baseline } => {
             run_network(&arguments.options, baseline.as_deref(), &command)
         }

@@ -10,8 +10,8 @@ use std::time::Duration;
 /// benchmark uses its own default.
 #[derive(Parser, Clone, PartialEq, Debug)]
 pub struct Settings {
-    /// Number of measured runs per row, after one warm-up run. At least 3, except for `hdfs --op`
-    /// and `import`.
+    /// Number of measured runs per row, after one warm-up run. At least 3, except for `hdfs --op`,
+    /// `hdfs --table` and `import`.
     #[arg(long, global = true, default_value_t = 3, value_parser = RangedU64ValueParser::<usize>::new().range(1..=65_535))]
     pub runs: usize,
     /// Duration of each timed run, in seconds.

@@ -1,25 +1,31 @@
 //! An Apache HDFS cluster configured with the same guarantees as Hadal: edits go to a quorum of
-//! JournalNodes, block tokens are enabled, and blocks are synced to disk on close.
+//! JournalNodes, block tokens are enabled, and blocks are synced to disk on close until
+//! [`set_sync_on_close`] changes that.
 
 use super::System;
-use super::java::Java;
+use super::disks::Spindles;
+use super::java::{DATANODE, Java, LATEST, Source};
 use crate::hosts::{Host, Hosts, Process, all_datanodes, retry};
-use anyhow::Result;
+use anyhow::{Context, Result, ensure};
 use std::fs::{self, File};
+use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-pub(super) fn start(
-    hosts: &Hosts,
-    java: &Java,
-    dir: &Path,
-    overrides: &[(&'static str, &str)],
-) -> Result<System> {
-    let apache = Apache::configure(hosts, java, dir, overrides)?;
+const DATANODE_CLASS: &str = "server.datanode.DataNode";
+
+/// Formats and starts a cluster, and waits for its DataNodes.
+pub(super) fn start(apache: Apache<'_>) -> Result<System> {
+    let (hosts, dir) = (apache.hosts, &apache.dir);
     let mut servers = apache.start_journalnodes()?;
     apache.format()?;
     servers.push(apache.start_namenode(&[])?);
-    servers.extend(apache.start_datanodes(&[])?);
+    let mut datanodes = apache.start_datanodes(&[])?;
+    if apache.is_switchable() {
+        // A DataNode without `NativeIO` exits, which this notices at once.
+        set_sync_on_close(&mut datanodes, true)?;
+    }
+    servers.extend(datanodes);
     let tool = |class| apache.command(Host::CLIENT, &[], class);
     // There is no automatic failover, so force the transition to active. Each attempt reads a
     // confirmation from stdin.
@@ -47,10 +53,27 @@ pub(super) fn start(
     })
 }
 
+/// Changes `dfs.datanode.synconclose` on the running DataNodes of an [`Apache::switchable`]
+/// cluster.
+pub(super) fn set_sync_on_close(datanodes: &mut [Process], syncs: bool) -> Result<()> {
+    const FAILED: &str = "an HDFS DataNode has failed: see its log";
+    for Process(child) in datanodes {
+        let pipes = child.stdin.as_mut().zip(child.stdout.as_mut());
+        let (input, output) = pipes.context("stdin and stdout should be piped")?;
+        writeln!(input, "{syncs}").context(FAILED)?;
+        let mut echo = String::new();
+        BufReader::new(output).read_line(&mut echo)?;
+        ensure!(echo.trim().parse() == Ok(syncs), FAILED);
+    }
+    Ok(())
+}
+
 /// A configured cluster, whose daemons can be started separately and repeatedly.
 pub(super) struct Apache<'a> {
     hosts: &'a Hosts,
     java: &'a Java,
+    release: &'static Source,
+    spindles: Option<&'a Spindles>,
     pub(super) dir: PathBuf,
     pub(super) conf: PathBuf,
 }
@@ -82,9 +105,26 @@ impl<'a> Apache<'a> {
         Ok(Self {
             hosts,
             java,
+            release: &LATEST,
+            spindles: None,
             dir: dir.into(),
             conf,
         })
+    }
+
+    /// Selects the release that has `NativeIO` instead of the latest, and DataNodes that support
+    /// [`set_sync_on_close`]. They get a second volume on `spindles`.
+    pub(super) fn switchable(self, spindles: Option<&'a Spindles>) -> Result<Self> {
+        self.java.build(&DATANODE)?;
+        Ok(Self {
+            release: &DATANODE,
+            spindles,
+            ..self
+        })
+    }
+
+    fn is_switchable(&self) -> bool {
+        *self.release == DATANODE
     }
 
     /// Returns a daemon's storage directory. `kind` is `nn`, `jn` or `dn`.
@@ -93,10 +133,13 @@ impl<'a> Apache<'a> {
     }
 
     fn command(&self, host: Host, jvm_options: &[String], class: &str) -> Result<Command> {
-        let mut command = self.java.hdfs(self.hosts, host, &self.conf)?;
-        command
-            .args(jvm_options)
-            .arg(format!("org.apache.hadoop.hdfs.{class}"));
+        let mut command = self.java.hdfs(self.release, self.hosts, host, &self.conf)?;
+        command.args(jvm_options);
+        if class == DATANODE_CLASS && self.is_switchable() {
+            command.arg(DATANODE.class).stdin(Stdio::piped());
+        } else {
+            command.arg(format!("org.apache.hadoop.hdfs.{class}"));
+        }
         Ok(command)
     }
 
@@ -113,12 +156,15 @@ impl<'a> Apache<'a> {
                 format!("dfs.journalnode.rpc-address={}:18485", host.ip()),
             ),
             _ => (
-                "server.datanode.DataNode",
+                DATANODE_CLASS,
                 "dfs.datanode.data.dir",
                 format!("dfs.domain.socket.path={}", self.hosts.socket("hdfs", host)),
             ),
         };
-        let data = format!("{data_key}={}", self.data(kind, host).display());
+        let mut data = format!("{data_key}={}", self.data(kind, host).display());
+        if let ("dn", Some(spindles)) = (kind, self.spindles) {
+            data = format!("{data},{}", spindles.volume("hdfs", host)?);
+        }
         let mut command = self.command(host, jvm_options, class)?;
         command.args(["-D", &data, "-D", &setting]);
         Ok(command)
@@ -126,10 +172,12 @@ impl<'a> Apache<'a> {
 
     fn spawn(&self, kind: &str, host: Host, jvm_options: &[String]) -> Result<Process> {
         let log = self.data(kind, host).with_extension("log");
-        Process::start(
-            self.daemon(kind, host, jvm_options)?.stdout(Stdio::null()),
-            &log,
-        )
+        let output = if kind == "dn" && self.is_switchable() {
+            Stdio::piped()
+        } else {
+            Stdio::null()
+        };
+        Process::start(self.daemon(kind, host, jvm_options)?.stdout(output), &log)
     }
 
     /// Formats the NameNode and the JournalNodes, which must have been started.
@@ -199,6 +247,8 @@ fn hdfs_site(hosts: &Hosts) -> Vec<(&'static str, String)> {
             format!("qjournal://{journal}/apache"),
         ),
         ("dfs.namenode.handler.count", "32".into()),
+        // There are no spare DataNodes, so passing over a busy one would mean fewer replicas.
+        ("dfs.namenode.redundancy.considerLoad", "false".into()),
         ("dfs.journalnode.http-address", "0.0.0.0:18480".into()),
         ("dfs.datanode.address", "0.0.0.0:19866".into()),
         ("dfs.datanode.ipc.address", "0.0.0.0:19867".into()),

@@ -3,7 +3,7 @@
 //! protocols differ.
 
 use super::java::{BLOCK_REPORTS, Java};
-use super::plan::{REPORTS, WARM_UP_ROUNDS};
+use super::plan::{WARM_UP_ROUNDS, Workload};
 use super::results::{Comparison, Table};
 use super::{System, measure};
 use crate::cluster::{Cluster, Shape, runtime};
@@ -12,7 +12,13 @@ use crate::large_namespace::LargeNamespace;
 use crate::settings::Settings;
 use anyhow::Result;
 
-pub(super) fn run(settings: &Settings, java: &Java, hosts: &Hosts, hdfs: &System) -> Result<Table> {
+pub(super) fn run(
+    reports: &Workload,
+    settings: &Settings,
+    java: &Java,
+    hosts: &Hosts,
+    hdfs: &System,
+) -> Result<Table> {
     let mut program = java.start(&BLOCK_REPORTS, hosts, Host::CLIENT, hdfs)?;
     let settings = Settings {
         mtu: None,
@@ -28,17 +34,17 @@ pub(super) fn run(settings: &Settings, java: &Java, hosts: &Hosts, hdfs: &System
     let runtime = runtime()?;
     let (info, _) = runtime.block_on(cluster.as_datanode("nn1", "dn0"))?;
     let mut namespace =
-        LargeNamespace::install(&cluster, info, REPORTS.bytes as usize, REPORTS.threads)?;
-    let mut row = Comparison::for_workload(&REPORTS);
+        LargeNamespace::install(&cluster, info, reports.bytes as usize, reports.threads)?;
+    let mut row = Comparison::for_workload(reports);
     for round in 0..WARM_UP_ROUNDS + settings.runs {
-        let hdfs_run = measure(&[hdfs.namenode_pid()], &hdfs.dir, || program.run(&REPORTS))?;
+        let hdfs_run = measure(&[hdfs.namenode_pid()], &hdfs.dir, || program.run(reports))?;
         // Register again in each round, because these DataNodes send no heartbeats while HDFS is
         // being measured.
         let clients = runtime.block_on(namespace.register(&cluster))?;
         let hadal = [cluster.pid("nn1")?.as_raw()];
         let hadal_run = measure(&hadal, &hdfs.dir, || {
             let start = std::time::Instant::now();
-            runtime.block_on(namespace.report(&clients, REPORTS.count / REPORTS.threads))?;
+            runtime.block_on(namespace.report(&clients, reports.count / reports.threads))?;
             Ok(start.elapsed().as_secs_f64())
         })?;
         runtime.block_on(namespace.check(&cluster))?;
@@ -49,7 +55,7 @@ pub(super) fn run(settings: &Settings, java: &Java, hosts: &Hosts, hdfs: &System
     }
     let title = format!(
         "Full block reports of {} unchanged replicas, CPU time of the NameNode only, MTU 1500 (Hadal runs on loopback with datagrams of that size)",
-        REPORTS.bytes
+        reports.bytes
     );
     Ok(Table {
         title,

@@ -4,12 +4,14 @@ use super::System;
 use super::plan::Workload;
 use crate::hosts::{Host, Hosts, Process, finish};
 use anyhow::{Context, Result, ensure};
+use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::fs;
 use std::io::{BufRead, BufReader, Lines, Write};
 use std::path::{Path, PathBuf};
 use std::process::{ChildStdin, ChildStdout, Command, Stdio};
 
-const SOURCES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/hdfs");
+pub(super) const SOURCES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/hdfs");
 /// The jar that provides Hadoop's native library. Apache does not publish the library with its
 /// jars, but Trino's build of Hadoop includes it.
 const NATIVE_JAR: &str = "io.trino.hadoop:hadoop-apache:3.3.5-3";
@@ -26,22 +28,32 @@ const OPEN_PACKAGES: [&str; 7] = [
 ];
 
 /// A program's main class, and its libraries as `GROUP:ARTIFACT:VERSION[:TYPE]`.
-#[derive(Debug)]
+#[derive(PartialEq, Eq, Debug)]
 pub(crate) struct Source {
     pub(super) title: &'static str,
-    class: &'static str,
+    pub(super) class: &'static str,
     libraries: &'static [&'static str],
 }
 
+/// The release of [`CALLS`]. It is the newest one that can initialize `NativeIO` from
+/// [`NATIVE_JAR`]. Without that, DataNodes do not read ahead, and clients crash the JVM if a
+/// DataNode offers shared memory.
+pub(super) const NATIVE_RELEASE: &str = "3.3.6";
+
 /// The program that issues file system calls. Its libraries also include the HDFS servers.
 pub(super) const CALLS: Source = Source {
-    title: "Hadoop 3.5.0 client",
+    title: "Hadoop 3.3.6 client",
     class: "FileSystemCalls",
     libraries: &[
-        "org.apache.hadoop:hadoop-common:3.5.0",
-        "org.apache.hadoop:hadoop-hdfs:3.5.0",
-        "org.apache.hadoop:hadoop-hdfs-client:3.5.0",
+        "org.apache.hadoop:hadoop-common:3.3.6",
+        "org.apache.hadoop:hadoop-hdfs:3.3.6",
+        "org.apache.hadoop:hadoop-hdfs-client:3.3.6",
     ],
+};
+
+pub(super) const DATANODE: Source = Source {
+    class: "SwitchableDataNode",
+    ..CALLS
 };
 
 pub(super) const BLOCK_REPORTS: Source = Source {
@@ -49,41 +61,40 @@ pub(super) const BLOCK_REPORTS: Source = Source {
     ..CALLS
 };
 
-pub(super) const STRIPED_FILES: Source = Source {
-    class: "StripedFiles",
+pub(super) const LOCAL_READS: Source = Source {
+    class: "Downtime",
     ..CALLS
 };
 
-/// Like [`CALLS`], but with an older client that can do short-circuit reads. Short-circuit reads
-/// need `NativeIO`, which Hadoop 3.4 and later cannot initialize from [`NATIVE_JAR`]. The newer
-/// clients also crash the JVM if a DataNode offers shared memory.
-pub(super) const LOCAL_CALLS: Source = Source {
-    title: "Hadoop 3.3.6 client",
+/// The latest release, which gets only checksums and erasure coding from the native library.
+pub(super) const LATEST: Source = Source {
+    title: "Hadoop 3.5.0 client",
+    class: "Program",
     libraries: &[
-        "org.apache.hadoop:hadoop-common:3.3.6",
-        "org.apache.hadoop:hadoop-hdfs-client:3.3.6",
+        "org.apache.hadoop:hadoop-common:3.5.0",
+        "org.apache.hadoop:hadoop-hdfs:3.5.0",
+        "org.apache.hadoop:hadoop-hdfs-client:3.5.0",
     ],
-    ..CALLS
+};
+
+pub(super) const STRIPED_FILES: Source = Source {
+    class: "StripedFiles",
+    ..LATEST
 };
 
 pub(super) const GENERATOR: Source = Source {
     class: "Generator",
-    ..CALLS
+    ..LATEST
 };
 
 pub(crate) const FLEET: Source = Source {
     class: "Fleet",
-    ..CALLS
+    ..LATEST
 };
 
 pub(super) const DOWNTIME: Source = Source {
     class: "Downtime",
-    ..CALLS
-};
-
-pub(super) const LOCAL_READS: Source = Source {
-    class: "Downtime",
-    ..LOCAL_CALLS
+    ..LATEST
 };
 
 pub(super) const SPARK: Source = Source {
@@ -107,6 +118,8 @@ pub(super) const HBASE: Source = Source {
 /// Downloaded Java libraries, cached in a directory next to this executable.
 pub(crate) struct Java {
     dir: PathBuf,
+    /// The class files that this process has compiled.
+    compiled: RefCell<BTreeSet<PathBuf>>,
 }
 
 impl Java {
@@ -128,7 +141,10 @@ impl Java {
                 .with_context(|| format!("{NATIVE_JAR} does not contain {}", library.display()))?;
             fs::remove_dir_all(unpacked)?;
         }
-        Ok(Self { dir })
+        Ok(Self {
+            dir,
+            compiled: RefCell::default(),
+        })
     }
 
     /// Returns the directory that holds a program's libraries, downloading them if necessary.
@@ -160,14 +176,21 @@ impl Java {
         java
     }
 
-    /// Like [`Self::command`], but for HDFS's own daemons and tools.
-    pub(super) fn hdfs(&self, hosts: &Hosts, host: Host, conf: &Path) -> Result<Command> {
-        Ok(self.command(hosts.command(host, "java"), conf, &self.libraries(&CALLS)?))
+    /// Like [`Self::command`], but for HDFS's own daemons and tools, from the libraries of
+    /// `release`.
+    pub(super) fn hdfs(
+        &self,
+        release: &Source,
+        hosts: &Hosts,
+        host: Host,
+        conf: &Path,
+    ) -> Result<Command> {
+        Ok(self.command(hosts.command(host, "java"), conf, &self.libraries(release)?))
     }
 
     /// Returns the output of `hadoop checknative`.
-    pub(super) fn check_native(&self, hosts: &Hosts) -> Result<String> {
-        let mut java = self.hdfs(hosts, Host::CLIENT, &self.dir)?;
+    pub(super) fn check_native(&self, release: &Source, hosts: &Hosts) -> Result<String> {
+        let mut java = self.hdfs(release, hosts, Host::CLIENT, &self.dir)?;
         finish(java.arg("org.apache.hadoop.util.NativeLibraryChecker"))
     }
 
@@ -188,7 +211,7 @@ impl Java {
         hosts
             .environment
             .push(("LD_LIBRARY_PATH", dir.display().to_string()));
-        let report = self.check_native(hosts)?;
+        let report = self.check_native(&CALLS, hosts)?;
         ensure!(
             report.contains("openssl: true"),
             "Hadoop cannot load OpenSSL:\n{report}"
@@ -199,6 +222,10 @@ impl Java {
     /// Compiles a program, and returns the directory that holds it and its libraries.
     pub(crate) fn build(&self, source: &Source) -> Result<PathBuf> {
         let libraries = self.libraries(source)?;
+        let class = libraries.join(source.class);
+        if self.compiled.borrow().contains(&class) {
+            return Ok(libraries);
+        }
         let mut compiler = Command::new("javac");
         compiler
             .args(["-proc:none", "-sourcepath", ".", "-cp"])
@@ -210,6 +237,7 @@ impl Java {
                 .current_dir(SOURCES)
                 .args(["Program.java", &format!("{}.java", source.class)]),
         )?;
+        self.compiled.borrow_mut().insert(class);
         Ok(libraries)
     }
 
@@ -235,7 +263,7 @@ impl Java {
         host: Host,
         system: &System,
     ) -> Result<Program> {
-        let log = system.dir.join(format!("{}.log", source.class));
+        let log = system.dir.join(format!("{}{}.log", source.class, host.0));
         let mut java = self.compile(source, hosts, host, &system.conf)?;
         Program::start(java.current_dir(&system.dir), log)
     }
@@ -270,7 +298,7 @@ fn pom(libraries: &[&str]) -> String {
 
 /// A running `Program.java`.
 pub(crate) struct Program {
-    _process: Process,
+    process: Process,
     input: ChildStdin,
     output: Lines<BufReader<ChildStdout>>,
     log: PathBuf,
@@ -288,13 +316,17 @@ impl Program {
             .zip(process.0.stdout.take())
             .context("stdin and stdout should be piped")?;
         let mut program = Self {
-            _process: process,
+            process,
             input,
             output: BufReader::new(output).lines(),
             log,
         };
         program.next_line()?;
         Ok(program)
+    }
+
+    pub(super) fn pid(&self) -> i32 {
+        self.process.pid()
     }
 
     /// Runs an operation that has no parameters, and returns its result.

@@ -1,8 +1,10 @@
 //! Defines the workloads to compare and the conditions they run under.
 
-use super::java::{CALLS, HBASE, LOCAL_CALLS, SPARK, Source};
+use super::java::{BLOCK_REPORTS, CALLS, HBASE, SPARK, Source};
 use crate::hosts::Host;
 use anyhow::{Result, bail, ensure};
+use clap::ValueEnum;
+use serde::{Deserialize, Serialize};
 
 const KIB: u64 = 1 << 10;
 const MIB: u64 = 1 << 20;
@@ -47,6 +49,22 @@ impl Workload {
         }
     }
 
+    /// Returns a workload that does about `factor` times less work.
+    pub(super) fn shrunk(mut self, factor: u16) -> Self {
+        if self.count == self.threads || self.name == REPORTS.name {
+            self.bytes /= u64::from(factor);
+        } else {
+            // Other workloads expect `mkdirs` to fill its first directory.
+            let least = if self.operation == "mkdirs" {
+                1_000
+            } else {
+                self.threads + 1
+            };
+            self.count = least.max(self.count / usize::from(factor));
+        }
+        self
+    }
+
     /// Returns the amount of work in one run, and the unit in which its rate is reported.
     pub(super) fn amount(&self) -> (f64, &'static str) {
         match self.bytes {
@@ -65,22 +83,36 @@ pub(super) const WARM_UP_ROUNDS: usize = 2;
 
 /// The block report workload. Each thread acts as a DataNode, each operation is a full report, and
 /// `bytes` is the number of replicas per report.
-pub(super) const REPORTS: Workload = Workload::new("block-report", "report", 3, 300, 32_000);
+const REPORTS: Workload = Workload::new("block-report", "report", 3, 300, 32_000);
 
 /// Removes the files left over from a round.
 pub(super) const CLEAN: Workload = Workload::new("clean", "clean", 1, 1, 0);
 
-const CALL_WORKLOADS: [Workload; 15] = [
-    Workload::new("write", "write", 1, 1, 768 * MIB),
-    Workload::new("read", "read", 1, 1, 768 * MIB).after("write"),
-    Workload::new("write-8", "write", 8, 8, 64 * MIB),
+/// Sends a round's files to the spinning disks.
+pub(super) const USE_ARCHIVE: Workload = Workload::new("use-archive", "use-archive", 1, 1, 0);
+
+const WRITE: Workload = Workload::new("write", "write", 1, 1, 512 * MIB);
+const WRITE_8: Workload = Workload::new("write-8", "write", 8, 8, 64 * MIB);
+const SMALL_WRITE: Workload = Workload::new("small-write", "write", 16, 600, 64 * KIB);
+/// Runs with a limit on dirty pages, which its replicas exceed many times over.
+pub(super) const SUSTAINED_WRITE: Workload =
+    Workload::new("write-sustained", "write", 1, 1, 768 * MIB);
+/// Each system is read by its own client.
+pub(super) const OWN_READ: Workload =
+    Workload::new("read-own-client", "read", 1, 1, WRITE.bytes).after("write");
+
+const CALL_WORKLOADS: [Workload; 16] = [
+    WRITE,
+    Workload::new("read", "read", 1, 1, WRITE.bytes).after("write"),
+    OWN_READ,
+    WRITE_8,
     Workload::new("read-8", "read", 8, 8, 64 * MIB).after("write-8"),
     Workload::new("pread-4k", "pread", 1, 5_000, 4 * KIB).after("write"),
     Workload::new("pread-64k-16", "pread", 16, 10_000, 64 * KIB).after("write"),
     Workload::new("hflush", "hflush", 1, 3_000, 512),
     Workload::new("hflush-16", "hflush", 16, 10_000, 512),
     Workload::new("hsync", "hsync", 1, 600, 512),
-    Workload::new("small-write", "write", 16, 600, 64 * KIB),
+    SMALL_WRITE,
     Workload::new("small-read", "read", 16, 600, 64 * KIB).after("small-write"),
     Workload::new("mkdirs", "mkdirs", 32, 12_000, 0),
     Workload::new("stat", "stat", 32, 40_000, 0).after("mkdirs"),
@@ -103,160 +135,190 @@ const HBASE_WORKLOADS: [Workload; 2] = [
     Workload::new("hbase-read", "randomRead", 4, 12_000, 4 * KIB).after("hbase-write"),
 ];
 
-/// What is encrypted, apart from the traffic between Hadal's nodes, which always is.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Encryption {
-    Off,
-    /// RPC and block transfers in both systems, with Kerberos.
-    Privacy,
+const SPINNING_WORKLOADS: [Workload; 5] = [
+    Workload::new("write-8", "write", 8, 8, 48 * MIB),
+    Workload::new("read-8", "read", 8, 8, 48 * MIB).after("write-8"),
+    Workload::new("small-write", "write", 16, 200, 64 * KIB),
+    Workload::new("small-read", "read", 16, 200, 64 * KIB).after("small-write"),
+    Workload::new("medium-write", "write", 8, 64, 2 * MIB),
+];
+
+/// A table that can be measured and published by itself. The tables run in this order.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, ValueEnum, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum TableId {
+    /// All file system calls, with both systems syncing on close.
+    Synced,
+    /// Writes, with both systems at their defaults.
+    Defaults,
+    /// Writes, with neither system syncing on close.
+    Unsynced,
+    /// Writes and cold reads on modeled spinning disks, with both systems at their defaults.
+    Spinning,
+    /// HBase's `PerformanceEvaluation`.
+    Hbase,
+    /// A Spark job that writes and scans Parquet.
+    Spark,
+    /// A client on a DataNode's host.
+    Local,
+    /// Full block reports.
+    // The last table on its clusters, because it leaves fake DataNodes registered with HDFS.
+    Reports,
+    /// An MTU of 9000.
+    Jumbo,
 }
 
-/// A network configuration with both clusters running on it.
-pub(super) struct Setup {
-    pub(super) mtu: u16,
-    pub(super) encryption: Encryption,
-    pub(super) sections: Vec<Section>,
-    /// Whether to run [`REPORTS`] after the other workloads. That workload runs last because it
-    /// leaves fake DataNodes registered with HDFS.
-    pub(super) has_reports: bool,
-}
-
-impl Setup {
-    /// Returns the section to run unmeasured before the others, unless the first one is the same.
-    /// A few small workloads alone leave HDFS's JVMs cold, which can triple their CPU time.
-    pub(super) fn warm_up(&self) -> Option<Section> {
-        let is_complete = |first: &Section| first.workloads.len() == CALL_WORKLOADS.len();
-        (!self.sections.first().is_some_and(is_complete)).then(|| Section {
-            program: &CALLS,
-            host: Host::CLIENT,
-            workloads: CALL_WORKLOADS.into(),
-        })
+impl TableId {
+    pub(super) fn mtu(self) -> u16 {
+        if self == Self::Jumbo { 9000 } else { 1500 }
     }
-}
 
-/// The workloads that one program runs on one host.
-pub(super) struct Section {
-    pub(super) program: &'static Source,
-    pub(super) host: Host,
-    pub(super) workloads: Vec<Workload>,
-}
+    /// Returns whether Hadal and HDFS sync blocks on close.
+    pub(super) fn syncs(self) -> [bool; 2] {
+        match self {
+            Self::Defaults | Self::Spinning => [true, false],
+            Self::Unsynced => [false, false],
+            _ => [true, true],
+        }
+    }
 
-impl Section {
-    pub(super) fn title(&self, setup: &Setup) -> String {
-        let location = if self.host == Host::CLIENT {
+    pub(super) fn conditions(self) -> &'static str {
+        match self {
+            Self::Defaults => "Both at their defaults",
+            Self::Spinning => "Spinning disks, both at their defaults",
+            Self::Unsynced => "Neither syncs on close",
+            _ => "Both sync on close",
+        }
+    }
+
+    /// Returns the program that generates the load, and its host.
+    pub(super) fn client(self) -> (&'static Source, Host) {
+        match self {
+            Self::Hbase => (&HBASE, Host::FIRST),
+            Self::Spark => (&SPARK, Host::FIRST),
+            Self::Local => (&CALLS, Host::FIRST),
+            Self::Reports => (&BLOCK_REPORTS, Host::CLIENT),
+            _ => (&CALLS, Host::CLIENT),
+        }
+    }
+
+    /// Returns the table's rows. Most tables have none with privacy.
+    pub(super) fn workloads(self, has_privacy: bool) -> Vec<Workload> {
+        let calls = CALL_WORKLOADS.into_iter();
+        match (self, has_privacy) {
+            (Self::Synced, false) => calls.collect(),
+            (Self::Synced, true) => calls.filter(|it| it.name != OWN_READ.name).collect(),
+            (Self::Local, _) | (Self::Jumbo, false) => calls
+                .filter(|it| DATA_WORKLOAD_NAMES.contains(&it.name))
+                .map(|it| Workload {
+                    bytes: it.bytes.min(DATA_BYTES_MAX),
+                    ..it
+                })
+                .collect(),
+            (Self::Reports, _) => vec![REPORTS],
+            (_, true) => Vec::new(),
+            (Self::Defaults, _) => vec![WRITE, WRITE_8, SUSTAINED_WRITE, SMALL_WRITE],
+            (Self::Unsynced, _) => vec![WRITE, WRITE_8, SUSTAINED_WRITE],
+            (Self::Spinning, _) => SPINNING_WORKLOADS.into(),
+            (Self::Hbase, _) => HBASE_WORKLOADS.into(),
+            (Self::Spark, _) => SPARK_WORKLOADS.into(),
+        }
+    }
+
+    pub(super) fn title(self, has_privacy: bool) -> String {
+        let (program, host) = self.client();
+        let location = if host == Host::CLIENT {
             "a separate host"
         } else {
             "a DataNode host"
         };
-        let encryption = match setup.encryption {
-            Encryption::Off => "HDFS without encryption",
-            Encryption::Privacy => "Kerberos and privacy",
+        let encryption = if has_privacy {
+            "Kerberos and privacy"
+        } else {
+            "HDFS without encryption"
         };
         format!(
-            "{} on {location}, MTU {}, {encryption}",
-            self.program.title, setup.mtu
+            "{}: {} on {location}, MTU {}, {encryption}",
+            self.conditions(),
+            program.title,
+            self.mtu()
         )
     }
 }
 
-/// Returns the setups to run. If `names` is not empty, only the named workloads and their
-/// dependencies are included. If `mtu` is set, only setups with that MTU are included.
-pub(super) fn setups(names: &[String], mtu: Option<u16>, has_privacy: bool) -> Result<Vec<Setup>> {
-    let all: Vec<_> = [
-        &CALL_WORKLOADS[..],
-        &SPARK_WORKLOADS,
-        &HBASE_WORKLOADS,
-        &[REPORTS],
-    ]
-    .concat();
-    if let Some(unknown) = names
-        .iter()
-        .find(|name| all.iter().all(|workload| workload.name != *name))
-    {
-        let known: Vec<_> = all.iter().map(|workload| workload.name).collect();
-        bail!(
-            "unknown workload in --op {unknown}; valid workloads are {}, {}",
-            known.join(", "),
-            super::striped::OPERATION
-        );
-    }
-    let is_named =
-        |workload: &&Workload| names.is_empty() || names.iter().any(|name| name == workload.name);
-    let section = |program, host, available: &[Workload]| {
-        let needed: Vec<_> = available
-            .iter()
-            .filter(is_named)
-            .flat_map(|it| [Some(it.name), it.after])
-            .flatten()
-            .collect();
-        let workloads: Vec<_> = available
-            .iter()
-            .filter(|it| needed.contains(&it.name))
-            .copied()
-            .collect();
-        (!workloads.is_empty()).then_some(Section {
-            program,
-            host,
+/// The options that select what the comparison measures.
+#[derive(clap::Args, Debug)]
+pub struct Plan {
+    /// Measure only these tables, and keep the saved results of the others.
+    #[arg(long = "table", value_name = "TABLE", value_delimiter = ',')]
+    pub tables: Vec<TableId>,
+    /// Run both systems with Kerberos and with encrypted RPC and block transfers. Also requires
+    /// the MIT KDC.
+    #[arg(long = "privacy")]
+    pub has_privacy: bool,
+    /// Divide all workloads by this factor, to test the benchmark itself. Requires `--out`.
+    #[arg(long, value_name = "FACTOR", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=256))]
+    pub shrink: u16,
+}
+
+/// The workloads to run for a table.
+pub(super) struct Section {
+    pub(super) id: TableId,
+    pub(super) workloads: Vec<Workload>,
+}
+
+impl Section {
+    pub(super) fn shrunk(&self, factor: u16) -> Self {
+        let workloads = self.workloads.iter().map(|it| it.shrunk(factor)).collect();
+        Self {
+            id: self.id,
             workloads,
-        })
-    };
-    let setup = |mtu, encryption, sections: Vec<Option<Section>>| Setup {
-        mtu,
-        encryption,
-        sections: sections.into_iter().flatten().collect(),
-        has_reports: false,
-    };
-    let data_workloads: Vec<_> = CALL_WORKLOADS
-        .into_iter()
-        .filter(|it| DATA_WORKLOAD_NAMES.contains(&it.name))
-        .map(|it| Workload {
-            bytes: it.bytes.min(DATA_BYTES_MAX),
-            ..it
-        })
-        .collect();
-    let data_section = |host| {
-        let program = if host == Host::CLIENT {
-            &CALLS
-        } else {
-            &LOCAL_CALLS
-        };
-        section(program, host, &data_workloads)
-    };
-    let standard_sections = vec![
-        section(&CALLS, Host::CLIENT, &CALL_WORKLOADS),
-        data_section(Host::FIRST),
-    ];
-    let applications = vec![
-        section(&SPARK, Host::FIRST, &SPARK_WORKLOADS),
-        section(&HBASE, Host::FIRST, &HBASE_WORKLOADS),
-    ];
-    let encryption = if has_privacy {
-        Encryption::Privacy
-    } else {
-        Encryption::Off
-    };
-    let mut setups = vec![Setup {
-        has_reports: is_named(&&REPORTS),
-        ..setup(1500, encryption, standard_sections)
-    }];
-    if !has_privacy {
-        setups.extend([
-            setup(9000, Encryption::Off, vec![data_section(Host::CLIENT)]),
-            setup(1500, Encryption::Off, applications),
-        ]);
+        }
     }
-    setups.retain(|setup| {
-        (setup.has_reports || !setup.sections.is_empty()) && mtu.is_none_or(|mtu| mtu == setup.mtu)
-    });
-    ensure!(
-        !has_privacy || !setups.is_empty(),
-        "nothing to measure: --privacy supports only --mtu 1500, and does not run Spark or HBase"
-    );
-    ensure!(
-        !setups.is_empty(),
-        "nothing to measure: all workloads support --mtu 1500, but only {DATA_WORKLOAD_NAMES:?} support --mtu 9000"
-    );
-    Ok(setups)
+}
+
+impl Plan {
+    /// Returns a table's section. If `names` is not empty, it has only the named workloads and
+    /// their dependencies.
+    pub(super) fn section(&self, id: TableId, names: &[String]) -> Section {
+        let mut workloads = id.workloads(self.has_privacy);
+        let needed: Vec<_> = workloads
+            .iter()
+            .filter(|it| names.is_empty() || names.iter().any(|name| name == it.name))
+            .flat_map(|it| [Some(it.name), it.after])
+            .collect();
+        workloads.retain(|it| needed.contains(&Some(it.name)));
+        Section { id, workloads }.shrunk(self.shrink)
+    }
+
+    /// Returns the sections to run, in order. If `mtu` is set, all of them have that MTU.
+    pub(super) fn sections(&self, names: &[String], mtu: Option<u16>) -> Result<Vec<Section>> {
+        let ids = TableId::value_variants().iter().copied();
+        let all = ids.clone().flat_map(|id| id.workloads(false));
+        let mut known: Vec<_> = all.map(|it| it.name).collect();
+        known.sort_unstable();
+        known.dedup();
+        if let Some(unknown) = names.iter().find(|name| !known.contains(&name.as_str())) {
+            bail!(
+                "unknown workload in --op {unknown}; valid workloads are {}, {}",
+                known.join(", "),
+                super::striped::OPERATION
+            );
+        }
+        let sections: Vec<_> = ids
+            .filter(|id| self.tables.is_empty() || self.tables.contains(id))
+            .filter(|id| mtu.is_none_or(|mtu| mtu == id.mtu()))
+            .map(|id| self.section(id, names))
+            .filter(|section| !section.workloads.is_empty())
+            .collect();
+        let is_planned = |id: &TableId| sections.iter().any(|it| it.id == *id);
+        ensure!(
+            !sections.is_empty() && self.tables.iter().all(is_planned),
+            "a table would be empty: check --op against --table. Only {DATA_WORKLOAD_NAMES:?} support \
+             --mtu 9000, and --privacy supports only the tables synced, local and reports"
+        );
+        Ok(sections)
+    }
 }
 
 #[cfg(test)]
@@ -265,18 +327,19 @@ mod tests {
 
     #[test]
     fn selecting_a_workload_includes_its_dependency() {
-        let [setup] = &setups(&["list-1000".into()], None, false).unwrap()[..] else {
-            panic!("expected exactly one setup with listings")
+        let mut plan = Plan {
+            tables: Vec::new(),
+            has_privacy: false,
+            shrink: 1,
         };
-        let names: Vec<_> = setup
-            .sections
-            .iter()
-            .flat_map(|section| &section.workloads)
-            .map(|it| it.name)
-            .collect();
+        let [section] = &plan.sections(&["list-1000".into()], None).unwrap()[..] else {
+            panic!("expected exactly one table with listings")
+        };
+        let names: Vec<_> = section.workloads.iter().map(|it| it.name).collect();
         assert_eq!(names, ["mkdirs", "list-1000"]);
-        assert!(setup.warm_up().is_some());
-        assert!(setups(&["lsit".into()], None, false).is_err());
-        assert!(setups(&["stat".into()], Some(9000), false).is_err());
+        assert!(plan.sections(&["lsit".into()], None).is_err());
+        assert!(plan.sections(&["stat".into()], Some(9000)).is_err());
+        plan.tables = vec![TableId::Synced, TableId::Spinning];
+        assert!(plan.sections(&["stat".into()], None).is_err());
     }
 }

@@ -1,15 +1,19 @@
 //! Renders the results of the comparison as Markdown, a chart and JSON.
 
-use super::plan::Workload;
+use super::disks::DiskWork;
+use super::java::NATIVE_RELEASE;
+use super::plan::{OWN_READ, TableId, Workload};
+use super::targets;
 use crate::chart::{BLUE, INK, ORANGE, canvas, text};
 use crate::environment::Environment;
 use crate::report::number;
 use crate::stats::median;
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::path::Path;
-use svg::node::element::{Line, Rectangle};
+use svg::node::element::{Group, Line, Rectangle};
 
 /// The resolution of CPU time measurements (one clock tick), in seconds. Smaller values are rounded
 /// up to this to keep the ratios finite.
@@ -28,7 +32,7 @@ fn file_stem(has_privacy: bool) -> &'static str {
 }
 
 /// One run of a workload on one system.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, Default, Debug, Serialize, Deserialize)]
 pub(super) struct Measurement {
     pub(super) seconds: f64,
     /// Total CPU time of all servers, excluding the client.
@@ -36,15 +40,20 @@ pub(super) struct Measurement {
     pub(super) disk_requests: u64,
     /// The fraction of the busiest server's CPU time that its busiest thread used.
     pub(super) busiest_thread: f64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) client_cpu_seconds: Option<f64>,
+    /// Present if the run used modeled disks.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) disks: Option<DiskWork>,
 }
 
 /// All runs of a workload on both systems. Runs with the same index were executed back to back.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Comparison {
-    name: String,
+    pub(super) name: String,
     threads: usize,
-    operations: usize,
-    amount: f64,
+    pub(super) operations: usize,
+    pub(super) amount: f64,
     unit: String,
     pub(super) hadal: Vec<Measurement>,
     pub(super) hdfs: Vec<Measurement>,
@@ -86,6 +95,7 @@ impl Comparison {
     fn label(&self) -> String {
         let work = match self.name.as_str() {
             "write" | "write-8" => "Sequential write",
+            "write-sustained" => "Write beyond the page cache",
             "read" | "read-8" => "Sequential read",
             "pread-4k" => "Random read, 4 KiB",
             "pread-64k-16" => "Random read, 64 KiB",
@@ -102,92 +112,166 @@ impl Comparison {
         }
     }
 
-    fn speed_ratio(&self) -> f64 {
+    pub(super) fn speed_ratio(&self) -> f64 {
         median_of(self.ratios(|run| run.seconds))
     }
 
-    fn cpu_ratio(&self) -> f64 {
+    pub(super) fn cpu_ratio(&self) -> f64 {
         median_of(self.ratios(|run| run.cpu_seconds.max(CPU_RESOLUTION)))
+    }
+
+    /// Returns the medians of a metric for Hadal and HDFS.
+    pub(super) fn medians(&self, figure: impl Fn(&Measurement) -> f64) -> [f64; 2] {
+        [&self.hadal, &self.hdfs].map(|runs| median_of(runs.iter().map(&figure)))
     }
 
     /// Formats the medians of a metric as "Hadal / HDFS".
     fn format_medians(&self, figure: impl Fn(&Measurement) -> f64) -> String {
-        [&self.hadal, &self.hdfs]
-            .map(|runs| number(median_of(runs.iter().map(&figure))))
-            .join(" / ")
+        self.medians(figure).map(number).join(" / ")
     }
-}
 
-impl fmt::Display for Comparison {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    /// Like [`Self::format_medians`], for a metric that not every table records.
+    fn format_optional(&self, figure: impl Fn(&Measurement) -> Option<f64>) -> Option<String> {
+        let of = |runs: &[Measurement]| {
+            let values: Option<Vec<_>> = runs.iter().map(&figure).collect();
+            values.map(median_of).map(number)
+        };
+        Some(format!("{} / {}", of(&self.hadal)?, of(&self.hdfs)?))
+    }
+
+    /// Returns the heading and the content of each cell in this row.
+    fn cells(&self) -> Vec<(&'static str, String)> {
         let (min_ratio, max_ratio) = self
             .ratios(|run| run.seconds)
             .fold((f64::MAX, 0.0_f64), |(a, b), ratio| {
                 (a.min(ratio), b.max(ratio))
             });
-        let cells = [
-            self.name.clone(),
-            self.threads.to_string(),
-            format!(
-                "{} {}",
-                self.format_medians(|run| self.amount / run.seconds),
-                self.unit
+        let rates = self.format_medians(|run| self.amount / run.seconds);
+        let speed = format!(
+            "**{:.2}** ({min_ratio:.2} to {max_ratio:.2})",
+            self.speed_ratio()
+        );
+        let mut cells = vec![
+            ("Workload", self.name.clone()),
+            ("Threads", self.threads.to_string()),
+            ("Rate", format!("{rates} {}", self.unit)),
+            ("Speed ratio", speed),
+            (
+                "Server CPU seconds",
+                self.format_medians(|run| run.cpu_seconds),
             ),
-            format!(
-                "**{:.2}** ({min_ratio:.2} to {max_ratio:.2})",
-                self.speed_ratio()
-            ),
-            self.format_medians(|run| run.cpu_seconds),
-            format!("**{:.2}**", self.cpu_ratio()),
-            self.format_medians(|run| run.disk_requests as f64 / self.operations as f64),
-            format!(
-                "{:.0} %",
-                100.0 * median_of(self.hadal.iter().map(|run| run.busiest_thread))
-            ),
+            ("CPU ratio", format!("**{:.2}**", self.cpu_ratio())),
         ];
-        write!(f, "| {} |", cells.join(" | "))
+        let mut add = |heading, figure: &dyn Fn(&Measurement) -> Option<f64>| {
+            cells.extend(self.format_optional(figure).map(|cell| (heading, cell)));
+        };
+        add("Client CPU seconds", &|run| run.client_cpu_seconds);
+        add("Disks' busy seconds", &|run| Some(run.disks?.busy_seconds));
+        add("Seeks", &|run| Some(run.disks?.seeks as f64));
+        add("Flushes", &|run| Some(run.disks?.flushes as f64));
+        add("Disk requests per operation", &|run| {
+            let requests = run.disk_requests as f64 / self.operations as f64;
+            run.disks.is_none().then_some(requests)
+        });
+        let [busiest, _] = self.medians(|run| 100.0 * run.busiest_thread);
+        cells.push(("Busiest thread", format!("{busiest:.0} %")));
+        cells
     }
 }
 
 /// The comparisons made under one set of conditions. `Display` renders them as Markdown.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Table {
     pub(super) title: String,
     pub(super) rows: Vec<Comparison>,
 }
 
-impl fmt::Display for Table {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "## {}\n", self.title)?;
-        writeln!(
-            f,
-            "| Workload | Threads | Rate | Speed ratio | Server CPU seconds | CPU ratio | Disk requests per operation | Busiest thread |"
-        )?;
-        writeln!(f, "|---|--:|--:|--:|--:|--:|--:|--:|")?;
-        self.rows.iter().try_for_each(|row| writeln!(f, "{row}"))
+impl Table {
+    /// Returns the number of measured rounds so far.
+    #[must_use]
+    pub fn rounds(&self) -> usize {
+        self.rows.first().map_or(0, |row| row.hadal.len())
     }
 }
 
-/// The complete results of a comparison.
+impl fmt::Display for Table {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "## {}\n", self.title)?;
+        for (index, row) in self.rows.iter().enumerate() {
+            let (headings, cells): (Vec<_>, Vec<_>) = row.cells().into_iter().unzip();
+            if index == 0 {
+                writeln!(f, "| {} |", headings.join(" | "))?;
+                writeln!(f, "|---|{}", "--:|".repeat(headings.len() - 1))?;
+            }
+            writeln!(f, "| {} |", cells.join(" | "))?;
+        }
+        Ok(())
+    }
+}
+
+/// A table and its origin. The tables on a page may come from different runs.
+#[derive(Debug, Serialize, Deserialize)]
+struct Record {
+    /// The arguments passed to `hadal-bench`.
+    command: String,
+    environment: Environment,
+    hdfs_release: String,
+    table: Table,
+}
+
+/// The latest result for each table of a comparison.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Results {
-    /// The arguments passed to `hadal-bench`.
-    pub command: String,
     /// Whether both systems used Kerberos and encryption.
-    #[serde(default)]
-    pub has_privacy: bool,
-    /// The machine and the commit.
-    pub environment: Environment,
-    /// The tables produced by [`run`](super::run).
-    pub tables: Vec<Table>,
+    has_privacy: bool,
+    tables: BTreeMap<TableId, Record>,
 }
 
 impl Results {
+    /// Reads the raw data saved in `dir`. If there is none, the results have no tables.
+    ///
+    /// # Errors
+    /// Fails if the data cannot be read or parsed.
+    pub fn load(dir: &Path, has_privacy: bool) -> Result<Self> {
+        let path = dir.join(file_stem(has_privacy)).with_extension("json");
+        if !path.try_exists()? {
+            return Ok(Self {
+                has_privacy,
+                tables: BTreeMap::new(),
+            });
+        }
+        let read = || anyhow::Ok(serde_json::from_slice(&std::fs::read(&path)?)?);
+        read().with_context(|| format!("cannot read {}", path.display()))
+    }
+
+    /// Adds or replaces a table, and returns its section of the page.
+    pub fn insert(
+        &mut self,
+        id: TableId,
+        table: &Table,
+        command: &str,
+        environment: &Environment,
+    ) -> String {
+        let record = Record {
+            command: command.into(),
+            environment: environment.clone(),
+            hdfs_release: NATIVE_RELEASE.into(),
+            table: table.clone(),
+        };
+        self.tables.insert(id, record);
+        self.section(id)
+    }
+
     /// Writes the Markdown page, the chart and the raw data to `dir`.
     ///
     /// # Errors
-    /// Fails if a file cannot be written.
+    /// Fails if there are no tables, or a file cannot be written.
     pub fn save(&self, dir: &Path) -> Result<()> {
+        ensure!(
+            !self.tables.is_empty(),
+            "there are no results in {}",
+            dir.display()
+        );
         let json = serde_json::to_string(self)? + "\n";
         std::fs::create_dir_all(dir)?;
         for (extension, content) in [
@@ -204,96 +288,119 @@ impl Results {
         Ok(())
     }
 
-    /// Regenerates the page and the chart from the raw data saved in `dir`.
-    ///
-    /// # Errors
-    /// Fails if the data cannot be read or a file cannot be written.
-    pub fn redraw(dir: &Path, has_privacy: bool) -> Result<()> {
-        let path = dir.join(file_stem(has_privacy)).with_extension("json");
-        let json = std::fs::read_to_string(&path)
-            .with_context(|| format!("cannot read {}", path.display()))?;
-        serde_json::from_str::<Self>(&json)?.save(dir)
+    fn section(&self, id: TableId) -> String {
+        let Record {
+            command,
+            environment,
+            hdfs_release,
+            table,
+        } = &self.tables[&id];
+        let targets = targets::render(id, &table.rows)
+            .filter(|_| !self.has_privacy)
+            .map_or_else(String::new, |it| it + "\n");
+        format!(
+            "{table}\n{targets}HDFS {hdfs_release}. Rounds: {}. Command: `hadal-bench {command}`. Measured on: {}.\n",
+            table.rounds(),
+            environment.line()
+        )
     }
 
     fn page(&self) -> String {
-        let tables: Vec<_> = self.tables.iter().map(Table::to_string).collect();
+        let sections: Vec<_> = self.tables.keys().map(|&id| self.section(id)).collect();
         let stem = file_stem(self.has_privacy);
         let privacy = if self.has_privacy { PRIVACY } else { "" };
         format!(
-            "# Hadal compared with Apache HDFS 3.5.0
+            "# Hadal compared with Apache HDFS
 
-Generated by `hadal-bench {}`; do not edit.
+Generated by `hadal-bench hdfs`; do not edit. The [workloads and conditions](../README.md#comparison-with-hdfs) are described separately.
 
-Measured on: {}.
-
-{privacy}Each pair of figures shows Hadal's median, then HDFS's. **Ratios above 1 mean that Hadal is better.** Both systems keep three replicas, sync blocks on close,
-and use block tokens. Hadal always encrypts traffic between its nodes. All servers and the client share the machine's cores and one disk, so the client's JVM
-limits the speed ratios, and server CPU time is more informative. The last column is the busiest thread's share of the CPU time of Hadal's busiest server.
+{privacy}Each pair of figures shows Hadal's median, then HDFS's. **Ratios above 1 mean that Hadal is better.** Both systems keep three replicas and use block tokens.
+By default, Hadal syncs blocks on close and HDFS does not. Hadal always encrypts traffic between its nodes. All servers and the client share the machine's
+cores and one disk, so the client's JVM limits the speed ratios, and server CPU time is more informative. The last column is the busiest thread's share of the
+CPU time of Hadal's busiest server.
 
 ![Speed and CPU ratios]({stem}.svg)
 
 {}",
-            self.command,
-            self.environment.line(),
-            tables.join("\n")
+            sections.join("\n")
         )
     }
 
-    /// Draws the first table, which covers every workload with a remote client. Each bar runs from
-    /// 1 to its ratio on a logarithmic scale.
+    /// Draws the tables that have a remote client and ordinary disks. Each bar runs from 1 to its
+    /// ratio on a logarithmic scale.
     fn chart(&self) -> svg::Document {
         const WIDTH: f64 = 860.0;
-        const TOP: f64 = 78.0;
+        const TOP: f64 = 52.0;
         const ROW: f64 = 19.0;
         /// The bar length that represents a factor of two.
-        const OCTAVE: f64 = 72.0;
+        const OCTAVE: f64 = 62.0;
         type Ratio = fn(&Comparison) -> f64;
         let columns: [(f64, &str, Ratio); 2] = [
-            (330.0, "Throughput", Comparison::speed_ratio),
-            (630.0, "Work per server CPU second", Comparison::cpu_ratio),
+            (350.0, "Throughput", Comparison::speed_ratio),
+            (640.0, "Work per server CPU second", Comparison::cpu_ratio),
         ];
-        let Some(table) = self.tables.first() else {
-            return svg::Document::new();
-        };
-        let Environment {
-            date, hadal, cores, ..
-        } = &self.environment;
-        let source = format!(
-            "{}. One {cores}-core machine, Hadal {hadal}, {date}.",
-            table.title
-        );
-        let bottom = TOP + ROW * table.rows.len() as f64;
-        let title = "Hadal relative to Apache HDFS 3.5.0 (1× is HDFS; higher is better)";
-        let mut chart = canvas(WIDTH, bottom + 12.0, title)
-            .add(text(16.0, 43.0, 11.0, &source).set("fill", INK));
-        for (index, row) in table.rows.iter().enumerate() {
-            let y = TOP + ROW * index as f64;
-            chart = chart.add(text(16.0, y + 14.0, 12.0, &row.label()));
-            for (axis, _, ratio) in columns {
-                let ratio = ratio(row);
-                let length = ratio.log2().clamp(-1.0, 2.5) * OCTAVE;
-                let bar = Rectangle::new()
-                    .set("x", axis + length.min(0.0))
-                    .set("y", y + 3.0)
-                    .set("width", length.abs())
-                    .set("height", ROW - 6.0)
-                    .set("fill", if ratio < 1.0 { ORANGE } else { BLUE });
-                let value = format!("{ratio:.2}×");
-                let value = text(axis + length.max(0.0) + 6.0, y + 14.0, 12.0, &value);
-                chart = chart.add(bar).add(value);
+        let (mut body, mut y) = (Group::new(), TOP);
+        for (axis, heading, _) in columns {
+            body = body.add(text(axis, TOP - 2.0, 12.0, heading).set("font-weight", "bold"));
+        }
+        for (id, heading) in [
+            (
+                TableId::Defaults,
+                "Both at their defaults: only Hadal syncs on close",
+            ),
+            (TableId::Unsynced, "Like for like: neither syncs on close"),
+            (TableId::Synced, "Like for like: both sync on close"),
+        ] {
+            let Some(record) = self.tables.get(&id) else {
+                continue;
+            };
+            let Environment {
+                date, hadal, cores, ..
+            } = &record.environment;
+            let security = if self.has_privacy {
+                "Kerberos and privacy"
+            } else {
+                "HDFS without encryption"
+            };
+            let source = format!(
+                "Hadal {hadal}, HDFS {}. Remote Java client, MTU {}, {security}. One {cores}-core machine, {date}.",
+                record.hdfs_release,
+                id.mtu()
+            );
+            body = body
+                .add(text(16.0, y + 20.0, 13.0, heading).set("font-weight", "bold"))
+                .add(text(16.0, y + 34.0, 10.0, &source).set("fill", INK));
+            y += 40.0;
+            let top = y;
+            for row in record
+                .table
+                .rows
+                .iter()
+                .filter(|it| it.name != OWN_READ.name)
+            {
+                body = body.add(text(16.0, y + 14.0, 12.0, &row.label()));
+                for (axis, _, ratio) in columns {
+                    let ratio = ratio(row);
+                    let length = ratio.log2().clamp(-1.5, 2.5) * OCTAVE;
+                    let bar = Rectangle::new()
+                        .set("x", axis + length.min(0.0))
+                        .set("y", y + 3.0)
+                        .set("width", length.abs())
+                        .set("height", ROW - 6.0)
+                        .set("fill", if ratio < 1.0 { ORANGE } else { BLUE });
+                    let value = format!("{ratio:.2}×");
+                    let value = text(axis + length.max(0.0) + 6.0, y + 14.0, 12.0, &value);
+                    body = body.add(bar).add(value);
+                }
+                y += ROW;
+            }
+            for (axis, ..) in columns {
+                let line = Line::new().set("x1", axis).set("x2", axis);
+                body = body.add(line.set("y1", top).set("y2", y).set("stroke", INK));
             }
         }
-        for (axis, heading, _) in columns {
-            let line = Line::new()
-                .set("x1", axis)
-                .set("x2", axis)
-                .set("y1", TOP)
-                .set("y2", bottom);
-            chart = chart
-                .add(line.set("stroke", INK))
-                .add(text(axis, TOP - 8.0, 12.0, heading).set("font-weight", "bold"));
-        }
-        chart
+        let title = "Hadal relative to Apache HDFS (1× is HDFS; higher is better)";
+        canvas(WIDTH, y + 12.0, title).add(body)
     }
 }
 
@@ -303,14 +410,35 @@ mod tests {
     use crate::hdfs::plan::CLEAN;
 
     #[test]
+    fn publishing_a_table_keeps_the_others() {
+        let published = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/results"));
+        for has_privacy in [false, true] {
+            let mut results = Results::load(published, has_privacy).unwrap();
+            let (kept, dir) = (
+                results.section(TableId::Synced),
+                tempfile::tempdir().unwrap(),
+            );
+            let table = results.tables[&TableId::Synced].table.clone();
+            let added = results.insert(TableId::Local, &table, "again", &Environment::default());
+            results.save(dir.path()).unwrap();
+            let page = std::fs::read_to_string(
+                dir.path().join(file_stem(has_privacy)).with_extension("md"),
+            )
+            .unwrap();
+            assert!(page.contains(&kept) && page.contains(&added), "{page}");
+            let reloaded = Results::load(dir.path(), has_privacy).unwrap();
+            assert!(reloaded.tables.keys().eq(results.tables.keys()));
+        }
+    }
+
+    #[test]
     fn ratios_use_paired_runs_and_exceed_one_when_hadal_is_better() {
         let runs = |costs: [(f64, f64); 3]| {
             costs
                 .map(|(seconds, cpu_seconds)| Measurement {
                     seconds,
                     cpu_seconds,
-                    disk_requests: 0,
-                    busiest_thread: 0.5,
+                    ..Measurement::default()
                 })
                 .into()
         };
@@ -319,7 +447,11 @@ mod tests {
             hdfs: runs([(2.0, 0.04), (20.0, 0.04), (1.0, 0.04)]),
             ..Comparison::for_workload(&CLEAN)
         };
-        let line = row.to_string();
+        let line = Table {
+            title: String::new(),
+            rows: vec![row],
+        }
+        .to_string();
         assert!(
             line.contains("| **2.00** (0.50 to 2.00) |") && line.contains("| **4.00** |"),
             "{line}"

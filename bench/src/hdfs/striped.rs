@@ -49,14 +49,12 @@ const HADAL_SETTINGS: [(&str, &str); 5] = [
     ("HADAL_NAMENODE__MAX_TRANSFERS", "32"),
     ("HADAL_DATANODE__BACKGROUND_SHARE", "100"),
 ];
-const HDFS_SETTINGS: [(&str, &str); 6] = [
+const HDFS_SETTINGS: [(&str, &str); 5] = [
     ("dfs.heartbeat.interval", "250ms"),
     ("dfs.namenode.redundancy.interval.seconds", "250ms"),
     ("dfs.namenode.heartbeat.recheck-interval", "4000"),
     ("dfs.namenode.replication.max-streams", "32"),
     ("dfs.namenode.replication.max-streams-hard-limit", "64"),
-    // A group needs almost every DataNode, so HDFS must not pass over the busy ones.
-    ("dfs.namenode.redundancy.considerLoad", "false"),
 ];
 
 /// One system and its client.
@@ -115,13 +113,14 @@ pub fn run(settings: &Settings) -> Result<Table> {
 fn run_in(dir: &Path, java: &Java, rounds: usize) -> Result<Table> {
     let hosts = Hosts::with_datanodes(1500, &DATANODES)?;
     ensure!(
-        java.check_native(&hosts)?.contains("ISA-L:   true"),
+        java.check_native(&STRIPED_FILES, &hosts)?
+            .contains("ISA-L:   true"),
         "Hadoop cannot load ISA-L, and would use its much slower Java coder: install libisal2"
     );
     let (hadal_dir, delay) = (dir.join("hadal"), format!("{}s", CHECK_DELAY.as_secs()));
     let mut overrides: Vec<(&str, &str)> = HADAL_SETTINGS.to_vec();
     overrides.push(("HADAL_NAMENODE__PARITY_CHECK_DELAY", delay.as_str()));
-    let cluster = HostedCluster::start_with(&hosts, harness::hadal(), &hadal_dir, &overrides)?;
+    let mut cluster = HostedCluster::start_with(&hosts, harness::hadal(), &hadal_dir, &overrides)?;
     let mut report = cluster.hadal(Host::CLIENT);
     report.args(["dfsadmin", "-report"]);
     let connect = |system: System| -> Result<Contender> {
@@ -129,13 +128,13 @@ fn run_in(dir: &Path, java: &Java, rounds: usize) -> Result<Table> {
         Ok(Contender { program, system })
     };
     let mut both = [
-        connect(System::of_hadal(cluster, &hadal_dir)?)?,
-        connect(apache::start(
+        connect(System::of_hadal(&mut cluster, &hadal_dir)?)?,
+        connect(apache::start(apache::Apache::configure(
             &hosts,
             java,
             &dir.join("hdfs"),
             &HDFS_SETTINGS,
-        )?)?,
+        )?)?)?,
     ];
     let mut rows = ROWS.map(|name| Comparison::for_workload(&Workload::new(name, name, 1, 1, GIB)));
     for round in 0..WARM_UP_ROUNDS + rounds {
