@@ -330,6 +330,34 @@ pub trait Disk: Clone + 'static {
     }
 }
 
+/// One of the writes of [`File::write_in_order`].
+pub struct WriteAt<'a, F: ?Sized> {
+    /// The file to write to.
+    pub file: &'a F,
+    /// The part of the buffer to write.
+    pub range: Range<usize>,
+    /// The position in the file, in bytes.
+    pub offset: u64,
+}
+
+/// Implements [`File::write_in_order`] with one call to [`File::write_at`] per write.
+pub async fn write_each<F: File + ?Sized>(
+    mut buf: F::Buf,
+    writes: &[WriteAt<'_, F>],
+) -> (Result<(), DiskError>, F::Buf) {
+    for write in writes {
+        buf = match write
+            .file
+            .write_at(buf, write.range.clone(), write.offset)
+            .await
+        {
+            (Ok(()), buf) => buf,
+            failed => return failed,
+        };
+    }
+    (Ok(()), buf)
+}
+
 /// An open file. Operations may run concurrently, in which case they reach the disk in an
 /// unspecified order. A dropped (canceled) operation may still take effect later.
 ///
@@ -355,6 +383,15 @@ pub trait File: 'static {
         range: Range<usize>,
         offset: u64,
     ) -> impl Future<Output = (Result<(), DiskError>, Self::Buf)>;
+
+    /// Performs a few writes from `buf` to files on one disk, each after the previous one has
+    /// succeeded. This costs less than separate calls to [`File::write_at`].
+    fn write_in_order(
+        buf: Self::Buf,
+        writes: &[WriteAt<'_, Self>],
+    ) -> impl Future<Output = (Result<(), DiskError>, Self::Buf)> {
+        write_each(buf, writes)
+    }
 
     /// Makes written bytes (and the length needed to read them) durable.
     fn sync_data(&self) -> impl Future<Output = Result<(), DiskError>>;

@@ -27,6 +27,7 @@ pub use address::{Address, InvalidAddress};
 pub use compute::Compute;
 pub use disk::{
     ALIGN, Create, DirEntry, Disk, DiskBuf, DiskError, DiskOp, File, OpenOptions, Prefetch, Space,
+    WriteAt, write_each,
 };
 pub use formats::formats;
 pub use io_watch::{DiskHealth, IoWatch};
@@ -36,7 +37,7 @@ pub use notify::Notify;
 pub use resolver::{Lookup, Resolver, connect};
 pub use sockets::{ACCEPT_PAUSE_MS, Sockets, TcpStream, linger, next_connection, write_all};
 pub use uptime::uptime;
-pub use waiting::{next_turn, pause, until, within};
+pub use waiting::{next_turn, pause, until, when_woken, within};
 pub use watched_disk::{WatchedDisk, WatchedFile};
 
 use bytes::Bytes;

@@ -1,10 +1,13 @@
-//! Timeouts and jittered sleeps.
+//! Timeouts, jittered sleeps and other ways to wait.
 
 use crate::{Clock, Env, Random};
 use core::future::{Future, poll_fn};
-use core::pin::pin;
-use core::task::Poll;
+use core::pin::{Pin, pin};
+use core::task::{Context, Poll, Waker};
 use hadal_types::{Planted, Tick};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::Wake;
 
 /// Returns the output of `future`, or drops it and returns `None` if `deadline` passes first.
 pub async fn until<C: Clock, T>(
@@ -49,4 +52,37 @@ pub async fn pause<C: Clock + Random>(clock: &C, average_ms: u64) {
     let jitter = clock.random_u64() % average_ms.max(1);
     let end = clock.now().after_ms(average_ms / 2 + jitter);
     clock.sleep_until(end).await;
+}
+
+/// Polls `future` only after it has been woken itself. Use this for a rare event that shares its task
+/// with frequent ones.
+pub fn when_woken<F: Future>(mut future: Pin<&mut F>) -> impl Future<Output = F::Output> + Unpin {
+    let mut current: Option<Arc<WakeFlag>> = None;
+    poll_fn(move |context| {
+        current.take_if(|flag| !flag.task.will_wake(context.waker()));
+        let flag = current.get_or_insert_with(|| {
+            Arc::new(WakeFlag {
+                is_set: AtomicBool::new(true),
+                task: context.waker().clone(),
+            })
+        });
+        if !flag.is_set.swap(false, Ordering::AcqRel) {
+            return Poll::Pending;
+        }
+        future
+            .as_mut()
+            .poll(&mut Context::from_waker(&Waker::from(Arc::clone(flag))))
+    })
+}
+
+struct WakeFlag {
+    is_set: AtomicBool,
+    task: Waker,
+}
+
+impl Wake for WakeFlag {
+    fn wake(self: Arc<Self>) {
+        self.is_set.store(true, Ordering::Release);
+        self.task.wake_by_ref();
+    }
 }

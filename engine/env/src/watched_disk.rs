@@ -3,7 +3,7 @@
 use crate::io_watch::IoClass;
 use crate::{
     ALIGN, Clock, Create, DirEntry, Disk, DiskError, DiskHealth, DiskOp, File, IoWatch,
-    OpenOptions, Prefetch, Space, within,
+    OpenOptions, Prefetch, Space, WriteAt, within,
 };
 use core::future::Future;
 use core::ops::Range;
@@ -213,6 +213,29 @@ impl<F: File> File for WatchedFile<F> {
         self.watch
             .track(IoClass::Write, self.is_direct, write)
             .await
+    }
+
+    async fn write_in_order(
+        buf: F::Buf,
+        writes: &[WriteAt<'_, Self>],
+    ) -> (Result<(), DiskError>, F::Buf) {
+        let Some(Self {
+            watch, is_direct, ..
+        }) = writes.first().map(|write| write.file)
+        else {
+            return (Ok(()), buf);
+        };
+        if let Err(error) = check_open(watch) {
+            return (Err(error), buf);
+        }
+        let inner = writes.iter().map(|write| WriteAt {
+            file: &write.file.file,
+            range: write.range.clone(),
+            offset: write.offset,
+        });
+        let inner: Vec<_> = inner.collect();
+        let write = Box::pin(F::write_in_order(buf, &inner));
+        watch.track(IoClass::Write, *is_direct, write).await
     }
 
     fn sync_data(&self) -> impl Future<Output = Result<(), DiskError>> {
