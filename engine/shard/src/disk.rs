@@ -1,11 +1,11 @@
 //! A shard's disk implementation.
 
-use crate::descriptor::{self, Descriptor};
+use crate::descriptor::Descriptor;
 use crate::directory::{create_all, list, visit_entries};
-use crate::page_cache;
 use crate::rotational::is_rotational;
 use crate::workers::{DiskWorkers, reading, writing};
 use crate::{DirLock, IoBackend, Pool, ShardBuf, ShardFile};
+use crate::{page_cache, paths};
 use hadal_env::{Create, DirEntry, Disk, DiskError, DiskOp, OpenOptions, Space};
 use rustix::fs::{Advice, OFlags, fadvise};
 use std::future::Future;
@@ -125,13 +125,13 @@ impl Disk for ShardDisk {
     }
 
     async fn rename(&self, from: &Path, to: &Path) -> Result<(), DiskError> {
-        descriptor::rename(self.backend, from, to)
+        paths::rename(self.backend, from, to)
             .await
             .map_err(|source| DiskError::new(DiskOp::Rename, from, source))
     }
 
     async fn remove_file(&self, path: &Path) -> Result<(), DiskError> {
-        descriptor::remove_file(self.backend, path)
+        paths::remove_file(self.backend, path)
             .await
             .map_err(|source| DiskError::new(DiskOp::Remove, path, source))
     }

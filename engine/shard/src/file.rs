@@ -5,7 +5,7 @@ use crate::descriptor::Descriptor;
 use crate::page_cache;
 use crate::workers::{DiskWorkers, Workers};
 use futures_util::future::{FutureExt, LocalBoxFuture, Shared};
-use hadal_env::{ALIGN, DiskError, DiskOp, File, OpenOptions, Prefetch};
+use hadal_env::{ALIGN, DiskError, DiskOp, File, OpenOptions, Prefetch, WriteAt, write_each};
 use nix::sys::stat::fstat;
 use std::cell::RefCell;
 use std::io;
@@ -51,7 +51,7 @@ impl Drop for ShardFile {
         } else {
             return;
         };
-        self.closer.0 = self.file.share().ok().map(|file| (file, workers));
+        self.closer.0 = Some((self.file.share(), workers));
     }
 }
 
@@ -189,7 +189,8 @@ impl ShardFile {
         let mut done = 0;
         while done < range.len() {
             let rest = range.start + done..range.end;
-            let (result, returned) = self.file.write_at(buf, rest, offset + done as u64).await;
+            let write = vec![(self.file.clone(), rest, offset + done as u64)];
+            let (result, returned) = Descriptor::write(buf, write).await;
             buf = returned;
             let before = done;
             match result {
@@ -256,6 +257,30 @@ impl File for ShardFile {
         )
     }
 
+    async fn write_in_order(
+        buf: ShardBuf,
+        writes: &[WriteAt<'_, Self>],
+    ) -> (Result<(), DiskError>, ShardBuf) {
+        let mut chain = Vec::with_capacity(writes.len());
+        for WriteAt {
+            file,
+            range,
+            offset,
+        } in writes
+        {
+            if let Err(error) = file.check(DiskOp::Write, &buf, range, *offset) {
+                return (Err(error), buf);
+            }
+            chain.push((file.file.clone(), range.clone(), *offset));
+        }
+        let total: usize = writes.iter().map(|write| write.range.len()).sum();
+        match Descriptor::write(buf, chain).await {
+            (Ok(bytes), buf) if bytes == total => (Ok(()), buf),
+            // Repeating the writes completes a short one, and shows which file an error is about.
+            (_, buf) => Box::pin(write_each(buf, writes)).await,
+        }
+    }
+
     async fn sync_data(&self) -> Result<(), DiskError> {
         let file = self.file.clone();
         let result = self.syncs.run(async move { file.sync_data().await }).await;
@@ -278,19 +303,18 @@ impl File for ShardFile {
             Prefetch::InTurn => &self.workers.turns,
         };
         let (tx, submitted) = tokio::sync::oneshot::channel::<()>();
-        if let Ok(file) = self.file.share() {
-            workers.spawn(move || {
-                if tx.is_closed() || range.is_empty() {
-                    return;
-                }
-                page_cache::prefetch(&file, range.clone());
-                drop(tx);
-                if when == Prefetch::InTurn {
-                    // The turn lasts until its last page has arrived.
-                    let _ = file.read_at(&mut [0], range.end - 1);
-                }
-            });
-        }
+        let file = self.file.share();
+        workers.spawn(move || {
+            if tx.is_closed() || range.is_empty() {
+                return;
+            }
+            page_cache::prefetch(&file, range.clone());
+            drop(tx);
+            if when == Prefetch::InTurn {
+                // The turn lasts until its last page has arrived.
+                let _ = file.read_at(&mut [0], range.end - 1);
+            }
+        });
         Box::pin(submitted.map(|_| ()))
     }
 
@@ -299,18 +323,14 @@ impl File for ShardFile {
     }
 
     fn start_writeback(&self, range: Range<u64>) {
-        if let Ok(fd) = self.fd().try_clone_to_owned() {
-            self.workers()
-                .writes
-                .spawn(move || page_cache::start_writeback(&fd, range));
-        }
+        let fd = self.file.share();
+        self.workers()
+            .writes
+            .spawn(move || page_cache::start_writeback(&fd, range));
     }
 
     async fn write_back(&self, range: Range<u64>) -> Result<(), DiskError> {
-        // If the process is out of descriptors, leave the work to the next sync.
-        let Ok(fd) = self.fd().try_clone_to_owned() else {
-            return Ok(());
-        };
+        let fd = self.file.share();
         let write = self
             .workers()
             .writes
@@ -322,22 +342,14 @@ impl File for ShardFile {
     async fn truncate(&self, length: u64) -> Result<(), DiskError> {
         // Use a blocking thread, because io_uring cannot truncate and freeing a large file's space
         // is slow.
-        let result = match self.fd().try_clone_to_owned() {
-            Ok(fd) => {
-                self.workers()
-                    .writes
-                    .run(move || std::fs::File::from(fd).set_len(length))
-                    .await
-            }
-            Err(error) => Err(error),
-        };
+        let file = self.file.share();
+        let result = self.workers.writes.run(move || file.set_len(length)).await;
         result.map_err(|source| self.error(DiskOp::Truncate, source))
     }
 
     async fn length(&self) -> Result<u64, DiskError> {
-        let stat = if self.workers.is_remote()
-            && let Ok(file) = self.file.share()
-        {
+        let stat = if self.workers.is_remote() {
+            let file = self.file.share();
             self.workers.reads.run(move || fstat(file.as_fd())).await
         } else {
             fstat(self.fd())

@@ -12,7 +12,8 @@
 //! half-working node never keeps serving. A stuck shard is reported in the log, and if it stays
 //! stuck, systemd's watchdog restarts the process.
 //!
-//! No other crate in the workspace uses tokio-uring, and only `hadal_gssapi` also uses `unsafe`.
+//! No other crate in the workspace uses io-uring or tokio-uring, and only `hadal_gssapi` also
+//! uses `unsafe`.
 
 mod allocator;
 mod backend;
@@ -29,6 +30,7 @@ mod lock;
 mod page_cache;
 mod panic;
 mod passes;
+mod paths;
 mod pool;
 mod region;
 mod resources;

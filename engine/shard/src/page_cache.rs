@@ -81,14 +81,14 @@ pub(crate) fn load(file: OwnedFd, range: Range<u64>) -> io::Result<()> {
 }
 
 /// Starts writing the dirty pages of `range`. This can block while the device's queue is full.
-pub(crate) fn start_writeback(file: &OwnedFd, range: Range<u64>) {
+pub(crate) fn start_writeback(file: &std::fs::File, range: Range<u64>) {
     // Without the wait flags, this call leaves write errors for the next sync to report.
     let _ = sync_range(file, range, libc::SYNC_FILE_RANGE_WRITE);
 }
 
 /// Writes the dirty pages of `range` and waits for them. If this reports a lost write, the kernel
 /// does not report it to the next sync.
-pub(crate) fn write_back(file: &OwnedFd, range: Range<u64>) -> io::Result<()> {
+pub(crate) fn write_back(file: &std::fs::File, range: Range<u64>) -> io::Result<()> {
     let wait = libc::SYNC_FILE_RANGE_WAIT_BEFORE | libc::SYNC_FILE_RANGE_WAIT_AFTER;
     match sync_range(file, range, libc::SYNC_FILE_RANGE_WRITE | wait) {
         // Some sandboxes lack the call.
@@ -97,7 +97,7 @@ pub(crate) fn write_back(file: &OwnedFd, range: Range<u64>) -> io::Result<()> {
     }
 }
 
-fn sync_range(file: &OwnedFd, range: Range<u64>, flags: u32) -> io::Result<()> {
+fn sync_range(file: &std::fs::File, range: Range<u64>, flags: u32) -> io::Result<()> {
     // To the kernel, a length of zero means the rest of the file.
     let length = range.end.saturating_sub(range.start);
     let (Ok(start), Ok(length @ 1..)) = (i64::try_from(range.start), i64::try_from(length)) else {

@@ -14,7 +14,6 @@ use std::ptr::NonNull;
 use std::slice;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::Semaphore;
-use tokio_uring::buf::{IoBuf, IoBufMut};
 
 /// The number of extra pages, beyond the pool's bound, that are reserved for single-page buffers
 /// such as headers and records. A task that holds a large buffer often needs a small one before it
@@ -337,33 +336,6 @@ impl AsMut<[u8]> for ShardBuf {
 }
 
 impl DiskBuf for ShardBuf {}
-
-// SAFETY: The pointer refers to mapped memory, which does not move with the value and stays mapped
-// until the value is dropped.
-unsafe impl IoBuf for ShardBuf {
-    fn stable_ptr(&self) -> *const u8 {
-        self.start.as_ptr()
-    }
-
-    fn bytes_init(&self) -> usize {
-        self.bytes
-    }
-
-    fn bytes_total(&self) -> usize {
-        self.bytes
-    }
-}
-
-// SAFETY: As above. The value owns its bytes exclusively, so the kernel may write to them.
-unsafe impl IoBufMut for ShardBuf {
-    fn stable_mut_ptr(&mut self) -> *mut u8 {
-        self.start.as_ptr()
-    }
-
-    unsafe fn set_init(&mut self, _: usize) {
-        // All bytes are always initialized.
-    }
-}
 
 impl Drop for ShardBuf {
     fn drop(&mut self) {

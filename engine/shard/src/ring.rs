@@ -1,25 +1,41 @@
-//! Sets up a shard's io_uring, and submits its operations immediately, even while the shard is busy.
+//! A shard's io_uring, which carries the operations on open files.
+//!
+//! Tasks only queue operations. The ring's own task runs after the tasks that are ready, and submits
+//! all of their operations in one system call. Completions are read from shared memory. tokio-uring
+//! does not suit this path: it enters the kernel whenever the thread parks, even with nothing to
+//! submit, and does not submit at all while the thread is busy.
 
-use io_uring::{opcode, types};
+use io_uring::squeue::{Entry, Flags};
+use io_uring::{IoUring, opcode, types};
 use nix::sys::resource::{Resource, getrlimit};
-use std::future::Future;
+use slab::Slab;
+use std::any::Any;
+use std::cell::{Cell, RefCell};
+use std::future::poll_fn;
 use std::io;
-use std::pin::{Pin, pin};
-use std::task::{Context, Poll, Waker};
+use std::os::fd::{AsRawFd, RawFd};
+use std::rc::{Rc, Weak};
+use std::task::{Poll, Waker};
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
 
-/// The size of the submission ring. tokio-uring submits only when the thread parks or the ring is
-/// full, so a task that is always ready could keep operations from ever reaching the kernel. To
-/// prevent this, the ring is tiny, and each operation is followed by as many NOPs as the ring has
-/// entries. The last NOP finds the ring full and forces a submit.
-const SUBMISSION_ENTRIES: u32 = 4;
+/// The size of the submission queue. A full queue is submitted at once.
+const SUBMISSION_ENTRIES: u32 = 64;
 
-/// The size of the completion ring. NOPs complete immediately and stay in the ring until the thread
-/// reaps them. The ring is large to avoid overflow, which the kernel handles correctly but slowly.
+/// The size of the completion queue. It is large to avoid overflow, which the kernel handles
+/// correctly but slowly.
 const COMPLETION_ENTRIES: u32 = 4096;
+
+/// The key of an entry whose completion nobody waits for.
+const UNTRACKED: u64 = u64::MAX;
+
+thread_local! {
+    static CURRENT: RefCell<Weak<Ring>> = const { RefCell::new(Weak::new()) };
+}
 
 /// The maximum number of kernel threads that run a shard's blocking file operations, such as syncs.
 /// All disks share them, so there must be enough for every stream to be stuck on one disk. The
-/// kernel's default is [`SUBMISSION_ENTRIES`]. A thread starts only when all others are blocked.
+/// kernel's default is at most four per CPU. A thread starts only when all others are blocked.
 const WORKERS_MAX: u32 = 16_384;
 
 /// Why io_uring cannot be used. The messages tell an operator how to enable it.
@@ -77,11 +93,9 @@ pub fn probe() -> Result<(), RingError> {
 }
 
 /// Raises this thread's limit on workers, and has one of them run an operation. The limit belongs to
-/// the thread, so a temporary ring can set it. tokio-uring does not expose its own.
+/// the thread, so a temporary ring can set it.
 pub(crate) fn prepare_thread(completions: u32) -> Result<(), RingError> {
-    let mut ring = tokio_uring::uring_builder()
-        .setup_cqsize(completions)
-        .build(1)?;
+    let mut ring: IoUring = IoUring::builder().setup_cqsize(completions).build(1)?;
     ring.submitter()
         .register_iowq_max_workers(&mut [WORKERS_MAX, 0])?;
     // Unlinking is the newest operation that shards use. This one touches no disk, and always fails.
@@ -101,39 +115,193 @@ pub(crate) fn prepare_thread(completions: u32) -> Result<(), RingError> {
     }
 }
 
-/// Builds a tokio current-thread runtime with a `LocalSet` and a ring, for this thread.
-pub(crate) fn runtime() -> Result<tokio_uring::Runtime, RingError> {
-    prepare_thread(1)?;
-    let mut ring = tokio_uring::uring_builder();
-    ring.setup_cqsize(COMPLETION_ENTRIES);
-    let mut builder = tokio_uring::builder();
-    builder.entries(SUBMISSION_ENTRIES).uring_builder(&ring);
-    Ok(tokio_uring::Runtime::new(&builder)?)
+/// One or more linked entries, and everything that they refer to.
+struct Operation<T: ?Sized> {
+    /// The number of entries that have not completed.
+    remaining: Cell<usize>,
+    /// The sum of the entries' results, or the first `errno`.
+    outcome: Cell<Result<usize, i32>>,
+    task: Cell<Option<Waker>>,
+    resources: T,
 }
 
-/// Runs one operation, and submits it to the kernel right after its first poll.
-pub(crate) async fn submitted<F: Future>(operation: F) -> F::Output {
-    let mut operation = pin!(operation);
-    let mut flushed = false;
-    std::future::poll_fn(|cx| {
-        let poll = operation.as_mut().poll(cx);
-        if poll.is_pending() && !flushed {
-            flushed = true;
-            flush();
-        }
-        poll
-    })
-    .await
+pub(crate) struct Ring {
+    uring: RefCell<IoUring>,
+    /// The operation of each entry that has not completed. This keeps an operation's resources
+    /// alive if its caller is canceled.
+    entries: RefCell<Slab<Rc<Operation<dyn Any>>>>,
+    /// The waker of the ring's task, unless that task is already due to run.
+    task: Cell<Option<Waker>>,
 }
 
-/// Forces the submission of everything queued so far.
-fn flush() {
-    for _ in 0..SUBMISSION_ENTRIES {
-        let mut nop = pin!(tokio_uring::no_op());
-        let nop: Pin<&mut _> = nop.as_mut();
-        // The first poll queues the NOP. Its result is not needed, so the future is dropped.
-        match nop.poll(&mut Context::from_waker(Waker::noop())) {
-            Poll::Ready(_) | Poll::Pending => {}
+impl Ring {
+    /// Creates this thread's ring. It does nothing until [`Self::drive`] runs.
+    pub(crate) fn new() -> Result<Rc<Self>, RingError> {
+        prepare_thread(1)?;
+        let uring = IoUring::builder()
+            .setup_cqsize(COMPLETION_ENTRIES)
+            .build(SUBMISSION_ENTRIES)?;
+        let ring = Rc::new(Self {
+            uring: RefCell::new(uring),
+            entries: RefCell::default(),
+            task: Cell::new(None),
+        });
+        CURRENT.set(Rc::downgrade(&ring));
+        Ok(ring)
+    }
+
+    /// Returns the ring's task, which never ends. Must be called within the shard's runtime.
+    pub(crate) fn drive(self: Rc<Self>) -> io::Result<impl Future<Output = ()>> {
+        // SAFETY: The `Rc` keeps the ring's descriptor open.
+        let fd = unsafe { AsyncFd::register_with_interest(Rc::clone(&self), Interest::READABLE) }?;
+        Ok(poll_fn(move |cx| {
+            while let Poll::Ready(Ok(mut ready)) = fd.poll_read_ready(cx) {
+                ready.clear_ready();
+            }
+            if self.needs_kernel() {
+                self.enter(0);
+            }
+            self.reap();
+            if self.needs_kernel() {
+                cx.waker().wake_by_ref();
+            } else {
+                self.task.set(Some(cx.waker().clone()));
+            }
+            Poll::Pending
+        }))
+    }
+
+    /// Returns whether entries are waiting to be submitted, or completions to be fetched.
+    fn needs_kernel(&self) -> bool {
+        let mut uring = self.uring.borrow_mut();
+        let queue = uring.submission();
+        !queue.is_empty() || queue.cq_overflow()
+    }
+
+    /// Submits the queued entries, and waits for `completions` of them. May do neither, so callers
+    /// check again.
+    fn enter(&self, completions: usize) {
+        if let Err(error) = self.uring.borrow().submit_and_wait(completions) {
+            let transient = [libc::EINTR, libc::EAGAIN, libc::EBUSY, libc::ENOMEM].map(Some);
+            assert!(
+                transient.contains(&error.raw_os_error()),
+                "io_uring_enter failed: {error}"
+            );
         }
     }
+
+    /// Wakes the tasks whose operations have completed.
+    fn reap(&self) {
+        let next = || self.uring.borrow_mut().completion().next();
+        for done in std::iter::from_fn(next).filter(|it| it.user_data() != UNTRACKED) {
+            let operation = self.entries.borrow_mut().remove(done.user_data() as usize);
+            let result = usize::try_from(done.result()).map_err(|_| -done.result());
+            operation.outcome.update(|sum| Ok(sum? + result?));
+            operation.remaining.update(|count| count - 1);
+            if operation.remaining.get() == 0
+                && let Some(task) = operation.task.take()
+            {
+                task.wake();
+            }
+        }
+    }
+
+    /// Queues `entries` so that they are submitted together.
+    ///
+    /// # Safety
+    /// Whatever the entries refer to must stay valid until they complete.
+    unsafe fn push(&self, entries: &[Entry]) {
+        assert!(
+            entries.len() <= SUBMISSION_ENTRIES as usize,
+            "a chain must fit in the queue"
+        );
+        // SAFETY: The caller guarantees this.
+        while unsafe { self.uring.borrow_mut().submission().push_multiple(entries) }.is_err() {
+            self.enter(0);
+            self.reap();
+        }
+        if let Some(task) = self.task.take() {
+            task.wake();
+        }
+    }
+}
+
+impl AsRawFd for Ring {
+    fn as_raw_fd(&self) -> RawFd {
+        self.uring.borrow().as_raw_fd()
+    }
+}
+
+impl Drop for Ring {
+    /// Waits until the kernel no longer uses any buffer.
+    fn drop(&mut self) {
+        let keys: Vec<usize> = self.entries.get_mut().iter().map(|(key, _)| key).collect();
+        for key in keys {
+            let cancel = opcode::AsyncCancel::new(key as u64)
+                .build()
+                .user_data(UNTRACKED);
+            // SAFETY: A cancellation refers to no memory.
+            unsafe { self.push(&[cancel]) };
+        }
+        while !self.entries.get_mut().is_empty() {
+            self.enter(1);
+            self.reap();
+        }
+    }
+}
+
+/// Wakes the tasks whose operations have completed, without a system call. The completion of a
+/// direct write interrupts `epoll_wait`, and it would take a second call to report the ring as ready.
+pub(crate) fn reap() {
+    if let Some(ring) = CURRENT.with_borrow(Weak::upgrade) {
+        ring.reap();
+    }
+}
+
+/// Runs `entries` one after another on this thread's ring, and returns the sum of their results. If
+/// one fails or is short, the rest fail.
+///
+/// # Safety
+/// `resources` must own every descriptor and all memory that the entries refer to, and that memory
+/// must not move with it.
+pub(crate) async unsafe fn run<T: 'static>(
+    entries: &mut [Entry],
+    resources: T,
+) -> (io::Result<usize>, T) {
+    let count = entries.len();
+    let operation = Rc::new(Operation {
+        remaining: Cell::new(count),
+        outcome: Cell::new(Ok(0)),
+        task: Cell::new(None),
+        resources,
+    });
+    {
+        let ring = CURRENT
+            .with_borrow(Weak::upgrade)
+            .expect("files are used on their own shard");
+        for (index, entry) in entries.iter_mut().enumerate() {
+            let key = ring.entries.borrow_mut().insert(operation.clone());
+            let flags = if index + 1 < count {
+                Flags::IO_LINK
+            } else {
+                Flags::empty()
+            };
+            *entry = entry.clone().user_data(key as u64).flags(flags);
+        }
+        // SAFETY: The ring holds `resources` until every entry has completed.
+        unsafe { ring.push(entries) };
+    }
+    poll_fn(|cx| {
+        if operation.remaining.get() == 0 {
+            return Poll::Ready(());
+        }
+        operation.task.set(Some(cx.waker().clone()));
+        Poll::Pending
+    })
+    .await;
+    let done = Rc::into_inner(operation).expect("the ring has released the operation");
+    (
+        done.outcome.get().map_err(io::Error::from_raw_os_error),
+        done.resources,
+    )
 }

@@ -2,14 +2,16 @@
 
 use crate::panic::ShardMark;
 use crate::passes;
+use crate::ring::{self, Ring};
 use crate::{Cores, IoBackend, Pool, Resources, ShardClock, ShardDisk, ShardEnv, StartError};
-use crate::{backend, ring, watchdog};
-use hadal_env::Net;
+use crate::{backend, watchdog};
+use hadal_env::{Net, when_woken};
 use nix::sched::{CpuSet, sched_setaffinity};
 use nix::unistd::Pid;
 use std::future::Future;
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
+use std::rc::Rc;
 use std::sync::mpsc;
 use std::thread::JoinHandle;
 use tokio::task::LocalSet;
@@ -185,7 +187,9 @@ fn run<F: Future>(
     let mut output = None;
     runtime.block_on(pin!(async {
         drop(tokio::task::spawn_local(watchdog::beat(name)));
-        let mut main = pin!(main(handle));
+        let main = pin!(main(handle));
+        // The runtime polls its main future whenever any task has been woken.
+        let mut main = pin!(when_woken(main));
         output = Some(poll_fn(|cx| passes::poll_main(|| main.as_mut().poll(cx))).await);
     }));
     passes::observe(None);
@@ -211,45 +215,47 @@ fn pin_thread(options: &ShardOptions) -> Result<(), StartError> {
 }
 
 /// A tokio current-thread runtime with I/O and time drivers and a `LocalSet`.
-enum Runtime {
-    Ring(tokio_uring::Runtime),
-    /// The tasks come first, so that they are dropped before their runtime.
-    Threads(LocalSet, tokio::runtime::Runtime),
+/// The fields are dropped in this order.
+struct Runtime {
+    tasks: LocalSet,
+    tokio: tokio::runtime::Runtime,
+    ring: Option<Rc<Ring>>,
 }
 
 impl Runtime {
     fn new(options: &ShardOptions) -> Result<Self, StartError> {
-        if options.backend.unwrap_or_else(IoBackend::current) == IoBackend::IoUring {
-            match ring::runtime() {
-                Ok(runtime) => return Ok(Self::Ring(runtime)),
-                Err(error) if options.backend.is_some() => return Err(StartError::Ring(error)),
-                Err(error) => {
-                    backend::fall_back(error);
-                    tracing::info!("{} uses {}", options.name, IoBackend::describe());
-                }
+        let wants_ring = options.backend.unwrap_or_else(IoBackend::current) == IoBackend::IoUring;
+        let ring = match wants_ring.then(Ring::new).transpose() {
+            Ok(ring) => ring,
+            Err(error) if options.backend.is_some() => return Err(StartError::Ring(error)),
+            Err(error) => {
+                backend::fall_back(error);
+                tracing::info!("{} uses {}", options.name, IoBackend::describe());
+                None
             }
-        }
-        let runtime = tokio::runtime::Builder::new_current_thread()
+        };
+        let tokio = tokio::runtime::Builder::new_current_thread()
+            .on_thread_unpark(ring::reap)
             .enable_all()
-            .build();
-        Ok(Self::Threads(
-            LocalSet::new(),
-            runtime.map_err(StartError::Runtime)?,
-        ))
+            .build()
+            .map_err(StartError::Runtime)?;
+        let tasks = LocalSet::new();
+        if let Some(ring) = ring.clone() {
+            let _context = tokio.enter();
+            tasks.spawn_local(ring.drive().map_err(StartError::Runtime)?);
+        }
+        Ok(Self { tasks, tokio, ring })
     }
 
     fn backend(&self) -> IoBackend {
-        match self {
-            Self::Ring(_) => IoBackend::IoUring,
-            Self::Threads(..) => IoBackend::Threads,
+        match self.ring {
+            Some(_) => IoBackend::IoUring,
+            None => IoBackend::Threads,
         }
     }
 
-    /// Takes a trait object, so that the two event loops are compiled once.
+    /// Takes a trait object, so that the event loop is compiled once.
     fn block_on(&self, future: Pin<&mut dyn Future<Output = ()>>) {
-        match self {
-            Self::Ring(runtime) => runtime.block_on(future),
-            Self::Threads(tasks, runtime) => tasks.block_on(runtime, future),
-        }
+        self.tasks.block_on(&self.tokio, future);
     }
 }

@@ -2,14 +2,18 @@
 
 use crate::panic::ShardMark;
 use nix::sys::socket::{setsockopt, sockopt};
-use quinn::{AsyncTimer, AsyncUdpSocket, Runtime, TokioRuntime};
+use quinn::udp::{BATCH_SIZE, RecvMeta, Transmit, UdpSocketState};
+use quinn::{AsyncTimer, AsyncUdpSocket, Runtime, TokioRuntime, UdpPoller};
 use socket2::{Domain, Protocol, Socket, Type};
-use std::io;
+use std::io::{self, IoSliceMut};
 use std::net::{SocketAddr, UdpSocket};
 use std::num::NonZeroU8;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll, ready};
 use std::time::Instant;
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
 
 /// The socket buffer size to request, in bytes. On loopback, the kernel's default size drops 1,300
 /// to 2,100 packets per GiB, while this size drops none.
@@ -161,6 +165,101 @@ impl Runtime for ShardRuntime {
     }
 
     fn wrap_udp_socket(&self, socket: UdpSocket) -> io::Result<Arc<dyn AsyncUdpSocket>> {
-        TokioRuntime.wrap_udp_socket(socket)
+        Ok(Arc::new(ShardSocket {
+            state: UdpSocketState::new((&socket).into())?,
+            socket: register(socket, Interest::READABLE)?,
+        }))
     }
+}
+
+/// A socket that wakes its shard only when there is something to do. quinn's own socket also watches
+/// for writability, which the kernel signals after every datagram, and it receives until a call fails.
+#[derive(Debug)]
+struct ShardSocket {
+    socket: AsyncFd<UdpSocket>,
+    state: UdpSocketState,
+}
+
+impl AsyncUdpSocket for ShardSocket {
+    fn create_io_poller(self: Arc<Self>) -> Pin<Box<dyn UdpPoller>> {
+        Box::pin(Writability {
+            socket: self,
+            watch: None,
+        })
+    }
+
+    fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
+        self.state.send((&self.socket).into(), transmit)
+    }
+
+    fn poll_recv(
+        &self,
+        cx: &mut Context<'_>,
+        buffers: &mut [IoSliceMut<'_>],
+        metas: &mut [RecvMeta],
+    ) -> Poll<io::Result<usize>> {
+        loop {
+            let mut readiness = ready!(self.socket.poll_read_ready(cx))?;
+            match self.state.recv((&self.socket).into(), buffers, metas) {
+                Ok(count) => {
+                    // A partial batch has emptied the socket.
+                    if count < buffers.len().min(BATCH_SIZE) {
+                        readiness.clear_ready();
+                    }
+                    return Poll::Ready(Ok(count));
+                }
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => readiness.clear_ready(),
+                // Other errors concern a single datagram, and QUIC recovers from its loss.
+                Err(_) => {}
+            }
+        }
+    }
+
+    fn local_addr(&self) -> io::Result<SocketAddr> {
+        self.socket.get_ref().local_addr()
+    }
+
+    fn may_fragment(&self) -> bool {
+        self.state.may_fragment()
+    }
+
+    fn max_transmit_segments(&self) -> usize {
+        self.state.max_gso_segments()
+    }
+
+    fn max_receive_segments(&self) -> usize {
+        self.state.gro_segments()
+    }
+}
+
+/// Watches a socket while its send buffer is full.
+#[derive(Debug)]
+struct Writability {
+    socket: Arc<ShardSocket>,
+    /// A duplicate of the socket, because epoll accepts each descriptor only once.
+    watch: Option<AsyncFd<UdpSocket>>,
+}
+
+impl UdpPoller for Writability {
+    fn poll_writable(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if self.watch.is_none() {
+            let duplicate = self.socket.socket.get_ref().try_clone();
+            self.watch = duplicate
+                .and_then(|it| register(it, Interest::WRITABLE))
+                .ok();
+        }
+        // A process that is out of descriptors must keep its endpoint, so it tries to send again.
+        let Some(watch) = &self.watch else {
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
+        };
+        ready!(watch.poll_write_ready(cx))?.retain_ready();
+        self.watch = None;
+        Poll::Ready(Ok(()))
+    }
+}
+
+fn register(socket: UdpSocket, interest: Interest) -> io::Result<AsyncFd<UdpSocket>> {
+    // SAFETY: The socket owns its descriptor, and is never replaced.
+    Ok(unsafe { AsyncFd::register_with_interest(socket, interest) }?)
 }

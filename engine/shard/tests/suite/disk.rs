@@ -4,7 +4,7 @@ use crate::common::on_each_backend;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
-use hadal_env::{ALIGN, Disk, DiskOp, File, OpenOptions, Prefetch};
+use hadal_env::{ALIGN, Disk, DiskOp, File, OpenOptions, Prefetch, WriteAt};
 use hadal_shard::{IoBackend, ShardBuf, ShardDisk, ShardFile, ShardOptions, run_on_this_thread};
 use std::fs::{DirEntry, read_link};
 use std::io::ErrorKind;
@@ -442,5 +442,42 @@ fn canceled_operation_releases_buffer_after_completion() {
         }
         let actual = read(disk, &file, write_len, 0).await;
         assert!(actual.iter().all(|byte| *byte == 3));
+    });
+}
+
+#[test]
+fn ordered_writes_stop_at_the_first_failure_and_name_its_file() {
+    on_each_backend(async |shard, dir| {
+        let (disk, bad_path) = (shard.disk(), dir.path().join("read-only"));
+        std::fs::write(&bad_path, "").unwrap();
+        let bad = disk.open(&bad_path, OpenOptions::read()).await.unwrap();
+        for failing in 0..=3 {
+            let path = dir.path().join(failing.to_string());
+            let good = disk.open(&path, OpenOptions::create()).await.unwrap();
+            let mut buf = disk.buf(ALIGN).await;
+            buf.as_mut()[..3].copy_from_slice(b"abc");
+            let writes = [0, 1, 2].map(|at| WriteAt {
+                file: if at == failing { &bad } else { &good },
+                range: at..at + 1,
+                offset: at as u64,
+            });
+            let error = ShardFile::write_in_order(buf, &writes).await.0.err();
+            let names_file = error.map(|it| it.to_string().contains("read-only"));
+            assert_eq!(names_file, (failing < 3).then_some(true));
+            assert_eq!(std::fs::read(&path).unwrap(), b"abc"[..failing]);
+        }
+    });
+}
+
+/// The operations overflow both queues of the shard's ring, and those of the ring for paths.
+#[test]
+fn thousands_of_simultaneous_operations_complete() {
+    on_each_backend(async |shard, dir| {
+        let (disk, path) = (shard.disk(), dir.path().join("data"));
+        let file = disk.open(&path, OpenOptions::create()).await.unwrap();
+        let reserved = join_all((0..10_000).map(|at| file.reserve(at, 1))).await;
+        assert!(reserved.iter().all(Result::is_ok));
+        let removed = join_all((0..2_000).map(|_| disk.remove_file(&path))).await;
+        assert_eq!(removed.iter().flatten().count(), 1);
     });
 }

@@ -1,0 +1,126 @@
+//! Opens, renames and removes files.
+//!
+//! With io_uring, these operations run on one tokio-uring thread that serves the whole process. They
+//! are rare enough to afford the handoff. In return, the kernel's first attempt at a path lookup
+//! stays off the shards, and a shard's ring needs no `unsafe` code for paths and new descriptors.
+
+use crate::workers::{reading, writing};
+use crate::{Cores, IoBackend, ring};
+use futures_util::future::LocalBoxFuture;
+use std::os::fd::{AsRawFd, BorrowedFd};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+use std::sync::LazyLock;
+use std::{fs, io, thread};
+use tokio::sync::{mpsc, oneshot};
+
+/// The number of operations that can wait to be submitted.
+const QUEUED_MAX: u32 = 32;
+
+type Job = Box<dyn FnOnce() -> LocalBoxFuture<'static, ()> + Send>;
+
+/// A handle to the tokio-uring thread.
+struct PathRing(mpsc::Sender<Job>);
+
+impl PathRing {
+    /// Returns `None` if the disk's threads must do the work.
+    fn of(backend: IoBackend) -> Option<&'static Self> {
+        static RING: LazyLock<Option<PathRing>> = LazyLock::new(|| {
+            PathRing::start()
+                .inspect_err(|error| tracing::info!("files are opened on threads, because {error}"))
+                .ok()
+        });
+        (backend == IoBackend::IoUring).then(|| RING.as_ref())?
+    }
+
+    fn start() -> Result<Self, ring::RingError> {
+        let (jobs, mut queue) = mpsc::channel::<Job>(QUEUED_MAX as usize);
+        let (started, outcome) = std::sync::mpsc::sync_channel(1);
+        thread::Builder::new().name("paths".into()).spawn(move || {
+            Cores.unpin_thread();
+            let runtime = ring::prepare_thread(1).and_then(|()| {
+                Ok(tokio_uring::Runtime::new(
+                    tokio_uring::builder().entries(QUEUED_MAX),
+                )?)
+            });
+            match runtime {
+                Ok(runtime) => runtime.block_on(async {
+                    drop(started.send(Ok(Self(jobs))));
+                    while let Some(job) = queue.recv().await {
+                        tokio_uring::spawn(job());
+                    }
+                }),
+                Err(error) => drop(started.send(Err(error))),
+            }
+        })?;
+        outcome.recv().map_err(io::Error::other)?
+    }
+
+    /// Runs `operation`, which completes even if the caller is canceled.
+    async fn run<T: Send + 'static>(
+        &self,
+        operation: impl AsyncFnOnce() -> T + Send + 'static,
+    ) -> T {
+        let (done, output) = oneshot::channel();
+        let job: Job = Box::new(|| Box::pin(async { drop(done.send(operation().await)) }));
+        drop(self.0.send(job).await);
+        output
+            .await
+            .expect("the thread runs as long as the process")
+    }
+}
+
+/// Opens `path` for reading, and for writing if `write` is set. `flags` go to `open(2)`.
+pub(crate) async fn open(
+    backend: IoBackend,
+    path: &Path,
+    write: bool,
+    flags: i32,
+) -> io::Result<fs::File> {
+    if let Some(ring) = PathRing::of(backend) {
+        let path = path.to_owned();
+        let open = async move || {
+            let mut options = tokio_uring::fs::OpenOptions::new();
+            let file = options
+                .read(true)
+                .write(write)
+                .custom_flags(flags)
+                .open(path)
+                .await?;
+            // SAFETY: `file` keeps the descriptor open. It has no way to give it up.
+            let fd = unsafe { BorrowedFd::borrow_raw(file.as_raw_fd()) };
+            Ok(fd.try_clone_to_owned()?.into())
+        };
+        return ring.run(open).await;
+    }
+    let mut options = fs::OpenOptions::new();
+    options.read(true).write(write).custom_flags(flags);
+    let open = move |path: &Path| options.open(path);
+    if write || flags & libc::O_CREAT != 0 {
+        writing(path, open).await
+    } else {
+        reading(path, open).await
+    }
+}
+
+pub(crate) async fn rename(backend: IoBackend, from: &Path, to: &Path) -> io::Result<()> {
+    let (from, to) = (from.to_owned(), to.to_owned());
+    match PathRing::of(backend) {
+        Some(ring) => {
+            ring.run(async || tokio_uring::fs::rename(from, to).await)
+                .await
+        }
+        None => writing(&from, |from| fs::rename(from, to)).await,
+    }
+}
+
+pub(crate) async fn remove_file(backend: IoBackend, path: &Path) -> io::Result<()> {
+    let path = path.to_owned();
+    match PathRing::of(backend) {
+        Some(ring) => {
+            ring.run(async || tokio_uring::fs::remove_file(path).await)
+                .await
+        }
+        None => writing(&path, |path| fs::remove_file(path)).await,
+    }
+}
