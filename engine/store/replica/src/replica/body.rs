@@ -14,8 +14,12 @@ use std::rc::Rc;
 /// The kind of data being written.
 pub(crate) enum WriteKind<D: Disk> {
     /// Complete units, starting at byte `from`. If `keep` is set, the buffer is returned so that
-    /// more of the same group can be gathered in it.
-    Units { from: u64, keep: bool },
+    /// more of the same group can be gathered in it. `tail` is a tail record written with them.
+    Units {
+        from: u64,
+        keep: bool,
+        tail: Option<TailRef>,
+    },
     /// A tail record.
     Tail(TailRef),
     /// A header page, or the head that holds a group's checksums.

@@ -127,9 +127,10 @@ impl<D: Disk> Body<D> {
         }
         replica.volume.check(result)?;
         match kind {
-            WriteKind::Units { from, .. } => {
+            WriteKind::Units { from, tail, .. } => {
                 self.units_in_flight.remove(&from);
                 let file = self.file.clone().expect("units are written to a file");
+                file.tail.set(tail.or(file.tail.get()));
                 // Writes can complete in any order, so only the bytes before the first in-flight
                 // write are known to be in the data file.
                 file.in_place.set(

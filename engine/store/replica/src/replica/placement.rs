@@ -8,7 +8,7 @@ use crate::layout::format::{FileHeader, SlotHeader, StoredState, TailRecord, enc
 use crate::layout::geometry::{PAGE, SlotClass};
 use crate::volume::slot_lease::take_slot;
 use futures_util::stream::StreamExt;
-use hadal_env::{Disk, File};
+use hadal_env::{Disk, File, WriteAt};
 use hadal_types::{GenerationStamp, ReplicaState};
 use std::ops::Range;
 use std::rc::Rc;
@@ -132,20 +132,66 @@ impl<D: Disk> Body<D> {
         let head_offset = geometry.head_offset(self.group);
         file.begin_data_write(self.access, stop);
         file.begin_meta_write(head_offset + geometry.head as u64);
+        // A flush also writes the tail, from a copy that follows the gathered data if there is room.
+        let (tail_data, at) = (front + end..front + self.fill, front + end + geometry.unit);
+        let has_room = at + PAGE + geometry.unit <= buf.as_ref().len();
+        let tail = (!tail_data.is_empty() && has_room).then(|| {
+            buf.as_mut().copy_within(tail_data, at + PAGE);
+            self.fill_tail(replica, file, buf.as_mut(), at)
+        });
+        let kind = WriteKind::Units {
+            from,
+            keep,
+            tail: tail.as_ref().map(|(tail, _)| *tail),
+        };
         let write = async move {
             // Write the data first. The new units are not valid until the head contains their
             // checksums.
-            let units = front + (from - start) as usize..front + end;
-            match data.write_at(buf, units, from).await {
-                (Ok(()), buf) => {
-                    meta.write_at(buf, front - geometry.head..front, head_offset)
-                        .await
-                }
-                failed => failed,
-            }
+            let units = (&data, front + (from - start) as usize..front + end, from);
+            let head = (&meta, front - geometry.head..front, head_offset);
+            let tail = tail.map(|(tail, range)| (&meta, range, geometry.tail_offset(tail.slot)));
+            let writes = [units, head].into_iter().chain(tail);
+            let writes: Vec<_> = writes
+                .map(|(file, range, offset)| WriteAt {
+                    file: &**file,
+                    range,
+                    offset,
+                })
+                .collect();
+            D::File::write_in_order(buf, &writes).await
         };
-        self.submit(replica, write, WriteKind::Units { from, keep })
-            .await
+        self.submit(replica, write, kind).await
+    }
+
+    /// Builds a record for the incomplete last unit at `buf[at..]`, where its data already follows the
+    /// header page. Returns the record and the range to write.
+    fn fill_tail(
+        &mut self,
+        replica: &Replica<D>,
+        file: &ReplicaFile<D>,
+        buf: &mut [u8],
+        at: usize,
+    ) -> (TailRef, Range<usize>) {
+        let bytes = self.fill % self.geometry.unit;
+        let tail = TailRef {
+            slot: file.free_tail_slot(),
+            sequence: replica.volume.next_sequence(),
+            unit: self.received() / self.geometry.unit as u64,
+            bytes: bytes as u32,
+        };
+        let record = TailRecord {
+            id: replica.id,
+            unit: tail.unit,
+            bytes: tail.bytes,
+            sequence: tail.sequence,
+            synced_length: replica.meta.borrow().durable.min(self.received()),
+            checksums: self.checksums[self.geometry.chunks(self.fill - bytes)..].to_vec(),
+        };
+        let end = at + PAGE + bytes.next_multiple_of(PAGE);
+        record.encode(&self.geometry, &mut buf[at..at + PAGE]);
+        buf[at + PAGE + bytes..end].fill(0);
+        self.cut = false;
+        (tail, at..end)
     }
 
     /// Encodes the checksums of the group's first `end` bytes into the buffer, immediately before
@@ -182,35 +228,17 @@ impl<D: Disk> Body<D> {
             (tail.unit, tail.bytes) == (index, bytes) && tail.sequence >= floor && !self.cut
         });
         if bytes > 0 && !written {
-            let record = TailRecord {
-                id: replica.id,
-                unit: index,
-                bytes,
-                sequence: replica.volume.next_sequence(),
-                synced_length: replica.meta.borrow().durable.min(self.received()),
-                checksums: self.checksums[self.geometry.chunks(full)..].to_vec(),
-            };
             self.ensure_gather(replica, fill).await?;
             let handle = file.open_meta().await?;
-            let slot = file.free_tail_slot();
-            let tail = TailRef {
-                slot,
-                sequence: record.sequence,
-                unit: index,
-                bytes,
-            };
             let mut buf = self.gather.take().expect("gather buffer is present");
             // It is safe to overwrite the preceding page of the buffer with the tail's header. That
             // page holds either units that are already in the data file, or the group head, which
             // is rebuilt before every write.
-            let (start, stop) = (self.front + full, self.front + fill);
-            let padded = start + (bytes as usize).next_multiple_of(PAGE);
-            record.encode(&self.geometry, &mut buf.as_mut()[start - PAGE..start]);
-            buf.as_mut()[stop..padded].fill(0);
-            let offset = self.geometry.tail_offset(slot);
-            let write = async move { handle.write_at(buf, start - PAGE..padded, offset).await };
+            let (tail, range) =
+                self.fill_tail(replica, file, buf.as_mut(), self.front + full - PAGE);
+            let offset = self.geometry.tail_offset(tail.slot);
+            let write = async move { handle.write_at(buf, range, offset).await };
             self.submit(replica, write, WriteKind::Tail(tail)).await?;
-            self.cut = false;
             self.drain(replica).await?;
         }
         file.in_place.set(self.submitted);
