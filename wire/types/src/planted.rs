@@ -211,6 +211,8 @@ faults! {
     SkipHflush,
     /// Packets from Hadoop clients are acknowledged while their data is still only in memory.
     AckUnflushedPackets,
+    /// A DataNode acknowledges frames that are still queued for its disk.
+    AckQueuedFrames,
     /// Readers of an open replica do not see the final partial chunk.
     HideTail,
     /// Readers of an open replica see all received data, even if downstream nodes have not

@@ -57,5 +57,5 @@ pub use store::lifecycle::{Merged, StorePart};
 pub use store::reader::ReplicaReader;
 pub use store::relocate::ReplicaMove;
 pub use store::upkeep::UPKEEP_INTERVAL_MS;
-pub use store::writer::ReplicaWriter;
+pub use store::writer::{ReplicaWriter, Visibility};
 pub use volume::loans::{Borrower, LentData, Loan, Recall};

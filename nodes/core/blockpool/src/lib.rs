@@ -12,6 +12,7 @@ pub mod cell_crcs;
 mod crc_math;
 mod error_reports;
 pub mod fingerprints;
+mod frame_queue;
 pub mod group;
 pub mod isolation;
 pub mod offer_service;
@@ -25,6 +26,7 @@ pub mod schedule;
 
 pub use actor::{Actor, ActorConfig, ActorOutput, Failure};
 pub use background::{DiskTime, WorkClass};
+pub use frame_queue::FrameQueue;
 pub use isolation::Isolation;
 pub use offer_service::{Admission, ClaimOutcome, IdentityError, OfferService};
 pub use opened::OpenedBlocks;

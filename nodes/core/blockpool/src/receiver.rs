@@ -72,8 +72,8 @@ pub enum Downstream {
     Ready,
 }
 
-/// How durable data must be before it is acknowledged.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+/// How durable data must be before it is acknowledged. Each level includes the earlier ones.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Durability {
     /// The data has been verified but may still be in process memory.
     Received,
@@ -225,12 +225,6 @@ impl BlockReceiver {
     /// the next frame arrives.
     pub fn handle_silence(&mut self) -> bool {
         !core::mem::replace(&mut self.is_paused, true)
-    }
-
-    /// Returns whether the buffers have been freed and no frame has arrived since.
-    #[must_use]
-    pub fn is_paused(&self) -> bool {
-        self.is_paused
     }
 
     // ---- acknowledgments from the next node

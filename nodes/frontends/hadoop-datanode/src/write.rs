@@ -229,16 +229,21 @@ struct PacketSource<'a, E: Sockets> {
 
 impl<E: Sockets> FrameSource for PacketSource<'_, E> {
     async fn next_frame(&mut self) -> Result<Frame, PipelineError> {
-        let Pipeline {
-            client,
-            framer,
-            phase,
-            ..
-        } = self.pipeline;
+        let phase = &self.pipeline.phase;
+        let mut read = pin!(self.read_frame());
+        // This task is also the one that fails the pipeline, so it needs no wakeup.
+        std::future::poll_fn(|cx| match phase.get() {
+            Phase::Failed => Err(upstream_error(ClientError::Disconnected)).into(),
+            Phase::Setup | Phase::Streaming => read.as_mut().poll(cx),
+        })
+        .await
+    }
+}
+
+impl<E: Sockets> PacketSource<'_, E> {
+    async fn read_frame(&mut self) -> Result<Frame, PipelineError> {
+        let Pipeline { client, framer, .. } = self.pipeline;
         loop {
-            if phase.get() == Phase::Failed {
-                return Err(upstream_error(ClientError::Disconnected));
-            }
             if let Some(frame) = framer.borrow_mut().poll_frame() {
                 return Ok(frame);
             }

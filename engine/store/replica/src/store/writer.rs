@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures_util::lock::MutexGuard;
 use hadal_env::Disk;
 use hadal_types::{Block, ReplicaState};
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 
 /// The exclusive writer of an open replica. The writer is stopped if the replica is recovered,
 /// deleted or taken over by another pipeline. Its next call then returns [`StoreError::Fenced`].
@@ -148,9 +148,15 @@ impl<D: Disk> ReplicaWriter<D> {
     /// pipeline passes the number of bytes it has received. These bytes become visible to readers
     /// once they are on disk, and pipeline recovery preserves them. The value never decreases.
     pub fn set_visible_length(&self, length: u64) {
-        let mut meta = self.replica.meta.borrow_mut();
-        if meta.writer == self.token {
-            meta.acked = meta.acked.max(length.min(meta.received));
+        self.visibility().extend_to(length);
+    }
+
+    /// Returns a handle that sets the visible length while this writer is busy.
+    #[must_use]
+    pub fn visibility(&self) -> Visibility<D> {
+        Visibility {
+            replica: Rc::downgrade(&self.replica),
+            token: self.token,
         }
     }
 
@@ -192,6 +198,25 @@ impl<D: Disk> ReplicaWriter<D> {
         }
         self.replica.take_over();
         flushed
+    }
+}
+
+/// Controls how much of an open replica readers see. It has no effect once its writer has stopped.
+pub struct Visibility<D: Disk> {
+    replica: Weak<Replica<D>>,
+    token: u64,
+}
+
+impl<D: Disk> Visibility<D> {
+    /// See [`ReplicaWriter::set_visible_length`].
+    pub fn extend_to(&self, length: u64) {
+        let Some(replica) = self.replica.upgrade() else {
+            return;
+        };
+        let mut meta = replica.meta.borrow_mut();
+        if meta.writer == self.token {
+            meta.acked = meta.acked.max(length.min(meta.received));
+        }
     }
 }
 

@@ -306,6 +306,6 @@ fn idle_writer_buffers_are_freed_once() {
     assert!(!node.handle_silence());
     node.handle_frame(NOW, &frame(KeepAlive, 0, 0), 0)
         .expect("the frame is valid");
-    assert!(!node.is_paused());
+    assert!(!node.is_paused);
     assert!(node.handle_silence());
 }

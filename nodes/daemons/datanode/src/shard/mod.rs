@@ -3,6 +3,7 @@
 //! A shard handles its blocks all the way from the network to the disk. Only [`Common`] is shared
 //! with other threads. With multiple nameservices, [`pools`] selects the right shard.
 
+pub(crate) mod backlogs;
 pub(crate) mod copy_up;
 pub(crate) mod deletions;
 pub(crate) mod fingerprints;
@@ -87,6 +88,7 @@ pub(crate) struct Shard<E: Env> {
     /// Whether the scanners have been started.
     is_scanning: Cell<bool>,
     pub(crate) eviction: Eviction,
+    pub(crate) backlogs: backlogs::Backlogs,
     /// The running block scanner for each volume.
     pub(crate) scanners: RefCell<BTreeMap<StorageUuid, BlockScanner>>,
     /// Notified when a suspect replica is queued for a scanner.
@@ -120,6 +122,7 @@ impl<E: Env> Shard<E> {
         Rc::new(Self {
             index,
             store: ReplicaStore::empty(index, config.store),
+            backlogs: backlogs::Backlogs::default(),
             eviction: Eviction::new(Arc::clone(&common)),
             common,
             notices,

@@ -23,6 +23,12 @@ impl<E: Env> Shard<E> {
         (self.config.stream_timeout_ms / 2).max(1)
     }
 
+    /// Returns how long to wait for a stream's backlog to be stored. This is less than the difference
+    /// between the ack timeouts of neighboring nodes, so that the right node gets the blame.
+    pub(crate) fn drain_timeout_ms(&self) -> u64 {
+        self.config.stream_timeout_ms / 24
+    }
+
     /// Returns how long a reader may take to accept one part of its data. The timeout is generous
     /// because an application may pause its reads. It cannot be unlimited, because the unsent data
     /// occupies buffers that other streams need.

@@ -14,5 +14,6 @@ pub(crate) mod receive;
 pub(crate) mod recovery;
 pub(crate) mod relocate;
 mod reopening;
+mod stages;
 pub(crate) mod truncate_copy;
 pub(crate) mod upstream;

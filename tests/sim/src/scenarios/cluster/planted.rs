@@ -9,7 +9,7 @@ pub(super) fn needs_two(name: &str) -> bool {
 }
 
 /// The faults that this scenario must detect, each within 300 seeds.
-pub(super) const NAMES: [&str; 34] = [
+pub(super) const NAMES: [&str; 35] = [
     "forget-promise",
     "ack-before-persist",
     "commit-on-one",
@@ -32,6 +32,7 @@ pub(super) const NAMES: [&str; 34] = [
     "skip-hsync",
     "skip-hflush",
     "ack-unflushed-packets",
+    "ack-queued-frames",
     "hide-tail",
     "ack-before-downstream",
     "show-unacked",
