@@ -19,11 +19,14 @@ pub(crate) enum Sent {
 #[derive(Default)]
 pub(crate) struct AckTracker {
     waiting: VecDeque<Sent>,
+    /// The number of packets in `waiting`.
+    packets: usize,
     acknowledged: Option<u64>,
 }
 
 impl AckTracker {
     pub(crate) fn handle_sent(&mut self, sent: Sent) {
+        self.packets += usize::from(matches!(sent, Sent::Packet(_)));
         self.waiting.push_back(sent);
     }
 
@@ -40,12 +43,19 @@ impl AckTracker {
             return Vec::new();
         };
         let ready = self.waiting.drain(..=last);
-        ready
+        let ready: Vec<i64> = ready
             .filter_map(|sent| match sent {
                 Sent::Packet(number) => Some(number),
                 Sent::Flush(_) => None,
             })
-            .collect()
+            .collect();
+        self.packets -= ready.len();
+        ready
+    }
+
+    /// Returns the number of unacknowledged packets.
+    pub(crate) fn packets(&self) -> usize {
+        self.packets
     }
 
     /// Returns the oldest unacknowledged packet.

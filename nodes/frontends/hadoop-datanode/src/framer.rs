@@ -2,8 +2,8 @@
 //!
 //! Hadoop's protocol has no flush request. An `hflush` just waits for the last packet to be
 //! acknowledged, so every acknowledged packet must survive a process crash. Flushing after each
-//! packet would be correct, but flushes are batched instead. This way, a bulk writer needs only a
-//! quarter as many flushes.
+//! packet would be correct, but flushes are batched instead. A bulk writer gets about two flushes
+//! per window of unacknowledged packets, so that it never has to stop and wait for one.
 
 use crate::ack_book::{AckTracker, Sent};
 use crate::chunker::Chunker;
@@ -17,11 +17,11 @@ use std::collections::VecDeque;
 
 /// Clients fill their packets to about 64 KiB, so a smaller packet indicates an `hflush`.
 const FULL_PACKET: usize = 60 << 10;
-/// Flush after this many full packets, unless the next packet has already arrived. The value is
-/// below five because the Go client waits for acknowledgments after sending five packets.
-const PACKETS_PER_FLUSH: usize = 4;
-/// Hard limit on the number of packets per flush.
-const PACKETS_PER_FLUSH_MAX: usize = 16;
+/// The fewest full packets per flush. The value is below five because the Go client waits for
+/// acknowledgments after sending five packets.
+const PACKETS_PER_FLUSH_MIN: usize = 4;
+/// The most packets per flush. The Java client's window is 80 packets.
+const PACKETS_PER_FLUSH_MAX: usize = 32;
 
 /// Builds the frames for one block.
 pub(crate) struct Framer {
@@ -30,6 +30,8 @@ pub(crate) struct Framer {
     next_sequence: u64,
     /// Number of packets received since the last flush.
     unflushed: usize,
+    /// The most packets that the client has had unacknowledged. Its window is at least this large.
+    window: usize,
     pub(crate) ack_tracker: AckTracker,
 }
 
@@ -40,6 +42,7 @@ impl Framer {
             frames: VecDeque::new(),
             next_sequence: 0,
             unflushed: 0,
+            window: 0,
             ack_tracker: AckTracker::default(),
         }
     }
@@ -64,7 +67,9 @@ impl Framer {
             }
         }
         let sync = if header.sync_block() { FLAG_HSYNC } else { 0 };
-        let expects_more = packet.data.len() >= FULL_PACKET && self.unflushed < PACKETS_PER_FLUSH;
+        self.window = self.window.max(self.ack_tracker.packets());
+        let batch = (self.window / 2).clamp(PACKETS_PER_FLUSH_MIN, PACKETS_PER_FLUSH_MAX);
+        let expects_more = has_next_packet || packet.data.len() >= FULL_PACKET;
         if header.last_packet_in_block {
             self.push(
                 FrameKind::Finish,
@@ -73,10 +78,7 @@ impl Framer {
                 Vec::new(),
             );
             self.flush(sync);
-        } else if sync != 0
-            || self.unflushed >= PACKETS_PER_FLUSH_MAX
-            || !(has_next_packet || expects_more)
-        {
+        } else if sync != 0 || self.unflushed >= batch || !expects_more {
             self.flush(sync);
         }
         Ok(())

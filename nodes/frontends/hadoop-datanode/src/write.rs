@@ -9,7 +9,7 @@ use crate::status::Failure;
 use crate::target::{forget, link, targets_of};
 use bytes::{Bytes, BytesMut};
 use hadal_datanode::{AckSink, FrameSource, LocalShard, PipelineError};
-use hadal_env::{Sockets, TcpStream, within};
+use hadal_env::{Sockets, TcpStream, when_woken, within};
 use hadal_hadoop::hdfs::parse_storage;
 use hadal_hadoop::transfer::{
     BlockConstructionStage, BlockOpResponseProto, DataChecksum, OpWriteBlockProto,
@@ -77,10 +77,11 @@ pub(crate) async fn write_block<E: Sockets>(
         PacketSource { pipeline, input },
         &mut acks
     ));
+    let watchdog = pin!(pipeline.watchdog(&header));
     let failure = tokio::select! {
         biased;
         () = &mut receiving => return Ok(()),
-        failure = pipeline.watchdog(&header) => failure,
+        failure = when_woken(watchdog) => failure,
     };
     // Notify the client right away so that it can start recovery while the receiver is still
     // closing the replica.
