@@ -7,7 +7,8 @@ use super::socket::{Receiver, Sender, respond};
 use super::table::{ConnectionTable, SharedEndpoint};
 use quinn::AsyncTimer;
 use quinn_proto::{
-    ConnectionError, ConnectionHandle, DatagramEvent, TransportError, TransportErrorCode,
+    ConnectionError, ConnectionEvent, ConnectionHandle, DatagramEvent, TransportError,
+    TransportErrorCode,
 };
 use std::collections::BTreeSet;
 use std::future::poll_fn;
@@ -38,6 +39,8 @@ const HANDSHAKE_COST_BYTES: usize = 16 << 10;
 struct Task {
     endpoint: Arc<SharedEndpoint>,
     receiver: Receiver,
+    /// Consecutive datagrams for one connection, which are delivered together.
+    events: Vec<ConnectionEvent>,
     sender: Sender,
     timers: BTreeSet<(Instant, ConnectionHandle)>,
     /// The runtime timer and its deadline.
@@ -51,6 +54,7 @@ pub(super) fn run(endpoint: &Arc<SharedEndpoint>) -> impl Future<Output = ()> + 
         endpoint: Arc::clone(endpoint),
         receiver: Receiver::new(Arc::clone(&endpoint.socket)),
         sender: Sender::new(Arc::clone(&endpoint.socket)),
+        events: Vec::new(),
         timers: BTreeSet::new(),
         alarm: None,
     };
@@ -111,7 +115,7 @@ impl Task {
     ) -> Poll<io::Result<usize>> {
         let endpoint = &*self.endpoint;
         let (mut now, mut response) = (None, Vec::new());
-        let mut handshakes = 0;
+        let (events, mut current, mut handshakes) = (&mut self.events, None, 0);
         let received = self.receiver.poll_receive(cx, |meta, ecn, datagram| {
             let now = *now.get_or_insert_with(|| endpoint.runtime.now());
             response.clear();
@@ -120,17 +124,10 @@ impl Task {
                 .handle(now, meta.addr, meta.dst_ip, ecn, datagram, &mut response)
             {
                 Some(DatagramEvent::ConnectionEvent(handle, event)) => {
-                    let connection = &table.connections[&handle];
-                    let state = &mut *connection.lock();
-                    handshakes += usize::from(state.proto.is_handshaking());
-                    // Do not pass events to a drained connection. The endpoint has already been
-                    // told to remove it, so if a malformed packet revived it, its timer would
-                    // outlive its table entry.
-                    if !state.proto.is_drained() {
-                        state.proto.handle_event(event);
+                    if let Some(previous) = current.replace(handle).filter(|it| *it != handle) {
+                        handshakes += deliver(&table.connections[&previous], events);
                     }
-                    connection.dispatch_events(state);
-                    connection.schedule(state);
+                    events.push(event);
                 }
                 Some(DatagramEvent::NewConnection(attempt)) if table.is_closed => {
                     table.refuse(attempt, &*endpoint.socket);
@@ -145,6 +142,9 @@ impl Task {
                 None => {}
             }
         });
+        if let Some(handle) = current {
+            handshakes += deliver(&table.connections[&handle], events);
+        }
         received.map_ok(|bytes| bytes + handshakes * HANDSHAKE_COST_BYTES)
     }
 
@@ -273,6 +273,23 @@ impl Task {
         }
         alarm.as_mut().poll(cx).map(|()| self.alarm = None)
     }
+}
+
+/// Passes datagrams to their connection. Returns how many of them belong to a handshake.
+fn deliver(connection: &SharedConnection, events: &mut Vec<ConnectionEvent>) -> usize {
+    let state = &mut *connection.lock();
+    let mut handshakes = 0;
+    for event in events.drain(..) {
+        handshakes += usize::from(state.proto.is_handshaking());
+        // Do not pass events to a drained connection. The endpoint has already been told to remove
+        // it, so if a malformed packet revived it, its timer would outlive its table entry.
+        if !state.proto.is_drained() {
+            state.proto.handle_event(event);
+        }
+    }
+    connection.dispatch_events(state);
+    connection.schedule(state);
+    handshakes
 }
 
 impl Drop for Task {
