@@ -10,6 +10,7 @@
 //! 4. Writing ends with [`Event::Fenced`], [`Event::QuorumFailed`], [`Writer::resign`], or
 //!    [`Writer::finish`] followed by [`Event::Finished`].
 
+mod batching;
 mod claim;
 mod config;
 mod learner;
@@ -18,6 +19,7 @@ mod log;
 mod output;
 mod window;
 
+pub use batching::{Batching, Hold};
 pub use config::{BATCHES_MAX, WriterConfig};
 pub use output::{AppendError, ClaimError, EditBatch, Event, Jn, Lag, Output, RequestId, StreamId};
 

@@ -83,7 +83,7 @@ impl JournalKeeper {
             {
                 journal.update(|writer| writer.handle_timeout(now));
             }
-            journal.send_edits(now);
+            let held_until = journal.send_edits(now);
             while let Some(output) = journal.next_output() {
                 execute(&keeper, output);
             }
@@ -92,7 +92,7 @@ impl JournalKeeper {
                 journal.events_waiting(),
                 EVENTS_MAX,
             );
-            let latest = now.after_ms(SLEEP_MS);
+            let latest = held_until.unwrap_or(now.after_ms(SLEEP_MS));
             let due = journal.read(Writer::poll_timeout).unwrap_or(latest);
             next_turn(&env, due.min(latest), journal.keeper.changed(mark)).await;
         }

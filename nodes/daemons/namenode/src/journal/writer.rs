@@ -10,9 +10,10 @@ use crate::calls::responses::CompletedCall;
 use bytes::Bytes;
 use hadal_env::Notify;
 use hadal_proto::qjournal::{BatchHead, LogDigest};
-use hadal_qjournal::writer::{AppendError, EditBatch, Event, Output, Writer};
+use hadal_qjournal::writer::{AppendError, Batching, EditBatch, Event, Output, Writer};
 use hadal_types::{Epoch, Tick, TraceContext, TxId};
 use std::collections::VecDeque;
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use store_journal::{BATCH_BYTES_MAX, Batch, RECORD_HEAD_LEN};
 
@@ -28,8 +29,9 @@ struct WriterState {
     writer: Writer,
     /// Encoded edits that are waiting for an in-flight batch slot.
     edits: VecDeque<(TxId, Bytes)>,
-    /// The last txid of each batch in flight.
-    in_flight: VecDeque<TxId>,
+    /// The last txid of each batch in flight, and its number of edits.
+    in_flight: VecDeque<(TxId, usize)>,
+    batching: Batching,
     batches_max: usize,
     /// The journal's running digest after the last framed edit.
     digest: LogDigest,
@@ -46,6 +48,8 @@ struct WriterState {
 struct NamespaceQueues {
     /// Submitted groups of encoded edits, each with its first txid.
     edits: Mutex<Vec<(TxId, Vec<Bytes>)>>,
+    /// While a batch is held back, the txid after the edit that fills it. Otherwise 0.
+    batch_end: AtomicU64,
     inbox: Mutex<Inbox>,
     /// The trace context of each recent traced call, with the txid of the call's last edit, in txid
     /// order.
@@ -92,6 +96,7 @@ impl SharedWriter {
                 writer,
                 edits: VecDeque::new(),
                 in_flight: VecDeque::new(),
+                batching: Batching::default(),
                 batches_max,
                 digest: LogDigest::default(),
                 committed_digest: LogDigest::default(),
@@ -169,8 +174,11 @@ impl SharedWriter {
 
     /// Submits edits, starting at txid `first`.
     pub(crate) fn append(&self, first: TxId, records: Vec<Bytes>) {
+        let end = first.0 + records.len() as u64;
         lock(&self.front.edits).push((first, records));
-        self.keeper.notify();
+        if end >= self.front.batch_end.load(SeqCst) {
+            self.keeper.notify();
+        }
     }
 
     /// Associates an edit with a trace, so that the JournalNodes' spans for the edit appear in that
@@ -192,20 +200,31 @@ impl SharedWriter {
     }
 
     /// Sends waiting edits, up to the limit on batches in flight. Edits held back by that limit
-    /// accumulate into larger batches (group commit).
-    pub(crate) fn send_edits(&self, now: Tick) {
+    /// accumulate into larger batches. If [`Batching`] holds edits back, returns when to call again.
+    pub(crate) fn send_edits(&self, now: Tick) -> Option<Tick> {
+        self.front.batch_end.store(0, SeqCst);
         // Check first, because `change` always wakes the keeper and would make it spin.
-        let can_send = {
-            let mut state = self.lock();
+        {
+            let state = &mut *self.lock();
             state.enqueue_submitted(&self.front);
-            let has_room = state.in_flight.len() < state.batches_max;
-            has_room && !state.edits.is_empty() && state.writer.can_append()
-        };
-        if can_send {
-            self.change(|state| {
-                while state.in_flight.len() < state.batches_max && state.send_batch(now) {}
-            });
+            let (first, _) = state.edits.front()?;
+            if state.in_flight.len() >= state.batches_max || !state.writer.can_append() {
+                return None;
+            }
+            let in_flight = state.in_flight.iter().map(|(_, edits)| edits).sum();
+            if let Some(hold) = state.batching.hold(now, state.edits.len(), in_flight) {
+                self.front
+                    .batch_end
+                    .store(first.0 + hold.edits as u64, SeqCst);
+                return Some(hold.until);
+            }
         }
+        self.change(
+            |state| {
+                while state.in_flight.len() < state.batches_max && state.send_batch(now) {}
+            },
+        );
+        None
     }
 
     /// Sends all submitted edits, then rolls the current segment.
@@ -294,7 +313,7 @@ impl WriterState {
             },
         );
         match appended {
-            Ok(()) => self.in_flight.push_back(batch.last()),
+            Ok(()) => self.in_flight.push_back((batch.last(), count)),
             // The active role was lost. An event notifies the role loop, and the namespace has its
             // own copy of these edits.
             Err(AppendError::NotWriting) => return false,
@@ -313,7 +332,7 @@ impl WriterState {
                     while self
                         .in_flight
                         .front()
-                        .is_some_and(|last| *last <= mark.txid)
+                        .is_some_and(|(last, _)| *last <= mark.txid)
                     {
                         self.in_flight.pop_front();
                     }
