@@ -95,7 +95,8 @@ impl<D: Disk> Body<D> {
         if let (Access::Cached, Some(writeback), Some(handles)) =
             (self.access, &self.writeback, &self.handles)
         {
-            writeback.advance(file, &handles.data).await;
+            writeback.advance(file, &handles.data);
+            writeback.wait_for_run().await;
         }
     }
 

@@ -17,6 +17,9 @@ pub(crate) const SHORT_RUN: u64 = if cfg!(test) { 32 << 10 } else { 4 << 20 };
 pub(crate) const LONG_RUN: u64 = 4 * SHORT_RUN;
 /// How many bytes a writer may be ahead of a rotational disk. This bounds the time to close.
 pub(crate) const BACKLOG_MAX: u64 = 2 * LONG_RUN;
+/// Beyond this many bulk writers, runs and backlogs shrink. A write can wait for one run of every
+/// other writer, and a close for four, so hundreds of writers would otherwise time out.
+const LONG_RUN_WRITERS: u64 = 32;
 /// The longest that a close waits for others, which is about what two batches cost the disk.
 const LINGER_MS: u64 = 50;
 
@@ -53,18 +56,24 @@ struct Progress {
     done: Cell<u64>,
     /// The offset up to which it should be.
     target: Cell<u64>,
+    /// The most bytes to write in one turn.
+    run_max: Cell<u64>,
     is_running: Cell<bool>,
     changed: Notify,
 }
 
 impl Progress {
+    fn backlog(&self) -> u64 {
+        self.target.get().saturating_sub(self.done.get())
+    }
+
     /// Writes one run per turn, up to the target.
     async fn catch_up<D: Disk>(
         &self,
         volume: &Volume<D>,
         data: &D::File,
     ) -> Result<(), StoreError> {
-        let next_run = || self.done.get()..self.target.get().min(self.done.get() + LONG_RUN);
+        let next_run = || self.done.get()..self.done.get() + self.backlog().min(self.run_max.get());
         while !next_run().is_empty() {
             let run = next_run();
             let _turn = volume.shared.write_queue.turn(run.end - run.start).await;
@@ -87,6 +96,7 @@ impl Writeback {
         let register = || (shared.write_queue.register(), Box::new(scheduler) as _);
         let progress = Progress {
             done: Cell::new(durable),
+            run_max: Cell::new(LONG_RUN),
             ..Progress::default()
         };
         Self {
@@ -103,9 +113,8 @@ impl Writeback {
         }
     }
 
-    /// Starts writing back the complete runs in `data`, which is the data file of `file`. Waits only
-    /// while more than [`BACKLOG_MAX`] bytes are queued.
-    pub(crate) async fn advance<D: Disk>(&self, file: &ReplicaFile<D>, data: &Rc<D::File>) {
+    /// Starts writing back the complete runs in `data`, which is the data file of `file`.
+    pub(crate) fn advance<D: Disk>(&self, file: &ReplicaFile<D>, data: &Rc<D::File>) {
         let (progress, length) = (&self.progress, file.in_place.get());
         let end = length / SHORT_RUN * SHORT_RUN;
         if end <= progress.done.get() {
@@ -114,10 +123,13 @@ impl Writeback {
         let Some((writer, scheduler)) = &self.queued else {
             return data.start_writeback(progress.done.replace(end)..end);
         };
-        let run = if writer.stream() { SHORT_RUN } else { LONG_RUN };
+        let writers = writer.stream();
+        let crowding = writers.div_ceil(LONG_RUN_WRITERS).next_power_of_two();
+        let run_max = (LONG_RUN / crowding).max(SHORT_RUN);
+        let run = if writers == 1 { SHORT_RUN } else { run_max };
+        progress.run_max.set(run_max);
         progress.target.set(length / run * run);
-        let backlog = || progress.target.get().saturating_sub(progress.done.get());
-        if backlog() > 0 && !progress.is_running.replace(true) {
+        if progress.backlog() > 0 && !progress.is_running.replace(true) {
             let (progress, volume, data) = (progress.clone(), file.volume.clone(), data.clone());
             // A task of its own, because a writer that waits for its client must not hold a turn.
             scheduler.detach(Box::pin(async move {
@@ -128,10 +140,20 @@ impl Writeback {
                 progress.changed.notify();
             }));
         }
-        progress
-            .changed
-            .until(|| backlog() <= BACKLOG_MAX || !progress.is_running.get())
-            .await;
+    }
+
+    /// Whether the writer should call [`Self::wait_for_run`] before it writes more.
+    pub(crate) fn is_behind(&self) -> bool {
+        let progress = &self.progress;
+        let backlog_max = BACKLOG_MAX / LONG_RUN * progress.run_max.get();
+        progress.is_running.get() && progress.backlog() > backlog_max
+    }
+
+    /// Waits for at most one run, even if the allowed backlog has just shrunk by several.
+    pub(crate) async fn wait_for_run(&self) {
+        let (progress, done) = (&self.progress, self.progress.done.get());
+        let may_continue = || progress.done.get() > done || !self.is_behind();
+        progress.changed.until(may_continue).await;
     }
 
     /// Prepares the sync of a complete replica on a rotational volume. The caller must still sync

@@ -118,12 +118,12 @@ impl QueuedWriter {
         }
     }
 
-    /// Marks this as a bulk writer, and returns whether it is the volume's only one.
-    pub(crate) fn stream(&self) -> bool {
+    /// Marks this as a bulk writer, and returns how many the volume has.
+    pub(crate) fn stream(&self) -> u64 {
         self.stay_open();
         self.queue.with(|state| {
             state.streaming.insert(self.ticket);
-            state.streaming.len() == 1
+            state.streaming.len() as u64
         })
     }
 
