@@ -86,18 +86,29 @@ impl<D: Disk> Body<D> {
         self.group += 1;
         self.fill = 0;
         self.checksums.clear();
-        self.write_behind(&file).await;
-        Ok(())
+        self.write_behind(replica, &file).await
     }
 
     /// Lets writeback follow the cached writes that have completed.
-    async fn write_behind(&self, file: &ReplicaFile<D>) {
+    async fn write_behind(
+        &mut self,
+        replica: &Replica<D>,
+        file: &ReplicaFile<D>,
+    ) -> Result<(), StoreError> {
         if let (Access::Cached, Some(writeback), Some(handles)) =
             (self.access, &self.writeback, &self.handles)
         {
             writeback.advance(file, &handles.data);
-            writeback.wait_for_run().await;
         }
+        if self.writeback.as_ref().is_some_and(|it| it.is_behind()) {
+            // The wait can take seconds, and the shard's other disks need the buffers.
+            self.drain(replica).await?;
+            self.spare = None;
+            if let Some(writeback) = &self.writeback {
+                writeback.wait_for_run().await;
+            }
+        }
+        Ok(())
     }
 
     /// Starts writing the current group's head (its checksums), along with any units before `end`
