@@ -276,6 +276,10 @@ impl File for ShardFile {
         let total: usize = writes.iter().map(|write| write.range.len()).sum();
         match Descriptor::write(buf, chain).await {
             (Ok(bytes), buf) if bytes == total => (Ok(()), buf),
+            // A failing device must be noticed, even if a second attempt would succeed.
+            (Err(source), buf) if source.raw_os_error() == Some(libc::EIO) => {
+                (Err(writes[0].file.error(DiskOp::Write, source)), buf)
+            }
             // Repeating the writes completes a short one, and shows which file an error is about.
             (_, buf) => Box::pin(write_each(buf, writes)).await,
         }
@@ -298,22 +302,24 @@ impl File for ShardFile {
     }
 
     fn prefetch(&self, range: Range<u64>, when: Prefetch) -> LocalBoxFuture<'static, ()> {
-        let workers = match when {
-            Prefetch::Now => &self.workers.reads,
-            Prefetch::InTurn => &self.workers.turns,
-        };
+        let disk = self.workers;
+        let takes_turn = when == Prefetch::InTurn && !disk.is_turn_stuck();
+        let workers = if takes_turn { &disk.turns } else { &disk.reads };
         let (tx, submitted) = tokio::sync::oneshot::channel::<()>();
         let file = self.file.share();
         workers.spawn(move || {
             if tx.is_closed() || range.is_empty() {
                 return;
             }
-            page_cache::prefetch(&file, range.clone());
-            drop(tx);
-            if when == Prefetch::InTurn {
+            if !takes_turn {
+                return page_cache::prefetch(&file, range);
+            }
+            disk.time_turn(|| {
+                page_cache::prefetch(&file, range.clone());
+                drop(tx);
                 // The turn lasts until its last page has arrived.
                 let _ = file.read_at(&mut [0], range.end - 1);
-            }
+            });
         });
         Box::pin(submitted.map(|_| ()))
     }

@@ -7,7 +7,7 @@
 use crate::workers::{reading, writing};
 use crate::{Cores, IoBackend, ring};
 use futures_util::future::LocalBoxFuture;
-use std::os::fd::{AsRawFd, BorrowedFd};
+use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::sync::LazyLock;
@@ -89,7 +89,12 @@ pub(crate) async fn open(
                 .await?;
             // SAFETY: `file` keeps the descriptor open. It has no way to give it up.
             let fd = unsafe { BorrowedFd::borrow_raw(file.as_raw_fd()) };
-            Ok(fd.try_clone_to_owned()?.into())
+            // The file may have been created, so running out of descriptors must not fail the call.
+            let owned = fd.try_clone_to_owned().unwrap_or_else(|_| {
+                // SAFETY: `file` is leaked, so it never closes the descriptor.
+                unsafe { OwnedFd::from_raw_fd(std::mem::ManuallyDrop::new(file).as_raw_fd()) }
+            });
+            Ok(owned.into())
         };
         return ring.run(open).await;
     }

@@ -6,12 +6,16 @@ use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, LazyLock, Mutex, PoisonError, RwLock};
+use std::time::{Duration, Instant};
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinHandle;
 
 /// The maximum number of threads in a pool, which all shards share. Threads start on demand, and exit
 /// when idle.
 const THREADS_MAX: usize = 64;
+
+/// After this long, a turn may be stuck on a bad sector, and readers stop queuing behind it.
+const TURN_MAX: Duration = Duration::from_secs(2);
 
 static DISKS: RwLock<Vec<(PathBuf, &DiskWorkers)>> = RwLock::new(Vec::new());
 static OTHER: LazyLock<DiskWorkers> = LazyLock::new(|| DiskWorkers::new("disk"));
@@ -63,6 +67,7 @@ pub(crate) struct DiskWorkers {
     pub(crate) writes: Workers,
     /// A single thread, whose queue orders [`hadal_env::Prefetch::InTurn`].
     pub(crate) turns: Workers,
+    turn_started: Mutex<Option<Instant>>,
     is_remote: AtomicBool,
     is_isolated: AtomicBool,
 }
@@ -73,9 +78,31 @@ impl DiskWorkers {
             reads: Workers::new(format!("{name} read"), THREADS_MAX),
             writes: Workers::new(format!("{name} write"), THREADS_MAX),
             turns: Workers::new(format!("{name} prefetch"), 1),
+            turn_started: Mutex::new(None),
             is_remote: AtomicBool::new(false),
             is_isolated: AtomicBool::new(false),
         }
+    }
+
+    /// Runs a turn where [`Self::is_turn_stuck`] can see it.
+    pub(crate) fn time_turn(&self, turn: impl FnOnce()) {
+        let set = |started| {
+            *self
+                .turn_started
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner) = started
+        };
+        set(Some(Instant::now()));
+        turn();
+        set(None);
+    }
+
+    pub(crate) fn is_turn_stuck(&self) -> bool {
+        let started = self
+            .turn_started
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        started.is_some_and(|it| it.elapsed() > TURN_MAX)
     }
 
     /// Whether any system call can wait for a server, even `open` of a cached path or `fstat`.

@@ -41,7 +41,8 @@ pub(super) fn respond(socket: &dyn AsyncUdpSocket, transmit: &Transmit, buffer: 
 /// The sending half of a socket. All connections build their batches in its single buffer.
 pub(super) struct Sender {
     socket: Arc<dyn AsyncUdpSocket>,
-    poller: Pin<Box<dyn UdpPoller>>,
+    /// Present only while the socket is full, because watching it can cost a wakeup per datagram.
+    poller: Option<Pin<Box<dyn UdpPoller>>>,
     buffer: Vec<u8>,
     /// Describes the batch in `buffer`. `None` once the socket has accepted the batch.
     unsent: Option<Transmit>,
@@ -50,7 +51,7 @@ pub(super) struct Sender {
 impl Sender {
     pub(super) fn new(socket: Arc<dyn AsyncUdpSocket>) -> Self {
         Self {
-            poller: Arc::clone(&socket).create_io_poller(),
+            poller: None,
             socket,
             buffer: Vec::new(),
             unsent: None,
@@ -79,10 +80,13 @@ impl Sender {
         while let Some(transmit) = &self.unsent {
             match try_send(&*self.socket, transmit, &self.buffer) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    ready!(self.poller.as_mut().poll_writable(cx))?;
+                    let poller = self
+                        .poller
+                        .get_or_insert_with(|| Arc::clone(&self.socket).create_io_poller());
+                    ready!(poller.as_mut().poll_writable(cx))?;
                 }
                 outcome => {
-                    self.unsent = None;
+                    (self.unsent, self.poller) = (None, None);
                     outcome?;
                 }
             }

@@ -185,7 +185,7 @@ impl<D: Disk> Body<D> {
         first
     }
 
-    /// Starts a write. The write is polled once here, so that it reaches the kernel immediately
+    /// Starts a write. The write is polled once here, so that it reaches the kernel in this turn
     /// instead of at the next wait.
     pub(crate) async fn submit(
         &mut self,
