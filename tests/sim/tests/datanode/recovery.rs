@@ -360,3 +360,28 @@ fn truncation_does_not_rewrite_settled_data() {
     }
     assert!(has_read_old_version);
 }
+
+/// A node keeps forwarding while its disk is busy, so the next node shows bytes that this one has only
+/// queued. They must not vanish if the block is then recovered.
+#[test]
+fn recovery_keeps_bytes_that_were_forwarded_during_a_slow_sync() {
+    let scene = Scene::ready(&Plan::new(2));
+    let data = content(5, 20_000);
+    let writer = scene.begin(block(ID, 1, 0), &[0, 1], &data[..100], FrameKind::Sync);
+    scene.world.disk_of(scene.nodes[0]).set_slow(200);
+    let (writer, _) = scene
+        .push(writer, &data[..200], 100, FrameKind::Sync)
+        .unwrap();
+    let _writer = scene.push(writer, &data, 200, FrameKind::Flush).unwrap();
+    assert!((0..100).any(|_| scene.read(1, ID).is_ok_and(|read| read == data)));
+    let length = || scene.replica(0, ID).unwrap().block.length;
+    assert_eq!(length(), 200, "the first node should still be syncing");
+    let freeze = transfer::Request::InitReplicaRecovery {
+        pool: BlockPoolId("BP-test".into()),
+        block: block(ID, 1, 0),
+        recovery_id: GenerationStamp(9),
+        source: None,
+    };
+    scene.call_as_datanode(0, freeze).unwrap();
+    assert_eq!(length(), data.len() as u64);
+}
