@@ -156,7 +156,7 @@ impl MemDisk {
         self.state().is_rotational = true;
     }
 
-    /// Sets the capacity, beyond which reservations fail.
+    /// Sets the capacity, beyond which reservations and writes fail.
     pub fn set_room(&self, bytes: u64) {
         self.state().capacity = Some(bytes);
     }

@@ -312,9 +312,18 @@ impl File for MemFile {
     async fn write_at(&self, buf: MemBuf, range: Range<usize>, at: u64) -> (Result<()>, MemBuf) {
         self.check(DiskOp::Write, &range, at as usize);
         let change = || Change::Write(at as usize, buf.0[range.clone()].to_vec());
-        let write = self.disk.apply(DiskOp::Write, &self.path, |state| {
-            state.fs.inodes[self.inode].change(change(), self.options.dsync && !state.is_halted);
-        });
+        let write = self
+            .disk
+            .operate(DiskOp::Write, &self.path, |state: &mut DiskState| {
+                let length = state.fs.inodes[self.inode].visible.len() as u64;
+                let growth = (at + range.len() as u64).saturating_sub(length);
+                if state.capacity.is_some() && growth > state.space().available {
+                    return Err(ErrorKind::StorageFull.into());
+                }
+                state.fs.inodes[self.inode]
+                    .change(change(), self.options.dsync && !state.is_halted);
+                Ok(())
+            });
         let result = write.await.inspect_err(|_| self.write_partly(change()));
         (result, buf)
     }

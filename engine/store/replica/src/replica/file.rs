@@ -346,12 +346,10 @@ impl<D: Disk> ReplicaFile<D> {
         if end <= current_len {
             return Ok(0);
         }
-        // Without preallocation, the file system places data in the order of writeback, so the head
-        // does not move between files. A log that is synced in small steps would be scattered.
-        if self.volume.shared.is_rotational()
-            && access == Access::Cached
-            && !self.name_durable.get()
-        {
+        // Preallocating, and freeing the excess on close, can wait for the device, which a cached write
+        // does not. The file system also places such data in the order of writeback, which saves seeks.
+        // But a log that is synced in small steps would be scattered.
+        if access == Access::Cached && !self.name_durable.get() {
             return Ok(self.grow(&self.data_length, end));
         }
         // The step grows with the replica, so that a small one wastes little space, and a bulk

@@ -91,7 +91,9 @@ impl<D: Disk> Meta<D> {
 
     /// Records that the newest version is at `location` and has `on_disk` bytes.
     fn move_to(&mut self, location: Location<D>, on_disk: u64) {
-        if let Location::Slot(old) = std::mem::replace(&mut self.location, location) {
+        if let Location::Slot(old) = std::mem::replace(&mut self.location, location)
+            && !matches!(&self.location, Location::Slot(new) if Rc::ptr_eq(new, &old))
+        {
             self.stale.push(old);
         }
         self.on_disk = on_disk;

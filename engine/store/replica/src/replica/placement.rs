@@ -6,13 +6,17 @@ use super::{Location, Replica};
 use crate::StoreError;
 use crate::layout::format::{FileHeader, SlotHeader, StoredState, TailRecord, encode_checksums};
 use crate::layout::geometry::{PAGE, SlotClass};
-use crate::volume::slot_lease::take_slot;
+use crate::volume::slot_lease::{SlotLease, take_slot};
 use futures_util::stream::StreamExt;
 use hadal_env::{Disk, File, WriteAt};
 use hadal_types::{GenerationStamp, ReplicaState};
 use std::ops::Range;
 use std::rc::Rc;
 use store_record::checksum::crc32c;
+
+/// On a rotational volume, a longer flush goes to the replica's own files. It most likely comes from
+/// a Hadoop client's first packets, and each slot that the replica then outgrew would cost seeks.
+const BULK_FLUSH_BYTES: u64 = 192 << 10;
 
 impl<D: Disk> Body<D> {
     // ---- dedicated files
@@ -269,8 +273,22 @@ impl<D: Disk> Body<D> {
         SlotClass::for_length(self.received(), self.geometry.bytes_per_checksum, small)
     }
 
-    /// Writes the entire replica to a free slot. The previous slot is kept until the new one is
-    /// durable.
+    /// Returns the replica's slot if finalizing it takes only a new header. This is the usual case
+    /// with Hadoop clients, which flush before they close. Only the header's first sector changes,
+    /// and the slot has never been synced, so a power failure can damage nothing that was promised.
+    fn slot_to_finalize(&self, replica: &Replica<D>) -> Option<Rc<SlotLease<D>>> {
+        let meta = replica.meta.borrow();
+        let is_current = self.flushes > 0 && !self.cut && meta.on_disk == self.received();
+        match &meta.location {
+            Location::Slot(lease) if is_current && meta.durable == 0 && meta.on_disk > 0 => {
+                Some(lease.clone())
+            }
+            _ => None,
+        }
+    }
+
+    /// Writes the entire replica to a free slot, unless [`Self::slot_to_finalize`] applies. The
+    /// previous slot is kept until the new one is durable.
     pub(crate) async fn write_slot(
         &mut self,
         replica: &Replica<D>,
@@ -280,7 +298,16 @@ impl<D: Disk> Body<D> {
     ) -> Result<(), StoreError> {
         self.drain(replica).await?;
         self.ensure_gather(replica, self.fill).await?;
-        let lease = take_slot(&replica.volume, class).await?;
+        let current = self
+            .slot_to_finalize(replica)
+            .filter(|it| state == StoredState::Finalized && it.extent.class == class);
+        let (lease, data_bytes) = match current {
+            Some(lease) => {
+                lease.is_rewritten.set(true);
+                (lease, 0)
+            }
+            None => (Rc::new(take_slot(&replica.volume, class).await?), self.fill),
+        };
         let (sequence, synced_sequence) = replica.volume.shared.begin_slot_write();
         let header = SlotHeader {
             state,
@@ -301,11 +328,11 @@ impl<D: Disk> Body<D> {
         let padded = self.front + self.fill.next_multiple_of(PAGE);
         header.encode(&mut buf.as_mut()[start..self.front]);
         buf.as_mut()[stop..padded].fill(0);
-        let lease = Rc::new(lease);
+        let end = self.front + data_bytes.next_multiple_of(PAGE);
         let (owner, offset) = (lease.clone(), lease.offset());
         let write = async move {
             let file = owner.file().await.expect("take_slot opened the file");
-            file.write_at(buf, start..padded, offset).await
+            file.write_at(buf, start..end, offset).await
         };
         self.submit(
             replica,
@@ -342,8 +369,9 @@ impl<D: Disk> Body<D> {
         {
             return Ok(());
         }
+        let is_bulk = replica.volume.shared.is_rotational() && self.received() > BULK_FLUSH_BYTES;
         match self.slot_class(replica) {
-            Some(class) if self.flushes < replica.volume.options.slot_flushes => {
+            Some(class) if !is_bulk && self.flushes < replica.volume.options.slot_flushes => {
                 self.flushes += 1;
                 self.write_slot(replica, class, StoredState::Rbw, stamp)
                     .await

@@ -20,8 +20,8 @@ pub(crate) const BACKLOG_MAX: u64 = 2 * LONG_RUN;
 /// Beyond this many bulk writers, runs and backlogs shrink. A write can wait for one run of every
 /// other writer, and a close for four, so hundreds of writers would otherwise time out.
 const LONG_RUN_WRITERS: u64 = 32;
-/// The longest that a close waits for others, which is about what two batches cost the disk.
-const LINGER_MS: u64 = 50;
+/// The longest that a close waits for others, which is about what four batches cost the disk.
+const LINGER_MS: u64 = 100;
 
 /// The part of [`Env`] that writeback needs.
 pub trait Scheduler: 'static {

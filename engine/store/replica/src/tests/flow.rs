@@ -343,7 +343,7 @@ fn space_is_reserved_used_and_released() {
 fn full_disk_fails_the_write_but_not_the_volume() {
     block_on(async {
         let disk = MemDisk::reordering();
-        disk.set_room(150 << 10);
+        disk.set_room(170 << 10);
         let (store, _) = open(&disk, small()).await;
         put(&store, 1, 1, &content(1, 3000), CreateSpec::default()).await;
         let mut writer = store

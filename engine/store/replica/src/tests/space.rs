@@ -5,7 +5,7 @@ use crate::store::upkeep::EXTENT_ROUNDS;
 
 #[test]
 fn open_replica_takes_space_in_proportion_to_its_length() {
-    block_on(async {
+    let run = async |syncs: bool| {
         let disk = MemDisk::default();
         let options = StoreOptions {
             small_bytes: 0,
@@ -21,6 +21,9 @@ fn open_replica_takes_space_in_proportion_to_its_length() {
         for end in (5_000..=data.len()).step_by(5_000) {
             send(&mut writer, &data, end - 5_000, end).await.unwrap();
             writer.flush().await.unwrap();
+            if syncs {
+                writer.sync().await.unwrap();
+            }
             let (status, end) = (&store.volumes()[0], end as u64);
             assert!(
                 status.used <= 5 * end + 40_000 && status.reserved <= 16 * end,
@@ -29,8 +32,15 @@ fn open_replica_takes_space_in_proportion_to_its_length() {
             sizes.push(status.used);
         }
         sizes.dedup();
-        assert!(sizes.len() <= 4, "too many allocations: {sizes:?}");
-    });
+        sizes
+    };
+    let sizes = block_on(run(true));
+    assert!(sizes.len() <= 5, "too many allocations: {sizes:?}");
+    let sizes = block_on(run(false));
+    assert!(
+        sizes.last() < Some(&550_000),
+        "cached writes preallocated: {sizes:?}"
+    );
 }
 
 #[test]
@@ -41,10 +51,13 @@ fn unused_extents_are_closed_and_empty_ones_removed() {
         for n in 0..40 {
             // Closing without a sync leaves the flushed version in a second slot.
             let mut writer = store.create_rbw(id(n), gs(10), chunk(512)).await.unwrap();
-            send(&mut writer, &content(n, 9_000), 0, 9_000)
+            send(&mut writer, &content(n, 9_000), 0, 8_900)
                 .await
                 .unwrap();
             writer.flush().await.unwrap();
+            send(&mut writer, &content(n, 9_000), 8_900, 9_000)
+                .await
+                .unwrap();
             writer.finish(false).await.unwrap();
         }
         let used = store.volumes()[0].used;

@@ -60,6 +60,8 @@ struct Rig {
     disk: MemDisk,
     shards: Shards,
     tasks: Tasks,
+    /// Whether writers flush before they close, as Hadoop clients do.
+    flushes: bool,
 }
 
 impl Rig {
@@ -70,6 +72,7 @@ impl Rig {
             disk,
             shards,
             tasks: Tasks::default(),
+            flushes: false,
         }
     }
 
@@ -99,7 +102,11 @@ impl Rig {
     }
 
     async fn put(&self, n: u64, length: usize) -> Result<Block, StoreError> {
-        self.write(n, length, true).await?.finish(true).await
+        let mut writer = self.write(n, length, true).await?;
+        if self.flushes {
+            writer.flush().await?;
+        }
+        writer.finish(true).await
     }
 
     /// Checks that the closed blocks survive a power failure.
@@ -218,7 +225,10 @@ fn concurrent_closes_survive_a_fault_at_any_operation() {
     let lengths = [MEDIUM, 900, MEDIUM, 800, 700, 100_000, 600, MEDIUM];
     for fault in [Fault::Crash, IO_ERROR, Fault::Full, Fault::FullFlush] {
         for k in 0.. {
-            let rig = Rig::new(rotational());
+            let rig = Rig {
+                flushes: true,
+                ..Rig::new(rotational())
+            };
             let start = rig.disk.operations();
             rig.disk.inject(k, fault);
             let puts = (1..).zip(lengths).map(|(n, length)| rig.put(n, length));
@@ -274,5 +284,34 @@ fn small_replicas_lie_in_the_order_written_across_shards() {
                     .unwrap();
             }
         }
+    });
+}
+
+#[test]
+fn close_after_a_flush_needs_no_second_slot_or_sync() {
+    for options in [small(), rotational()] {
+        let rig = Rig::new(options);
+        let store = rig.shards.store_for(1);
+        let mut writer = rig.run(rig.write(1, 1000, true)).unwrap();
+        rig.run(writer.flush()).unwrap();
+        let before = rig.disk.operations();
+        let closed = rig.run(writer.finish(true)).unwrap();
+        assert_eq!(rig.disk.operations() - before, 2, "a header and a sync");
+        assert_eq!(rig.run(read_all(store, 1)), Ok(content(1, 1000)));
+        rig.check_durable(&[closed], 0);
+    }
+}
+
+#[test]
+fn early_flushes_of_a_bulk_writer_use_no_slot() {
+    let rig = Rig::new(StoreOptions {
+        rotational: Some(true),
+        ..StoreOptions::default()
+    });
+    rig.run(async {
+        let mut writer = rig.write(1, 4 * (63 << 10), true).await.unwrap();
+        writer.flush().await.unwrap();
+        let replica = rig.shards.store_for(1).find(id(1)).unwrap();
+        assert!(matches!(replica.meta.borrow().location, Location::File(_)));
     });
 }

@@ -150,6 +150,8 @@ pub(crate) struct SlotLease<D: Disk> {
     /// Set before the header is freed or marked as trash. Readers see the new header at once, while
     /// the replica stays in the map until the change is durable.
     pub(crate) is_vacated: Cell<bool>,
+    /// Set before the header is rewritten to finalize the replica in this slot.
+    pub(crate) is_rewritten: Cell<bool>,
     /// The sequence number in the slot's header, if startup found the slot torn. A slot is torn if
     /// its header claims more bytes than can be verified.
     pub(crate) overstated: Option<u64>,
@@ -185,6 +187,7 @@ impl<D: Disk> SlotLease<D> {
             slot,
             detached: Cell::new(false),
             is_vacated: Cell::new(false),
+            is_rewritten: Cell::new(false),
             overstated,
         }
     }

@@ -10,7 +10,7 @@ use crate::volume::slot_lease::SlotLease;
 use crate::volume::trashed::Trashed;
 use crate::{ReadPart, StoreError};
 use hadal_env::{Disk, File, Prefetch};
-use hadal_types::TxId;
+use hadal_types::{ReplicaState, TxId};
 use std::rc::Rc;
 
 /// The maximum gap, in bytes, between a slot's header and the requested data that a single read may
@@ -28,10 +28,17 @@ pub(super) async fn read_unlocked<D: Disk>(
     position: u64,
     end: u64,
 ) -> Result<ReadPart, StoreError> {
-    match read(&replica, &lease, position, end).await {
+    let was_open = replica.state() != ReplicaState::Finalized;
+    let mut result = read(&replica, &lease, position, end).await;
+    // The page cache can show a header that is half rewritten.
+    let may_be_torn = was_open && lease.is_rewritten.get();
+    if may_be_torn && matches!(result, Err(StoreError::Corrupt { .. })) {
+        result = Box::pin(read(&replica, &lease, position, end)).await;
+    }
+    match result {
         // This is not corruption. The replica was deleted or moved, and its slot was freed before
         // the read.
-        Err(StoreError::Corrupt { .. }) if !slot_holds_replica(&replica, &lease) => {
+        Err(StoreError::Corrupt { .. }) if may_be_torn || !slot_holds_replica(&replica, &lease) => {
             Err(truncated_error(&replica, position, end))
         }
         read => read,
