@@ -2,7 +2,7 @@
 
 use super::body::{Body, WriteKind};
 use super::file::{Access, ReplicaFile, TailRef};
-use super::{Location, Replica};
+use super::{Location, Replica, names};
 use crate::StoreError;
 use crate::layout::format::{FileHeader, SlotHeader, StoredState, TailRecord, encode_checksums};
 use crate::layout::geometry::{PAGE, SlotClass};
@@ -52,6 +52,22 @@ impl<D: Disk> Body<D> {
         self.file = Some(file.clone());
         self.handles = Some(handles);
         Ok(file)
+    }
+
+    /// Cleans up after a failed write, whose error the caller reports. If the data never reached the
+    /// replica's new files, nothing else refers to them, so they are removed.
+    pub(crate) async fn abandon(&mut self, replica: &Replica<D>) {
+        // In-flight writes own buffers, so wait for them to finish.
+        let _ = self.drain(replica).await;
+        let volume = &replica.volume;
+        let has_moved = matches!(replica.meta.borrow().location, Location::File(_));
+        if let Some(file) = self.file.take_if(|_| !has_moved && volume.alive().is_ok()) {
+            self.broken = true;
+            if names::remove(volume, &file.path).await.is_ok() {
+                volume.shared.free_bytes(file.bytes());
+                let _ = volume.sync_replicas_dir().await;
+            }
+        }
     }
 
     /// Starts writing a header.

@@ -405,7 +405,7 @@ impl<D: Disk> ReplicaStore<D> {
         {
             // If the disk is full, the replica joins the recovery with only the data that is
             // already on disk.
-            let _ = body.drain(&replica).await;
+            body.abandon(&replica).await;
             replica.volume.alive()?;
             if !matches!(error, StoreError::OutOfSpace { .. }) {
                 return Err(error);

@@ -52,8 +52,7 @@ impl<D: Disk> ReplicaWriter<D> {
     /// deletion has stopped it.
     #[must_use]
     pub fn is_current(&self) -> bool {
-        let meta = self.replica.meta.borrow();
-        !meta.gone && meta.writer == self.token
+        self.visibility().is_current()
     }
 
     /// Returns the replica's current metadata.
@@ -208,6 +207,15 @@ pub struct Visibility<D: Disk> {
 }
 
 impl<D: Disk> Visibility<D> {
+    /// See [`ReplicaWriter::is_current`].
+    #[must_use]
+    pub fn is_current(&self) -> bool {
+        self.replica.upgrade().is_some_and(|replica| {
+            let meta = replica.meta.borrow();
+            !meta.gone && meta.writer == self.token
+        })
+    }
+
     /// See [`ReplicaWriter::set_visible_length`].
     pub fn extend_to(&self, length: u64) {
         let Some(replica) = self.replica.upgrade() else {
@@ -227,8 +235,7 @@ pub(crate) type BodyGuard<'a, D> = MutexGuard<'a, Option<Box<Body<D>>>>;
 /// as flushed.
 pub(crate) async fn abandon_writer<D: Disk>(replica: &Replica<D>, guard: &mut BodyGuard<'_, D>) {
     if let Some(body) = guard.as_mut() {
-        // In-flight writes own buffers, so wait for them to finish. Their results do not matter.
-        let _ = body.drain(replica).await;
+        body.abandon(replica).await;
     }
     **guard = None;
     let mut meta = replica.meta.borrow_mut();

@@ -92,3 +92,33 @@ fn unused_extents_are_closed_and_empty_ones_removed() {
         assert!(store.find(id(0)).unwrap().volume.extents().len() <= 4);
     });
 }
+
+#[test]
+fn full_disk_during_the_move_to_own_files_leaves_nothing_behind() {
+    block_on(async {
+        for (k, recovers) in (0..14).flat_map(|k| [(k, false), (k, true)]) {
+            let disk = MemDisk::default();
+            let (store, _) = open(&disk, small()).await;
+            let mut writer = store.create_rbw(id(1), gs(1), chunk(512)).await.unwrap();
+            send(&mut writer, &content(1, 1_000), 0, 1_000)
+                .await
+                .unwrap();
+            writer.flush().await.unwrap();
+            disk.inject(k, Fault::Full);
+            let sent = send(&mut writer, &content(1, 100_000), 1_000, 100_000).await;
+            if sent.is_ok() && writer.flush().await.is_ok() {
+                continue;
+            }
+            if recovers {
+                store.init_recovery(id(1), gs(1), gs(2)).await.unwrap();
+            } else {
+                drop(writer.keep_for_recovery().await);
+            }
+            store
+                .collect(store.delete(id(1), gs(1)).await.unwrap())
+                .await
+                .unwrap();
+            assert_eq!(store.volumes()[0].used, 0, "{k}");
+        }
+    });
+}

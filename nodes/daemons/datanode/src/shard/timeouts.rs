@@ -23,7 +23,7 @@ impl<E: Env> Shard<E> {
         (self.config.stream_timeout_ms / 2).max(1)
     }
 
-    /// Returns how long to wait for a stream's backlog to be stored. This is less than the difference
+    /// Returns how long a failed stream may take to store its backlog. This is less than the difference
     /// between the ack timeouts of neighboring nodes, so that the right node gets the blame.
     pub(crate) fn drain_timeout_ms(&self) -> u64 {
         self.config.stream_timeout_ms / 24

@@ -252,7 +252,7 @@ pub(crate) async fn freeze_replica<E: Env>(
     let init = async move {
         copy_up(&owner, block.id).await?;
         let _paused = owner
-            .within(owner.drain_timeout_ms(), owner.backlogs.drain(block.id))
+            .within(owner.work_timeout_ms(), owner.backlogs.drain(block.id))
             .await;
         let is_loading = owner.common.loading_volumes.get() > 0;
         let found = store.init_recovery(block.id, block.generation_stamp, recovery_id);

@@ -125,6 +125,11 @@ impl<'a, E: Env> Stages<'a, E> {
             self.backlog
                 .until(|queue| queue.may_forward(head.kind))
                 .await;
+            if !self.visibility.is_current() {
+                return Err(failed_here(StoreError::Fenced {
+                    id: self.header.block.id,
+                }));
+            }
             let (arrived, length) = (env.now(), self.backlog.queue().length());
             let work = self
                 .receiver

@@ -37,7 +37,7 @@ use std::sync::Arc;
 pub(crate) enum Location<D: Disk> {
     /// Only in memory. This is a small open replica that has never been flushed.
     Memory,
-    /// In a slot, which is immutable once written.
+    /// In a slot, whose data is immutable once written.
     Slot(Rc<SlotLease<D>>),
     /// In the replica's own files.
     File(Rc<ReplicaFile<D>>),
