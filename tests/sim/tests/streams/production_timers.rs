@@ -94,8 +94,9 @@ fn thousands_of_small_blocks_are_restored_within_seconds() {
         };
 
         scene.kill(scene.datanodes[0]).await;
+        // Half a second can be enough to repair a thousand blocks, so poll more often than that.
         while under_replicated().await < BLOCKS / 2 {
-            scene.wait(500).await;
+            scene.wait(50).await;
         }
         // The first transfers start within one replication check interval plus one heartbeat
         // interval, or 6 seconds in total.
