@@ -496,3 +496,31 @@ fn dropping_world_leaks_nothing() {
     drop(world);
     assert_eq!(Rc::strong_count(&token), 1);
 }
+
+/// Found by a `cluster` sweep, in which a JournalNode lost its promises file.
+#[test]
+fn record_survives_a_power_failure_although_its_creation_failed_once() {
+    use store_record::{Contents, Record};
+    for (seed, k) in (0..8).flat_map(|seed| (0..10).map(move |k| (seed, k))) {
+        let world = World::new(seed);
+        let node = idle(&world, "dn1", 1);
+        let open = || {
+            let env = world.env_of(node);
+            world.block_on(node, async move {
+                Record::open(env.disk(), "/record".as_ref()).await
+            })
+        };
+        let disk = world.disk_of(node);
+        disk.fail_op(disk.operations() + k, sim::DiskFault::Eio);
+        drop(open());
+        disk.cancel_planned_faults();
+        let (mut record, _) = open().unwrap();
+        world.block_on(node, async move { record.store(b"promise").await.unwrap() });
+        world.crash(node, Crash::Power);
+        world.restart(node);
+        assert!(
+            matches!(open().unwrap().1, Contents::Present { .. }),
+            "{seed}, {k}"
+        );
+    }
+}

@@ -200,7 +200,15 @@ impl<D: Disk> Record<D> {
             record.write_slot(&slot, other).await?;
         }
         let contents = match slot.sequence {
-            0 => Contents::Empty,
+            0 => {
+                // The directory sync may have failed when the file was created. A later sync then
+                // saves nothing unless the name is written again.
+                let temporary = path.with_added_extension("tmp");
+                disk.rename(path, &temporary).await?;
+                disk.rename(&temporary, path).await?;
+                disk.sync_dir(directory(path)).await?;
+                Contents::Empty
+            }
             sequence => Contents::Present {
                 payload: slot.payload,
                 sequence,
