@@ -732,9 +732,15 @@ choice! {
 section! {
     /// TLS certificates.
     pub struct Tls {
-        /// Directory that contains `ca.pem`, `NAME.pem`, `NAME-key.pem` and, if any certificates
-        /// have been revoked, `crl.pem`. Nodes pick up changes automatically.
+        /// Directory that contains the certificates and keys. Nodes pick up changes automatically.
         pub dir: PathBuf = "/etc/hadal/tls".into(),
+        /// The file with the trusted CA certificates, relative to `dir`. If any certificates have
+        /// been revoked, put `crl.pem` next to it.
+        pub ca_file: String = "ca.pem".into(),
+        /// The certificate file, relative to `dir`. `_NAME` stands for the node ID or for `name`.
+        pub certificate_file: String = "_NAME.pem".into(),
+        /// The private key file, in the same format as `certificate_file`.
+        pub key_file: String = "_NAME-key.pem".into(),
         /// Name of the certificate that clients use. A daemon uses the certificate named after its
         /// node ID. If empty, clients need a Kerberos ticket.
         pub name: String = "client".into(),
@@ -742,6 +748,26 @@ section! {
         /// using the certificate `name`. Setting `name` with `-D` or in the environment turns this
         /// off.
         pub prefer_ticket: bool = true,
+    }
+}
+
+impl Tls {
+    /// Returns the path of the trusted CA certificates.
+    #[must_use]
+    pub fn ca_path(&self) -> PathBuf {
+        self.dir.join(&self.ca_file)
+    }
+
+    /// Returns the path of the certificate for a node ID or user name.
+    #[must_use]
+    pub fn certificate_path(&self, name: &str) -> PathBuf {
+        self.dir.join(self.certificate_file.replace("_NAME", name))
+    }
+
+    /// Returns the path of the private key for a node ID or user name.
+    #[must_use]
+    pub fn key_path(&self, name: &str) -> PathBuf {
+        self.dir.join(self.key_file.replace("_NAME", name))
     }
 }
 

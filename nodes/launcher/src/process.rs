@@ -69,16 +69,15 @@ fn restrict_umask() {
 
 /// Loads the node's certificate. It must match this role and ID, or peers would reject it.
 pub(crate) fn identity(config: &Config, role: Role, id: &str) -> Result<Identity> {
-    let dir = &config.tls.dir;
-    let path = dir.join(format!("{id}.pem"));
-    let key = dir.join(format!("{id}-key.pem"));
-    let identity = Identity::load(&dir.join("ca.pem"), &path, &key)?;
+    let tls = &config.tls;
+    let path = tls.certificate_path(id);
+    let identity = Identity::load(&tls.ca_path(), &path, &tls.key_path(id))?;
     let holder = identity.principal();
     if holder.role != role || holder.name != id {
         bail!(
             "{} is the certificate for {holder}, but this node is {role}/{id}; issue the correct one with `hadal tls issue --role {role} --name {id} {}'",
             path.display(),
-            dir.display()
+            tls.dir.display()
         );
     }
     // Start the certificate watcher thread now. If it started after a shard had pinned the current

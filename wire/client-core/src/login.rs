@@ -61,14 +61,14 @@ fn has_run_kinit() -> bool {
     )
 }
 
-/// Loads the user's identity from `tls.dir/ca.pem`, `tls.dir/NAME.pem` and `tls.dir/NAME-key.pem`.
+/// Loads the user's identity from the certificate that `tls.name` selects.
 pub fn certificate(config: &Config) -> Result<Identity, LoginError> {
-    let (dir, name) = (&config.tls.dir, &config.tls.name);
-    let file = |suffix| dir.join(format!("{name}{suffix}.pem"));
-    Identity::load(&dir.join("ca.pem"), &file(""), &file("-key")).map_err(|error| {
+    let (tls, name) = (&config.tls, &config.tls.name);
+    let path = tls.certificate_path(name);
+    Identity::load(&tls.ca_path(), &path, &tls.key_path(name)).map_err(|error| {
         LoginError::NoCredentials(format!(
             "cannot load the client certificate (tls.dir = {}, tls.name = {name}): {error}",
-            dir.display()
+            tls.dir.display()
         ))
     })
 }

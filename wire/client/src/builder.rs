@@ -63,7 +63,8 @@ impl ClientBuilder {
     }
 
     /// Logs in with `ca.pem`, `NAME.pem` and `NAME-key.pem` in `dir`, even if the user has a
-    /// Kerberos ticket. If the files are replaced, the client reloads them within a minute.
+    /// Kerberos ticket. If the files are replaced, the client reloads them within a minute. The
+    /// settings `tls.ca_file`, `tls.certificate_file` and `tls.key_file` select other file names.
     pub fn certificate(mut self, dir: impl Into<PathBuf>, name: impl Into<String>) -> Self {
         self.certificate = Some((dir.into(), name.into()));
         self

@@ -186,10 +186,10 @@ fn check_hadal_dir(dir: &Path) -> Result<(), String> {
 
 /// A NameNode connects to the JournalNodes during its import. Each host has only its own key.
 fn check_certificates(node: &Node) -> Result<(), String> {
-    let dir = &node.config.tls.dir;
+    let tls = &node.config.tls;
     let mut keys = node.config.cluster.all_namenodes().map(|it| {
-        let file = |suffix| dir.join(format!("{}{suffix}.pem", it.id));
-        hadal_client_core::Identity::load(&dir.join("ca.pem"), &file(""), &file("-key"))
+        let path = tls.certificate_path(&it.id);
+        hadal_client_core::Identity::load(&tls.ca_path(), &path, &tls.key_path(&it.id))
     });
     match keys.next() {
         Some(Err(error)) if keys.all(|it| it.is_err()) => Err(format!(

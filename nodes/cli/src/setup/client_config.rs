@@ -73,7 +73,7 @@ pub(crate) fn run(global: &Global, console: &Console, args: &ClientConfigArgs) -
         Some(authority) => write_trust_store(dir, authority)?,
         None if !security.https => {}
         None if security.https_certificate.as_os_str().is_empty() => {
-            write_trust_store(dir, &config.tls.dir.join("ca.pem"))?;
+            write_trust_store(dir, &config.tls.ca_path())?;
         }
         None => console.remark(
             "wrote no trust store: pass --https-ca unless Java already trusts the issuer of security.https_certificate",

@@ -4,11 +4,11 @@
 use super::finding::{Finding, Verdict};
 use hadal_client_core::Identity;
 use hadal_config::Config;
+use hadal_config::config::Tls;
 use hadal_quic::identity::RENEW_DAYS;
 use hadal_types::{Principal, Role};
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
 use std::time::SystemTime;
 
 /// If a certificate expires within this many days, it is reported as an error rather than a
@@ -17,9 +17,9 @@ const URGENT_DAYS: i64 = 7;
 
 /// Checks the client certificate and all other certificates on this host.
 pub(super) fn check(config: &Config) -> Vec<Finding> {
-    let (dir, cluster) = (&config.tls.dir, &config.cluster);
-    let is_unconfigured = cluster.namenodes.is_empty() && *dir == Config::default().tls.dir;
-    if is_unconfigured && matches!(dir.join("ca.pem").try_exists(), Ok(false)) {
+    let (tls, cluster) = (&config.tls, &config.cluster);
+    let is_unconfigured = cluster.namenodes.is_empty() && tls.dir == Config::default().tls.dir;
+    if is_unconfigured && matches!(tls.ca_path().try_exists(), Ok(false)) {
         return vec![Finding::skipped(
             "certificates",
             "no cluster is configured yet",
@@ -28,13 +28,18 @@ pub(super) fn check(config: &Config) -> Vec<Finding> {
     // Maps each certificate name to the role that the configuration assigns to it.
     let mut roles: BTreeMap<String, Option<Role>> = BTreeMap::new();
     // With Kerberos, a user can log in with a ticket instead.
-    if !config.security.kerberos || dir.join(format!("{}.pem", config.tls.name)).exists() {
+    if !config.security.kerberos || tls.certificate_path(&tls.name).exists() {
         roles.insert(config.tls.name.clone(), None);
     }
+    // A fixed file name, such as `tls.crt`, would seem to be everyone's certificate.
+    let has_own_file = |name: &str| {
+        let path = tls.certificate_path(name);
+        path.exists() && (name == tls.name || path != tls.certificate_path(&tls.name))
+    };
     // If the directory is unreadable, the client certificate check reports it.
-    for (name, _) in hadal_quic::holders(dir).unwrap_or_default() {
+    for (name, _) in hadal_quic::holders(&tls.dir).unwrap_or_default() {
         // A certificate without its key is unusable here, but harmless.
-        if dir.join(format!("{name}-key.pem")).exists() {
+        if has_own_file(&name) && tls.key_path(&name).exists() {
             roles.insert(name, None);
         }
     }
@@ -43,7 +48,7 @@ pub(super) fn check(config: &Config) -> Vec<Finding> {
     let journalnodes = journalnodes.map(|it| (it, Role::Journalnode));
     for (member, role) in namenodes.chain(journalnodes) {
         // The certificate may be too corrupt to identify its holder, so look for it by file name.
-        if dir.join(format!("{}.pem", member.id)).exists() {
+        if has_own_file(&member.id) {
             roles.insert(member.id.clone(), Some(role));
         }
     }
@@ -51,18 +56,18 @@ pub(super) fn check(config: &Config) -> Vec<Finding> {
         config.security.https && config.security.https_certificate.as_os_str().is_empty();
     let roles = roles.iter();
     roles
-        .map(|(name, role)| certificate(dir, name, *role, for_https))
+        .map(|(name, role)| certificate(tls, name, *role, for_https))
         .collect()
 }
 
-fn certificate(dir: &Path, name: &str, role: Option<Role>, for_https: bool) -> Finding {
-    let path = dir.join(format!("{name}.pem"));
-    let key = dir.join(format!("{name}-key.pem"));
+fn certificate(tls: &Tls, name: &str, role: Option<Role>, for_https: bool) -> Finding {
+    let path = tls.certificate_path(name);
+    let key = tls.key_path(name);
     let check = format!("certificate {}", path.display());
-    let display_dir = dir.display();
+    let display_dir = tls.dir.display();
     let expected_role = role.unwrap_or(Role::Client);
     let issue = format!("hadal tls issue --role {expected_role} --name {name} {display_dir}");
-    let identity = match Identity::load(&dir.join("ca.pem"), &path, &key) {
+    let identity = match Identity::load(&tls.ca_path(), &path, &key) {
         Ok(identity) => identity,
         Err(error) => {
             let remedy = match role {
@@ -159,6 +164,10 @@ mod tests {
     fn node_certificate_without_host_name_is_reported_for_https() {
         let dir = tempfile::tempdir().unwrap();
         let authority = ClusterCa::init(dir.path(), "test").unwrap();
+        let tls = Tls {
+            dir: dir.path().into(),
+            ..Tls::default()
+        };
         for (role, name, expected) in [
             (Role::Client, "me", Verdict::Good),
             (Role::Datanode, "dn1", Verdict::Poor),
@@ -166,8 +175,36 @@ mod tests {
             authority
                 .issue_to(dir.path(), role, name, &[], Validity::days(100))
                 .unwrap();
-            assert_eq!(certificate(dir.path(), name, None, true).verdict, expected);
+            assert_eq!(certificate(&tls, name, None, true).verdict, expected);
         }
+    }
+
+    #[test]
+    fn files_can_have_the_names_that_cert_manager_uses() {
+        let dir = tempfile::tempdir().unwrap();
+        let authority = ClusterCa::init(dir.path(), "test").unwrap();
+        authority
+            .issue_to(dir.path(), Role::Datanode, "dn1", &[], Validity::days(100))
+            .unwrap();
+        let mut config = Config::default();
+        config.tls.dir = dir.path().into();
+        config.tls.name = "dn1".into();
+        config.cluster.namenodes = vec![Member {
+            id: "nn1".into(),
+            address: ([127, 0, 0, 1], 8020).into(),
+            http: None,
+        }];
+        for (setting, from, to) in [
+            (&mut config.tls.ca_file, "ca.pem", "ca.crt"),
+            (&mut config.tls.certificate_file, "dn1.pem", "tls.crt"),
+            (&mut config.tls.key_file, "dn1-key.pem", "tls.key"),
+        ] {
+            std::fs::rename(dir.path().join(from), dir.path().join(to)).unwrap();
+            *setting = to.into();
+        }
+        let found = check(&config);
+        let verdicts: Vec<Verdict> = found.iter().map(|finding| finding.verdict).collect();
+        assert_eq!(verdicts, [Verdict::Good], "{found:?}");
     }
 
     #[test]
