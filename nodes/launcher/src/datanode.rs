@@ -301,7 +301,7 @@ pub fn datanode(args: &NodeArgs) -> Result<i32> {
     let endpoints = Endpoints::new(&section.address, bind, identity, transport);
     let (first, others) = hadal_datanode::federated_shards(settings);
     let first = first.with_host(ProcessHost::new(args, &config)?);
-    let report_times = Arc::new(first.report_times());
+    let activity = Arc::new(first.activity());
     let security = NodeSecurity::for_datanode(&config);
     let mut front_ends = hadoop::datanode_front_ends(&config, shards, &security)?.into_iter();
     let mut next_front_end = || front_ends.next().unwrap_or_else(|| Box::new(drop));
@@ -323,7 +323,7 @@ pub fn datanode(args: &NodeArgs) -> Result<i32> {
         first.is_shutting_down(),
         first.before_exit(),
         |env| async {
-            http::start_for_datanode(&config, &id, &endpoints.identity, report_times, &security)?;
+            http::start_for_datanode(&config, &id, &endpoints.identity, activity, &security)?;
             let local = if local_reads {
                 domain_socket::open(&env)
             } else {

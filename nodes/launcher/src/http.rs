@@ -63,7 +63,7 @@ pub(crate) fn start_for_datanode(
     config: &Config,
     id: &str,
     identity: &Identity,
-    report_times: hadal_console::ReportTimesSource,
+    activity: hadal_console::ActivitySource,
     security: &NodeSecurity,
 ) -> Result<()> {
     let (hadoop, console) = (config.hadoop.enabled, config.console.enabled);
@@ -100,8 +100,7 @@ pub(crate) fn start_for_datanode(
         });
     }
     if console {
-        server
-            .control_routes(|| hadal_console::datanode(ui, local_member, namenodes, report_times));
+        server.control_routes(|| hadal_console::datanode(ui, local_member, namenodes, activity));
     }
     server.start(id).map(drop).context(CANNOT_SERVE)
 }

@@ -1,5 +1,6 @@
 //! AdminProtocol: the requests that operators and cluster tests can send to any node.
 
+use crate::activity::NamenodeActivity;
 use crate::client::{Audit, FsStats, ReplicaTarget};
 use crate::codec::{DecodeError, Input, Output, Wire, get_string, put_str};
 use crate::datanode::{HttpAddress, Impairment, StorageReport};
@@ -584,6 +585,8 @@ wire_struct! {
         @since(7, 0) pub block_visits: u64,
         /// How long the namespace thread has kept calls waiting.
         @since(7, Pauses::default()) pub pauses: Pauses,
+        /// Further counters since startup.
+        @since(7, None) pub activity: Option<NamenodeActivity>,
         /// The number of outcomes in the retry cache.
         @since(7, 0) pub retry_cache_entries: u64,
         /// How often each limit has been reached since startup.

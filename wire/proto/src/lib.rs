@@ -12,6 +12,7 @@
 extern crate alloc;
 
 pub mod acl;
+pub mod activity;
 pub mod admin;
 mod block_token;
 pub mod client;

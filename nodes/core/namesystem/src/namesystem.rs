@@ -320,6 +320,13 @@ impl Namesystem {
         self.state.counters().inode
     }
 
+    /// Returns the number of files and directories.
+    #[must_use]
+    pub fn inode_count(&self) -> u64 {
+        let counts = self.state.tree().counts();
+        counts.directories + counts.files
+    }
+
     /// Returns a point-in-time view for a checkpoint or digest. Views are cheap to take and can be
     /// read on another thread. On an active NameNode, the view may include uncommitted edits, so do
     /// not write an image from it until [`Self::committed`] reaches [`View::txid`].

@@ -15,6 +15,7 @@ use crate::shard::short_circuit::LocalReads;
 use crate::shard::{Shard, scanner};
 use crate::volumes::{Disks, startup};
 use hadal_env::Env;
+use hadal_proto::activity::DatanodeActivity;
 use hadal_proto::admin::ReportTimes;
 use std::cell::OnceCell;
 use std::rc::{Rc, Weak};
@@ -171,14 +172,20 @@ impl<E: Env> FirstShard<E> {
         }
     }
 
-    /// Returns a function that lists how long heartbeats and block reports have taken, by NameNode
-    /// ID. Any thread can call it.
-    pub fn report_times(&self) -> impl Fn() -> Vec<(String, ReportTimes)> + Send + Sync + use<E> {
+    /// Returns a function that reads the counters, and lists how long heartbeats and block reports
+    /// have taken by NameNode ID. Any thread can call it.
+    pub fn activity(
+        &self,
+    ) -> impl Fn() -> (DatanodeActivity, Vec<(String, ReportTimes)>) + Send + Sync + use<E> {
         let parts = self.parts.iter();
         let all: Vec<Arc<Common>> = parts.map(|part| Arc::clone(&part.common)).collect();
         move || {
-            let all = all.iter();
-            all.flat_map(|it| it.report_times().clone()).collect()
+            let (mut activity, mut times) = (DatanodeActivity::default(), Vec::new());
+            for common in &all {
+                activity += common.activity.total();
+                times.extend(common.report_times().clone());
+            }
+            (activity, times)
         }
     }
 

@@ -6,18 +6,20 @@ use crate::node::{Node, build_router};
 use crate::options::{Member, Options};
 use crate::session::Session;
 use crate::{assets, health, jmx};
-use axum::Router;
 use axum::extract::{Query, State};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use axum::{Extension, Router};
 use hadal_client_core::{ClientError, FaultClass};
+use hadal_proto::activity::DatanodeActivity;
 use hadal_proto::admin::ReportTimes;
 use hadal_proto::transfer::DatanodeInfo;
 use serde_json::{Value, json};
 use std::sync::Arc;
 
-/// Lists how long the DataNode's heartbeats and block reports have taken, by NameNode ID.
-pub type ReportTimesSource = Arc<dyn Fn() -> Vec<(String, ReportTimes)> + Send + Sync>;
+/// Returns the DataNode's counters, and the times of its heartbeats and reports by NameNode ID.
+pub type ActivitySource =
+    Arc<dyn Fn() -> (DatanodeActivity, Vec<(String, ReportTimes)>) + Send + Sync>;
 
 async fn fetch_info(node: &Node) -> Result<DatanodeInfo, ClientError> {
     let Member { name, address, .. } = &node.member;
@@ -33,15 +35,16 @@ pub fn datanode(
     options: Options,
     local: Member,
     namenodes: Vec<Member>,
-    report_times: ReportTimesSource,
+    activity: ActivitySource,
 ) -> Result<Router, ClientError> {
     let node = Node::new(&options, local, namenodes)?;
-    let metrics = move |node: State<Arc<Node>>| serve_metrics(node, report_times());
+    let counters = Extension(Arc::clone(&activity));
+    let metrics = move |node: State<Arc<Node>>| serve_metrics(node, activity().1);
     let routes = Router::new()
         .route("/", get(assets::DATANODE))
         .route("/api/datanode", get(overview))
         .route("/metrics", get(metrics))
-        .route("/jmx", get(beans))
+        .route("/jmx", get(beans).layer(counters))
         .route("/healthz", get(is_healthy));
     Ok(build_router(routes, options, node))
 }
@@ -115,12 +118,14 @@ async fn serve_metrics(
 async fn beans(
     State(node): State<Arc<Node>>,
     Query(params): Query<jmx::QueryParams>,
+    Extension(activity): Extension<ActivitySource>,
     session: Session,
 ) -> Response {
     let info = fetch_info(&node).await.ok();
     params.reply(jmx::datanode::beans(
         &node.member,
         info.as_ref(),
+        &activity(),
         session.is_some(),
     ))
 }

@@ -3,6 +3,7 @@
 //! Each bean includes the attributes that Hadal has a value for, plus any that common exporters
 //! require.
 
+mod activity;
 pub(crate) mod datanode;
 pub(crate) mod journalnode;
 pub(crate) mod namenode;

@@ -35,7 +35,7 @@ mod session;
 mod snapshot;
 mod watch;
 
-pub use datanode::{ReportTimesSource, datanode};
+pub use datanode::{ActivitySource, datanode};
 pub use journalnode::{DiskProblemSource, journalnode};
 pub use namenode::namenode;
 pub use options::{Cluster, Member, Options, Setting, SuperuserCheck};

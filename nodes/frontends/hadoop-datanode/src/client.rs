@@ -4,6 +4,7 @@ use crate::front_end::{Admission, FrontEnd};
 use crate::protected::{Protected, Security};
 use bytes::{Buf, BytesMut};
 use hadal_env::{Sockets, TcpStream, until, within, write_all};
+use hadal_hadoop::access::Origin;
 use hadal_hadoop::rpc::RpcError;
 use hadal_hadoop::transfer::sasl::SaslError;
 use hadal_hadoop::transfer::{
@@ -61,6 +62,11 @@ pub(crate) struct Client<E: Sockets> {
 impl<E: Sockets> Client<E> {
     pub(crate) fn env(&self) -> &E {
         self.front_end.env()
+    }
+
+    /// Returns whether the client runs on this host.
+    pub(crate) fn is_local(&self) -> bool {
+        Origin::from_addresses(self.stream.peer_addr().ip(), self.stream.local_addr().ip()).is_here
     }
 
     /// Builds the response for a failed operation. Token errors are also logged.

@@ -29,7 +29,9 @@ pub(crate) async fn read_block<E: Sockets>(
     request: &OpReadBlockProto,
 ) -> Result<bool, ClientError> {
     let block = &request.header.base_header.block;
-    let mut read = match open(&client.front_end.shard, request).await {
+    let shard = &client.front_end.shard;
+    shard.record(|it| it.readers.record(client.is_local()));
+    let mut read = match open(shard, request).await {
         Ok(read) => read,
         Err(fault) => {
             let reason = fault.message;

@@ -53,6 +53,8 @@ pub(crate) async fn write_block<E: Sockets>(
     input: &mut Input,
     request: &OpWriteBlockProto,
 ) -> Result<(), ClientError> {
+    let shard = &client.front_end.shard;
+    shard.record(|it| it.writers.record(client.is_local()));
     // Like HDFS, close the connection if the request is malformed.
     let checksum = DataChecksum::parse(&request.requested_checksum)?;
     // The generated getter would map an unknown stage to the first variant, which is an append.
@@ -72,11 +74,7 @@ pub(crate) async fn write_block<E: Sockets>(
         has_progressed: Cell::new(false),
     };
     let mut acks = pipeline;
-    let mut receiving = pin!(client.front_end.shard.write(
-        &header,
-        PacketSource { pipeline, input },
-        &mut acks
-    ));
+    let mut receiving = pin!(shard.write(&header, PacketSource { pipeline, input }, &mut acks));
     let watchdog = pin!(pipeline.watchdog(&header));
     let failure = tokio::select! {
         biased;

@@ -205,7 +205,8 @@ impl Scene {
                     let list: NamenodeList = Rc::new(move |_: &str| Ok(listed.borrow().clone()));
                     let first = hadal_datanode::federated_shards(read()).0;
                     let first = first.with_host(ConfigFile(read));
-                    report_times.replace(Some(Box::new(first.report_times())));
+                    let activity = first.activity();
+                    report_times.replace(Some(Box::new(move || activity().1)));
                     Box::pin(async move {
                         let run = first.run(env.clone(), Some(list), None);
                         if let Err(error) = run.await {

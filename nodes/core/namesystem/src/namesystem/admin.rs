@@ -150,13 +150,12 @@ impl Namesystem {
     /// known here.
     #[must_use]
     pub fn namenode_stats(&self) -> NamenodeStats {
-        let counts = self.state.tree().counts();
         let mut stats = NamenodeStats::default();
         self.blocks.fill_namenode_stats(&mut stats);
         stats.is_checking_policies |= !self.backlog.policy_walk.is_idle();
         stats.state = self.role.ha;
         stats.epoch = self.role.epoch;
-        stats.inodes = counts.directories + counts.files;
+        stats.inodes = self.inode_count();
         stats.open_files = self.state.leases().count();
         stats.leases_in_recovery = self.state.leases().recovering_count();
         stats.delegation_tokens = self.state.tree().tokens().count() as u64;

@@ -1,5 +1,6 @@
 //! State that all shards share across threads: counters, budgets, token keys, and writer eviction.
 
+pub(crate) mod activity;
 pub(crate) mod background;
 pub(crate) mod balance;
 pub(crate) mod eviction;
@@ -7,6 +8,7 @@ pub(crate) mod links;
 pub(crate) mod tokens;
 
 use crate::config::DatanodeConfig;
+use activity::Activity;
 use background::Background;
 use balance::BalanceBudget;
 use hadal_proto::admin::ReportTimes;
@@ -48,6 +50,7 @@ pub(crate) struct Common {
     pub(crate) balance: Arc<BalanceBudget>,
     pub(crate) background: Arc<Background>,
     pub(crate) keys: Keys,
+    pub(crate) activity: Activity,
     /// This nameservice's volumes that have not been loaded yet, and so may hold any replica.
     pub(crate) loading_volumes: Counter,
     /// Like `loading_volumes`, but also counts the volumes that could not be loaded.
@@ -73,6 +76,7 @@ impl Common {
             balance: Arc::new(BalanceBudget::new(config.balance_bytes_per_s)),
             background: Arc::new(Background::new(config.background_percent)),
             keys: Keys::new(config.block_tokens),
+            activity: Activity::default(),
             loading_volumes: Counter::default(),
             unloaded_volumes: Counter::default(),
             links: Links::new(config.name.clone(), config.actor.heartbeat_interval_ms),
@@ -97,6 +101,7 @@ impl Common {
             balance: Arc::clone(&self.balance),
             background: Arc::clone(&self.background),
             keys: Keys::new(config.block_tokens),
+            activity: Activity::default(),
             loading_volumes: Counter::default(),
             unloaded_volumes: Counter::default(),
             links: Links::new(config.name.clone(), config.actor.heartbeat_interval_ms),

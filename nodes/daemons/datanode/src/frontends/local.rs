@@ -10,6 +10,7 @@ use crate::transfer::receive::receive_from;
 use crate::transfer::upstream::{AckSink, FrameSource};
 use hadal_blockpool::PipelineError;
 use hadal_env::{Conn, Env, Expect, NetError};
+use hadal_proto::activity::DatanodeActivity;
 use hadal_proto::client::{BlockToken, ReplicaTarget};
 use hadal_proto::datanode::KeySecret;
 use hadal_proto::transfer::{ReadBlock, Request, Response, WriteBlock};
@@ -99,6 +100,11 @@ impl<E: Env> LocalShard<E> {
             }
             self.env().sleep_until(now.after_ms(LOGIN_POLL_MS)).await;
         }
+    }
+
+    /// Counts something that only the front end knows, such as where a client is.
+    pub fn record(&self, change: impl FnOnce(&mut DatanodeActivity)) {
+        self.pools.first().activity.update(change);
     }
 
     /// Opens a range of a replica for reading.

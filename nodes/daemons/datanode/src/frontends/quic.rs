@@ -45,6 +45,8 @@ async fn serve_connection<E: Env>(
     service: Option<Rc<BlockPoolService<E>>>,
     conn: NetConn<E>,
 ) {
+    let (net, peer) = (pools.first().env.net(), conn.remote_addr());
+    let is_local = peer.ip().is_loopback() || net.source_ip(peer) == Some(peer.ip());
     loop {
         let stream = match conn.accept().await {
             Ok(stream) => stream,
@@ -57,7 +59,7 @@ async fn serve_connection<E: Env>(
         let (pools, service, conn) = (pools.clone(), service.clone(), conn.clone());
         env.spawn("datanode stream header", async move {
             if let Some(incoming) = admit(&conn, stream).await {
-                serve_stream(&pools, service, conn.peer().clone(), incoming);
+                serve_stream(&pools, service, conn.peer().clone(), is_local, incoming);
             }
         });
     }
@@ -67,16 +69,19 @@ fn serve_stream<E: Env>(
     pools: &Pools<E>,
     service: Option<Rc<BlockPoolService<E>>>,
     caller: Principal,
+    is_local: bool,
     incoming: Incoming<NetConn<E>>,
 ) {
     let env = &pools.first().env;
     match (incoming, service) {
         (Incoming::Append(ProtocolId::Transfer, stream), _) => {
             let shard = Rc::clone(pools.for_write_stream(&stream));
+            shard.activity.update(|it| it.writers.record(is_local));
             env.spawn("datanode write", receive::receive(shard, caller, stream));
         }
         (Incoming::Read(ProtocolId::Transfer, stream), _) => {
             let shard = Rc::clone(pools.for_read_stream(&stream));
+            shard.activity.update(|it| it.readers.record(is_local));
             env.spawn("datanode read", read::serve_read(shard, caller, stream));
         }
         (Incoming::Call(ProtocolId::Transfer, stream), _) => {

@@ -174,6 +174,7 @@ async fn invalidate_one<E: Env>(
     };
     match deleted {
         Ok(deleted) => {
+            shard.activity.update(|it| it.removed += 1);
             // Report the deletion only now that it is durable. A replica reported as deleted must
             // not reappear after a crash.
             shard

@@ -16,6 +16,7 @@ pub(crate) mod short_circuit;
 pub(crate) mod timeouts;
 pub(crate) mod upkeep;
 
+use crate::common::activity::ShardActivity;
 use crate::common::background::BackgroundTask;
 use crate::common::eviction::Eviction;
 use crate::common::{Common, CounterGuard};
@@ -78,6 +79,7 @@ pub(crate) struct Shard<E: Env> {
     pub(crate) config: DatanodeConfig,
     pub(crate) index: u16,
     pub(crate) common: Arc<Common>,
+    pub(crate) activity: ShardActivity,
     /// Sends notices to this nameservice's service on the first thread.
     pub(crate) notices: NoticeSender,
     /// Gains its volumes one by one, and serves requests once `identity` is set.
@@ -122,6 +124,7 @@ impl<E: Env> Shard<E> {
         Rc::new(Self {
             index,
             store: ReplicaStore::empty(index, config.store),
+            activity: common.activity.add_shard(),
             backlogs: backlogs::Backlogs::default(),
             eviction: Eviction::new(Arc::clone(&common)),
             common,
@@ -336,6 +339,8 @@ impl<E: Env> Shard<E> {
         let mut syncs = self.syncs.borrow_mut();
         let mean = syncs.entry(storage).or_default();
         mean.add(now, now.since(started));
+        self.activity
+            .update(|it| it.syncs.record(now.since(started)));
     }
 
     /// Returns the recent average sync latency in microseconds, or 0 if unknown.

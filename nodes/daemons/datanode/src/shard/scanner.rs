@@ -197,7 +197,10 @@ async fn check<E: Env>(shard: &Rc<Shard<E>>, storage: StorageUuid, id: BlockId, 
         // Verification may have stopped in the middle of a part.
         reads.end_turn(shard.env.now());
         let reading = match verified {
-            Ok(VerifyOutcome::Ok { .. }) => CheckResult::Intact,
+            Ok(VerifyOutcome::Ok { .. }) => {
+                shard.activity.update(|it| it.verified += 1);
+                CheckResult::Intact
+            }
             Ok(VerifyOutcome::Corrupt { chunk }) => {
                 tracing::warn!(
                     "chunk {chunk} of {} failed checksum verification",
@@ -225,6 +228,7 @@ async fn check<E: Env>(shard: &Rc<Shard<E>>, storage: StorageUuid, id: BlockId, 
                     .get(id)
                     .is_some_and(|now| now.instance == info.instance)
                 {
+                    shard.activity.update(|it| it.verification_failures += 1);
                     shard.report_bad(info.block, info.storage).await;
                 }
                 return;

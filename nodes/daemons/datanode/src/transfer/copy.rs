@@ -87,6 +87,7 @@ pub(crate) async fn copy<E: Env>(shard: Rc<Shard<E>>, work: TransferWork) {
         let block = work.block;
         shard.notices.send(Notice::CopyFailed { block, target });
     } else {
+        shard.activity.update(|it| it.replicated += 1);
         shard.notices.send(Notice::Copied);
     }
 }

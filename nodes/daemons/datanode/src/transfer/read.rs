@@ -14,7 +14,7 @@ use hadal_proto::transfer::{ReadBlock, ReadPurpose, ReadReply};
 use hadal_proto::{Fault, FaultClass, encode};
 use hadal_quic::ReadResponder;
 use hadal_token::Access;
-use hadal_types::{Block, Principal, ReplicaState, StorageUuid};
+use hadal_types::{Block, Principal, ReplicaState, StorageUuid, Tick};
 use std::rc::Rc;
 use store_replica::{CachePolicy, CachedPart, ReadPart, ReplicaReader, StoreError};
 
@@ -97,6 +97,7 @@ pub struct BlockRead<E: Env> {
     block: Block,
     purpose: ReadPurpose,
     reader: Reader<E>,
+    started: Tick,
     _counted: CounterGuard,
     _span: tracing::Span,
 }
@@ -124,7 +125,12 @@ impl<E: Env> BlockRead<E> {
     pub async fn next(&mut self) -> Result<Option<ReadPart>, Fault> {
         let (end, chunk) = (self.reply.end, self.reply.bytes_per_checksum);
         let part = self.next_whole_chunks().await?;
-        Ok(part.map(|part| part.truncated(end, chunk as usize)))
+        let part = part.map(|part| part.truncated(end, chunk as usize));
+        Ok(part.inspect(|part| self.count_bytes(part.data.len() as u64)))
+    }
+
+    fn count_bytes(&self, bytes: u64) {
+        self.shard.activity.update(|it| it.bytes_read += bytes);
     }
 
     async fn next_whole_chunks(&mut self) -> Result<Option<ReadPart>, Fault> {
@@ -171,7 +177,7 @@ impl<E: Env> BlockRead<E> {
         };
         match step(&self.shard, self.block, reader.next_cached()).await {
             Err(_) if may_be_converted(&self.shard, self.block) => Ok(None),
-            outcome => outcome,
+            outcome => Ok(outcome?.inspect(|it| self.count_bytes(it.range.end - it.range.start))),
         }
     }
 
@@ -189,6 +195,13 @@ impl<E: Env> BlockRead<E> {
             Reader::Stored(reader, _) => reader.range().is_empty(),
             Reader::Decoded(decoded) => decoded.is_finished(),
         }
+    }
+}
+
+impl<E: Env> Drop for BlockRead<E> {
+    fn drop(&mut self) {
+        let elapsed = self.shard.env.now().since(self.started);
+        self.shard.activity.update(|it| it.reads.record(elapsed));
     }
 }
 
@@ -271,6 +284,7 @@ pub(crate) async fn open_with<E: Env>(
     // Take a stream slot only after checking the token, so that unauthorized readers do not use up
     // slots.
     let count = shard.count_stream()?;
+    let started = shard.env.now();
     let (offset, limit) = (header.offset, hadal_token::read_limit(&header.token));
     check_read_limit(&header.token, block.id, offset)?;
     let length = header.length.min(limit - offset);
@@ -294,6 +308,7 @@ pub(crate) async fn open_with<E: Env>(
         block,
         purpose,
         reader,
+        started,
         _counted: count,
         _span: span,
     };

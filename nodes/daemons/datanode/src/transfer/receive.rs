@@ -61,6 +61,7 @@ pub(crate) async fn receive_from<E: Env>(
     acks: &mut impl AckSink,
 ) {
     let _writer = shard.common.writers.count();
+    let started = shard.env.now();
     let span = tracing::debug_span!("write", client = %header.client, block = %header.block);
     let traced = hadal_trace::span!(header.trace, "write block", node = shard.config.name, block = %header.block.id, otel.status_description = tracing::field::Empty);
     // The next node's span becomes a child of this one.
@@ -75,7 +76,8 @@ pub(crate) async fn receive_from<E: Env>(
         })
         .instrument(span);
     let Err(mut failure) = outcome.await else {
-        return;
+        let elapsed = shard.env.now().since(started);
+        return shard.activity.update(|it| it.writes.record(elapsed));
     };
     // To an isolated node, every other node looks dead. If this node blamed the others, the writer
     // would drop them one by one and keep only this node.
@@ -92,7 +94,10 @@ pub(crate) async fn receive_from<E: Env>(
     match failure.fault.class {
         // Drop the connection only for a `Retry` fault. A rejection by this node does not indicate
         // a problem with the connection.
-        FaultClass::Retry => forget_downstream(shard, header),
+        FaultClass::Retry => {
+            shard.activity.update(|it| it.broken_streams += 1);
+            forget_downstream(shard, header);
+        }
         FaultClass::DiskFailed => shard.suspect_volumes(),
         _ => {}
     }

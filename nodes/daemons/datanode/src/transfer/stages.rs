@@ -203,6 +203,16 @@ impl<'a, E: Env> Stages<'a, E> {
                     self.visibility.extend_to(u64::MAX);
                 }
                 let now = env.now();
+                self.shard.activity.update(|it| {
+                    if frame.head.kind == FrameKind::Data {
+                        it.bytes_written += u64::from(frame.head.payload_length);
+                    }
+                    match durability {
+                        None | Some(Durability::Received) => {}
+                        Some(Durability::Flushed) => it.flushes.record(now.since(started)),
+                        Some(Durability::Synced) => it.syncs.record(now.since(started)),
+                    }
+                });
                 if durability.is_some() {
                     self.receiver
                         .borrow_mut()

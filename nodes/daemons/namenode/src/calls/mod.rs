@@ -23,7 +23,7 @@ use hadal_proto::Fault;
 use hadal_proto::admin::{AdminProtocol, NamenodeStats, Pauses, ShardRequests};
 use hadal_proto::datanode::DatanodeProtocol;
 use hadal_quic::{PendingWake, Responder};
-use hadal_types::TxId;
+use hadal_types::{Tick, TxId};
 use limits::Limits;
 use open_call::OpenCall;
 use outbox::Outboxes;
@@ -38,7 +38,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// The responder for an outstanding call. Each such call is identified by a ticket number.
 pub(crate) enum Waiting {
     Client(Box<OpenCall>),
-    Datanode(Responder<DatanodeProtocol>),
+    /// A block report also has the time when its processing began.
+    Datanode(Responder<DatanodeProtocol>, Option<Tick>),
     Admin(Responder<AdminProtocol>),
 }
 

@@ -9,6 +9,7 @@ use crate::calls::outbox::Outboxes;
 use crate::calls::responses::CompletedCall;
 use bytes::Bytes;
 use hadal_env::Notify;
+use hadal_proto::activity::Timing;
 use hadal_proto::qjournal::{BatchHead, LogDigest};
 use hadal_qjournal::writer::{AppendError, Batching, EditBatch, Event, Output, Writer};
 use hadal_types::{Epoch, Tick, TraceContext, TxId};
@@ -31,6 +32,9 @@ struct WriterState {
     edits: VecDeque<(TxId, Bytes)>,
     /// The last txid of each batch in flight, and its number of edits.
     in_flight: VecDeque<(TxId, usize)>,
+    /// When each batch was sent that is not counted in `syncs` yet.
+    sent_at: VecDeque<Tick>,
+    syncs: Timing,
     batching: Batching,
     batches_max: usize,
     /// The journal's running digest after the last framed edit.
@@ -96,6 +100,8 @@ impl SharedWriter {
                 writer,
                 edits: VecDeque::new(),
                 in_flight: VecDeque::new(),
+                sent_at: VecDeque::new(),
+                syncs: Timing::default(),
                 batching: Batching::default(),
                 batches_max,
                 digest: LogDigest::default(),
@@ -165,11 +171,17 @@ impl SharedWriter {
         lock(&self.front.traces).clear();
         state.edits.clear();
         state.in_flight.clear();
+        state.sent_at.clear();
     }
 
     /// Returns the journal's running digest after the last committed edit.
     pub(crate) fn committed_digest(&self) -> LogDigest {
         self.lock().committed_digest
+    }
+
+    /// Returns how many batches have been committed, and how long that took.
+    pub(crate) fn syncs(&self) -> Timing {
+        self.lock().syncs
     }
 
     /// Submits edits, starting at txid `first`.
@@ -206,6 +218,7 @@ impl SharedWriter {
         // Check first, because `change` always wakes the keeper and would make it spin.
         {
             let state = &mut *self.lock();
+            state.count_syncs(now);
             state.enqueue_submitted(&self.front);
             let (first, _) = state.edits.front()?;
             if state.in_flight.len() >= state.batches_max || !state.writer.can_append() {
@@ -275,6 +288,14 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl WriterState {
+    /// Counts the newly committed batches. A commit wakes the keeper, which then gets here at once.
+    fn count_syncs(&mut self, now: Tick) {
+        let committed = self.sent_at.len() - self.in_flight.len();
+        for sent in self.sent_at.drain(..committed) {
+            self.syncs.record(now.since(sent));
+        }
+    }
+
     /// Moves the submitted edits into the send queue.
     fn enqueue_submitted(&mut self, front: &NamespaceQueues) {
         for (first, records) in lock(&front.edits).drain(..) {
@@ -313,7 +334,10 @@ impl WriterState {
             },
         );
         match appended {
-            Ok(()) => self.in_flight.push_back((batch.last(), count)),
+            Ok(()) => {
+                self.in_flight.push_back((batch.last(), count));
+                self.sent_at.push_back(now);
+            }
             // The active role was lost. An event notifies the role loop, and the namespace has its
             // own copy of these edits.
             Err(AppendError::NotWriting) => return false,

@@ -9,6 +9,7 @@ use crate::calls::queues::{DatanodeCall, DatanodePeer};
 use crate::calls::responses::CompletedCall;
 use hadal_env::Env;
 use hadal_namesystem::{Answer, Caller, Limit, Namesystem};
+use hadal_proto::activity::NamenodeActivity;
 use hadal_proto::admin::{self, AdminProtocol, JournalLag};
 use hadal_proto::client::{self, ClientCall, Cost, Reply};
 use hadal_proto::datanode::{self, DatanodeProtocol};
@@ -121,10 +122,13 @@ impl<E: Env> Node<E> {
         if let Some(trace) = trace.filter(|it| it.is_sampled && namesystem.applied() > before) {
             self.edit_log.writer.trace(namesystem.applied(), trace);
         }
+        let evaluated = self.env.now();
+        if namesystem.applied() > before {
+            self.activity.counters().edits.total_us += evaluated.since(now).as_micros() as u64;
+        }
         let audited = self.config.audit.is_some();
         let audited = audited.then_some((&*namesystem, newest_before));
-        open.notes
-            .note_evaluated(now, self.env.now(), wall_ms, audited);
+        open.notes.note_evaluated(now, evaluated, wall_ms, audited);
         self.calls.wait(ticket, shard, Waiting::Client(open));
         self.kick();
     }
@@ -197,9 +201,19 @@ impl<E: Env> Node<E> {
             return responder.answer(Err(self.leaving_fault()));
         }
         let ticket = self.calls.ticket();
-        self.calls
-            .wait(ticket, peer.shard, Waiting::Datanode(responder));
         let (now, wall_ms) = (self.env.now(), self.env.wall_ms());
+        let began = match request {
+            datanode::Request::BlockReport { .. } | datanode::Request::DigestReport { .. } => {
+                Some(now)
+            }
+            datanode::Request::IncrementalReport { .. } => {
+                self.activity.counters().incremental_reports += 1;
+                None
+            }
+            _ => None,
+        };
+        self.calls
+            .wait(ticket, peer.shard, Waiting::Datanode(responder, began));
         namesystem.handle_datanode(now, wall_ms, &peer.principal, peer.origin, ticket, request);
         self.kick();
     }
@@ -321,9 +335,20 @@ impl<E: Env> Node<E> {
                 {
                     return self.queue_feed_call(shard, open, page);
                 }
+                if let Ok(reply) = &outcome
+                    && let client::Response::Listing {
+                        listing: Some(page),
+                    } = &reply.response
+                {
+                    self.activity.counters().entries_listed += page.entries.len() as u64;
+                }
                 CompletedCall::Client(open, outcome)
             }
-            (Waiting::Datanode(responder), Answer::Datanode(outcome)) => {
+            (Waiting::Datanode(responder, began), Answer::Datanode(outcome)) => {
+                if let Some(began) = began {
+                    let elapsed = self.env.now().since(began);
+                    self.activity.counters().block_reports.record(elapsed);
+                }
                 CompletedCall::Datanode(responder, outcome)
             }
             (Waiting::Admin(responder), Answer::Admin(outcome)) => {
@@ -358,6 +383,10 @@ impl<E: Env> Node<E> {
         };
         stats.has_rollback_image = self.upgrade.has(stats.upgrade);
         stats.lost_audit_lines = self.config.audit.as_ref().map_or(0, AuditLog::lost);
+        stats.activity = Some(NamenodeActivity {
+            syncs: self.edit_log.writer.syncs(),
+            ..*self.activity.counters()
+        });
         stats.promotions = self.role.promotions();
         self.calls.add_stats(&mut stats);
         admin::Response::NamenodeStats { stats }

@@ -2,6 +2,7 @@
 //!
 //! This file defines the state that all tasks on that shard share.
 
+mod activity;
 pub(crate) mod dispatch;
 pub(crate) mod election;
 pub(crate) mod feed;
@@ -48,6 +49,7 @@ pub(crate) struct Node<E: Env> {
     pub(crate) edit_log: EditLog<E>,
     pub(crate) images: Rc<Images<E>>,
     pub(crate) calls: Calls,
+    activity: activity::Activity,
     feed: feed::Feed,
     pub(crate) upgrade: Upgrade,
     /// Why `namenode.dir` is not writable, if its last check failed.
@@ -76,6 +78,7 @@ impl<E: Env> Node<E> {
             edit_log: EditLog::new(&env, &config, writer),
             images: Rc::new(Images::new(env.clone(), &config)),
             calls: Calls::new(&env, &config),
+            activity: activity::Activity::new(env.now()),
             feed: feed::Feed::default(),
             upgrade: Upgrade::default(),
             directory_problem: RefCell::default(),

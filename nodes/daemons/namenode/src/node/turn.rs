@@ -13,6 +13,8 @@ impl<E: Env> Node<E> {
     /// Executes the outputs of the namesystem, the controller, and the journal writer until none
     /// are left.
     pub(crate) fn turn(self: &Rc<Self>) {
+        self.activity
+            .observe(&self.env, self.namesystem.borrow().as_ref());
         // Outside the loop, which would otherwise run until no call is left waiting.
         dispatch::release_waiting_calls(self);
         loop {
@@ -49,6 +51,7 @@ impl<E: Env> Node<E> {
     fn namesystem_output(self: &Rc<Self>, output: NamesystemOutput) {
         match output {
             NamesystemOutput::Edits { first, records } => {
+                self.activity.counters().edits.count += records.len() as u64;
                 self.edit_log.writer.append(first, records);
             }
             NamesystemOutput::RollSegment { .. } => {

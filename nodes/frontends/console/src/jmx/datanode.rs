@@ -1,15 +1,26 @@
 //! The DataNode's JMX beans.
 
-use super::{bean, process};
+use super::{activity, bean, process};
 use crate::options::Member;
+use hadal_proto::activity::DatanodeActivity;
+use hadal_proto::admin::ReportTimes;
 use hadal_proto::transfer::DatanodeInfo;
 use serde_json::{Map, Value, json};
 
-pub(crate) fn beans(local: &Member, info: Option<&DatanodeInfo>, kerberos: bool) -> Vec<Value> {
+pub(crate) fn beans(
+    local: &Member,
+    info: Option<&DatanodeInfo>,
+    (counters, times): &(DatanodeActivity, Vec<(String, ReportTimes)>),
+    kerberos: bool,
+) -> Vec<Value> {
     let host = local.address.host();
     let mut beans = process("DataNode", &host);
     if let Some(info) = info {
-        beans.extend([dataset(info, &host), node(local, info, &host, kerberos)]);
+        beans.extend([
+            dataset(info, &host),
+            node(local, info, &host, kerberos),
+            activity::datanode(&host, local.address.port(), info, counters, times),
+        ]);
     }
     beans
 }

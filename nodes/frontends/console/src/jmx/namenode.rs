@@ -1,27 +1,12 @@
 //! The NameNode's JMX beans.
 
-use super::{QueryParams, process, share, started_ms};
+use super::{QueryParams, activity, process, share, started_ms};
 use crate::process::Usage;
 use crate::snapshot::{LocalState, Snapshot, count_dead, count_in};
 use hadal_proto::admin::{CallTimes, DatanodeState, DatanodeStatus, NamenodeStats};
 use serde_json::{Map, Value, json};
 
 const CLASS: &str = "org.apache.hadoop.hdfs.server.namenode.FSNamesystem";
-
-/// Maps each HDFS operation counter to the call that it counts.
-const ACTIVITY: &[(&str, &str)] = &[
-    ("AddBlockOps", "AddBlock"),
-    ("CreateFileOps", "Create"),
-    ("DeleteFileOps", "Delete"),
-    ("FileInfoOps", "GetFileInfo"),
-    ("FilesAppended", "Append"),
-    ("FilesCreated", "Create"),
-    ("FilesRenamed", "Rename"),
-    ("FilesTruncated", "Truncate"),
-    ("GetAdditionalDatanodeOps", "GetAdditionalDatanode"),
-    ("GetBlockLocations", "GetBlockLocations"),
-    ("GetListingOps", "GetListing"),
-];
 
 pub(crate) fn beans(snapshot: &Snapshot, kerberos: bool, query: &QueryParams) -> Vec<Value> {
     let host = snapshot.member.address.host();
@@ -43,7 +28,7 @@ pub(crate) fn beans(snapshot: &Snapshot, kerberos: bool, query: &QueryParams) ->
             beans.push(info(snapshot, local));
         }
         beans.extend([
-            activity(&local.stats.calls, &host),
+            activity::namenode(&host, &local.stats),
             rpc(snapshot, &local.stats.calls, &host),
             rpc_detailed(snapshot, &local.stats.calls, &host),
         ]);
@@ -106,7 +91,7 @@ fn counts(snapshot: &Snapshot, stats: &NamenodeStats) -> Map<String, Value> {
         "VolumeFailuresTotal": failed,
         "EstimatedCapacityLostTotal": 0,
         "NumStaleStorages": 0,
-        "TotalSyncCount": 0,
+        "TotalSyncCount": stats.activity.map(|it| it.syncs.count),
     });
     match attributes {
         Value::Object(attributes) => attributes,
@@ -287,19 +272,6 @@ fn node_info(node: &DatanodeStatus, https: bool) -> (String, Value) {
         value["infoSecureAddr"] = node.http_address.to_string().into();
     }
     (node.name.clone(), value)
-}
-
-fn activity(calls: &[CallTimes], host: &str) -> Value {
-    let mut all = Map::new();
-    all.insert("tag.Context".into(), "dfs".into());
-    all.insert("tag.ProcessName".into(), "NameNode".into());
-    all.insert("tag.Hostname".into(), host.into());
-    for (name, counted) in ACTIVITY {
-        let call = calls.iter().find(|call| call.name == *counted);
-        let count = call.map_or(0, CallTimes::count);
-        all.insert((*name).into(), count.into());
-    }
-    bean("NameNodeActivity", "NameNodeActivity", Value::Object(all))
 }
 
 fn average_ms(total_us: u64, count: u64) -> f64 {

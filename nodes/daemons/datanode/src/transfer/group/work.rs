@@ -48,6 +48,12 @@ pub(crate) async fn process<E: Env>(shard: Rc<Shard<E>>, work: GroupWork) {
         targets: Vec::new(),
     };
     let outcome = worker.run().await;
+    if purpose == ReadPurpose::Rebuild {
+        shard.activity.update(|it| {
+            it.rebuilds += 1;
+            it.failed_rebuilds += u64::from(outcome != GroupOutcome::Rebuilt);
+        });
+    }
     let (group, corrupt) = (work.sources.group.block.id, worker.plan.corrupt());
     for bad in &corrupt {
         tracing::warn!("the replica of {} in {} is corrupt", bad.block, bad.storage);

@@ -1,0 +1,138 @@
+//! Counters of the work that a node has done since it started.
+
+use crate::admin::Histogram;
+use crate::wire_struct;
+use core::ops::AddAssign;
+use core::time::Duration;
+
+wire_struct! {
+    /// How often an operation has run, and for how long.
+    #[derive(Copy, Default)]
+    pub struct Timing {
+        /// The number of operations that have ended.
+        pub count: u64,
+        /// The sum of their durations, in microseconds.
+        pub total_us: u64,
+    }
+}
+
+impl Timing {
+    /// Counts one operation.
+    pub fn record(&mut self, elapsed: Duration) {
+        self.count += 1;
+        self.total_us += elapsed.as_micros() as u64;
+    }
+}
+
+impl AddAssign for Timing {
+    fn add_assign(&mut self, other: Self) {
+        self.count += other.count;
+        self.total_us += other.total_us;
+    }
+}
+
+impl From<&Histogram> for Timing {
+    fn from(histogram: &Histogram) -> Self {
+        Self {
+            count: histogram.buckets.iter().sum(),
+            total_us: histogram.total_us,
+        }
+    }
+}
+
+wire_struct! {
+    /// A NameNode's counters, apart from those for each kind of call.
+    #[derive(Copy, Default)]
+    pub struct NamenodeActivity {
+        /// Files and directories created while this NameNode was active.
+        pub inodes_created: u64,
+        /// Files and directories freed while this NameNode was active.
+        pub inodes_deleted: u64,
+        /// Entries returned in directory listings.
+        pub entries_listed: u64,
+        /// Edits written, and the time spent evaluating the client calls that made them.
+        pub edits: Timing,
+        /// Batches of edits, each timed from when it was sent until it was committed.
+        pub syncs: Timing,
+        /// Messages of full and digest block reports, each timed until its response.
+        pub block_reports: Timing,
+        /// Incremental block reports received.
+        pub incremental_reports: u64,
+        /// Milliseconds from startup until the image was loaded. `None` until then.
+        pub load_ms: Option<u64>,
+        /// Milliseconds from startup until safe mode first ended. `None` until then.
+        pub safe_mode_ms: Option<u64>,
+    }
+}
+
+/// Declares a struct of counters that can be added up field by field.
+macro_rules! counters {
+    ($(#[$about:meta])+ pub struct $Name:ident { $($(#[$doc:meta])+ pub $field:ident: $Type:ty,)+ }) => {
+        $(#[$about])+
+        #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+        pub struct $Name {
+            $($(#[$doc])+ pub $field: $Type,)+
+        }
+
+        impl AddAssign for $Name {
+            fn add_assign(&mut self, other: Self) {
+                $(self.$field += other.$field;)+
+            }
+        }
+    };
+}
+
+counters! {
+    /// Requests, by where they came from.
+    pub struct Origins {
+        /// From the node's own host.
+        pub local: u64,
+        /// From other hosts.
+        pub remote: u64,
+    }
+}
+
+impl Origins {
+    /// Counts one request.
+    pub fn record(&mut self, is_local: bool) {
+        self.local += u64::from(is_local);
+        self.remote += u64::from(!is_local);
+    }
+}
+
+counters! {
+    /// A DataNode's counters. Reads and writes include those of other DataNodes, but not
+    /// short-circuit reads, which bypass the DataNode.
+    pub struct DatanodeActivity {
+        /// Block data served to readers, without checksums.
+        pub bytes_read: u64,
+        /// Block data received, without checksums.
+        pub bytes_written: u64,
+        /// Read streams that were opened successfully and have ended.
+        pub reads: Timing,
+        /// Write streams that were completed.
+        pub writes: Timing,
+        /// Requests to read a block.
+        pub readers: Origins,
+        /// Requests to write a block.
+        pub writers: Origins,
+        /// Writes to the operating system that a writer has asked for.
+        pub flushes: Timing,
+        /// Syncs to disk, for `hsync` or at the end of a block.
+        pub syncs: Timing,
+        /// Replicas copied to other DataNodes for a NameNode.
+        pub replicated: u64,
+        /// Replicas deleted for a NameNode.
+        pub removed: u64,
+        /// Replicas that the scanner found intact.
+        pub verified: u64,
+        /// Replicas that the scanner found corrupt.
+        pub verification_failures: u64,
+        /// Attempts to rebuild members of an erasure coding group.
+        pub rebuilds: u64,
+        /// Those of `rebuilds` that failed.
+        pub failed_rebuilds: u64,
+        /// Write streams that were broken off, typically because a peer was lost.
+        pub broken_streams: u64,
+    }
+}
