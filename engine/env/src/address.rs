@@ -25,6 +25,17 @@ pub(crate) enum Repr {
 }
 
 impl Address {
+    /// Returns the address of another port on the same host.
+    #[must_use]
+    pub fn with_port(&self, port: u16) -> Self {
+        match self.ip() {
+            Some(ip) => (ip, port).into(),
+            None => format!("{}:{port}", self.host())
+                .parse()
+                .expect("the host name is valid"),
+        }
+    }
+
     pub(crate) fn repr(&self) -> &Repr {
         &self.0
     }

@@ -75,6 +75,20 @@ pub struct Nameservice {
     pub journalnodes: Vec<Member>,
 }
 
+/// The TCP ports on which Hadoop's admin tools look for a NameNode.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct AdminPorts {
+    /// The NameNode's ID.
+    pub namenode: String,
+    /// The port in `dfs.namenode.servicerpc-address`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub service: Option<u16>,
+    /// The port in `dfs.ha.zkfc.port`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub zkfc: Option<u16>,
+}
+
 /// A service that may impersonate other users. In each list, `"*"` allows everything.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -488,6 +502,10 @@ section! {
         /// The address that the Hadoop RPC and WebHDFS servers listen on. To accept clients from
         /// other hosts, use `0.0.0.0` or an address that they can reach.
         pub listen: IpAddr = [127, 0, 0, 1].into(),
+        /// Further TCP ports on which NameNodes serve Hadoop RPC, for `hdfs haadmin` with an
+        /// existing `dfs.namenode.servicerpc-address` or `dfs.ha.zkfc.port`. For example:
+        /// `[{ namenode = "nn1", service = 8022, zkfc = 8019 }]`. Either port can be omitted.
+        pub admin_ports: Vec<AdminPorts> = Vec::new(),
         /// Networks that clients can connect from, such as `10.1.0.0/16`. If empty, all networks
         /// are allowed.
         pub networks: Vec<Network> = Vec::new(),
@@ -534,6 +552,12 @@ section! {
 }
 
 impl Hadoop {
+    /// Returns the entry in `admin_ports` for the NameNode `id`.
+    #[must_use]
+    pub fn admin_ports_of(&self, id: &str) -> Option<&AdminPorts> {
+        self.admin_ports.iter().find(|it| it.namenode == id)
+    }
+
     /// Returns the short-circuit read socket for the DataNode on `port`, or `None` if short-circuit
     /// reads are disabled.
     #[must_use]

@@ -7,6 +7,7 @@ mod declare;
 pub mod dev_dir;
 mod federation;
 pub mod hadoop_clients;
+pub mod hadoop_site;
 pub mod import;
 mod load;
 pub mod search;

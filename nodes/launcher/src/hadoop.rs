@@ -58,6 +58,7 @@ pub(crate) fn namenode_front_ends(
             supergroup: config.cluster.supergroup.clone(),
         }),
         https: config.security.https,
+        automatic_failover: config.ha.automatic,
         access: access(&config.hadoop),
         groups,
         group_threads: LookupPool::new("group queries"),
@@ -66,18 +67,53 @@ pub(crate) fn namenode_front_ends(
         login_log: security.log.clone(),
         ..Default::default()
     };
-    let mut listener = Some(listen(config, member.address.port())?);
+    let mut listeners = namenode_listeners(config, member)?;
     let servers = hadal_hadoop_namenode::Server::for_shards(options, shards);
     let starter = |server: hadal_hadoop_namenode::Server<_>| -> NamenodeFrontEnd {
-        let listener = listener.take();
+        let listeners = std::mem::take(&mut listeners);
         Box::new(move |env, calls| {
             let front_end = server.start(env, calls);
-            if let Some(listener) = listener {
+            for listener in listeners {
                 front_end.listen(listener);
             }
         })
     };
     Ok(servers.into_iter().map(starter).collect())
+}
+
+/// Binds a NameNode's RPC ports. They all serve the same protocols.
+fn namenode_listeners(config: &Config, member: &Member) -> Result<Vec<ShardListener>> {
+    for id in config.hadoop.admin_ports.iter().map(|it| &it.namenode) {
+        if !config.cluster.all_namenodes().any(|it| it.id == *id) {
+            tracing::warn!(
+                "hadoop.admin_ports names `{id}', which is not a NameNode; correct or remove the entry"
+            );
+        }
+    }
+    let rpc = member.address.port();
+    let mut listeners = vec![listen(config, rpc)?];
+    let Some(ports) = config.hadoop.admin_ports_of(&member.id) else {
+        return Ok(listeners);
+    };
+    if let Some(port) = ports.service.filter(|it| *it != rpc) {
+        listeners.push(
+            listen(config, port).context("cannot use the service port in hadoop.admin_ports")?,
+        );
+    }
+    if let Some(port) = ports
+        .zkfc
+        .filter(|it| *it != rpc && ports.zkfc != ports.service)
+    {
+        // A ZKFC that was left running after an import must not keep the NameNode down.
+        match listen(config, port) {
+            Ok(listener) => listeners.push(listener),
+            Err(error) => tracing::warn!(
+                "`hdfs haadmin -failover` cannot reach this NameNode on port {port}: {}; stop HDFS's ZKFC, and restart this NameNode",
+                error.root_cause()
+            ),
+        }
+    }
+    Ok(listeners)
 }
 
 /// Creates one front end for each of the DataNode's `shards`, or none if the Hadoop protocols are

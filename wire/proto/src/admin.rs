@@ -66,7 +66,8 @@ wire_enum! {
         11 => TriggerHeartbeat,
         /// NameNode: become active or standby (manual mode).
         12 => Transition { to: HaState, force: bool },
-        /// NameNode: hand over the active role to a peer.
+        /// NameNode: hand over the active role to a peer. If `to` is the NameNode itself, it waits
+        /// until it is ready, and then asks the active NameNode for the role.
         13 => Failover { to: String, force_fence: bool, force_active: bool },
         /// NameNode: report whether it is healthy and, if not, why.
         14 => CheckHealth,

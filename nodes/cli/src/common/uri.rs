@@ -6,6 +6,7 @@
 //! their NameNodes' addresses. `file:` URIs refer to the local disk.
 
 use hadal_config::config::{Cluster, Member};
+pub(crate) use hadal_config::hadoop_site::default_fs;
 use hadal_env::Address;
 use hadal_quic::host;
 use std::net::SocketAddr;
@@ -166,18 +167,6 @@ pub(crate) fn other_nameservice<'a>(
     let mut arguments = arguments.into_iter();
     let selected = arguments.find_map(|input| nameservice_of(input, cluster))?;
     (selected.nameservice != cluster.nameservice).then_some(selected)
-}
-
-/// Returns the cluster's URI, equivalent to Hadoop's `fs.defaultFS`, or `None` if no NameNode is
-/// configured.
-pub(crate) fn default_fs(cluster: &Cluster) -> Option<String> {
-    match cluster.nameservice.as_str() {
-        "" => {
-            let first = cluster.namenodes.first()?;
-            Some(format!("hdfs://{}", first.address))
-        }
-        name => Some(format!("hdfs://{name}")),
-    }
 }
 
 /// Lists the URIs that refer to the cluster, for use in error messages.

@@ -8,8 +8,8 @@ use crate::common::uri;
 use crate::viewers::escaped;
 use anyhow::{Context, Result, bail};
 use clap::Args;
-use hadal_config::config::{Cluster, Config};
-use hadal_config::hadoop_clients;
+use hadal_config::config::Config;
+use hadal_config::{hadoop_clients, hadoop_site};
 use std::fmt::Write;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -136,11 +136,10 @@ fn hdfs_site(config: &Config) -> Properties {
         ("dfs.replication".into(), namenode.replication.to_string()),
         ("dfs.blocksize".into(), namenode.block_size.0.to_string()),
     ];
+    properties.extend(hadoop_site::namenodes(config));
     if cluster.nameservice.is_empty() {
         return properties;
     }
-    let names = cluster.nameservice_names().join(",");
-    properties.push(("dfs.nameservices".into(), names));
     let owned = |&(name, value): &(&str, &str)| (name.into(), value.into());
     properties.extend(hadoop_clients::BACKOFF.iter().map(owned));
     if cluster
@@ -149,9 +148,6 @@ fn hdfs_site(config: &Config) -> Properties {
         .any(|view| view.namenodes.len() > 1)
     {
         properties.extend(hadoop_clients::FAILOVER.iter().map(owned));
-    }
-    for view in cluster.nameservice_views() {
-        properties.extend(nameservice(&view, config.security.https));
     }
     properties
 }
@@ -183,34 +179,6 @@ fn short_circuit(config: &Config, uses_shared_memory: bool) -> Properties {
     }
     let owned = |(name, value): (&str, &str)| (name.into(), value.into());
     properties.into_iter().map(owned).collect()
-}
-
-/// Returns the properties that clients need to reach one nameservice's NameNodes.
-fn nameservice(cluster: &Cluster, https: bool) -> Properties {
-    let name = &cluster.nameservice;
-    let ids: Vec<&str> = cluster.namenodes.iter().map(|it| it.id.as_str()).collect();
-    let provider =
-        "org.apache.hadoop.hdfs.server.namenode.ha.ConfiguredFailoverProxyProvider".to_owned();
-    let mut properties = vec![
-        (format!("dfs.ha.namenodes.{name}"), ids.join(",")),
-        (
-            format!("dfs.client.failover.proxy.provider.{name}"),
-            provider,
-        ),
-    ];
-    for member in &cluster.namenodes {
-        let key = |kind: &str| format!("dfs.namenode.{kind}.{name}.{}", member.id);
-        properties.push((key("rpc-address"), member.address.to_string()));
-        if let Some(http) = &member.http {
-            let kind = if https {
-                "https-address"
-            } else {
-                "http-address"
-            };
-            properties.push((key(kind), http.to_string()));
-        }
-    }
-    properties
 }
 
 fn document(properties: Properties) -> String {
@@ -282,6 +250,7 @@ mod tests {
         for (name, value) in [
             ("dfs.ha.namenodes.lake", "nn1,nn2"),
             hadoop_clients::FAILOVER[1],
+            ("dfs.ha.zkfc.port.lake.nn2", "8020"),
             ("dfs.namenode.rpc-address.lake.nn2", "10.0.0.2:8020"),
         ] {
             assert!(properties.contains(&(name.into(), value.into())), "{name}");

@@ -1,13 +1,12 @@
 //! `hadal getconf`: prints the effective configuration and the source of each value.
 
-use super::hadoop_security;
 use crate::common::console::Console;
 use crate::common::global::Global;
-use crate::common::{settings, uri};
+use crate::common::settings;
 use anyhow::{Context, Result, anyhow};
 use clap::Args;
 use hadal_config::config::Member;
-use hadal_config::{Config, Loaded, Origin};
+use hadal_config::{Config, Loaded, Origin, hadoop_site};
 use serde_json::json;
 
 /// What to print.
@@ -50,7 +49,7 @@ fn print_setting(console: &Console, loaded: &Loaded, requested_key: &str) -> Res
     if settings::is_default_fs(requested_key) {
         return default_fs(console, loaded, requested_key);
     }
-    let mut security = hadoop_security::properties(&loaded.config.security).into_iter();
+    let mut security = hadoop_site::security(&loaded.config.security).into_iter();
     if let Some(property) = security.find(|it| it.name == requested_key) {
         let key = format!("security.{}", property.setting);
         let origin = loaded.value(&key).map_or(Origin::Default, |(_, it)| it);
@@ -91,7 +90,7 @@ fn print_value(console: &Console, key: &str, value: &str, origin: &Origin) {
 /// than stored as a setting.
 fn default_fs(console: &Console, loaded: &Loaded, requested_key: &str) -> Result<()> {
     let cluster = &loaded.config.cluster;
-    let uri = uri::default_fs(cluster).with_context(|| {
+    let uri = hadoop_site::default_fs(cluster).with_context(|| {
         format!("Configuration {requested_key} is missing. It is derived from cluster.nameservice or cluster.namenodes, and neither is set")
     })?;
     let key = match cluster.nameservice.as_str() {

@@ -3,76 +3,11 @@
 use anyhow::{Context, Result};
 use hadal_auth::Principal;
 use hadal_config::Address;
-use hadal_config::config::{Cluster, Config};
-use hadal_config::security::{Protection, Security};
+use hadal_config::config::Cluster;
+use hadal_config::hadoop_site::{self, Property};
+use hadal_config::security::Security;
 use hadal_launcher::{default_realm, host_name};
 use std::net::{IpAddr, SocketAddr};
-
-/// A Hadoop property that corresponds to one setting.
-pub(super) struct Property {
-    pub(super) name: &'static str,
-    /// The key in the `[security]` section.
-    pub(super) setting: &'static str,
-    /// The value, in Hadoop's notation.
-    pub(super) value: String,
-}
-
-/// Returns the security settings under their Hadoop names.
-pub(super) fn properties(security: &Security) -> Vec<Property> {
-    let either = |flag, on: &str, off: &str| if flag { on } else { off }.to_owned();
-    let http_keytab = security.keytab_or_default(&security.http_keytab).display();
-    let datanode_keytab = security.keytab_or_default(&security.datanode_keytab);
-    let rows = [
-        ("datanode_keytab", datanode_keytab.display().to_string()),
-        ("kerberos", either(security.kerberos, "kerberos", "simple")),
-        ("auth_to_local", security.auth_to_local.join(" ")),
-        ("rpc_protection", levels(&security.rpc_protection)),
-        (
-            "data_transfer_protection",
-            levels(&security.data_transfer_protection),
-        ),
-        (
-            "encrypt_data_transfer",
-            security.encrypt_data_transfer.to_string(),
-        ),
-        ("https", either(security.https, "HTTPS_ONLY", "HTTP_ONLY")),
-        ("namenode_principal", security.namenode_principal.clone()),
-        ("datanode_principal", security.datanode_principal.clone()),
-        ("http_principal", security.http_principal.clone()),
-        ("keytab", security.keytab.display().to_string()),
-        ("http_keytab", http_keytab.to_string()),
-        (
-            "token_renew_interval",
-            security.token_renew_interval.0.to_string(),
-        ),
-        (
-            "token_max_lifetime",
-            security.token_max_lifetime.0.to_string(),
-        ),
-        (
-            "token_key_interval",
-            security.token_key_interval.0.to_string(),
-        ),
-    ];
-    rows.map(|(setting, value)| Property {
-        name: Config::hadoop_name(&format!("security.{setting}")),
-        setting,
-        value,
-    })
-    .into()
-}
-
-/// Lists the strongest level first, because Java picks the first one that the server offers.
-fn levels(allowed: &[Protection]) -> String {
-    let mut levels = vec![
-        (Protection::Privacy, "privacy"),
-        (Protection::Integrity, "integrity"),
-        (Protection::Authentication, "authentication"),
-    ];
-    levels.retain(|(level, _)| allowed.contains(level));
-    let names: Vec<&str> = levels.into_iter().map(|(_, name)| name).collect();
-    names.join(",")
-}
 
 /// Returns the properties that a client needs. There are none if security is off.
 pub(super) fn for_clients(security: &Security) -> Result<Vec<(String, String)>> {
@@ -81,7 +16,7 @@ pub(super) fn for_clients(security: &Security) -> Result<Vec<(String, String)>> 
         name,
         setting,
         mut value,
-    } in properties(security)
+    } in hadoop_site::security(security)
     {
         let is_needed = match setting {
             _ if value.is_empty() => false,
@@ -158,6 +93,7 @@ pub(super) fn use_host_names(cluster: &mut Cluster) -> Vec<Address> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use hadal_config::security::Protection;
 
     #[test]
     fn clients_need_no_properties_without_security() {

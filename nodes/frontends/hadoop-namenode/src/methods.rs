@@ -190,6 +190,14 @@ protocols! {
     }
     unsupported []
 
+    "org.apache.hadoop.ha.ZKFCProtocol"
+    as "org.apache.hadoop.ha.protocolPB.ZKFCProtocolPB" {
+        "org.apache.hadoop.ha.proto.ZKFCProtocolProtos" {
+            "gracefulFailover" => call.graceful_failover().await,
+        }
+    }
+    unsupported ["cedeActive"]
+
     "org.apache.hadoop.tools.GetUserMappingsProtocol"
     as "org.apache.hadoop.tools.protocolPB.GetUserMappingsProtocolPB" {
         "org.apache.hadoop.tools.proto.GetUserMappingsProtocolProtos" {

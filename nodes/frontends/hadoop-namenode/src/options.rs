@@ -25,6 +25,8 @@ pub struct Options {
     pub host_name: String,
     /// Whether the DataNodes' HTTP ports serve HTTPS.
     pub https: bool,
+    /// Whether the NameNodes elect the active one themselves.
+    pub automatic_failover: bool,
     /// Controls which clients may connect.
     pub access: Access,
     /// If set, every client needs a ticket or a delegation token.
@@ -69,6 +71,7 @@ impl Default for Options {
         Self {
             host_name: "localhost".into(),
             https: false,
+            automatic_failover: false,
             access: Access::default(),
             kerberos: None,
             login_log: LoginLog::default(),

@@ -47,8 +47,25 @@ impl<E: Sockets> RpcCall<'_, E> {
     pub(crate) async fn transition(&self, to: HaState) -> CallResult {
         let request: TransitionRequestProto = self.request()?;
         let force = request.req_info.req_source == REQUEST_BY_USER_FORCED;
+        // Only a tool that is configured for manual failover sends this, as after an import. It has
+        // just demoted the other NameNode, and would fence this one if it were refused.
+        if to == HaState::Active && !force && self.front_end.shared.options.automatic_failover {
+            return self.graceful_failover().await;
+        }
         self.admin_command(admin::Request::Transition { to, force })
             .await
+    }
+
+    /// Makes this NameNode the active one, as its ZKFC would in HDFS.
+    pub(crate) async fn graceful_failover(&self) -> CallResult {
+        let status = self.front_end.namenode.admin(admin::Request::GetStatus);
+        let to = parts!(status.await?, admin::Response::Status { status } => status.name);
+        self.admin_command(admin::Request::Failover {
+            to,
+            force_fence: false,
+            force_active: false,
+        })
+        .await
     }
 
     pub(crate) async fn get_groups_for_user(&self) -> CallResult {

@@ -3,7 +3,7 @@
 use super::properties::split_list;
 use super::{HADAL_DIR, Output, Properties, Result, SiteError, local_path, value_error};
 use hadal_config::Address;
-use hadal_config::config::{self, Member};
+use hadal_config::config::{self, AdminPorts, Member};
 use hadal_proto::storage::StorageType;
 use hadal_quic::host;
 use std::collections::BTreeSet;
@@ -15,6 +15,7 @@ const SHARED_EDITS: &str = "dfs.namenode.shared.edits.dir";
 const NAME_DIR: &str = "dfs.namenode.name.dir";
 const DATA_DIR: &str = "dfs.datanode.data.dir";
 const NAMENODE_PORT: u16 = 8020;
+const ZKFC_PORT: u16 = 8019;
 const JOURNALNODE_PORT: u16 = 8485;
 
 pub(super) struct Nameservice {
@@ -50,15 +51,6 @@ fn parse_address(key: &str, text: &str, default_port: u16) -> Result<Address> {
     host.parse::<Address>()
         .or_else(|_| format!("{host}:{default_port}").parse())
         .map_err(|_| value_error(key, text, "a host and a port"))
-}
-
-fn with_port(address: &Address, port: u16) -> Address {
-    match address.ip() {
-        Some(ip) => (ip, port).into(),
-        None => format!("{}:{port}", address.host())
-            .parse()
-            .expect("the host name is valid"),
-    }
 }
 
 fn authority<'a>(uri: &'a str, scheme: &str) -> Option<&'a str> {
@@ -301,7 +293,7 @@ impl Journalnodes {
     }
 
     fn take_free_port(&mut self, host: &Address, first: u16) -> Address {
-        let mut candidates = (first..=u16::MAX).map(|port| with_port(host, port));
+        let mut candidates = (first..=u16::MAX).map(|port| host.with_port(port));
         // If no port is free, validating the configuration reports the duplicate.
         candidates
             .find(|it| self.taken.insert(it.clone()))
@@ -319,7 +311,7 @@ fn listener(
     let address = parse_address(key, text.as_deref().unwrap_or("0.0.0.0"), default_port)?;
     // Port 0 lets HDFS pick any port, so nothing can depend on the choice.
     Ok(if address.port() == 0 {
-        with_port(&address, default_port)
+        address.with_port(default_port)
     } else {
         address
     })
@@ -366,7 +358,7 @@ pub(super) fn addresses(
                 namenode_http,
             )?;
             if http.is_wildcard() {
-                http = with_port(address, http.port());
+                http = address.with_port(http.port());
             }
             namenodes.push(Member {
                 id: id.clone(),
@@ -399,6 +391,7 @@ pub(super) fn addresses(
         output.set("cluster.nameservices", translated);
     }
 
+    admin_ports(site, nameservices, output)?;
     let listen = listen_address(site, nameservices, output)?;
     output.set("hadoop.listen", listen);
     let http_key = format!("dfs.datanode.{scheme}.address");
@@ -424,6 +417,40 @@ pub(super) fn addresses(
     Ok(())
 }
 
+/// Keeps the ports that `hdfs haadmin` connects to.
+fn admin_ports(site: &Properties, nameservices: &[Nameservice], output: &mut Output) -> Result<()> {
+    const SERVICE: &str = "dfs.namenode.servicerpc-address";
+    const ZKFC: &str = "dfs.ha.zkfc.port";
+    let mut all = Vec::new();
+    for Namenode { id, suffixes, .. } in all_namenodes(nameservices) {
+        let service = match site.get_for(SERVICE, suffixes)? {
+            Some(text) => Some(parse_address(SERVICE, &text, NAMENODE_PORT)?.port()),
+            None => None,
+        };
+        let automatic = site.get_for("dfs.ha.automatic-failover.enabled", suffixes)?;
+        let zkfc = match site.get_for(ZKFC, suffixes)? {
+            _ if !automatic.is_some_and(|it| it.eq_ignore_ascii_case("true")) => None,
+            Some(text) => Some(
+                text.parse()
+                    .map_err(|_| value_error(ZKFC, &text, "a port"))?,
+            ),
+            None => Some(ZKFC_PORT),
+        };
+        let [service, zkfc] = [service, zkfc].map(|port| port.filter(|it| *it != 0));
+        if service.or(zkfc).is_some() {
+            all.push(AdminPorts {
+                namenode: id.clone(),
+                service,
+                zkfc,
+            });
+        }
+    }
+    if !all.is_empty() {
+        output.set("hadoop.admin_ports", all);
+    }
+    Ok(())
+}
+
 fn journal_addresses(
     nameservice: &Nameservice,
     is_federated: bool,
@@ -445,7 +472,7 @@ fn journal_addresses(
             Vec::new()
         }
         (Journal::Local, [only]) => {
-            let address = with_port(&only.address, JOURNALNODE_PORT);
+            let address = only.address.with_port(JOURNALNODE_PORT);
             output.warn(SHARED_EDITS, format!("Hadal keeps edits on JournalNodes, so run one at {address}, alongside the NameNode. There is no Secondary NameNode: the NameNode saves its own checkpoints"));
             vec![address]
         }

@@ -236,3 +236,19 @@ fn restrictions_that_would_be_lost_are_found() {
         assert_eq!(found(line, ""), line.split_once('=').unwrap().0);
     }
 }
+
+#[test]
+fn haadmin_keeps_its_ports() {
+    let site = "dfs.nameservices=lake
+        dfs.ha.namenodes.lake=a,b
+        dfs.namenode.rpc-address.lake.a=192.0.2.1
+        dfs.namenode.rpc-address.lake.b=192.0.2.2
+        dfs.namenode.shared.edits.dir=qjournal://192.0.2.1/lake
+        dfs.namenode.servicerpc-address.lake.a=192.0.2.1:8022
+        dfs.ha.automatic-failover.enabled.lake=true
+        dfs.ha.zkfc.port.lake.b=8018";
+    let hadoop = run(-66, site, "").unwrap().config.hadoop;
+    let ports = |id| hadoop.admin_ports_of(id).map(|it| (it.service, it.zkfc));
+    assert_eq!(ports("a"), Some((Some(8022), Some(8019))));
+    assert_eq!(ports("b"), Some((None, Some(8018))));
+}

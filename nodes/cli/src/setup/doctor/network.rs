@@ -106,6 +106,9 @@ pub(super) fn ports(config: &Config, cluster: &Cluster) -> Vec<Finding> {
         if serves_hadoop_clients {
             let address = tcp(member.address.port());
             add(&member.id, Transport::Tcp, address, responds);
+            if let Some(port) = hadoop.admin_ports_of(&member.id).and_then(|it| it.service) {
+                add(&member.id, Transport::Tcp, tcp(port), responds);
+            }
         }
         if let Some(http) = &member.http
             && (serves_hadoop_clients || config.console.enabled)

@@ -13,6 +13,7 @@ use crate::checkpoint::upgrade;
 use crate::connection::NetConn;
 use crate::election::active_role::Requester;
 use crate::images::{fetch, upload};
+use crate::node::takeover::take_over;
 use crate::node::{Node, election};
 use futures_util::future::{FutureExt, select};
 use hadal_env::{Conn, Env, Net};
@@ -436,6 +437,12 @@ fn admin_call<E: Env>(
                 _ => Command::TransitionToStandby,
             };
             election::command(node, command, Requester::Operator(responder));
+        }
+        Request::Failover { to, .. } if to == node.config.name => {
+            let outcome = take_over(Rc::clone(node));
+            node.env.spawn("namenode takeover", async move {
+                responder.answer(outcome.await.map(|()| Response::Done));
+            });
         }
         Request::Failover {
             to, force_active, ..

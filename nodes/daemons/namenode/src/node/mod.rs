@@ -9,6 +9,7 @@ pub(crate) mod feed;
 pub(crate) mod health;
 pub(crate) mod pauses;
 pub(crate) mod segments;
+pub(crate) mod takeover;
 pub(crate) mod turn;
 
 use crate::calls::Calls;
