@@ -90,6 +90,9 @@ section! {
         pub https_key: PathBuf = PathBuf::new(),
         /// Serve `/metrics` without authentication when `kerberos` is on.
         pub open_metrics: bool = false,
+        /// Serve `/jmx` and `/isActive` without authentication when `kerberos` is on, as HDFS does
+        /// by default. `/jmx` reveals the nodes' addresses, directories and usage.
+        pub open_probes: bool = false,
     }
 }
 

@@ -211,6 +211,7 @@ fn bind(
             .collect(),
         https: config.security.https,
         open_metrics: config.security.open_metrics,
+        open_probes: config.security.open_probes,
     });
     let address = SocketAddr::new(config.hadoop.listen, port);
     let budget = DescriptorBudget::of(config, identity.principal().role);

@@ -4,13 +4,13 @@ use crate::json::Json;
 use crate::metrics::{self, DatanodeMetrics};
 use crate::node::{Node, build_router};
 use crate::options::{Member, Options};
-use crate::session::Session;
 use crate::{assets, health, jmx};
 use axum::extract::{Query, State};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Extension, Router};
 use hadal_client_core::{ClientError, FaultClass};
+use hadal_http::KerberosEnabled;
 use hadal_proto::activity::DatanodeActivity;
 use hadal_proto::admin::ReportTimes;
 use hadal_proto::transfer::DatanodeInfo;
@@ -119,14 +119,14 @@ async fn beans(
     State(node): State<Arc<Node>>,
     Query(params): Query<jmx::QueryParams>,
     Extension(activity): Extension<ActivitySource>,
-    session: Session,
+    kerberos: Option<Extension<KerberosEnabled>>,
 ) -> Response {
     let info = fetch_info(&node).await.ok();
     params.reply(jmx::datanode::beans(
         &node.member,
         info.as_ref(),
         &activity(),
-        session.is_some(),
+        kerberos.is_some(),
     ))
 }
 

@@ -6,7 +6,7 @@ use crate::json::{Json, error_response};
 use crate::metrics::{self, NamenodeMetrics};
 use crate::options::{Cluster, Member, Options, Setting, SuperuserCheck};
 use crate::query::Query as QueryParams;
-use crate::session::{self, Session, for_superusers};
+use crate::session::{self, for_superusers};
 use crate::snapshot::wall_ms;
 use crate::watch::{Source, Watch};
 use crate::{api, assets, health, jmx, log};
@@ -14,10 +14,10 @@ use axum::extract::{Path, Query, Request, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::get;
-use axum::{Router, middleware};
+use axum::{Extension, Router, middleware};
 use hadal_client_core::ClientError;
 use hadal_hadoop::access::HadoopProtocol;
-use hadal_http::{Authenticated, ReverseDns};
+use hadal_http::{Authenticated, KerberosEnabled, ReverseDns};
 use hadal_proto::client;
 use hadal_types::InodeId;
 use serde::Deserialize;
@@ -230,13 +230,13 @@ async fn serve_metrics<S: Source>(State(console): ConsoleState<S>) -> Response {
 async fn beans<S: Source>(
     State(console): ConsoleState<S>,
     Query(params): Query<jmx::QueryParams>,
-    session: Session,
+    kerberos: Option<Extension<KerberosEnabled>>,
 ) -> Response {
     // Refresh first, because HDFS's beans are live and scripts read them right after making a
     // change.
     console.source.refresh().await;
     let snapshot = console.source.snapshot().await;
-    params.reply(jmx::namenode::beans(&snapshot, session.is_some(), &params))
+    params.reply(jmx::namenode::beans(&snapshot, kerberos.is_some(), &params))
 }
 
 async fn is_active<S: Source>(State(console): ConsoleState<S>) -> Response {

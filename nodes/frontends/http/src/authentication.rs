@@ -52,7 +52,13 @@ pub struct Kerberos {
     pub https: bool,
     /// Whether `/metrics` is served without a login.
     pub open_metrics: bool,
+    /// Whether `/jmx` and `/isActive` are served without a login.
+    pub open_probes: bool,
 }
+
+/// With Kerberos on, the server adds this to every request's extensions, even on an open route.
+#[derive(Clone, Copy, Debug)]
+pub struct KerberosEnabled;
 
 /// A request's verified user. With Kerberos on, the server adds this to the request's extensions.
 #[derive(Clone, Debug)]
@@ -172,7 +178,9 @@ impl Authenticator {
 
     /// Returns whether `path` is served without a login.
     pub(crate) fn is_open(&self, path: &str) -> bool {
-        path == "/healthz" || (path == "/metrics" && self.options.open_metrics)
+        path == "/healthz"
+            || (path == "/metrics" && self.options.open_metrics)
+            || (matches!(path, "/jmx" | "/isActive") && self.options.open_probes)
     }
 
     /// Identifies a request's user. Adds the headers that the response needs to `reply`.

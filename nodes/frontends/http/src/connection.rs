@@ -1,7 +1,7 @@
 //! Serves one connection: the TLS handshake, and a login for each request.
 
 use crate::access::Peer;
-use crate::authentication::{Authenticator, Refusal};
+use crate::authentication::{Authenticator, KerberosEnabled, Refusal};
 use crate::data_threads::{Placement, Socket};
 use crate::interim::{Interim, InterimStream};
 use crate::tls::Https;
@@ -144,6 +144,7 @@ impl Connection {
             return self.route(request).await;
         };
         let (mut parts, body) = request.into_parts();
+        parts.extensions.insert(KerberosEnabled);
         let mut headers = HeaderMap::new();
         let outcome = authenticator
             .authenticate(&parts, self.origin, &mut headers)

@@ -41,7 +41,9 @@ pub mod upload;
 pub mod url_token;
 
 pub use access::{Peer, STATIC_USER, admit};
-pub use authentication::{Authenticated, Authenticator, Credential, Kerberos, wall_ms};
+pub use authentication::{
+    Authenticated, Authenticator, Credential, Kerberos, KerberosEnabled, wall_ms,
+};
 pub use grant::GRANT;
 pub use hosts::Hosts;
 pub use reverse_dns::ReverseDns;

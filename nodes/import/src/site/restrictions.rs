@@ -77,12 +77,7 @@ pub(super) fn find(site: &Properties, conf_dir: &Path) -> Vec<Restriction> {
     let has_kerberos = matches!(site.get("hadoop.security.authentication"), Ok(Some(it)) if it.eq_ignore_ascii_case("kerberos"));
     let logins = UNENFORCED_WITHOUT_KERBEROS.iter().filter(|_| !has_kerberos);
     for (key, harmless, message) in UNENFORCED.iter().chain(logins) {
-        let is_harmless = |value: &String| {
-            harmless
-                .iter()
-                .any(|it| value.ends_with(it) || value.eq_ignore_ascii_case(it))
-        };
-        if !site.list(key).is_ok_and(|it| it.iter().all(is_harmless)) {
+        if !is_harmless(site, key, harmless) {
             add(key, (*message).into());
         }
     }
@@ -113,6 +108,24 @@ pub(super) fn find(site: &Properties, conf_dir: &Path) -> Vec<Restriction> {
         ),
     }
     found
+}
+
+fn is_harmless(site: &Properties, key: &str, endings: &[&str]) -> bool {
+    let matches = |value: &String| {
+        endings
+            .iter()
+            .any(|it| value.ends_with(it) || value.eq_ignore_ascii_case(it))
+    };
+    site.list(key).is_ok_and(|it| it.iter().all(matches))
+}
+
+/// Returns whether HDFS serves `/jmx` and `/isActive` to anyone. Kerberos alone does not stop that.
+pub(super) fn has_open_probes(site: &Properties) -> bool {
+    let rules = UNENFORCED.iter().chain(UNENFORCED_WITHOUT_KERBEROS);
+    // The rules for WebHDFS do not cover the other servlets.
+    let mut rules =
+        rules.filter(|(key, _, message)| *message == HTTP && !key.starts_with("dfs.web"));
+    rules.all(|(key, harmless, _)| is_harmless(site, key, harmless))
 }
 
 /// Returns the properties of service-level authorization that keep anyone out of HDFS.

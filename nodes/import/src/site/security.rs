@@ -1,7 +1,7 @@
 //! Authentication, encryption and authorization. A malformed value is an error here, because
 //! falling back to a default could weaken the cluster's protection.
 
-use super::{Output, Properties, Result, SiteError};
+use super::{Output, Properties, Result, SiteError, restrictions};
 use hadal_auth::{NameRules, Principal};
 use hadal_config::config::{Config, ProxyUser};
 use std::collections::BTreeSet;
@@ -95,6 +95,10 @@ pub(super) fn translate(
 /// Returns the user that the NameNode's principal maps to, who is HDFS's superuser.
 fn kerberos(site: &Properties, output: &mut Output) -> Result<Option<String>> {
     output.set("security.kerberos", true);
+    if restrictions::has_open_probes(site) {
+        output.set("security.open_probes", true);
+        output.warn("hadoop.http.authentication.type", "as in HDFS, /jmx and /isActive need no login, but the web UI will. Set security.open_probes = false if your probes can log in");
+    }
     for &(setting, fallback) in CREDENTIALS {
         for key in fallback.into_iter().chain([Config::hadoop_name(setting)]) {
             if let Some(value) = site.get(key)? {

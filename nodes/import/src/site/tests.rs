@@ -252,3 +252,19 @@ fn haadmin_keeps_its_ports() {
     assert_eq!(ports("a"), Some((Some(8022), Some(8019))));
     assert_eq!(ports("b"), Some((None, Some(8018))));
 }
+
+#[test]
+fn probes_stay_open_only_if_hdfs_had_them_open() {
+    let site = "fs.defaultFS=hdfs://192.0.2.1
+        hadoop.security.authentication=kerberos
+        dfs.namenode.kerberos.principal=nn/_HOST@LAKE";
+    for rule in [
+        "",
+        "hadoop.http.authentication.type=kerberos",
+        "hadoop.http.authentication.simple.anonymous.allowed=false",
+        "hadoop.security.instrumentation.requires.admin=true",
+    ] {
+        let config = run(-66, &format!("{site}\n{rule}"), "").unwrap().config;
+        assert_eq!(config.security.open_probes, rule.is_empty(), "{rule}");
+    }
+}

@@ -78,6 +78,7 @@ impl Server {
             nameservices: vec![("test".into(), ClientOptions::new([("nn1", any_port)]))],
             https: true,
             open_metrics,
+            open_probes: false,
         };
         let routes = Router::new()
             .route(
