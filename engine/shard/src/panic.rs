@@ -118,10 +118,8 @@ pub(crate) fn stop_process(exit_code: i32, reason: &str) -> ! {
     exit_within(LOG_TIMEOUT, exit_code);
     // Write the earlier lines first, so that the log stays in order.
     hadal_trace::flush_log();
-    drop(writeln!(
-        std::io::stderr(),
-        "hadal is exiting with exit code {exit_code}: {reason}"
-    ));
+    let text = format!("hadal is exiting with exit code {exit_code}: {reason}\n");
+    drop(std::io::stderr().write_all(hadal_trace::mark_as_error(text).as_bytes()));
     tracing::error!(exit_code, reason, "exiting");
     hadal_trace::flush_log();
     std::process::exit(exit_code)

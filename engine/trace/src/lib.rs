@@ -9,6 +9,7 @@
 
 #[cfg(feature = "subscriber")]
 mod export;
+mod journald;
 #[cfg(feature = "subscriber")]
 mod logging;
 #[cfg(feature = "subscriber")]
@@ -16,6 +17,7 @@ mod recent_log;
 mod stderr;
 
 pub use hadal_types::TraceContext;
+pub use journald::mark_as_error;
 pub use stderr::{LogStatus, QueuedStderr, flush_log, log_status};
 #[cfg(feature = "subscriber")]
 pub use {

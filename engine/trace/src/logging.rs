@@ -1,10 +1,15 @@
 //! Sets up logging to standard error, the in-memory buffer of recent lines, and trace export.
 
 use crate::export::Exporter;
+use crate::journald;
 use crate::recent_log::RecentLog;
 use crate::stderr::{QueuedStderr, flush_log};
-use std::io::{self, IsTerminal};
-use tracing::Subscriber;
+use std::backtrace::{Backtrace, BacktraceStatus};
+use std::io::{self, IsTerminal, Write};
+use std::panic::PanicHookInfo;
+use tracing::{Event, Subscriber};
+use tracing_subscriber::fmt::FmtContext;
+use tracing_subscriber::fmt::format::{self, DefaultFields, FormatEvent};
 use tracing_subscriber::fmt::writer::BoxMakeWriter;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::registry::LookupSpan;
@@ -44,6 +49,9 @@ pub fn init_logging(mode: LogMode, service: &'static str) -> Logging {
         LogMode::Daemon => ("info".to_owned(), QueuedStderr::start().ok()),
         LogMode::Command => (format!("error,{}=warn", crate::USER_TARGET), None),
     };
+    if *journald::IS_CONNECTED {
+        std::panic::set_hook(Box::new(report_panic));
+    }
     let writer = match queued {
         Some(queued) => BoxMakeWriter::new(move || queued),
         None => BoxMakeWriter::new(io::stderr),
@@ -73,5 +81,38 @@ fn log<S: Subscriber + for<'a> LookupSpan<'a>>(writer: BoxMakeWriter) -> impl La
     if !io::stderr().is_terminal() {
         lines.set_ansi(false);
     }
-    lines.with_target(false).and_then(RecentLog)
+    lines.event_format(LineFormat).and_then(RecentLog)
+}
+
+/// Starts a line with the time or, for journald, which records the time itself, with the priority.
+struct LineFormat;
+
+impl<S: Subscriber + for<'a> LookupSpan<'a>> FormatEvent<S, DefaultFields> for LineFormat {
+    fn format_event(
+        &self,
+        context: &FmtContext<'_, S, DefaultFields>,
+        mut writer: format::Writer<'_>,
+        event: &Event<'_>,
+    ) -> std::fmt::Result {
+        let format = format::format().with_target(false);
+        if !*journald::IS_CONNECTED {
+            return format.format_event(context, writer, event);
+        }
+        let mut text = String::new();
+        format
+            .without_time()
+            .format_event(context, format::Writer::new(&mut text), event)?;
+        writer.write_str(&journald::with_priority(*event.metadata().level(), &text))
+    }
+}
+
+/// Replaces the default panic hook, whose output journald would file as `info`. This bypasses the
+/// logger, which may be what panicked.
+fn report_panic(info: &PanicHookInfo<'_>) {
+    let (thread, backtrace) = (std::thread::current(), Backtrace::capture());
+    let mut text = format!("thread '{}' {info}\n", thread.name().unwrap_or("unnamed"));
+    if backtrace.status() == BacktraceStatus::Captured {
+        text += &backtrace.to_string();
+    }
+    drop(io::stderr().write_all(journald::mark_as_error(text).as_bytes()));
 }

@@ -46,7 +46,8 @@ pub fn run() -> i32 {
         Ok(cli) => match cli::run(cli) {
             Ok(code) => code,
             Err(error) => {
-                common::console::print_error(&format!("hadal: {}", error_report(&error)));
+                let text = format!("hadal: {}", error_report(&error));
+                common::console::print_error(&hadal_trace::mark_as_error(text));
                 FAILED
             }
         },
