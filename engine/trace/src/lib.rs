@@ -11,6 +11,8 @@
 mod export;
 mod journald;
 #[cfg(feature = "subscriber")]
+mod levels;
+#[cfg(feature = "subscriber")]
 mod logging;
 #[cfg(feature = "subscriber")]
 mod recent_log;
@@ -22,6 +24,7 @@ pub use stderr::{LogStatus, QueuedStderr, flush_log, log_status};
 #[cfg(feature = "subscriber")]
 pub use {
     export::Exporter,
+    levels::{log_level, set_log_level},
     logging::{LogMode, Logging, init_logging},
     recent_log::{LogLine, recent_log},
 };

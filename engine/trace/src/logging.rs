@@ -1,9 +1,9 @@
 //! Sets up logging to standard error, the in-memory buffer of recent lines, and trace export.
 
 use crate::export::Exporter;
-use crate::journald;
 use crate::recent_log::RecentLog;
 use crate::stderr::{QueuedStderr, flush_log};
+use crate::{journald, levels};
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::io::{self, IsTerminal, Write};
 use std::panic::PanicHookInfo;
@@ -57,6 +57,7 @@ pub fn init_logging(mode: LogMode, service: &'static str) -> Logging {
         None => BoxMakeWriter::new(io::stderr),
     };
     let filter = EnvFilter::try_from_env("HADAL_LOG").unwrap_or_else(|_| EnvFilter::new(level));
+    let filter = levels::adjustable(filter);
     let registry = tracing_subscriber::registry();
     let exporter = Exporter::from_env(service);
     let installed = match &exporter {

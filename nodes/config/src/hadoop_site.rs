@@ -2,6 +2,86 @@
 
 use crate::config::{Cluster, Config, Member};
 use crate::security::{Protection, Security};
+use crate::{Duration, Notation, Setting, Size};
+use std::collections::BTreeMap;
+
+/// Returns [`Config::settings`] under Hadoop's names and in its notation, sorted by name. Settings
+/// that Hadoop lacks keep their own names.
+#[must_use]
+pub fn all(config: &Config) -> Vec<Setting> {
+    let declarations: BTreeMap<_, _> = Config::declarations()
+        .map(|(section, it)| (format!("{section}.{}", it.name), it))
+        .collect();
+    let security = security(&config.security);
+    let mut all = BTreeMap::new();
+    for mut setting in config.settings() {
+        if let Some(declared) = declarations.get(&setting.key)
+            && let Some(name) = declared.hadoop_name
+        {
+            let special = security
+                .iter()
+                .find(|it| it.name == name)
+                .map(|it| it.value.clone());
+            if let Some(value) = special.or_else(|| in_notation(&setting.value, declared.notation))
+            {
+                (setting.key, setting.value) = (name.into(), value);
+            }
+        }
+        all.insert(setting.key.clone(), setting);
+    }
+    let scheme = if config.security.https {
+        "https"
+    } else {
+        "http"
+    };
+    let mut derived = namenodes(config);
+    derived.extend(default_fs(&config.cluster).map(|uri| ("fs.defaultFS".into(), uri)));
+    derived.extend([
+        (
+            "dfs.datanode.address".into(),
+            config.datanode.address.to_string(),
+        ),
+        (
+            format!("dfs.datanode.{scheme}.address"),
+            config.datanode.http.to_string(),
+        ),
+    ]);
+    for (key, value) in derived {
+        all.insert(
+            key.clone(),
+            Setting {
+                key,
+                value,
+                is_default: false,
+            },
+        );
+    }
+    all.into_values().collect()
+}
+
+/// Returns `None` for a value that Hadoop cannot express, such as `auto`.
+fn in_notation(text: &str, notation: Option<Notation>) -> Option<String> {
+    let duration = |unit_ms: u64| {
+        let Duration(ms) = text.parse().ok()?;
+        Some(if ms.is_multiple_of(unit_ms) {
+            (ms / unit_ms).to_string()
+        } else {
+            format!("{ms}ms")
+        })
+    };
+    match notation {
+        Some(Notation::Milliseconds) => duration(1),
+        Some(Notation::Seconds) => duration(1_000),
+        Some(Notation::Minutes) => duration(60_000),
+        Some(Notation::Bytes | Notation::BytesUpTo(_)) => {
+            Some(text.parse::<Size>().ok()?.0.to_string())
+        }
+        _ => {
+            let list = toml::from_str::<BTreeMap<String, Vec<String>>>(&format!("list = {text}"));
+            Some(list.map_or_else(|_| text.to_owned(), |it| it["list"].join(",")))
+        }
+    }
+}
 
 /// Returns the cluster's URI, equivalent to Hadoop's `fs.defaultFS`, or `None` if no NameNode is
 /// configured.
@@ -152,4 +232,34 @@ fn levels(allowed: &[Protection]) -> String {
     levels.retain(|(level, _)| allowed.contains(level));
     let names: Vec<&str> = levels.into_iter().map(|(_, name)| name).collect();
     names.join(",")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn settings_get_hadoops_names_and_units_and_secrets_stay_hidden() {
+        let mut config = Config::default();
+        config.fence.command = "fence --password x".into();
+        config.datanode.dirs = vec!["[SSD]/a".into(), "/b".into()];
+        config.cluster.namenodes.push(Member {
+            id: "nn1".into(),
+            address: "nn:8020".parse().unwrap(),
+            http: "nn:50070".parse().ok(),
+        });
+        let all = all(&config);
+        for (key, value) in [
+            ("dfs.blocksize", "134217728"),
+            ("dfs.heartbeat.interval", "3"),
+            ("dfs.datanode.data.dir", "[SSD]/a,/b"),
+            ("dfs.namenode.http-address", "nn:50070"),
+            ("fs.defaultFS", "hdfs://nn:8020"),
+            ("hadoop.security.authentication", "simple"),
+            ("namenode.trash_interval", "auto"),
+            ("fence.command", "(not shown)"),
+        ] {
+            assert_eq!(all.iter().find(|it| it.key == key).expect(key).value, value);
+        }
+    }
 }

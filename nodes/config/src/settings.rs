@@ -85,7 +85,7 @@ impl Config {
         })
     }
 
-    fn declarations() -> impl Iterator<Item = (&'static str, &'static SettingText)> {
+    pub(crate) fn declarations() -> impl Iterator<Item = (&'static str, &'static SettingText)> {
         let sections = Self::SECTIONS.iter();
         sections.flat_map(|(name, text)| text.settings.iter().map(|setting| (*name, setting)))
     }

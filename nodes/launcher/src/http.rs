@@ -8,6 +8,7 @@ use crate::{host_names, https};
 use anyhow::{Context, Result};
 use hadal_client_core::{ClientOptions, NamenodeAddress};
 use hadal_config::config::{Config, Member};
+use hadal_config::hadoop_site;
 use hadal_hadoop::access::Access;
 use hadal_http::{ConnectionLimits, Kerberos, Server};
 use hadal_quic::Identity;
@@ -150,18 +151,18 @@ fn console_options(
     identity: &Identity,
     access: &Access,
 ) -> Result<hadal_console::Options> {
-    let settings = config.settings().into_iter();
-    let settings = settings.map(|setting| hadal_console::Setting {
+    let convert = |setting: hadal_config::Setting| hadal_console::Setting {
         key: setting.key,
         value: setting.value,
         is_default: setting.is_default,
-    });
+    };
     Ok(hadal_console::Options {
         client: ClientOptions::from_config(config)?,
         identity: identity.in_process(),
         access: access.clone(),
         hosts: host_names::local_names(config),
-        configuration: settings.collect(),
+        configuration: config.settings().into_iter().map(convert).collect(),
+        properties: hadoop_site::all(config).into_iter().map(convert).collect(),
         has_webhdfs: config.hadoop.enabled,
         is_superuser: superuser_check(config).filter(|_| config.security.kerberos),
     })

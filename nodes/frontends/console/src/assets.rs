@@ -17,6 +17,7 @@ macro_rules! assets {
 const ASSETS: &[(&str, &str, &str)] = assets! {
     "activity.js": SCRIPT,
     "attributes.js": SCRIPT,
+    "bookmark.js": SCRIPT,
     "charts.js": SCRIPT,
     "datanode.js": SCRIPT,
     "datanodes.js": SCRIPT,

@@ -9,6 +9,7 @@
 //! | `/` | the web UI |
 //! | `/metrics` | OpenMetrics, for Prometheus |
 //! | `/jmx` | metrics under their HDFS names |
+//! | `/conf`, `/logLevel`, `/topology` | as in HDFS |
 //! | `/isActive` | 200 on the active NameNode, 405 on the others |
 //! | `/healthz` | 200 if the node is healthy, 503 if it is not |
 //! | `/readyz` | 200 if the NameNode is active or could take over, 503 if it could not |
@@ -31,6 +32,7 @@ mod node;
 mod options;
 mod process;
 mod query;
+mod servlets;
 mod session;
 mod snapshot;
 mod watch;

@@ -9,9 +9,9 @@ use crate::query::Query as QueryParams;
 use crate::session::{self, for_superusers};
 use crate::snapshot::wall_ms;
 use crate::watch::{Source, Watch};
-use crate::{api, assets, health, jmx, log};
+use crate::{api, assets, health, jmx, log, servlets};
 use axum::extract::{Path, Query, Request, State};
-use axum::http::StatusCode;
+use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::get;
 use axum::{Extension, Router, middleware};
@@ -43,14 +43,16 @@ type ConsoleState<S> = State<Arc<Console<S>>>;
 pub fn namenode(options: Options, local: Member, cluster: Cluster) -> Result<Router, ClientError> {
     let (access, hosts) = (options.access.clone(), options.hosts.clone());
     let access_control = AccessControl::new(access, hosts, &cluster.namenodes);
-    Ok(routes(Console {
+    let guard = middleware::from_fn_with_state(Arc::clone(&access_control), guard);
+    let servlets = servlets::routes(&options).route_layer(guard);
+    Ok(servlets.merge(routes(Console {
         source: Watch::start(&options, local, cluster)?,
         access_control,
         configuration: options.configuration,
         has_webhdfs: options.has_webhdfs,
         host_names: ReverseDns::default(),
         is_superuser: options.is_superuser,
-    }))
+    })))
 }
 
 fn routes<S: Source>(console: Console<S>) -> Router {
@@ -77,6 +79,7 @@ fn routes<S: Source>(console: Console<S>) -> Router {
         .route("/api/broken-files", get(broken_files::<S>))
         .route("/metrics", get(serve_metrics::<S>))
         .route("/jmx", get(beans::<S>))
+        .route("/topology", get(topology::<S>))
         .route("/isActive", get(is_active::<S>))
         .route("/healthz", get(is_healthy::<S>))
         .route("/readyz", get(is_ready::<S>))
@@ -237,6 +240,10 @@ async fn beans<S: Source>(
     console.source.refresh().await;
     let snapshot = console.source.snapshot().await;
     params.reply(jmx::namenode::beans(&snapshot, kerberos.is_some(), &params))
+}
+
+async fn topology<S: Source>(State(console): ConsoleState<S>, headers: HeaderMap) -> Response {
+    servlets::topology::reply(&console.source.snapshot().await, &headers)
 }
 
 async fn is_active<S: Source>(State(console): ConsoleState<S>) -> Response {

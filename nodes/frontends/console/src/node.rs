@@ -3,7 +3,7 @@
 use crate::access_control::{AccessControl, guard};
 use crate::options::{Member, Options};
 use crate::session::{self, for_superusers};
-use crate::{assets, log};
+use crate::{assets, log, servlets};
 use axum::routing::get;
 use axum::{Router, middleware};
 use hadal_client_core::{ClientError, ClientOptions, Dfs, Identity, connect};
@@ -45,6 +45,7 @@ pub(crate) fn build_router<C: Send + Sync + 'static>(
     options: Options,
     console: C,
 ) -> Router {
+    let routes = routes.merge(servlets::routes(&options));
     let access_control = AccessControl::new(options.access, options.hosts, &[]);
     routes
         .route("/assets/{name}", get(assets::asset))

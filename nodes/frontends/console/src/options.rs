@@ -22,6 +22,8 @@ pub struct Options {
     pub hosts: Hosts,
     /// The effective configuration to display.
     pub configuration: Vec<Setting>,
+    /// The same under Hadoop's names, for `/conf`.
+    pub properties: Vec<Setting>,
     /// Whether WebHDFS is served on the same port, which lets the web UI browse files.
     pub has_webhdfs: bool,
     /// Restricts the log and the configuration to authenticated superusers. If `None`, anyone with

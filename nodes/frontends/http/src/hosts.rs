@@ -66,10 +66,7 @@ impl Hosts {
                 ));
             }
         }
-        // Browsers send `Origin` with every mutating request and `Accept-Language` with every
-        // request, and pages cannot suppress either header.
-        let is_browser = origin.is_some() || headers.contains_key(ACCEPT_LANGUAGE);
-        let must_be_known = match (is_mutation, is_browser) {
+        let must_be_known = match (is_mutation, is_browser(headers)) {
             (true, true) => true,
             // Require a known name from local clients, since they can always use `localhost`.
             (true, false) | (false, true) => client.is_here,
@@ -82,6 +79,27 @@ impl Hosts {
             _ => Ok(()),
         }
     }
+
+    /// Like [`Self::check`], for the Hadoop servlets that make changes in response to a GET. Any
+    /// website can cause one with an image, so a browser must confirm that its user entered the URL.
+    ///
+    /// # Errors
+    /// Returns the reason for the rejection.
+    pub fn check_mutating_get(&self, headers: &HeaderMap, client: Origin) -> Result<(), String> {
+        if is_browser(headers) && headers.get("sec-fetch-site").is_none_or(|it| it != "none") {
+            return Err(
+                "this change may have been requested by another website; use the command line"
+                    .into(),
+            );
+        }
+        self.check(&Method::POST, headers, client)
+    }
+}
+
+/// Browsers send `Origin` with every mutating request and `Accept-Language` with every request, and
+/// pages cannot suppress either header.
+fn is_browser(headers: &HeaderMap) -> bool {
+    headers.contains_key(ORIGIN) || headers.contains_key(ACCEPT_LANGUAGE)
 }
 
 /// Converts a host name to lowercase and strips any trailing dot.

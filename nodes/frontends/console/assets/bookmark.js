@@ -1,0 +1,23 @@
+// Leads from one of HDFS's pages to its counterpart. The server cannot redirect, because it never sees the URL's fragment.
+
+/** HDFS escapes paths in some links but not in others, so a `%` may be part of the name. */
+function decode(path) {
+  try {
+    return decodeURIComponent(path);
+  } catch {
+    return path;
+  }
+}
+
+function counterpart({ pathname, hash }) {
+  if (pathname === '/explorer.html') {
+    const names = decode(hash.slice(1)).split('/').filter(Boolean);
+    return ['/#/files', ...names.map(encodeURIComponent)].join('/');
+  }
+  if (pathname.startsWith('/logs')) return '/#/log';
+  if (pathname === '/dfsnodelist.jsp' || hash.startsWith('#tab-datanode')) return '/#/datanodes';
+  if (hash === '#tab-snapshot') return '/#/files';
+  return '/';
+}
+
+location.replace(counterpart(location));
