@@ -316,7 +316,6 @@ fn unsupported_features_are_reported_by_name() {
             "dfsadmin -triggerBlockReport -namenode",
         ),
         ("debug verifyEC -file /f", "debug verifyEC"),
-        ("fsck / -upgradedomains", "fsck -upgradedomains"),
         ("namenode -rollback", "namenode -rollback"),
         ("balancer -asService", "balancer -asService"),
         ("oiv -i f -p Web", "oiv -p Web"),

@@ -1,4 +1,4 @@
-//! WebHDFS (`/webhdfs/v1`), the HDFS REST API, for NameNodes and DataNodes.
+//! WebHDFS (`/webhdfs/v1`), the HDFS REST API, for NameNodes and DataNodes, and `/fsck`.
 //!
 //! [`namenode()`] and [`datanode()`] build the data routes of a [`hadal_http::Server`]. They
 //! translate each request into calls to the client library, made with the node's certificate.
@@ -9,6 +9,7 @@ mod datanode;
 mod datanodes;
 mod delegation;
 mod erasure;
+mod fsck;
 mod json;
 mod namenode;
 mod namespace;

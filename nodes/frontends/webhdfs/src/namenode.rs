@@ -2,6 +2,7 @@
 
 use crate::datanodes::{Datanodes, Excluded, nearest_holder};
 use crate::delegation;
+use crate::fsck::Servlet;
 use crate::json::{self, Reply};
 use crate::namespace::PathRequest;
 use crate::operation::Operation;
@@ -13,7 +14,7 @@ use axum::extract::{Request, State};
 use axum::http::request::Parts;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use axum::routing::any;
+use axum::routing::{any, get};
 use hadal_client::Client;
 use hadal_client_core::{
     ClientError, ClientOptions, Dfs, FaultClass, LocatedBlocks, NamenodeAddress, ProxiedUser,
@@ -41,12 +42,13 @@ struct Namenode {
     nameservice: Nameservice,
     /// A client that talks only to the local NameNode.
     local_namenode: Dfs,
+    fsck: Servlet,
     datanodes: Datanodes,
     host_names: ReverseDns,
     data: DataPath,
 }
 
-/// Builds the `/webhdfs/v1` routes for a NameNode's HTTP server. `local_namenode` is the local
+/// Builds the `/webhdfs/v1` and `/fsck` routes for a NameNode. `local_namenode` is the local
 /// NameNode. While that NameNode is not active, clients get an error that makes them try another
 /// NameNode. Must be called inside the tokio runtime that will serve the routes.
 ///
@@ -71,11 +73,13 @@ pub fn namenode(
     let node = Namenode {
         nameservice: Nameservice::new(options)?,
         local_namenode: local.clone(),
+        fsck: Servlet::new(local_namenode.clone()),
         datanodes: Datanodes::new(local, local_namenode),
         host_names: ReverseDns::default(),
         data,
     };
     let routes = Router::new()
+        .route("/fsck", get(fsck))
         .route(PREFIX, any(handle))
         .route(&format!("{PREFIX}/"), any(handle))
         .route(&format!("{PREFIX}/{{*path}}"), any(handle));
@@ -86,6 +90,12 @@ async fn handle(State(node): State<Arc<Namenode>>, request: Request) -> Response
     let (parts, mut upload) = split_request(request);
     let reply = node.reply(&parts, &mut upload).await;
     finish(reply, upload).await
+}
+
+async fn fsck(State(node): State<Arc<Namenode>>, request: Parts) -> Reply {
+    node.fsck
+        .reply(&node.nameservice, &request, node.check_active())
+        .await
 }
 
 impl Namenode {

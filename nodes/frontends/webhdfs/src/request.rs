@@ -41,7 +41,7 @@ impl Admitted {
 pub(crate) struct Nameservice {
     client: Client,
     access: Access,
-    hosts: Hosts,
+    pub(crate) hosts: Hosts,
     refusal_limit: LogLimit,
     /// The cluster's name in URIs.
     pub(crate) authority: String,
@@ -72,28 +72,36 @@ impl Nameservice {
 
     pub(crate) fn admit(&self, request: &Parts) -> Result<Admitted, RemoteException> {
         let parameters = Parameters::parse(request.uri.query().unwrap_or_default())?;
+        let user = self.user(request, &parameters)?;
         let peer = request.extensions.get::<Peer>();
-        let client = peer.map(|Peer(client)| *client);
-        let origin = client.unwrap_or_else(Origin::unknown);
-        let user = self.authorize(request, origin, &parameters);
-        let user = user.inspect_err(|refusal| {
-            if let Some(authenticator) = &self.authenticator {
-                authenticator.log_refusal(origin.address, None, &refusal.message);
-            } else if let Some(suppressed) = self.refusal_limit.admit(uptime()) {
-                let (address, reason) = (origin.address, &refusal.message);
-                tracing::info!("rejected a request from {address}: {reason}{suppressed}");
-            }
-        })?;
         let host = request.headers.get(HOST);
         let login = request.extensions.get::<Authenticated>();
         Ok(Admitted {
             operation: Operation::parse(&request.method, &parameters.op())?,
             user,
             credential: login.map(|login| login.credential.clone()),
-            peer: client.map(|client| client.address),
+            peer: peer.map(|Peer(client)| client.address),
             path: file_path(request.uri.path())?,
             parameters,
             host: host.and_then(|host| Some(host.to_str().ok()?.to_owned())),
+        })
+    }
+
+    /// Like [`Self::authorize`], but logs a refusal.
+    pub(crate) fn user(
+        &self,
+        request: &Parts,
+        parameters: &Parameters,
+    ) -> Result<ProxiedUser, RemoteException> {
+        let origin = origin_of(request);
+        let user = self.authorize(request, origin, parameters);
+        user.inspect_err(|refusal| {
+            if let Some(authenticator) = &self.authenticator {
+                authenticator.log_refusal(origin.address, None, &refusal.message);
+            } else if let Some(suppressed) = self.refusal_limit.admit(uptime()) {
+                let (address, reason) = (origin.address, &refusal.message);
+                tracing::info!("rejected a request from {address}: {reason}{suppressed}");
+            }
         })
     }
 
@@ -126,4 +134,9 @@ impl Nameservice {
     pub(crate) fn client(&self, user: &ProxiedUser) -> Client {
         self.client.as_proxied(user)
     }
+}
+
+pub(crate) fn origin_of(request: &Parts) -> Origin {
+    let peer = request.extensions.get::<Peer>();
+    peer.map_or_else(Origin::unknown, |Peer(client)| *client)
 }

@@ -12,7 +12,7 @@ const VIOLATING: &str = "\nBlocks NOT satisfying the specified storage policy:\n
 
 /// The number of blocks for each combination of policy and sorted replica types.
 #[derive(Default)]
-pub(super) struct PolicySummary(BTreeMap<(StoragePolicy, Vec<StorageType>), u64>);
+pub(crate) struct PolicySummary(BTreeMap<(StoragePolicy, Vec<StorageType>), u64>);
 
 fn satisfies(policy: StoragePolicy, types: &[StorageType]) -> bool {
     !types.is_empty() && !PolicyFit::new(policy, types.len(), types.iter().copied()).needs_move()
@@ -34,13 +34,13 @@ fn describe(specified: StoragePolicy, types: &[StorageType]) -> String {
 }
 
 impl PolicySummary {
-    pub(super) fn add(&mut self, policy: StoragePolicy, block: &LocatedBlock) {
+    pub(crate) fn add(&mut self, policy: StoragePolicy, block: &LocatedBlock) {
         let mut types: Vec<_> = block.locations.iter().map(|it| it.storage_type).collect();
         types.sort();
         *self.0.entry((policy, types)).or_default() += 1;
     }
 
-    pub(super) fn misplaced(&self) -> u64 {
+    pub(crate) fn misplaced(&self) -> u64 {
         let rows = self
             .0
             .iter()
@@ -48,7 +48,7 @@ impl PolicySummary {
         rows.map(|(_, count)| count).sum()
     }
 
-    pub(super) fn report(&self) -> String {
+    pub(crate) fn report(&self) -> String {
         let total: u64 = self.0.values().sum();
         let mut rows: Vec<_> = self.0.iter().collect();
         rows.sort_by_key(|(_, count)| Reverse(**count));

@@ -1,8 +1,10 @@
 //! Formats `fsck` output as text and as JSON.
 
-use super::args::FsckArgs;
-use super::check::{BlockCheck, Condition, FileCheck, MIN_REPLICATION, Tally, Totals};
-use super::group;
+use crate::args::FsckArgs;
+use crate::check::{
+    BlockCheck, ClusterState, Condition, FileCheck, MIN_REPLICATION, Tally, Totals,
+};
+use crate::group;
 use hadal_proto::client::ReplicaTarget;
 use hadal_proto::erasure::{GroupHealth, LocatedGroup};
 use hadal_types::Block;
@@ -17,122 +19,156 @@ fn percentage(part: u64, whole: u64) -> String {
 }
 
 /// Returns the output lines for one file.
-pub(super) fn file(file: &FileCheck, args: &FsckArgs) -> Vec<String> {
-    let mut lines = Vec::new();
-    let name = format!("{}:", file.pool);
-    for blocks in file.by_group() {
-        let block = &blocks[0];
-        let replicas = block.replicas;
-        let id = block_name(
-            &name,
-            block
-                .group()
-                .map_or(block.located.block, |it| it.group.block),
-        );
-        if let Some(located) = block.group()
-            && let Some(problem) = group::problem(located.health)
-        {
-            let label = group::label(located.health);
-            lines.push(format!(
-                "{}: {label} block group {id}: {problem}.",
-                file.path
-            ));
-        }
-        if let Some(rack) = &block.overloaded_rack {
-            lines.push(format!(
-                "{}:  Replica placement policy is violated for {id}. The block group would not \
-                 survive the loss of rack {rack}.",
-                file.path
-            ));
-        }
-        match block.condition {
-            Condition::UnderReplicated => lines.push(format!(
-                "{}:  Under replicated {id}. Target Replicas is {} but found {} live replica(s), {} decommissioned replica(s), {} decommissioning replica(s).",
-                file.path,
-                block.expected,
-                replicas.live,
-                replicas.decommissioned,
-                replicas.decommissioning
-            )),
-            Condition::Corrupt => lines.push(format!(
-                "{}: CORRUPT blockpool {} block {}",
-                file.path, file.pool, block.located.block.id
-            )),
-            _ => {}
-        }
-    }
-    let (corrupt, corrupt_bytes) = file.count(Condition::Corrupt);
-    let (missing, missing_bytes) = file.count(Condition::Missing);
-    if corrupt > 0 {
-        lines.push(format!(
-            "{}: CORRUPT {corrupt} blocks of total size {corrupt_bytes} B.",
-            file.path
-        ));
-    }
-    if missing > 0 {
-        lines.push(format!(
-            "{}: MISSING {missing} blocks of total size {missing_bytes} B.",
-            file.path
-        ));
-    }
+pub(crate) fn file(file: &FileCheck, args: &FsckArgs, cluster: &ClusterState) -> Vec<String> {
+    let (path, pool) = (&file.path, format!("{}:", file.pool));
+    let (mut lines, findings) = (damage(file, &pool), findings(file, &pool, args));
     if args.files {
-        let (under, _) = file.count(Condition::UnderReplicated);
-        let condition = match (corrupt + missing, under) {
-            (0, 0) if file.blocks.iter().any(|it| it.overloaded_rack.is_some()) => {
-                "Replica placement policy is violated".to_owned()
-            }
-            (0, 0) => "OK".to_owned(),
-            (0, under) => format!("Under replicated {under} block(s)"),
-            (bad, _) => format!("{bad} block(s) cannot be read"),
-        };
-        let layout = match file.ec_policy() {
-            Some(policy) if file.striping.is_some() => format!("erasure-coded: policy={policy}"),
-            Some(policy) => format!("converted: policy={policy}"),
-            None => format!("replicated: replication={}", file.replication),
-        };
-        lines.push(format!(
-            "{} {} bytes, {layout}, {} block(s){}:  {condition}",
-            file.path,
-            file.length,
-            file.blocks.len(),
-            if file.open { ", OPENFORWRITE" } else { "" },
-        ));
+        // As in HDFS, the first finding completes the file's line.
+        let mut findings = findings.into_iter();
+        let first = findings.next().unwrap_or_else(|| " OK".into());
+        lines.push(format!("{}: {first}", heading(file)));
+        lines.extend(findings);
+    } else {
+        if file.open {
+            lines.push(format!("{}: ", heading(file)));
+        }
+        lines.extend(findings.iter().map(|it| format!("{path}: {it}")));
     }
-    if args.blocks || args.locations || args.racks {
+    if args.blocks || args.shows_replicas() {
         for (index, block) in file.blocks.iter().enumerate() {
-            lines.push(block_line(index, &name, block, args));
+            lines.push(block_line(index, &pool, block, args, cluster));
         }
         lines.push(String::new());
     }
     lines
 }
 
+fn heading(file: &FileCheck) -> String {
+    let layout = match file.ec_policy() {
+        Some(policy) if file.striping.is_some() => format!("erasure-coded: policy={policy}"),
+        Some(policy) => format!("converted: policy={policy}"),
+        None => format!("replicated: replication={}", file.replication),
+    };
+    let (path, length, blocks) = (&file.path, file.length, file.blocks.len());
+    let open = if file.open { ", OPENFORWRITE" } else { "" };
+    format!("{path} {length} bytes, {layout}, {blocks} block(s){open}")
+}
+
+/// Returns a line for each corrupt block, and for each group that cannot be repaired.
+fn damage(file: &FileCheck, pool: &str) -> Vec<String> {
+    let (path, mut lines) = (&file.path, Vec::new());
+    for block in file.by_group().map(|blocks| &blocks[0]) {
+        if let Some(located) = block.group()
+            && let Some(problem) = group::problem(located.health)
+        {
+            let (label, id) = (
+                group::label(located.health),
+                block_name(pool, located.group.block),
+            );
+            lines.push(format!("{path}: {label} block group {id}: {problem}."));
+        }
+        if block.condition == Condition::Corrupt {
+            let (pool, id) = (&file.pool, block.located.block.id);
+            lines.push(format!("{path}: CORRUPT blockpool {pool} block {id}"));
+        }
+    }
+    lines
+}
+
+/// Describes what is wrong with a file, with HDFS's spacing and punctuation.
+fn findings(file: &FileCheck, pool: &str, args: &FsckArgs) -> Vec<String> {
+    let mut findings = Vec::new();
+    for (condition, word) in [
+        (Condition::Missing, "MISSING"),
+        (Condition::Corrupt, "CORRUPT"),
+    ] {
+        if let (count @ 1.., bytes) = file.count(condition) {
+            let text = format!("{word} {count} blocks of total size {bytes} B");
+            findings.push(if args.files {
+                format!(" {text}")
+            } else {
+                text + "."
+            });
+        }
+    }
+    for block in file.by_group().map(|blocks| &blocks[0]) {
+        let id = block_name(
+            pool,
+            block
+                .group()
+                .map_or(block.located.block, |it| it.group.block),
+        );
+        if block.condition == Condition::UnderReplicated {
+            let replicas = block.replicas;
+            findings.push(format!(
+                " Under replicated {id}. Target Replicas is {} but found {} live replica(s), {} decommissioned replica(s), {} decommissioning replica(s).",
+                block.expected, replicas.live, replicas.decommissioned, replicas.decommissioning
+            ));
+        }
+        if let Some(rack) = &block.overloaded_rack {
+            let reason = match block.group() {
+                Some(_) => format!("The block group would not survive the loss of rack {rack}"),
+                None => "Block should be additionally replicated on 1 more rack(s)".into(),
+            };
+            findings.push(format!(
+                " Replica placement policy is violated for {id}. {reason}."
+            ));
+        }
+    }
+    findings
+}
+
 fn block_name(prefix: &str, block: Block) -> String {
     format!("{prefix}{}_{}", block.id, block.generation_stamp)
 }
 
-fn location(node: &ReplicaTarget, args: &FsckArgs) -> String {
-    if args.racks {
-        return format!("{}/{}", node.rack, node.address);
+fn location(
+    block: &BlockCheck,
+    node: &ReplicaTarget,
+    args: &FsckArgs,
+    cluster: &ClusterState,
+) -> String {
+    let (address, storage, kind) = (node.address, node.storage, node.storage_type.hdfs_name());
+    let mut text = if args.racks {
+        format!("{}/{address}", node.rack)
+    } else {
+        format!("DatanodeInfoWithStorage[{address},{storage},{kind}]")
+    };
+    if args.upgradedomains {
+        text += "(ud=undefined)";
     }
-    format!(
-        "DatanodeInfoWithStorage[{},{},{}]",
-        node.address,
-        node.storage,
-        node.storage_type.hdfs_name()
-    )
+    if args.replica_details {
+        let state = match cluster.replica_state(block, node, args).0 {
+            "HEALTHY" => "LIVE",
+            "STALE" => "STALE_NODE",
+            other => other,
+        };
+        text += &format!("({state})");
+    }
+    text
 }
 
 /// Formats the replicas of a group's members, starting with the member at index `first`.
-fn member_locations(located: &LocatedGroup, first: u8, args: &FsckArgs) -> Vec<String> {
+fn member_locations(
+    located: &LocatedGroup,
+    first: u8,
+    location: impl Fn(&ReplicaTarget) -> String,
+) -> Vec<String> {
     let members = located.members.iter().filter(|it| it.index >= first);
     let id = |index| located.group.member(index).id;
     members
-        .map(|it| format!("{}:{}", id(it.index), location(&it.target, args)))
+        .map(|it| format!("{}:{}", id(it.index), location(&it.target)))
         .collect()
 }
 
-fn block_line(index: usize, prefix: &str, block: &BlockCheck, args: &FsckArgs) -> String {
+fn block_line(
+    index: usize,
+    prefix: &str,
+    block: &BlockCheck,
+    args: &FsckArgs,
+    cluster: &ClusterState,
+) -> String {
+    let location = |node: &ReplicaTarget| location(block, node, args, cluster);
     let located = &block.located;
     let striped = block.group().filter(|it| it.group.is_striped());
     let converted = block.group().filter(|it| !it.group.is_striped());
@@ -151,22 +187,18 @@ fn block_line(index: usize, prefix: &str, block: &BlockCheck, args: &FsckArgs) -
     } else if !block.is_lost() {
         line += &format!(" Live_repl={}", located.locations.len());
     }
-    let shows_locations = args.locations || args.racks;
+    let shows_locations = args.shows_replicas();
     if shows_locations {
         let nodes = match striped {
-            Some(striped) => member_locations(striped, 0, args),
-            None => located
-                .locations
-                .iter()
-                .map(|it| location(it, args))
-                .collect(),
+            Some(striped) => member_locations(striped, 0, location),
+            None => located.locations.iter().map(location).collect(),
         };
         line += &format!("  [{}]", nodes.join(", "));
     }
     if let Some(converted) = converted {
         line += &format!(" group={}", converted.group.block.id);
         if shows_locations {
-            let parity = member_locations(converted, converted.group.policy.data(), args);
+            let parity = member_locations(converted, converted.group.policy.data(), location);
             line += &format!(" parity=[{}]", parity.join(", "));
         }
     }
@@ -177,25 +209,16 @@ fn block_line(index: usize, prefix: &str, block: &BlockCheck, args: &FsckArgs) -
 }
 
 /// Returns the summary in the same format as HDFS.
-pub(super) fn summary(tally: &Tally) -> Vec<String> {
-    let verdict = if tally.is_healthy() {
-        "HEALTHY"
-    } else {
-        "CORRUPT"
-    };
+pub(crate) fn summary(tally: &Tally) -> Vec<String> {
     let mut lines = vec![
         String::new(),
-        format!("Status: {verdict}"),
+        format!("Status: {}", tally.verdict()),
         format!(" Number of data-nodes:\t{}", tally.datanodes.len()),
         format!(" Number of racks:\t\t{}", tally.racks.len()),
         format!(" Total dirs:\t\t\t{}", tally.directories),
         " Total symlinks:\t\t0".into(),
     ];
-    lines.extend(section(
-        &tally.replicated,
-        &REPLICATED,
-        Some(tally.default_replication),
-    ));
+    lines.extend(section(&tally.replicated, &REPLICATED, Some(tally)));
     lines.extend(section(&tally.coded, &ERASURE_CODED, None));
     lines.extend([
         format!(" Unverified block groups:\t{}", tally.coded.unverified),
@@ -232,7 +255,8 @@ const ERASURE_CODED: Wording = Wording {
     average: "block group size",
 };
 
-fn section(totals: &Totals, wording: &Wording, default_replication: Option<u16>) -> Vec<String> {
+/// `replicated` is given only for the section on replicated blocks, which has a few more lines.
+fn section(totals: &Totals, wording: &Wording, replicated: Option<&Tally>) -> Vec<String> {
     let (block, protected) = (wording.block, wording.protected);
     let with_percentage = |count: u64| format!("{count}{}", percentage(count, totals.blocks));
     let open = |label: &str, count: u64, unit: &str| match totals.open_files + totals.open_blocks {
@@ -268,7 +292,7 @@ fn section(totals: &Totals, wording: &Wording, default_replication: Option<u16>)
         let block = block.to_ascii_uppercase();
         lines.push("  ********************************".into());
         lines.push(format!("  {}:\t{under_min}", wording.under_min));
-        if default_replication.is_some() {
+        if replicated.is_some() {
             lines.push(format!("  MINIMAL BLOCK REPLICATION:\t{MIN_REPLICATION}"));
         }
         lines.extend([
@@ -287,7 +311,11 @@ fn section(totals: &Totals, wording: &Wording, default_replication: Option<u16>)
         let count = with_percentage(count);
         lines.push(format!(" {degree}{protected} {block}s:\t{count}"));
     }
-    lines.push(match default_replication {
+    if replicated.is_some_and(|it| it.knows_racks) {
+        let count = with_percentage(totals.badly_distributed);
+        lines.push(format!(" Mis-replicated blocks:\t\t{count}"));
+    }
+    lines.push(match replicated.map(|it| it.default_replication) {
         Some(factor) => format!(" Default replication factor:\t{factor}"),
         None => format!(
             " Unsatisfactory placement block groups:\t{}",
@@ -310,7 +338,7 @@ fn section(totals: &Totals, wording: &Wording, default_replication: Option<u16>)
 }
 
 /// Returns the summary as JSON. The counters for blocks include the groups.
-pub(super) fn summary_json(tally: &Tally) -> Value {
+pub(crate) fn summary_json(tally: &Tally) -> Value {
     let (replicated, coded) = (&tally.replicated, &tally.coded);
     json!({
         "datanodes": tally.datanodes.len(),
@@ -358,7 +386,7 @@ fn group_json(located: &LocatedGroup) -> Value {
 }
 
 /// Returns one file's results as JSON.
-pub(super) fn file_json(file: &FileCheck, blocks: bool) -> Value {
+pub(crate) fn file_json(file: &FileCheck, blocks: bool) -> Value {
     let count = |condition| file.count(condition).0;
     let badly_distributed = file.by_group().filter(|it| it[0].overloaded_rack.is_some());
     let mut value = json!({
@@ -401,7 +429,11 @@ pub(super) fn file_json(file: &FileCheck, blocks: bool) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::admin::fsck::check::tests::file as checked;
+    use crate::check::tests::file as checked;
+
+    fn file(file: &FileCheck, args: &FsckArgs) -> Vec<String> {
+        super::file(file, args, &ClusterState::default())
+    }
 
     fn args(files: bool, blocks: bool, locations: bool) -> FsckArgs {
         FsckArgs {

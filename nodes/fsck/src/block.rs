@@ -1,12 +1,13 @@
 //! `fsck -blockId`: shows which file a block belongs to and where its replicas are.
 
-use super::check::{BlockCheck, ClusterState, FileCheck};
-use super::group;
-use crate::common::operator::{Operator, unexpected};
-use anyhow::Result;
-use hadal_client_core::FaultClass;
+use crate::args::FsckArgs;
+use crate::check::{BlockCheck, ClusterState, FileCheck};
+use crate::group;
+use crate::session::{Event, Fsck, if_found};
+use crate::walk::locate_file;
+use anyhow::{Context, Result, bail};
 use hadal_proto::admin::{Request, Response};
-use hadal_proto::client::ReplicaTarget;
+use hadal_proto::client::{self, ReplicaTarget};
 use hadal_types::BlockId;
 use serde_json::{Value, json};
 
@@ -22,20 +23,23 @@ fn parse(block_name: &str) -> Option<BlockId> {
 
 /// Prints the details of each block. As in HDFS, the exit code reflects the state of the last
 /// replica printed.
-pub(super) async fn run(
-    operator: &Operator,
-    block_names: &[String],
-    cluster: &ClusterState,
-) -> Result<i32> {
-    let console = &operator.console;
+pub(crate) async fn run(fsck: &Fsck) -> Result<i32> {
+    // A block ID reveals a path, and the servlet's certificate may look up any block.
+    fsck.dfs
+        .call(client::Request::CheckSuperuser { request: None })
+        .await?;
+    let cluster = fsck.cluster_state().await?;
     let (mut code, mut rows) = (0, Vec::new());
-    for block_name in block_names {
+    for block_name in &fsck.args.block_ids {
         let Some(id) = parse(block_name) else {
-            console.error(format!("Incorrect blockId format: {block_name}"));
+            fsck.emit(Event::Error(format!(
+                "Incorrect blockId format: {block_name}"
+            )))
+            .await?;
             continue;
         };
-        let (row, lines, state) = match find(operator, id, cluster).await? {
-            Some(file) => describe_block(&file, id, cluster),
+        let (row, mut lines, state) = match find(fsck, id, &cluster).await? {
+            Some(file) => describe_block(&file, id, &cluster, &fsck.args),
             None => (
                 Value::Null,
                 vec![format!("Block {block_name} does not exist")],
@@ -44,33 +48,30 @@ pub(super) async fn run(
         };
         code = state;
         rows.push(json!({ "block": id.0, "found": row }));
-        if !console.json {
-            console.line("");
-            lines.iter().for_each(|line| console.entry(line));
-        }
+        lines.insert(0, String::new());
+        fsck.print(lines).await?;
     }
-    if console.json {
-        console.json(&json!(rows));
+    if fsck.json {
+        fsck.emit(Event::Json(rows.into())).await?;
     }
     Ok(code)
 }
 
 /// Finds the file that contains `block`.
-async fn find(
-    operator: &Operator,
-    block: BlockId,
-    cluster: &ClusterState,
-) -> Result<Option<FileCheck>> {
-    let (active, request) = (operator.active().await?, Request::FindBlock { block });
-    let path = match operator.ask_namenode(active, &request).await {
-        Ok(Response::BlockOf { path }) => path,
-        Ok(other) => return Err(unexpected(&other)),
-        Err(error) if error.class() == Some(FaultClass::NotFound) => return Ok(None),
-        Err(error) => return Err(error.into()),
+async fn find(fsck: &Fsck, block: BlockId, cluster: &ClusterState) -> Result<Option<FileCheck>> {
+    let file = match if_found(fsck.admin(Request::FindBlock { block }).await)? {
+        Some(Response::BlockOf { path }) => locate_file(fsck, path).await?.with_context(|| {
+            format!("the file of {block} has just been moved or deleted; try again")
+        })?,
+        Some(other) => bail!("unexpected response {}", other.name()),
+        None => return Ok(None),
     };
-    let status = operator.dfs.file_status(&path).await?;
-    let located = operator.dfs.locations(&path, 0, u64::MAX).await?;
-    Ok(Some(FileCheck::new(path, &status, located, cluster)))
+    Ok(Some(FileCheck::new(
+        file.path,
+        &file.status,
+        file.located,
+        cluster,
+    )))
 }
 
 /// Describes one block of a file. Returns a JSON value, human-readable lines and the exit code.
@@ -78,6 +79,7 @@ fn describe_block(
     file: &FileCheck,
     id: BlockId,
     cluster: &ClusterState,
+    args: &FsckArgs,
 ) -> (Value, Vec<String>, i32) {
     let is_in_group = |block: &&BlockCheck| {
         let group = block.group().map(|located| &located.group);
@@ -119,12 +121,7 @@ fn describe_block(
     };
     let mut code = 0;
     for node in &holders {
-        let state = match &*node.name {
-            _ if located.corrupt && block.group().is_none() => ("CORRUPT", 1),
-            name if cluster.decommissioned.contains(name) => ("DECOMMISSIONED", 2),
-            name if cluster.decommissioning.contains(name) => ("DECOMMISSIONING", 3),
-            _ => ("HEALTHY", 0),
-        };
+        let state = cluster.replica_state(block, node, args);
         code = state.1;
         lines.push(format!(
             "Block replica on datanode/rack: {}{} is {}",
@@ -146,7 +143,7 @@ fn describe_block(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::admin::fsck::check::tests::file;
+    use crate::check::tests::{cluster, file};
 
     #[test]
     fn parses_block_names_as_logged() {
@@ -161,18 +158,14 @@ mod tests {
 
     #[test]
     fn last_replica_determines_exit_code() {
-        let cluster = ClusterState {
-            racks: Default::default(),
-            decommissioned: [String::from("dn8")].into(),
-            decommissioning: [String::from("dn9"), String::from("dn10")].into(),
-        };
+        let (cluster, args) = (cluster(), FsckArgs::default());
         for (replicas, code, last) in [
             (3, 0, "dn2/default-rack is HEALTHY"),
             (9, 2, "DECOMMISSIONED"),
             (10, 3, "DECOMMISSIONING"),
         ] {
             let (_, lines, found) =
-                describe_block(&file("/f", &[replicas], false), BlockId(1), &cluster);
+                describe_block(&file("/f", &[replicas], false), BlockId(1), &cluster, &args);
             assert_eq!(found, code);
             assert!(
                 lines.last().is_some_and(|line| line.ends_with(last)),
@@ -181,6 +174,6 @@ mod tests {
             assert!(lines.contains(&"Block belongs to: /f".to_owned()));
         }
         let lost = file("/f", &[0], false);
-        assert_eq!(describe_block(&lost, BlockId(1), &cluster).2, 1);
+        assert_eq!(describe_block(&lost, BlockId(1), &cluster, &args).2, 1);
     }
 }

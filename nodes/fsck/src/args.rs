@@ -9,60 +9,62 @@ use clap::Args;
     arg_required_else_help = true,
     override_usage = "hadal fsck <PATH> [OPTIONS]\n       hadal fsck <OPTIONS>"
 )]
-pub(crate) struct FsckArgs {
+pub struct FsckArgs {
     /// Path to check, such as /. Required unless an option is given, in which case it defaults to /
-    pub(super) path: Option<String>,
+    pub path: Option<String>,
     /// Print every file
     #[arg(long)]
-    pub(super) files: bool,
+    pub files: bool,
     /// Print every block of each file
     #[arg(long)]
-    pub(super) blocks: bool,
+    pub blocks: bool,
     /// Print the locations of each block's replicas
     #[arg(long)]
-    pub(super) locations: bool,
+    pub locations: bool,
     /// Print the rack of each replica
     #[arg(long)]
-    pub(super) racks: bool,
+    pub racks: bool,
     /// Summarize how well the blocks satisfy their storage policies
     #[arg(long)]
-    pub(super) storagepolicies: bool,
+    pub storagepolicies: bool,
     /// List only the files that have missing blocks
     #[arg(long = "list-corruptfileblocks")]
-    pub(super) list_corruptfileblocks: bool,
+    pub list_corruptfileblocks: bool,
     /// Also check files that are open for writing
     #[arg(long)]
-    pub(super) openforwrite: bool,
+    pub openforwrite: bool,
     /// Also check the files in snapshots
     #[arg(long = "includeSnapshots")]
-    pub(super) include_snapshots: bool,
+    pub include_snapshots: bool,
     /// Copy the readable parts of corrupt files to /lost+found
     #[arg(long = "move")]
-    pub(super) move_corrupt: bool,
+    pub move_corrupt: bool,
     /// Delete corrupt files. If -move is also given, their readable parts are copied first
     #[arg(long)]
-    pub(super) delete: bool,
+    pub delete: bool,
     /// Look up each block ID, and print which file the block belongs to and where its replicas are
     /// stored
     #[arg(long = "blockId", value_name = "BLK_ID", num_args = 1..)]
-    pub(super) block_ids: Vec<String>,
+    pub block_ids: Vec<String>,
     /// Has no effect, because the NameNode spreads replicas across racks automatically
     #[arg(long, hide = true)]
-    pub(super) replicate: bool,
+    pub replicate: bool,
     /// Has no effect, because progress is always shown
     #[arg(long, hide = true)]
-    pub(super) showprogress: bool,
-    #[command(flatten)]
-    pub(super) missing: Missing,
+    pub showprogress: bool,
+    /// Print the state of each replica
+    #[arg(long = "replicaDetails")]
+    pub replica_details: bool,
+    /// With -replicaDetails or -blockId, identify the replicas on DataNodes in maintenance
+    #[arg(long)]
+    pub maintenance: bool,
+    /// Print each replica's upgrade domain, which is always undefined
+    #[arg(long, hide = true)]
+    pub upgradedomains: bool,
 }
 
-/// HDFS options that Hadal does not support.
-#[derive(Args, Clone, Debug, Default)]
-pub(super) struct Missing {
-    #[arg(long, hide = true)]
-    pub(super) maintenance: bool,
-    #[arg(long = "replicaDetails", hide = true)]
-    pub(super) replica_details: bool,
-    #[arg(long, hide = true)]
-    pub(super) upgradedomains: bool,
+impl FsckArgs {
+    pub(crate) fn shows_replicas(&self) -> bool {
+        self.locations || self.racks || self.replica_details || self.upgradedomains
+    }
 }

@@ -1,8 +1,7 @@
 //! `fsck -move`: salvages the readable data of a file that has lost blocks.
 
-use super::check::{BlockCheck, Condition, FileCheck};
-use super::group;
-use crate::common::paths::join;
+use crate::check::{BlockCheck, Condition, FileCheck};
+use crate::group;
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use hadal_client_core::{CreateOptions, Dfs, EcChoice, FileStatus, Writer, inode_path};
@@ -12,11 +11,11 @@ use std::ops::Range;
 const LOST_FOUND: &str = "/lost+found";
 
 /// The data that was salvaged from a file.
-pub(super) struct SalvagedData {
+pub(crate) struct SalvagedData {
     /// The directory that holds the salvaged files.
-    pub(super) directory: String,
+    pub(crate) directory: String,
     /// Number of files in that directory.
-    pub(super) files: u32,
+    pub(crate) files: u32,
 }
 
 /// Copies the readable data to the directory `/lost+found/PATH`. As in HDFS, each contiguous run of
@@ -25,7 +24,7 @@ pub(super) struct SalvagedData {
 ///
 /// # Errors
 /// Fails if the directory already exists, or if data that should be readable could not be copied.
-pub(super) async fn save(dfs: &Dfs, file: &FileCheck, status: &FileStatus) -> Result<SalvagedData> {
+pub(crate) async fn save(dfs: &Dfs, file: &FileCheck, status: &FileStatus) -> Result<SalvagedData> {
     let directory = format!("{LOST_FOUND}{}", file.path);
     let existing = dfs.try_file_status(&directory).await?;
     ensure!(existing.is_none(), "{directory} already exists");
@@ -77,7 +76,7 @@ pub(super) async fn save(dfs: &Dfs, file: &FileCheck, status: &FileStatus) -> Re
 }
 
 /// Returns the byte ranges of the file that are worth reading from `block`.
-pub(super) fn readable_ranges(block: &BlockCheck) -> Vec<Range<u64>> {
+pub(crate) fn readable_ranges(block: &BlockCheck) -> Vec<Range<u64>> {
     let start = block.located.offset;
     let whole = start..start + block.located.block.length;
     match block.group().filter(|_| block.is_lost()) {
@@ -103,7 +102,7 @@ impl SalvageWriter<'_> {
         let mut stream = match self.open.take() {
             Some(stream) => stream,
             None => {
-                let path = join(&self.directory, &self.files.to_string());
+                let path = format!("{}/{}", self.directory, self.files);
                 self.files += 1;
                 let options = CreateOptions {
                     permission: self.status.permission,

@@ -1,6 +1,6 @@
 //! Checks striped groups and converted blocks.
 
-use super::check::{BlockCheck, ClusterState, Condition, Replicas};
+use crate::check::{BlockCheck, ClusterState, Condition, Replicas};
 use hadal_client_core::LocatedBlock;
 use hadal_proto::erasure::{GroupHealth, LocatedGroup};
 use std::iter::once;
@@ -8,7 +8,7 @@ use std::ops::Range;
 
 /// Replaces a block's locations with the DataNodes that store it, because readers are also given
 /// DataNodes that would only decode it.
-pub(super) fn resolve_holders(block: &mut LocatedBlock) {
+pub(crate) fn resolve_holders(block: &mut LocatedBlock) {
     let Some(located) = &block.group else { return };
     let is_striped = located.group.is_striped();
     let index = located.group.index_of(block.block.id);
@@ -24,7 +24,7 @@ pub(super) fn resolve_holders(block: &mut LocatedBlock) {
 }
 
 /// Returns the replica counts of a group, the expected count, and the condition of `block`.
-pub(super) fn assess(
+pub(crate) fn assess(
     block: &LocatedBlock,
     located: &LocatedGroup,
     cluster: &ClusterState,
@@ -56,7 +56,7 @@ pub(super) fn assess(
 
 /// Returns a rack that has the only replicas of more members than the group can lose. As in HDFS,
 /// a cluster with a single rack is exempt.
-pub(super) fn overloaded_rack(located: &LocatedGroup, cluster: &ClusterState) -> Option<String> {
+pub(crate) fn overloaded_rack(located: &LocatedGroup, cluster: &ClusterState) -> Option<String> {
     let members = &located.members;
     if cluster.racks.len() < 2
         && members
@@ -83,12 +83,12 @@ pub(super) fn overloaded_rack(located: &LocatedGroup, cluster: &ClusterState) ->
         .cloned()
 }
 
-pub(super) fn label(health: GroupHealth) -> String {
+pub(crate) fn label(health: GroupHealth) -> String {
     health.name().to_ascii_uppercase()
 }
 
 /// Explains the states that the cluster cannot repair by itself.
-pub(super) fn problem(health: GroupHealth) -> Option<&'static str> {
+pub(crate) fn problem(health: GroupHealth) -> Option<&'static str> {
     Some(match health {
         GroupHealth::Unverified | GroupHealth::Verified => return None,
         GroupHealth::Unverifiable => "a data block is lost, and a replacement cannot be verified",
@@ -98,7 +98,7 @@ pub(super) fn problem(health: GroupHealth) -> Option<&'static str> {
 }
 
 /// Returns the byte ranges of the file that the data blocks of a striped group still hold.
-pub(super) fn surviving_cells(block: &BlockCheck, located: &LocatedGroup) -> Vec<Range<u64>> {
+pub(crate) fn surviving_cells(block: &BlockCheck, located: &LocatedGroup) -> Vec<Range<u64>> {
     let (offset, length) = (block.located.offset, block.located.block.length);
     let (policy, cell_size) = (located.group.policy, located.group.policy.cell_size());
     let survives = |cell: &u64| {
@@ -118,8 +118,8 @@ pub(super) fn surviving_cells(block: &BlockCheck, located: &LocatedGroup) -> Vec
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::admin::fsck::check::{FileCheck, Tally, tests::file};
-    use crate::admin::fsck::{FsckArgs, remains, report};
+    use crate::check::{FileCheck, Tally, tests::file};
+    use crate::{FsckArgs, remains, report};
     use hadal_proto::erasure::{BlockGroup, Codec, EcPolicy, LocatedMember};
     use hadal_types::{Block, BlockId};
 
@@ -167,9 +167,12 @@ mod tests {
         };
         let mut tally = Tally::default();
         tally.add(file);
-        let text = [report::file(file, &args), report::summary(&tally)]
-            .concat()
-            .join("\n");
+        let text = [
+            report::file(file, &args, &ClusterState::default()),
+            report::summary(&tally),
+        ]
+        .concat()
+        .join("\n");
         for part in parts {
             assert!(text.contains(part), "{part} not found in: {text}");
         }
@@ -194,8 +197,8 @@ mod tests {
     #[test]
     fn undecodable_group_names_the_file_and_its_cells_are_salvaged() {
         for (health, line) in [
-            (GroupHealth::Lost, "/f: MISSING 1 blocks"),
-            (GroupHealth::Inconsistent, "/f: CORRUPT 1 blocks"),
+            (GroupHealth::Lost, "block(s):  MISSING 1 blocks"),
+            (GroupHealth::Inconsistent, "block(s):  CORRUPT 1 blocks"),
         ] {
             let file = coded(true, &[0, 4], health);
             assert_output(&file, &["Status: CORRUPT", line]);
@@ -217,7 +220,7 @@ mod tests {
         let file = coded(false, &[0, 2], GroupHealth::Lost);
         assert_output(
             &file,
-            &["/f: MISSING 1 blocks", "Missing block groups:\t\t1"],
+            &["block(s):  MISSING 1 blocks", "Missing block groups:\t\t1"],
         );
         let ranges = file.blocks.iter().flat_map(remains::readable_ranges);
         assert_eq!(ranges.collect::<Vec<_>>(), [0..10, 20..30]);
@@ -244,7 +247,10 @@ mod tests {
                 &file,
                 &[&format!("Unsatisfactory placement block groups:\t{count} ")],
             );
-            assert_eq!(report::file(&file, &FsckArgs::default()).len(), count);
+            assert_eq!(
+                report::file(&file, &FsckArgs::default(), &ClusterState::default()).len(),
+                count
+            );
         }
     }
 

@@ -1,22 +1,24 @@
 //! Checks the health of a file's blocks.
 
-use super::group;
-use super::policies::PolicySummary;
+use crate::args::FsckArgs;
+use crate::group;
+use crate::policies::PolicySummary;
 use hadal_client_core::{FileStatus, LocatedBlock, LocatedBlocks};
+use hadal_proto::admin::{DatanodeState, DatanodeStatus};
 use hadal_proto::client::ReplicaTarget;
 use hadal_proto::erasure::{EcPolicy, GroupHealth, LocatedGroup};
 use hadal_proto::storage::StoragePolicy;
 use hadal_proto::trash;
 use hadal_types::BlockPoolId;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A block with fewer replicas than this is reported as "under minimal replication"
 /// (`dfs.namenode.replication.min` in HDFS).
-pub(super) const MIN_REPLICATION: usize = 1;
+pub(crate) const MIN_REPLICATION: usize = 1;
 
 /// The health of a block.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Condition {
+pub(crate) enum Condition {
     Healthy,
     /// The block is under-replicated.
     UnderReplicated,
@@ -32,35 +34,67 @@ pub(super) enum Condition {
 
 /// What the list of DataNodes reveals. It is empty unless the user is an operator.
 #[derive(Default)]
-pub(super) struct ClusterState {
+pub(crate) struct ClusterState {
     /// The racks that have live DataNodes.
-    pub(super) racks: Names,
-    /// As in HDFS, replicas on these DataNodes and on decommissioning ones do not count as live.
-    pub(super) decommissioned: Names,
-    pub(super) decommissioning: Names,
+    pub(crate) racks: Names,
+    states: BTreeMap<String, DatanodeState>,
+}
+
+impl ClusterState {
+    pub(crate) fn new(nodes: &[DatanodeStatus]) -> Self {
+        let live = nodes.iter().filter(|node| node.state.is_alive());
+        Self {
+            racks: live.clone().map(|node| node.rack.clone()).collect(),
+            states: live.map(|node| (node.name.clone(), node.state)).collect(),
+        }
+    }
+
+    pub(crate) fn state_of(&self, node: &ReplicaTarget) -> Option<DatanodeState> {
+        self.states.get(&node.name).copied()
+    }
+
+    /// Returns HDFS's word for the state of a replica of `block`, and the exit code for `-blockId`.
+    pub(crate) fn replica_state(
+        &self,
+        block: &BlockCheck,
+        node: &ReplicaTarget,
+        args: &FsckArgs,
+    ) -> (&'static str, i32) {
+        match self.state_of(node) {
+            _ if block.located.corrupt && block.group().is_none() => ("CORRUPT", 1),
+            Some(DatanodeState::Decommissioned) => ("DECOMMISSIONED", 2),
+            Some(DatanodeState::Decommissioning) => ("DECOMMISSIONING", 3),
+            Some(DatanodeState::InMaintenance) if args.maintenance => ("IN MAINTENANCE", 4),
+            Some(DatanodeState::EnteringMaintenance) if args.maintenance => {
+                ("ENTERING MAINTENANCE", 5)
+            }
+            Some(DatanodeState::Stale) => ("STALE", 6),
+            _ => ("HEALTHY", 0),
+        }
+    }
 }
 
 /// A block's replica counts, grouped by DataNode state.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Replicas {
-    pub(super) live: usize,
-    pub(super) decommissioned: usize,
-    pub(super) decommissioning: usize,
+pub(crate) struct Replicas {
+    pub(crate) live: usize,
+    pub(crate) decommissioned: usize,
+    pub(crate) decommissioning: usize,
 }
 
 impl Replicas {
-    pub(super) fn classify<'a>(
+    pub(crate) fn classify<'a>(
         nodes: impl Iterator<Item = &'a ReplicaTarget> + Clone,
         cluster: &ClusterState,
     ) -> Self {
-        let count_on = |names: &Names| {
+        let count_on = |state| {
             nodes
                 .clone()
-                .filter(|node| names.contains(&node.name))
+                .filter(|node| cluster.state_of(node) == Some(state))
                 .count()
         };
-        let decommissioned = count_on(&cluster.decommissioned);
-        let decommissioning = count_on(&cluster.decommissioning);
+        let decommissioned = count_on(DatanodeState::Decommissioned);
+        let decommissioning = count_on(DatanodeState::Decommissioning);
         Self {
             live: nodes.count() - decommissioned - decommissioning,
             decommissioned,
@@ -70,19 +104,19 @@ impl Replicas {
 }
 
 /// The result of checking one block, which may stand for a striped group.
-pub(super) struct BlockCheck {
-    pub(super) located: LocatedBlock,
+pub(crate) struct BlockCheck {
+    pub(crate) located: LocatedBlock,
     /// For an erasure-coded block, this counts the members of the whole group.
-    pub(super) replicas: Replicas,
+    pub(crate) replicas: Replicas,
     /// The number of live replicas or members when nothing is missing.
-    pub(super) expected: usize,
-    pub(super) condition: Condition,
-    /// The rack that has more of the block's group than the group can lose.
-    pub(super) overloaded_rack: Option<String>,
+    pub(crate) expected: usize,
+    pub(crate) condition: Condition,
+    /// The rack that has all replicas, or more of the block's group than the group can lose.
+    pub(crate) overloaded_rack: Option<String>,
 }
 
 impl BlockCheck {
-    pub(super) fn new(
+    pub(crate) fn new(
         mut located: LocatedBlock,
         replication: usize,
         cluster: &ClusterState,
@@ -99,12 +133,15 @@ impl BlockCheck {
                 )
             }
         };
-        let closed = located
-            .group
-            .as_ref()
-            .filter(|_| condition != Condition::Open);
+        let overloaded_rack = match &located.group {
+            _ if condition == Condition::Open => None,
+            Some(coded) => group::overloaded_rack(coded, cluster),
+            None => sole_rack(&located)
+                .filter(|_| replication > 1 && cluster.racks.len() > 1)
+                .cloned(),
+        };
         Self {
-            overloaded_rack: closed.and_then(|it| group::overloaded_rack(it, cluster)),
+            overloaded_rack,
             located,
             replicas,
             expected,
@@ -112,30 +149,30 @@ impl BlockCheck {
         }
     }
 
-    pub(super) fn group(&self) -> Option<&LocatedGroup> {
+    pub(crate) fn group(&self) -> Option<&LocatedGroup> {
         self.located.group.as_deref()
     }
 
     /// Returns whether some of the block's data is unreadable.
-    pub(super) fn is_lost(&self) -> bool {
+    pub(crate) fn is_lost(&self) -> bool {
         matches!(self.condition, Condition::Missing | Condition::Corrupt)
     }
 }
 
 /// The result of checking one file.
-pub(super) struct FileCheck {
-    pub(super) path: String,
-    pub(super) length: u64,
-    pub(super) replication: usize,
-    pub(super) policy: StoragePolicy,
-    pub(super) striping: Option<EcPolicy>,
-    pub(super) open: bool,
-    pub(super) pool: BlockPoolId,
-    pub(super) blocks: Vec<BlockCheck>,
+pub(crate) struct FileCheck {
+    pub(crate) path: String,
+    pub(crate) length: u64,
+    pub(crate) replication: usize,
+    pub(crate) policy: StoragePolicy,
+    pub(crate) striping: Option<EcPolicy>,
+    pub(crate) open: bool,
+    pub(crate) pool: BlockPoolId,
+    pub(crate) blocks: Vec<BlockCheck>,
 }
 
 impl FileCheck {
-    pub(super) fn new(
+    pub(crate) fn new(
         path: String,
         status: &FileStatus,
         located: LocatedBlocks,
@@ -157,7 +194,7 @@ impl FileCheck {
     }
 
     /// Returns the policy of a striped file, or the weakest one among a file's converted blocks.
-    pub(super) fn ec_policy(&self) -> Option<EcPolicy> {
+    pub(crate) fn ec_policy(&self) -> Option<EcPolicy> {
         let policies = self
             .blocks
             .iter()
@@ -167,14 +204,14 @@ impl FileCheck {
     }
 
     /// Iterates over the blocks, keeping those of one converted group together.
-    pub(super) fn by_group(&self) -> impl Iterator<Item = &[BlockCheck]> {
+    pub(crate) fn by_group(&self) -> impl Iterator<Item = &[BlockCheck]> {
         let id = |block: &BlockCheck| block.group().map(|located| located.group.block.id);
         self.blocks
             .chunk_by(move |a, b| id(a).is_some() && id(a) == id(b))
     }
 
     /// Returns the number and total size of the blocks in the given condition.
-    pub(super) fn count(&self, condition: Condition) -> (u64, u64) {
+    pub(crate) fn count(&self, condition: Condition) -> (u64, u64) {
         self.blocks
             .iter()
             .filter(|block| block.condition == condition)
@@ -184,17 +221,22 @@ impl FileCheck {
     }
 
     /// Returns whether any block is unreadable.
-    pub(super) fn has_lost_blocks(&self) -> bool {
+    pub(crate) fn has_lost_blocks(&self) -> bool {
         self.blocks.iter().any(BlockCheck::is_lost)
     }
 
     /// Returns whether every block is free of problems.
-    pub(super) fn has_no_problems(&self) -> bool {
+    pub(crate) fn has_no_problems(&self) -> bool {
         self.blocks.iter().all(|block| {
             matches!(block.condition, Condition::Healthy | Condition::Open)
                 && block.overloaded_rack.is_none()
         })
     }
+}
+
+fn sole_rack(block: &LocatedBlock) -> Option<&String> {
+    let mut racks = block.locations.iter().map(|it| &it.rack);
+    racks.next().filter(|first| racks.all(|it| it == *first))
 }
 
 fn condition(block: &LocatedBlock, live: usize, target_replication: usize) -> Condition {
@@ -215,38 +257,40 @@ fn condition(block: &LocatedBlock, live: usize, target_replication: usize) -> Co
 
 /// Totals across all files.
 #[derive(Default)]
-pub(super) struct Tally {
-    pub(super) datanodes: Names,
-    pub(super) racks: Names,
-    pub(super) default_replication: u16,
-    pub(super) directories: u64,
-    pub(super) replicated: Totals,
-    pub(super) coded: Totals,
-    pub(super) policies: PolicySummary,
+pub(crate) struct Tally {
+    pub(crate) datanodes: Names,
+    pub(crate) racks: Names,
+    /// Whether the cluster's racks are known, without which placement cannot be judged.
+    pub(crate) knows_racks: bool,
+    pub(crate) default_replication: u16,
+    pub(crate) directories: u64,
+    pub(crate) replicated: Totals,
+    pub(crate) coded: Totals,
+    pub(crate) policies: PolicySummary,
 }
 
 /// The totals for either replicated blocks or erasure coding groups. A group counts as one block.
 #[derive(Default)]
-pub(super) struct Totals {
-    pub(super) files: u64,
-    pub(super) bytes: u64,
-    pub(super) blocks: u64,
-    pub(super) open_files: u64,
-    pub(super) open_bytes: u64,
-    pub(super) open_blocks: u64,
-    pub(super) min_replicated: u64,
-    pub(super) under: u64,
-    pub(super) over: u64,
-    pub(super) missing: u64,
-    pub(super) missing_bytes: u64,
-    pub(super) corrupt: u64,
-    pub(super) corrupt_files: u64,
-    pub(super) replicas: u64,
-    pub(super) replicas_expected: u64,
-    pub(super) replicas_missing: u64,
-    pub(super) badly_distributed: u64,
-    pub(super) unverified: u64,
-    pub(super) unverifiable: u64,
+pub(crate) struct Totals {
+    pub(crate) files: u64,
+    pub(crate) bytes: u64,
+    pub(crate) blocks: u64,
+    pub(crate) open_files: u64,
+    pub(crate) open_bytes: u64,
+    pub(crate) open_blocks: u64,
+    pub(crate) min_replicated: u64,
+    pub(crate) under: u64,
+    pub(crate) over: u64,
+    pub(crate) missing: u64,
+    pub(crate) missing_bytes: u64,
+    pub(crate) corrupt: u64,
+    pub(crate) corrupt_files: u64,
+    pub(crate) replicas: u64,
+    pub(crate) replicas_expected: u64,
+    pub(crate) replicas_missing: u64,
+    pub(crate) badly_distributed: u64,
+    pub(crate) unverified: u64,
+    pub(crate) unverifiable: u64,
 }
 
 impl Totals {
@@ -281,6 +325,24 @@ impl Totals {
 }
 
 impl Tally {
+    pub(crate) fn new(cluster: &ClusterState, default_replication: u16) -> Self {
+        Self {
+            datanodes: cluster.states.keys().cloned().collect(),
+            racks: cluster.racks.clone(),
+            knows_racks: !cluster.racks.is_empty(),
+            default_replication,
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn verdict(&self) -> &'static str {
+        if self.is_healthy() {
+            "HEALTHY"
+        } else {
+            "CORRUPT"
+        }
+    }
+
     fn totals(&mut self, is_coded: bool) -> &mut Totals {
         if is_coded {
             &mut self.coded
@@ -290,7 +352,7 @@ impl Tally {
     }
 
     /// Counts a file that is open for writing and excluded from the check.
-    pub(super) fn add_open(&mut self, located: &LocatedBlocks) {
+    pub(crate) fn add_open(&mut self, located: &LocatedBlocks) {
         let totals = self.totals(located.ec_policy.is_some());
         totals.open_files += 1;
         totals.open_bytes += located.file_length;
@@ -298,7 +360,7 @@ impl Tally {
     }
 
     /// Adds a checked file to the totals.
-    pub(super) fn add(&mut self, file: &FileCheck) {
+    pub(crate) fn add(&mut self, file: &FileCheck) {
         self.totals(file.ec_policy().is_some()).files += 1;
         if let Some(lost) = file.blocks.iter().find(|block| block.is_lost()) {
             self.totals(lost.group().is_some()).corrupt_files += 1;
@@ -327,23 +389,23 @@ impl Tally {
     }
 
     /// Returns whether every block is readable.
-    pub(super) fn is_healthy(&self) -> bool {
+    pub(crate) fn is_healthy(&self) -> bool {
         self.replicated.missing == 0 && self.coded.missing == 0
     }
 }
 
 /// A set of distinct names, used for counting.
-pub(super) type Names = BTreeSet<String>;
+pub(crate) type Names = BTreeSet<String>;
 
 #[cfg(test)]
-pub(super) mod tests {
+pub(crate) mod tests {
     use super::*;
     use hadal_proto::client::BlockToken;
     use hadal_types::{Block, BlockId, DatanodeUuid, GenerationStamp, InodeId, StorageUuid};
 
     /// Builds a file with a replication factor of 3. Each entry in `replicas` adds a ten-byte block
     /// with that many replicas.
-    pub(in crate::admin::fsck) fn file(path: &str, replicas: &[usize], corrupt: bool) -> FileCheck {
+    pub(crate) fn file(path: &str, replicas: &[usize], corrupt: bool) -> FileCheck {
         let block = |(at, replicas): (usize, &usize)| LocatedBlock {
             block: Block {
                 id: BlockId(at as u64 + 1),
@@ -400,12 +462,37 @@ pub(super) mod tests {
             tail: None,
             ec_policy: None,
         };
-        let cluster = ClusterState {
+        FileCheck::new(path.into(), &status, located, &cluster())
+    }
+
+    pub(crate) fn cluster() -> ClusterState {
+        let states = [
+            ("dn8".into(), DatanodeState::Decommissioned),
+            ("dn9".into(), DatanodeState::Decommissioning),
+            ("dn10".into(), DatanodeState::Decommissioning),
+        ];
+        ClusterState {
             racks: Names::new(),
-            decommissioned: [String::from("dn8")].into(),
-            decommissioning: [String::from("dn9"), String::from("dn10")].into(),
-        };
-        FileCheck::new(path.into(), &status, located, &cluster)
+            states: states.into(),
+        }
+    }
+
+    #[test]
+    fn replicas_on_one_of_several_racks_are_misplaced() {
+        let mut cluster = cluster();
+        cluster.racks.extend(["/a".into(), "/default-rack".into()]);
+        let mut block = file("/f", &[3], false).blocks.remove(0).located;
+        assert!(
+            BlockCheck::new(block.clone(), 3, &cluster)
+                .overloaded_rack
+                .is_some()
+        );
+        block.locations[1].rack = "/a".into();
+        assert!(
+            BlockCheck::new(block, 3, &cluster)
+                .overloaded_rack
+                .is_none()
+        );
     }
 
     #[test]
