@@ -319,6 +319,7 @@ pub(crate) fn registration(
         name: node_name(number),
         address: ([10, 0, high, low], 9866).into(),
         http_address: Default::default(),
+        host_name: String::new(),
         shards: 1,
         rack: "/default-rack".into(),
         formats: FormatRange::default(),

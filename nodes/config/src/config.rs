@@ -375,8 +375,13 @@ section! {
         /// The QUIC (UDP) address at which others reach the DataNode. The first shard uses this
         /// port, and additional shards use the ports that follow it. If the host is `0.0.0.0` or
         /// `[::]`, the DataNode registers the address from which it reaches the NameNodes
-        /// (`dfs.datanode.address`, `dfs.datanode.hostname`).
+        /// (`dfs.datanode.address`).
         pub address: Address = ([127, 0, 0, 1], 9866).into(),
+        /// The host name in block locations. Spark, YARN and HBase compare it with their own to
+        /// find local data. By default, it is the name in `datanode.address`, or else this host's
+        /// canonical name.
+        #[hadoop("dfs.datanode.hostname", Text)]
+        pub hostname: String = String::new(),
         /// The IP address to listen on for QUIC. By default, the DataNode binds
         /// `datanode.address`. If that address is a host name or does not belong to this host, the
         /// DataNode listens on all interfaces.
@@ -633,6 +638,10 @@ section! {
         /// Read local blocks directly from their files if the DataNode allows it
         /// (`datanode.local_reads`).
         pub local_reads: bool = true,
+        /// Connect to DataNodes by `datanode.hostname` instead of by IP address, as clients outside
+        /// the cluster's network may have to. `hadal client-config` passes this on to Hadoop.
+        #[hadoop("dfs.client.use.datanode.hostname", Flag)]
+        pub use_datanode_hostname: bool = false,
         /// Replication factor for new files. 0 uses the cluster default.
         #[hadoop("dfs.replication")]
         pub replication: u16 = 0,

@@ -423,6 +423,7 @@ pub(crate) mod tests {
                     rack: "/default-rack".into(),
                     storage_type: Default::default(),
                     http_port: 0,
+                    host_name: Default::default(),
                 })
                 .collect(),
             corrupt,

@@ -7,7 +7,7 @@ use crate::process::{
 };
 use crate::rack::datanode_rack;
 use crate::security::NodeSecurity;
-use crate::{NodeArgs, bind, domain_socket, hadoop, http};
+use crate::{NodeArgs, bind, domain_socket, hadoop, host_names, http};
 use anyhow::{Context, Result, bail};
 use hadal_blockpool::{ActorConfig, ScannerConfig};
 use hadal_config::config::{Config, Datanode, DiskKind, Member};
@@ -214,6 +214,7 @@ fn settings(config: &Config, view: &Config, id: &str, shards: u16) -> Result<Dat
         volume_buffer_bytes: (buffer_bytes(section, shards).1 / nameservices as usize)
             .max(RESERVE_BYTES_MIN),
         address: section.address.clone(),
+        host_name: host_names::for_datanode(section)?,
         shards,
         http_address: Some(section.http.clone()),
         rack: datanode_rack(config)?,

@@ -163,6 +163,7 @@ pub fn datanode_config(index: usize, namenodes: usize) -> DatanodeConfig {
         state_dir: None,
         volume_buffer_bytes: 0,
         address: datanode_address(index).into(),
+        host_name: datanode_name(index),
         shards: 1,
         http_address: None,
         rack: "/default-rack".into(),

@@ -96,8 +96,10 @@ impl<R: Runtime> DistributedFileSystem<R> {
             namenodes: format!("DataNode {} at {}", proxy.name, proxy.address),
             reason,
         };
-        let address = proxy
-            .address_for(block.id)
+        let address = self
+            .shared
+            .options
+            .address_of(proxy, block.id)
             .ok_or_else(|| unreachable("the address is malformed".into()))?;
         let request = transfer::Request::ReplaceBlock {
             pool: self.server_defaults().await?.pool,

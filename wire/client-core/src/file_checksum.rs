@@ -172,7 +172,7 @@ impl<R: Runtime> DistributedFileSystem<R> {
         let timeout_ms = self.shared.options.stream_timeout_ms.saturating_mul(4);
         let mut reason = "the block has no replicas".to_owned();
         for node in nodes {
-            let Some(address) = node.address_for(block.block.id) else {
+            let Some(address) = self.shared.options.address_of(node, block.block.id) else {
                 continue;
             };
             let expect = Expect::node(Role::Datanode, node.name.clone());

@@ -6,8 +6,9 @@ use hadal_config::search::search_paths;
 use hadal_config::{Config, Period};
 use hadal_datastream::{FailoverOptions, ReadFrom, ReplaceOptions, ReplacePolicy};
 use hadal_env::Address;
-use hadal_proto::client::{ProxiedUser, REPLICATION_POLICY};
+use hadal_proto::client::{ProxiedUser, REPLICATION_POLICY, ReplicaTarget};
 use hadal_quic::host;
+use hadal_types::BlockId;
 use std::net::IpAddr;
 
 const PACKET_MAX: u32 = 1 << 20;
@@ -77,6 +78,8 @@ pub struct ClientOptions {
     /// Whether to use short-circuit reads, which read blocks directly from the files of local
     /// DataNodes that allow it.
     pub local_reads: bool,
+    /// Whether to connect to DataNodes by host name instead of by IP address.
+    pub use_datanode_hostname: bool,
     /// The size in bytes of the file range that each block location request covers.
     pub locations_span: u64,
     /// The user on whose behalf the client acts. Needed when the client runs inside a node, because
@@ -128,6 +131,16 @@ impl ClientOptions {
         })
     }
 
+    /// Returns where this client reaches the shard of `node` that owns `block`, or `None` if the
+    /// address is malformed.
+    pub(crate) fn address_of(&self, node: &ReplicaTarget, block: BlockId) -> Option<Address> {
+        let address = node.address_for(block)?;
+        if self.use_datanode_hostname {
+            return format!("{}:{}", node.host(), address.port()).parse().ok();
+        }
+        Some(address.into())
+    }
+
     fn from_settings(config: &Config) -> Result<Self, ClientError> {
         let (client, cluster) = (&config.client, &config.cluster);
         let Ok(packet_bytes @ 1..=PACKET_MAX) = u32::try_from(client.packet_size.0) else {
@@ -175,6 +188,7 @@ impl ClientOptions {
                 .max(300),
             mtu: (cluster.mtu > 0).then_some(cluster.mtu),
             local_reads: client.local_reads,
+            use_datanode_hostname: client.use_datanode_hostname,
             locations_span: 10 << 30,
             proxied: None,
             memory_budget: usize::try_from(client.memory_budget.0).unwrap_or(usize::MAX),

@@ -16,13 +16,12 @@ use crate::options::KeepStamp;
 use crate::peers::Lane;
 use append_stream::{AppendStream, Failure, OutFrame};
 use hadal_datastream::{AvoidedNodes, BlockStream, Packet};
-use hadal_env::{Expect, Runtime, until};
+use hadal_env::{Address, Expect, Runtime, until};
 use hadal_proto::client::{BlockToken, LocatedBlock, ReplicaTarget};
 use hadal_proto::frame::FrameKind;
 use hadal_proto::transfer::{WriteBlock, WriteStage, ack_timeout_ms};
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{Block, DatanodeUuid, Role};
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 /// The timeout for one attempt to reach a restarting node.
@@ -259,9 +258,11 @@ impl<R: Runtime> Pipeline<R> {
         }
         self.in_call = false;
         // The first node has just sent acknowledgments, so record that its connection is alive.
+        let options = &self.dfs.shared.options;
         let first = self.state.nodes().first();
         if goal != Goal::WindowOpen
-            && let Some(address) = first.and_then(|node| node.address_for(self.state.block().id))
+            && let Some(address) =
+                first.and_then(|node| options.address_of(node, self.state.block().id))
         {
             self.lane.record_response(address);
         }
@@ -340,10 +341,15 @@ impl<R: Runtime> Pipeline<R> {
             token: self.token.clone(),
             trace: hadal_trace::current(),
         };
-        let address = first.address_for(block.id).ok_or_else(|| {
-            let (name, address) = (&first.name, &first.address);
-            Failure::at_first_node(format!("{name} has a malformed address: {address}"))
-        })?;
+        let address = self
+            .dfs
+            .shared
+            .options
+            .address_of(&first, block.id)
+            .ok_or_else(|| {
+                let (name, address) = (&first.name, &first.address);
+                Failure::at_first_node(format!("{name} has a malformed address: {address}"))
+            })?;
         let shared = Arc::clone(&self.dfs.shared);
         let expect = Expect::node(Role::Datanode, first.name.clone());
         let mut timeout_ms = self.stall_timeout_ms();
@@ -351,7 +357,7 @@ impl<R: Runtime> Pipeline<R> {
             timeout_ms = timeout_ms.min(RESTART_ATTEMPT_TIMEOUT_MS);
         }
         let deadline = shared.runtime.now().after_ms(timeout_ms);
-        let open = self.open_stream(&header, address, &expect, wait);
+        let open = self.open_stream(&header, &address, &expect, wait);
         let stream = until(&shared.runtime, deadline, open)
             .await
             .unwrap_or_else(|| {
@@ -366,7 +372,7 @@ impl<R: Runtime> Pipeline<R> {
     async fn open_stream(
         &mut self,
         header: &WriteBlock,
-        address: SocketAddr,
+        address: &Address,
         expect: &Expect,
         wait: bool,
     ) -> Result<AppendStream<R>, Failure> {

@@ -453,6 +453,8 @@ wire_struct! {
         /// The reasons this DataNode is considered much slower than its peers. Empty if it is not
         /// slow.
         pub slow: Vec<String>,
+        /// See [`crate::client::ReplicaTarget::host_name`].
+        @since(7, String::new()) pub host_name: String,
         /// The number of replicas that the block map records for this DataNode. The counts in
         /// `storages` can lag by up to one heartbeat.
         pub replicas: u64,
@@ -477,6 +479,12 @@ pub struct Space {
 }
 
 impl DatanodeStatus {
+    /// See [`crate::client::ReplicaTarget::host`].
+    #[must_use]
+    pub fn host(&self) -> String {
+        crate::client::host_or_ip(&self.host_name, self.address)
+    }
+
     /// Returns the totals across all storages.
     #[must_use]
     pub fn space(&self) -> Space {

@@ -426,10 +426,26 @@ wire_struct! {
         pub storage_type: StorageType,
         /// The port of the DataNode's HTTP server, or 0 if it has none.
         pub http_port: u16,
+        /// The host name that the DataNode registered. Empty if it runs 0.3.0.
+        @since(7, String::new()) pub host_name: String,
+    }
+}
+
+pub(crate) fn host_or_ip(host_name: &str, address: SocketAddr) -> String {
+    match address {
+        _ if !host_name.is_empty() => host_name.into(),
+        SocketAddr::V4(address) => alloc::format!("{}", address.ip()),
+        SocketAddr::V6(address) => alloc::format!("[{}]", address.ip()),
     }
 }
 
 impl ReplicaTarget {
+    /// Returns the host name, or else the IP address, in a form that a port can be appended to.
+    #[must_use]
+    pub fn host(&self) -> String {
+        host_or_ip(&self.host_name, self.address)
+    }
+
     /// Returns the address of the shard that owns `block`, or `None` if the port would be out of
     /// range.
     #[must_use]

@@ -312,6 +312,8 @@ wire_struct! {
         /// is none. If a storage was cloned to another machine, standbys use this to determine
         /// which of the two DataNodes the active NameNode accepted.
         pub registered_epoch: Epoch,
+        /// See [`crate::client::ReplicaTarget::host_name`].
+        @since(7, String::new()) pub host_name: String,
     }
 }
 

@@ -7,10 +7,12 @@ use anyhow::{Result, anyhow, bail};
 use hadal_config::config::{Cluster, Config};
 
 /// The settings that `-D` also accepts by their Hadoop names.
-const TRANSLATED: [&str; 10] = [
+const TRANSLATED: [&str; 12] = [
     "client.replication",
     "client.block_size",
     "client.umask",
+    "client.use_datanode_hostname",
+    "datanode.hostname",
     "namenode.permissions_enabled",
     "cluster.supergroup",
     "cluster.nameservice",
@@ -198,7 +200,7 @@ mod tests {
             "dfs.replication=2",
             "tls.name=a=b",
             "mapreduce.job.queuename=x",
-            "dfs.client.use.datanode.hostname=true",
+            "dfs.client.socketcache.capacity=0",
             "io.file.buffer.size=4096",
             "dfs.replicaton=1",
         ])
@@ -208,7 +210,7 @@ mod tests {
         assert_eq!(settings.overrides, overrides);
         assert_eq!(
             settings.remark().unwrap(),
-            "ignoring settings that have no effect in Hadal: mapreduce.job.queuename, dfs.client.use.datanode.hostname, \
+            "ignoring settings that have no effect in Hadal: mapreduce.job.queuename, dfs.client.socketcache.capacity, \
              io.file.buffer.size, dfs.replicaton (did you mean dfs.replication?)"
         );
         assert_eq!(read(&["client.umask=077"]).unwrap().remark(), None);

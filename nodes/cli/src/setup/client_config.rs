@@ -137,6 +137,10 @@ fn hdfs_site(config: &Config) -> Properties {
         ("dfs.blocksize".into(), namenode.block_size.0.to_string()),
     ];
     properties.extend(hadoop_site::namenodes(config));
+    if config.client.use_datanode_hostname {
+        let name = Config::hadoop_name("client.use_datanode_hostname");
+        properties.push((name.into(), "true".into()));
+    }
     if cluster.nameservice.is_empty() {
         return properties;
     }

@@ -421,6 +421,7 @@ mod tests {
             rack: "/r".into(),
             storage_type: Default::default(),
             http_port: 0,
+            host_name: Default::default(),
         };
         RecoveryWork {
             block: block(5, 0),

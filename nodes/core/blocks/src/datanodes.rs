@@ -59,6 +59,7 @@ pub(crate) struct Datanode {
     pub(crate) uuid: DatanodeUuid,
     pub(crate) name: String,
     pub(crate) address: SocketAddr,
+    pub(crate) host_name: String,
     /// The address that the DataNode registered from. This is the only way to distinguish its later
     /// calls from those of a clone.
     origin: SocketAddr,
@@ -295,6 +296,7 @@ impl Registry {
             rack: self.racks()[node.rack as usize].clone(),
             storage_type: self.type_of(storage),
             http_port: node.http_address.port(),
+            host_name: node.host_name.clone(),
         }
     }
 
@@ -334,6 +336,7 @@ impl Registry {
                     uuid: registration.uuid,
                     name: String::new(),
                     address: registration.address,
+                    host_name: String::new(),
                     origin,
                     challenge: None,
                     http_address: registration.http_address,
@@ -380,6 +383,7 @@ impl Registry {
         let entry = self.node_mut(node);
         entry.name.clone_from(&registration.name);
         entry.address = registration.address;
+        entry.host_name.clone_from(&registration.host_name);
         entry.aliases = HostLists::aliases(&entry.name, entry.address);
         entry.origin = origin;
         entry.challenge = None;

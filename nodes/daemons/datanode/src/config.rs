@@ -80,6 +80,8 @@ pub struct DatanodeConfig {
     /// The address at which others reach the first shard. Shard k listens on this port plus k. A
     /// wildcard stands for the address from which this DataNode reaches the NameNodes.
     pub address: Address,
+    /// The host name that block locations show.
+    pub host_name: String,
     /// The number of shards. At least 1.
     pub shards: u16,
     /// Address of the HTTP server, if there is one.

@@ -338,6 +338,7 @@ fn datanode_info(node: &DatanodeStatus, now_ms: u64, https: bool) -> DatanodeInf
         rack: node.rack.clone(),
         storage_type: Default::default(),
         http_port: node.http_address.port(),
+        host_name: node.host_name.clone(),
     });
     if https {
         info.id.use_https();

@@ -167,6 +167,7 @@ pub(crate) mod tests {
             name: "dn1".into(),
             address: ([10, 0, 0, 7], 9866).into(),
             http_address: HttpAddress(http.parse().ok()),
+            host_name: "worker7".into(),
             rack: "/r1".into(),
             state: DatanodeState::from_name(state).unwrap(),
             last_contact_ms: 10,

@@ -193,7 +193,7 @@ pub(crate) fn block_locations(located: &LocatedBlocks) -> Value {
         json!({
             "cachedHosts": [],
             "corrupt": block.corrupt,
-            "hosts": each(&|node| host_of(node.address.ip())),
+            "hosts": each(&ReplicaTarget::host),
             "length": block.block.length,
             "names": each(&|node| node.address.to_string()),
             "offset": block.offset,
@@ -253,7 +253,6 @@ fn located_block(pool: &str, located: &LocatedBlock, datanodes: &[Datanode], htt
 fn datanode_info(target: &ReplicaTarget, known: Option<&Datanode>, https: bool) -> Value {
     let port = known.map_or(0, |node| node.http.port());
     let (http_port, https_port) = if https { (0, port) } else { (port, 0) };
-    let host = host_of(target.address.ip());
     let space = known.map(|node| node.space).unwrap_or_default();
     json!({
         "adminState": "NORMAL",
@@ -262,10 +261,10 @@ fn datanode_info(target: &ReplicaTarget, known: Option<&Datanode>, https: bool) 
         "cacheUsed": 0,
         "capacity": space.capacity,
         "dfsUsed": space.pool_used,
-        "hostName": host,
+        "hostName": target.host(),
         "infoPort": http_port,
         "infoSecurePort": https_port,
-        "ipAddr": host,
+        "ipAddr": host_of(target.address.ip()),
         "ipcPort": 0,
         "lastBlockReportMonotonic": 0,
         "lastBlockReportTime": 0,
@@ -337,6 +336,7 @@ mod tests {
             rack: "/r1".into(),
             storage_type: Default::default(),
             http_port: 0,
+            host_name: "worker7".into(),
         };
         let block = LocatedBlock {
             block: Block {
@@ -487,7 +487,7 @@ mod tests {
             ("topologyPaths", "array"),
         ];
         assert_schema(location, &fields);
-        assert_eq!(location["hosts"][0], "10.0.0.7");
+        assert_eq!(location["hosts"][0], "worker7");
         assert_eq!(location["names"][0], "10.0.0.7:9866");
         assert_eq!(location["topologyPaths"][0], "/r1/10.0.0.7:9866");
     }

@@ -68,8 +68,16 @@ pub(super) fn translate(site: &Properties, output: &mut Output) -> Result<()> {
             output.warn(key, format!("Hadal uses the longest queue that the kernel allows. Check that the sysctl net.core.somaxconn is at least {length}"));
         }
     }
-    if site.raw("dfs.client.use.datanode.hostname") == Some("true") {
-        output.warn("dfs.client.use.datanode.hostname", "clients will reach DataNodes by IP address. Behind a NAT, set datanode.address to each host's external name");
+    if output.settings.contains_key("datanode.hostname") {
+        output.warn(Config::hadoop_name("datanode.hostname"), "carried over as datanode.hostname, which names only this host. If you copy the configuration to other DataNodes, change it there");
+    }
+    for key in [
+        "dfs.datanode.dns.interface",
+        "hadoop.security.dns.interface",
+    ] {
+        if site.raw(key).is_some_and(|name| name != "default") {
+            output.warn(key, "block locations will show each host's canonical name. To keep the name of this interface, set datanode.hostname on each DataNode");
+        }
     }
     Ok(())
 }

@@ -9,8 +9,11 @@ const POND: &str = "hdfs://hadal-dev-2";
 /// Returns a DataNode's decommission status in one nameservice, such as `Normal`.
 fn decommission_status(cluster: &TestCluster, fs: &str, datanode: &str) -> Result<String, String> {
     let report = cluster.run(&["--fs", fs, "dfsadmin", "-report"]);
-    let hostname = format!("Hostname: {datanode}");
-    let mut lines = report.stdout.lines().skip_while(|line| *line != hostname);
+    let id = format!(" ({datanode})");
+    let mut lines = report
+        .stdout
+        .lines()
+        .skip_while(|line| !line.ends_with(&id));
     let status = lines.find_map(|line| line.strip_prefix("Decommission Status : "));
     let status = status.map(str::to_owned);
     status.ok_or_else(|| format!("{datanode} not found in {}{}", report.stdout, report.stderr))

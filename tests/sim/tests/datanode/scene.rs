@@ -283,6 +283,7 @@ impl Scene {
             rack: "/default-rack".into(),
             storage_type: Default::default(),
             http_port: 0,
+            host_name: Default::default(),
         }
     }
 

@@ -75,7 +75,7 @@ impl<R: Runtime> Source<R> {
         node: &ReplicaTarget,
         mut requested: Range<u64>,
     ) -> Result<Self, ReadFailure> {
-        let Some(address) = node.address_for(block.block.id) else {
+        let Some(address) = shared.options.address_of(node, block.block.id) else {
             let (name, address) = (&node.name, node.address);
             let reason = format!("{name} has a malformed address: {address}");
             return Err(ReadFailure::Other(reason));

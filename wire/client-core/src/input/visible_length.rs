@@ -3,11 +3,10 @@
 
 use super::DfsInputStream;
 use crate::error::{AttemptError, ClientError};
-use hadal_env::{Expect, Runtime, until};
+use hadal_env::{Address, Expect, Runtime, until};
 use hadal_proto::client::{LocatedBlock, ReplicaTarget};
 use hadal_proto::{Fault, FaultClass, transfer};
 use hadal_types::Role;
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 /// How long to wait for one DataNode to respond before the next one is tried.
@@ -61,7 +60,7 @@ impl<R: Runtime> DfsInputStream<R> {
         let mut reason = "the block has no known locations".to_owned();
         let mut without_replica = 0;
         for node in &block.locations {
-            let Some(address) = node.address_for(block.block.id) else {
+            let Some(address) = self.dfs.shared.options.address_of(node, block.block.id) else {
                 continue;
             };
             let request = transfer::Request::GetVisibleLength {
@@ -97,7 +96,7 @@ impl<R: Runtime> DfsInputStream<R> {
         };
         let mut reason = "the block has no known locations".to_owned();
         for node in &located.locations {
-            let Some(address) = node.address_for(block.id) else {
+            let Some(address) = self.dfs.shared.options.address_of(node, block.id) else {
                 continue;
             };
             let cause = match self.query(node, address, &request).await {
@@ -118,7 +117,7 @@ impl<R: Runtime> DfsInputStream<R> {
     async fn query(
         &self,
         node: &ReplicaTarget,
-        address: SocketAddr,
+        address: Address,
         request: &transfer::Request,
     ) -> Option<Result<transfer::Response, AttemptError>> {
         let shared = &self.dfs.shared;

@@ -111,8 +111,11 @@ impl<R: Runtime> Pipeline<R> {
         token: BlockToken,
     ) -> Result<(), String> {
         let block = self.state.recorded_block();
-        let address = source
-            .address_for(block.id)
+        let address = self
+            .dfs
+            .shared
+            .options
+            .address_of(source, block.id)
             .ok_or_else(|| format!("malformed address {}", source.address))?;
         let expect = Expect::node(Role::Datanode, source.name.clone());
         let request = transfer::Request::TransferReplica {

@@ -19,6 +19,7 @@ fn node(number: u128) -> ReplicaTarget {
         rack: String::new(),
         storage_type: Default::default(),
         http_port: 0,
+        host_name: Default::default(),
     }
 }
 

@@ -101,15 +101,14 @@ impl DatanodeIdProto {
     ///   the server can use it to dial the shard that owns a block.
     #[must_use]
     pub fn from_target(target: &ReplicaTarget) -> Self {
-        let ip = host_of(target.address.ip());
         let port = u32::from(target.address.port());
         let datanode_uuid = match target.shards {
             0 | 1 => target.datanode.to_string(),
             shards => format!("{}/{shards}", target.datanode),
         };
         Self {
-            host_name: ip.clone(),
-            ip_addr: ip,
+            host_name: target.host(),
+            ip_addr: host_of(target.address.ip()),
             datanode_uuid,
             xfer_port: port,
             info_port: target.http_port.into(),
@@ -137,7 +136,7 @@ impl DatanodeIdProto {
         Some((DatanodeUuid(parse_prefixed_hex("dn-", uuid)?), shards))
     }
 
-    /// Reverses [`Self::from_target`]. The result has the given storage, but no name or rack.
+    /// Reverses [`Self::from_target`]. The result has the given storage, but no names or rack.
     /// Returns `None` if this is not a Hadal DataNode.
     #[must_use]
     pub fn target(&self, storage: StorageUuid) -> Option<ReplicaTarget> {
@@ -154,6 +153,7 @@ impl DatanodeIdProto {
             rack: String::new(),
             storage_type: Default::default(),
             http_port: 0,
+            host_name: Default::default(),
         })
     }
 }
@@ -489,6 +489,7 @@ mod tests {
             rack: "/default-rack".into(),
             storage_type: Default::default(),
             http_port: 0,
+            host_name: Default::default(),
         }
     }
 

@@ -209,6 +209,7 @@ mod tests {
                 rack: String::new(),
                 storage_type: Default::default(),
                 http_port: 0,
+                host_name: Default::default(),
             },
         };
         let group = LocatedGroup {

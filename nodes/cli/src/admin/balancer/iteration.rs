@@ -107,6 +107,7 @@ fn move_target(node: &DatanodeStatus, storage_type: StorageType) -> ReplicaTarge
         rack: node.rack.clone(),
         storage_type,
         http_port: 0,
+        host_name: node.host_name.clone(),
     }
 }
 

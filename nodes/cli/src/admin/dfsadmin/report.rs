@@ -225,7 +225,7 @@ fn node_lines(node: &DatanodeStatus, now_ms: u64) -> Vec<String> {
     };
     let mut lines = vec![
         format!("Name: {} ({})", node.address, node.name),
-        format!("Hostname: {}", node.name),
+        format!("Hostname: {}", node.host()),
         format!("Rack: {}", node.rack),
         format!("Decommission Status : {status}"),
         format!("State: {}", node.state),
@@ -267,6 +267,7 @@ fn node_json(node: &DatanodeStatus) -> Value {
         "name": node.name,
         "uuid": node.uuid.to_string(),
         "address": node.address,
+        "hostname": node.host(),
         "http_address": node.http_address.to_string(),
         "rack": node.rack,
         "state": node.state.name(),
@@ -305,6 +306,7 @@ pub(crate) mod tests {
             name: name.into(),
             address: ([127, 0, 0, 1], 9866).into(),
             http_address: Default::default(),
+            host_name: "worker1".into(),
             rack: "/default-rack".into(),
             state: DatanodeState::from_name(state).unwrap(),
             last_contact_ms: 1000,
@@ -364,7 +366,7 @@ pub(crate) mod tests {
             "Configured Capacity: 4096 (4 KB)\nPresent Capacity: 3072 (3 KB)\nDFS Remaining: 2048 (2 KB)\nDFS Used: 1024 (1 KB)\nDFS Used%: 33.33%\n",
             "\tMissing blocks: 1\n",
             "\tMissing block groups: 2\n",
-            "\nLive datanodes (2):\n\nName: 127.0.0.1:9866 (dn1)\nHostname: dn1\n",
+            "\nLive datanodes (2):\n\nName: 127.0.0.1:9866 (dn1)\nHostname: worker1\n",
             "\nDead datanodes (1):\n\nName: 127.0.0.1:9866 (dn2)\n",
             "Non DFS Used: 1024 (1 KB)\n",
             "Num of Blocks: 5\n",

@@ -48,6 +48,7 @@ fn member(index: u8) -> LocatedMember {
         rack: "/rack".into(),
         storage_type: Default::default(),
         http_port: 0,
+        host_name: Default::default(),
     };
     LocatedMember { index, target }
 }

@@ -55,6 +55,7 @@ impl Refusals {
             name: from.to_string(),
             address: registration.address,
             http_address: registration.http_address,
+            host_name: registration.host_name.clone(),
             rack: registration.rack.clone(),
             state: DatanodeState::Refused,
             last_contact_ms: 0,

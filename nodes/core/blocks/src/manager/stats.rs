@@ -182,6 +182,7 @@ impl BlockManager {
                     name: node.name.clone(),
                     address: node.address,
                     http_address: node.http_address,
+                    host_name: node.host_name.clone(),
                     rack: self.nodes.racks()[node.rack as usize].clone(),
                     state,
                     last_contact_ms: now.ms_since(node.last_heartbeat),

@@ -171,6 +171,7 @@ impl World {
             name: dn.name.clone(),
             address: dn.address,
             http_address: Default::default(),
+            host_name: String::new(),
             shards: 2,
             rack: dn.rack.clone(),
             formats: FormatRange::default(),

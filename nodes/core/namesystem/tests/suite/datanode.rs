@@ -100,6 +100,7 @@ impl Node {
             name: format!("dn{id}"),
             address: self.address(),
             http_address: Default::default(),
+            host_name: String::new(),
             shards: 1,
             rack: rack.into(),
             formats: FormatRange::default(),

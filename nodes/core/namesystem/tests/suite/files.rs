@@ -258,6 +258,7 @@ fn abandon_fsync_and_pipeline_updates() {
         rack: "/default-rack".into(),
         storage_type: Default::default(),
         http_port: 0,
+        host_name: Default::default(),
     }];
     let extended = expect_block(world.ok(Request::GetAdditionalDatanode {
         path: "/f".into(),

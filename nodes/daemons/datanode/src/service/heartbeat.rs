@@ -22,6 +22,7 @@ pub(crate) fn registration<E: Env>(
         name: config.name.clone(),
         address: advertised.data,
         http_address: HttpAddress(advertised.http),
+        host_name: config.host_name.clone(),
         shards: config.shards,
         rack: config.rack.clone(),
         formats: service.env.net().formats(),

@@ -188,6 +188,7 @@ mod tests {
             name: "dn1".into(),
             address: peer().origin,
             http_address: Default::default(),
+            host_name: String::new(),
             shards: 1,
             rack: String::new(),
             formats: Default::default(),

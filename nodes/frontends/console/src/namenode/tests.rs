@@ -29,6 +29,7 @@ pub(crate) fn datanode(name: &str, state: &str) -> DatanodeStatus {
         name: name.into(),
         address: ([10, 0, 0, 7], 9866).into(),
         http_address: HttpAddress(Some(([10, 0, 0, 7], 9864).into())),
+        host_name: String::new(),
         rack: "/r1".into(),
         state: DatanodeState::from_name(state).unwrap(),
         last_contact_ms: 1_500,
