@@ -172,6 +172,7 @@ fn header(info: &DatanodeInfo, peer: u32, shard: u16, port: u16) -> Result<Write
             storage_type: StorageType::default(),
             http_port: 0,
             host_name: Default::default(),
+            is_restarting: false,
         }],
         bytes_per_checksum: 4096,
         writer_crc: None,

@@ -260,6 +260,9 @@ section! {
         pub stale_interval: Duration = Duration(30_000),
         /// A DataNode is marked dead after this long without a heartbeat.
         pub dead_interval: Duration = Duration(630_000),
+        /// How long a writer waits for a restarting DataNode if no other DataNode can take its
+        /// place in the pipeline. 0 disables the wait.
+        pub datanode_restart_timeout: Duration = Duration(120_000),
         /// How often the NameNode looks for new replication work and retries failed transfers. This
         /// does not limit the rate: a DataNode gets its next transfer as soon as it finishes one.
         pub replication_interval: Duration = Duration(3_000),
@@ -453,10 +456,10 @@ section! {
         /// hung one cannot take it all. Each volume gets at least 4 MiB per shard, even beyond the
         /// limit.
         pub buffer_pool: Size = Size(0),
-        /// If a DataNode restarts within this time after being shut down for an upgrade, clients
-        /// can resume the writes that were in progress (HDFS
+        /// If a DataNode restarts within this time after SIGTERM or a shutdown for an upgrade,
+        /// clients can resume the writes that were in progress (HDFS
         /// `dfs.datanode.restart.replica.expiration`).
-        pub restart_replica_expiration: Duration = Duration(50_000),
+        pub restart_replica_expiration: Duration = Duration(120_000),
         /// If a disk write or flush takes longer than this, the DataNode reports itself as slow to
         /// the clients that are writing to it. If this happens often, they replace the DataNode in
         /// their pipelines. 0 disables the check.

@@ -424,6 +424,7 @@ pub(crate) mod tests {
                     storage_type: Default::default(),
                     http_port: 0,
                     host_name: Default::default(),
+                    is_restarting: false,
                 })
                 .collect(),
             corrupt,

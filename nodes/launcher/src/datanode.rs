@@ -321,7 +321,6 @@ pub fn datanode(args: &NodeArgs) -> Result<i32> {
         options(0, id.clone()),
         &endpoints.identity,
         || endpoints.listening(0),
-        first.is_shutting_down(),
         first.before_exit(),
         |env| async {
             http::start_for_datanode(&config, &id, &endpoints.identity, activity, &security)?;

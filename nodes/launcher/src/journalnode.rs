@@ -128,7 +128,7 @@ pub fn journalnode(args: &NodeArgs) -> Result<i32> {
         ShardOptions::new(id),
         &identity,
         || journal.endpoints.listening(0),
-        || false,
+        // A JournalNode syncs everything before it acknowledges it.
         async {},
         |env| async {
             journal.start_http()?;

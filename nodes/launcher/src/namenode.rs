@@ -92,6 +92,7 @@ fn block_config(config: &Config) -> BlockConfig {
         heartbeat_interval_ms: config.datanode.heartbeat_interval.0,
         stale_interval_ms: section.stale_interval.0,
         dead_interval_ms: section.dead_interval.0,
+        restart_timeout_ms: section.datanode_restart_timeout.0,
         replication_interval_ms: section.replication_interval.0,
         pending_timeout_ms: section.pending_timeout.0,
         parity_check_delay_ms: section.parity_check_delay.0,
@@ -394,19 +395,12 @@ pub fn namenode(args: &NodeArgs) -> Result<i32> {
     hadal_shard::register_disk(&config.namenode.dir);
     hadal_shard::register_disk(&config.cluster.shared_edits_dir);
     let (shard, node_identity) = (ShardOptions::new(&member.id), &endpoints.identity);
-    let result = run_daemon(
-        shard,
-        node_identity,
-        make_endpoint,
-        || false,
-        async {},
-        |env| async {
-            http::start_for_namenode(&config, member, &endpoints.identity, &security)?;
-            // If there are no network shards, one front end is left over and runs on this shard.
-            threads.front_end = front_ends.pop().map(|front_end| on_shard(front_end, &env));
-            Ok(hadal_namenode::run_with(env, settings, threads).await?)
-        },
-    );
+    let result = run_daemon(shard, node_identity, make_endpoint, async {}, |env| async {
+        http::start_for_namenode(&config, member, &endpoints.identity, &security)?;
+        // If there are no network shards, one front end is left over and runs on this shard.
+        threads.front_end = front_ends.pop().map(|front_end| on_shard(front_end, &env));
+        Ok(hadal_namenode::run_with(env, settings, threads).await?)
+    });
     drop(network);
     result
 }

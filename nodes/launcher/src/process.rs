@@ -26,6 +26,7 @@ use tokio::sync::watch;
 /// Loads the configuration and applies overrides from the environment and the command line.
 pub(crate) fn load(args: &NodeArgs) -> Result<Config> {
     restrict_umask();
+    exit_on_early_signals().context("cannot install signal handlers")?;
     let config = hadal_config::load(args.config.as_deref(), std::env::vars(), &args.set)?.config;
     apply_disk_backend(&config);
     Ok(config)
@@ -323,21 +324,47 @@ async fn refresh_on(mut hangup: Signal, identity: &Identity) -> Infallible {
     std::future::pending().await
 }
 
-/// How long to wait after a signal for a daemon that is already shutting down.
-const SHUTDOWN_GRACE: std::time::Duration = std::time::Duration::from_secs(10);
+/// How long a daemon may take to exit after a signal. Kubernetes sends SIGKILL after 30 s.
+const STOP_TIMEOUT: Duration = Duration::from_secs(29);
+
+/// Whether [`run_daemon`] has taken over SIGTERM and SIGINT.
+static HANDLES_SIGNALS: AtomicBool = AtomicBool::new(false);
+
+/// Lets SIGTERM and SIGINT end a node that is still starting. The kernel discards the signals that
+/// a container's first process has no handler for.
+fn exit_on_early_signals() -> std::io::Result<()> {
+    static IS_INSTALLED: AtomicBool = AtomicBool::new(false);
+    if std::process::id() != 1 || IS_INSTALLED.swap(true, Ordering::Relaxed) {
+        return Ok(());
+    }
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_io()
+        .build()?;
+    for kind in [SignalKind::terminate(), SignalKind::interrupt()] {
+        let _context = runtime.enter();
+        let mut signals = signal(kind)?;
+        runtime.spawn(async move {
+            signals.recv().await;
+            if !HANDLES_SIGNALS.load(Ordering::Relaxed) {
+                std::process::exit(128 + kind.as_raw_value());
+            }
+        });
+    }
+    let thread = std::thread::Builder::new().name("signals".into());
+    thread.spawn(move || runtime.block_on(std::future::pending::<()>()))?;
+    Ok(())
+}
 
 /// How long a daemon may take to exit once it has stopped serving. Its threads normally end within
 /// milliseconds, but a thread that is waiting for a hung disk or directory service never exits.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Runs a daemon's future on a shard until it completes or the process receives SIGTERM or SIGINT.
-/// If `is_shutting_down` returns true when the signal arrives, the daemon gets time to finish
-/// first. Otherwise, `before_exit` is awaited.
+/// After a signal, the daemon keeps running until `before_exit` completes.
 pub(crate) fn run_daemon<F>(
     shard: ShardOptions,
     identity: &Identity,
     endpoint: impl FnOnce() -> Result<QuicNet>,
-    is_shutting_down: impl Fn() -> bool,
     before_exit: impl Future<Output = ()>,
     daemon: impl FnOnce(ShardEnv<QuicNet>) -> F,
 ) -> Result<i32>
@@ -355,6 +382,7 @@ where
         let mut interrupt =
             signal(SignalKind::interrupt()).context("cannot install a SIGINT handler")?;
         let hangup = signal(SignalKind::hangup()).context("cannot install a SIGHUP handler")?;
+        HANDLES_SIGNALS.store(true, Ordering::Relaxed);
         // Keep the daemon future alive, so that its directories stay locked while the tasks it
         // spawned are running.
         let mut daemon = pin!(daemon(env));
@@ -365,12 +393,11 @@ where
             _ = interrupt.recv() => "SIGINT",
         };
         tracing::info!("{name} is stopping: {signal}");
-        if is_shutting_down()
-            && let Ok(result) = tokio::time::timeout(SHUTDOWN_GRACE, &mut daemon).await
-        {
-            return result;
+        exit_within(STOP_TIMEOUT, 0);
+        tokio::select! {
+            result = &mut daemon => result?,
+            () = before_exit => {}
         }
-        before_exit.await;
         close_connections(&net).await;
         Ok(())
     };

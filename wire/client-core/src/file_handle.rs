@@ -5,7 +5,7 @@ use crate::error::ClientError;
 use hadal_env::Runtime;
 use hadal_proto::FaultClass;
 use hadal_proto::client::{
-    BlockToken, FileStatus, LocatedBlock, Request, Response, ServerDefaults,
+    BlockToken, FileStatus, LocatedBlock, ReplicaTarget, Request, Response, ServerDefaults,
 };
 use hadal_proto::erasure::EcPolicy;
 use hadal_types::{Block, BlockPoolId, DatanodeUuid, GenerationStamp, InodeId};
@@ -81,6 +81,30 @@ impl FileHandle {
                 }
                 Err(error) => return Err(error),
             }
+        }
+    }
+
+    /// Returns the current addresses of `nodes`, or of the members if `block` is a striped group.
+    pub(crate) async fn locate<R: Runtime>(
+        &self,
+        dfs: &DistributedFileSystem<R>,
+        block: Block,
+        nodes: &[ReplicaTarget],
+    ) -> Result<LocatedBlock, ClientError> {
+        let request = Request::GetAdditionalDatanode {
+            path: self.path.clone(),
+            inode: self.inode,
+            block,
+            existing: nodes.to_vec(),
+            exclude: Vec::new(),
+            count: 0,
+            waited_ms: None,
+        };
+        match dfs.call(request).await? {
+            Response::LocatedBlock {
+                block: Some(located),
+            } => Ok(located),
+            other => Err(unexpected(&other)),
         }
     }
 

@@ -24,6 +24,8 @@ use hadal_proto::{Fault, FaultClass};
 use hadal_types::{Block, DatanodeUuid, Role};
 use std::sync::Arc;
 
+/// The delay between attempts to reach a restarting node.
+const RESTART_PAUSE_MS: u64 = 500;
 /// The timeout for one attempt to reach a restarting node.
 const RESTART_ATTEMPT_TIMEOUT_MS: u64 = 2_000;
 

@@ -130,9 +130,9 @@ pub struct BlockStream {
 #[derive(Debug, Default)]
 struct Failures {
     nodes: Vec<DatanodeUuid>,
-    /// The number of nodes that failed before the stream last made progress. They are the first
-    /// entries in `nodes`.
-    before_progress: usize,
+    /// The number of nodes that announced a restart, or failed before the stream last made
+    /// progress. They are the first entries in `nodes`.
+    readmissible: usize,
     /// The number of recoveries since the stream last made progress.
     recoveries: u32,
     /// The number of failures attributed to address changes since the stream last made progress.
@@ -302,7 +302,7 @@ impl BlockStream {
         self.handle_established();
         if offset > self.acked() {
             self.block.length = offset;
-            self.failures.before_progress = self.failures.nodes.len();
+            self.failures.readmissible = self.failures.nodes.len();
             self.failures.moves = 0;
         }
         self.unacked.handle_acked(self.block.length);
@@ -469,8 +469,19 @@ impl BlockStream {
             });
         } else {
             self.remove_node(index);
+            // An idle writer notices a restart late, so the node may be back already.
+            if !self.options.best_effort {
+                self.failures.nodes.rotate_right(1);
+                self.failures.readmissible += 1;
+            }
         }
         Some(self.handle_interrupted())
+    }
+
+    /// Returns the index of a node that was restarting when the NameNode last described it.
+    #[must_use]
+    pub fn restarting_node(&self) -> Option<usize> {
+        self.nodes.iter().position(|node| node.is_restarting)
     }
 
     /// Returns whether the stream is waiting for a restarting node.
@@ -537,11 +548,11 @@ impl BlockStream {
                 .wants(replication, self.nodes.len(), self.is_visible)
     }
 
-    /// Removes nodes from the failed list if the stream has made progress since they failed,
-    /// because they may have recovered by now. Call this when no other node is available. Returns
-    /// whether any node was removed.
+    /// Removes nodes from the failed list if they announced a restart, or if the stream has made
+    /// progress since they failed, because they may have recovered by now. Call this when no other
+    /// node is available. Returns whether any node was removed.
     pub fn readmit_failed(&mut self) -> bool {
-        let readmitted = core::mem::take(&mut self.failures.before_progress);
+        let readmitted = core::mem::take(&mut self.failures.readmissible);
         self.failures.nodes.drain(..readmitted);
         readmitted > 0
     }

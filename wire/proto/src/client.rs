@@ -428,6 +428,8 @@ wire_struct! {
         pub http_port: u16,
         /// The host name that the DataNode registered. Empty if it runs 0.3.0.
         @since(7, String::new()) pub host_name: String,
+        /// Whether the DataNode has announced a restart and is not back yet.
+        @since(7, false) pub is_restarting: bool,
     }
 }
 

@@ -181,6 +181,8 @@ wire_enum! {
             /// The shortest gap between early heartbeats, in milliseconds. It grows with the number
             /// of DataNodes that are fetching transfers, so that they cannot flood the NameNode.
             @since(7, 0) early_gap_ms: u64,
+            /// The blocks whose writers are about to set up a pipeline that includes this DataNode.
+            @since(7, Vec::new()) awaited: Vec<Block>,
         },
         /// Response to full and incremental reports.
         3 => Reported {
@@ -369,6 +371,8 @@ wire_struct! {
         pub registered_epoch: Epoch,
         /// Round-trip times to at most [`ROUND_TRIPS_MAX`] connected DataNodes.
         pub round_trips: Vec<RoundTrip>,
+        /// Whether the DataNode is about to stop, and expects to be started again.
+        @since(7, false) pub is_restarting: bool,
         /// The upgrades for which the DataNode is retaining deleted replicas.
         pub set_aside: Vec<TxId>,
         /// The conditions that currently prevent the DataNode from being fully operational.

@@ -233,6 +233,12 @@ faults! {
     /// A DataNode reopens a finalized replica without asking whether its block is being written.
     ReopenClosedBlocks,
 
+    // Graceful restarts.
+    /// A writer that needs a restarting DataNode is told that there is no replacement.
+    IgnoreRestarts,
+    /// A DataNode stops while writers are still rebuilding their pipelines around its replicas.
+    SkipDrain,
+
     // Imports from HDFS.
     /// Every import keeps HDFS's namespace ID, so leftovers of one pass as part of the next.
     ReuseImportIdentity,

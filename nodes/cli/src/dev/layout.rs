@@ -448,6 +448,7 @@ impl Layout {
         common.datanode.delete_report_interval = Duration(1_000);
         common.namenode.stale_interval = Duration(2_000);
         common.namenode.dead_interval = Duration(5_000);
+        common.namenode.datanode_restart_timeout = Duration(30_000);
         common.namenode.replication_interval = Duration(500);
         common.namenode.parity_check_delay = Duration(2_000);
         common.namenode.max_transfers = 8;

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 /// How long to wait for the kernel to load a new process.
 const EXEC_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait for a process to exit after SIGTERM.
-const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long to wait after SIGKILL. A slow disk can keep a process stuck in the kernel.
 const KILL_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);

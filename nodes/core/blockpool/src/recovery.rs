@@ -422,6 +422,7 @@ mod tests {
             storage_type: Default::default(),
             http_port: 0,
             host_name: Default::default(),
+            is_restarting: false,
         };
         RecoveryWork {
             block: block(5, 0),

@@ -19,6 +19,8 @@ pub struct BlockConfig {
     /// After this long without a heartbeat, a DataNode is marked dead and its replicas are dropped
     /// (HDFS: 2 x 5 min recheck + 10 x 3 s).
     pub dead_interval_ms: u64,
+    /// How long a writer that has no other replacement waits for a restarting DataNode.
+    pub restart_timeout_ms: u64,
     /// How often to look for new replication work and retry failed transfers
     /// (`dfs.namenode.redundancy.interval.seconds`). This does not limit the rate of replication.
     pub replication_interval_ms: u64,
@@ -100,6 +102,7 @@ impl Default for BlockConfig {
             heartbeat_interval_ms: 3_000,
             stale_interval_ms: 30_000,
             dead_interval_ms: 630_000,
+            restart_timeout_ms: 120_000,
             replication_interval_ms: 3_000,
             pending_timeout_ms: 300_000,
             deletion_timeout_ms: 60_000,

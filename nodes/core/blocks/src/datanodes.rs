@@ -9,6 +9,7 @@ mod index;
 mod pipeline;
 mod refusals;
 mod registration;
+mod restarts;
 mod sets;
 mod slow_nodes;
 mod storages;
@@ -25,7 +26,7 @@ pub use topology::Topology;
 use crate::config::BlockConfig;
 use crate::status::Status;
 use admin::Recount;
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 use commands::{Deletions, Outbox};
@@ -37,6 +38,7 @@ use hadal_proto::storage::StorageType;
 use hadal_types::{Block, BlockId, DatanodeUuid, Epoch, FormatVersion, StorageUuid, Tick};
 use heartbeats::DeletionIndex;
 use index::{Index, Summary};
+use restarts::Restart;
 use storages::Incoming;
 use topology::Racks;
 
@@ -88,6 +90,7 @@ pub(crate) struct Datanode {
     pub(crate) last_heartbeat: Tick,
     /// Whether the node's connection has ended since its last heartbeat.
     disconnected: bool,
+    pub(crate) restart: Restart,
     pub(crate) streams: u32,
     pub(crate) failed_volumes: u32,
     pub(crate) adopted: Option<AdoptedReplicas>,
@@ -211,6 +214,8 @@ pub(crate) struct Registry {
     /// Storages from the loaded image that have not registered yet, each with its index in the
     /// image.
     remembered: BTreeMap<(DatanodeUuid, StorageUuid), u32>,
+    /// See [`Self::expect_nodes`].
+    expected: BTreeSet<DatanodeUuid>,
     /// The include, exclude and maintenance lists.
     hosts: HostLists,
     /// When `hosts` was last set.
@@ -297,6 +302,7 @@ impl Registry {
             storage_type: self.type_of(storage),
             http_port: node.http_address.port(),
             host_name: node.host_name.clone(),
+            is_restarting: node.restart.is_announced,
         }
     }
 
@@ -321,6 +327,8 @@ impl Registry {
         registration: &Registration,
     ) -> u32 {
         let rack = self.racks.find_or_add(&registration.rack);
+        let has_restarted = self.may_end_restart(registration);
+        self.expected.remove(&registration.uuid);
         let node = match self.find(registration.uuid) {
             Some(node) => {
                 let old_name = self.node(node).name.clone();
@@ -353,6 +361,7 @@ impl Registry {
                     blockers: Vec::new(),
                     last_heartbeat: now,
                     disconnected: false,
+                    restart: Restart::default(),
                     streams: 0,
                     failed_volumes: 0,
                     adopted: None,
@@ -398,6 +407,9 @@ impl Registry {
         entry.stale = false;
         entry.last_heartbeat = now;
         entry.disconnected = false;
+        if has_restarted {
+            entry.restart.note_return(now);
+        }
         for storage in &self.nodes[node as usize].storages {
             self.sites[*storage as usize].0 = rack;
         }
@@ -408,6 +420,7 @@ impl Registry {
 
     /// Records an image's storage list, in image order.
     pub(crate) fn remember(&mut self, storages: Vec<(DatanodeUuid, StorageUuid)>) {
+        self.expect_nodes(storages.iter().map(|(node, _)| *node));
         self.remembered = storages.into_iter().zip(0..).collect();
     }
 
@@ -435,6 +448,7 @@ impl Registry {
             .max_forgotten_sequence
             .max(self.node(node).outbox.last_number());
         self.node_mut(node).alive = false;
+        self.node_mut(node).restart = Restart::default();
         self.set_known(node, false);
     }
 

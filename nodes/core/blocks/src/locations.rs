@@ -79,7 +79,7 @@ pub(crate) fn locate_entry(
         };
         let is_unreadable = reader.nodes.is_unreadable(*storage);
         (
-            is_unreadable,
+            is_unreadable || entry.restart.is_announced,
             entry.is_leaving(),
             entry.stale || entry.is_isolated(),
             distance,

@@ -11,7 +11,7 @@ pub(crate) use search::Exclusions;
 
 use crate::api::PlacementRequest;
 use crate::config::BlockConfig;
-use crate::datanodes::Registry;
+use crate::datanodes::{Flag, NodeSet, Registry};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::cell::{Cell, RefCell};
@@ -72,7 +72,7 @@ impl Placement {
         let mut seen = BTreeSet::new();
         let existing = request.existing.iter().filter_map(|it| nodes.find(*it));
         let existing: Vec<u32> = existing.filter(|it| seen.insert(*it)).collect();
-        let excluded = excluded_by(nodes, request);
+        let mut excluded = excluded_by(nodes, request);
         let writers = nodes.on_host(request.writer_host);
         let replication = request.existing_types.len() + request.count;
         let existing_types = request.existing_types.iter().copied();
@@ -90,6 +90,23 @@ impl Placement {
         let mut storages = self.favored(nodes, request, &mut demand, &mut taken, &excluded);
         let count = request.count - storages.len();
         storages.extend(self.place(nodes, count, demand, writers, &taken, &excluded));
+        // Hadoop's client cannot follow the only node of a pipeline to a new address.
+        let safe_count = request.count.min(2);
+        if existing.is_empty() && storages.len() < safe_count {
+            if readmit_restarted(nodes, &mut excluded) {
+                storages.truncate(request.count - count);
+                storages.extend(self.place(nodes, count, demand, writers, &taken, &excluded));
+            }
+            if storages.len() < safe_count
+                && nodes.with_flag(Flag::Restarting).len() > 0
+                && restarted(nodes, &excluded.nodes, true).len() > 0
+            {
+                return Err(NotEnoughTargets {
+                    needed: safe_count,
+                    ..self.refusal(nodes, request, &storages)
+                });
+            }
+        }
         if existing.is_empty() && storages.is_empty() && count > 0 {
             // A pipeline of one node works even if that node is isolated.
             storages.extend(demand.choices(nodes).find_map(|types| {
@@ -115,20 +132,22 @@ impl Placement {
         request: &PlacementRequest<'_>,
     ) -> Result<Vec<LocatedMember>, NotEnoughTargets> {
         nodes.refresh_skew();
-        let (excluded, parity) = (excluded_by(nodes, request), policy.parity().into());
+        let (mut excluded, parity) = (excluded_by(nodes, request), policy.parity().into());
         let demand = Demand::single(
             request.block_size,
             request.policy.for_groups().unwrap_or_default(),
             Purpose::Create,
         );
         let mut storages = Vec::new();
-        while storages.len() < policy.width().into()
-            && let Some(storage) = self.place_apart(nodes, demand, &storages, parity, &excluded)
-        {
-            storages.push(storage);
-        }
         let needed =
             usize::from(policy.data()) + usize::from(!Planted::CloseWithoutRedundancy.is_on());
+        while storages.len() < policy.width().into() {
+            match self.place_apart(nodes, demand, &storages, parity, &excluded) {
+                Some(storage) => storages.push(storage),
+                None if storages.len() <= needed && readmit_restarted(nodes, &mut excluded) => {}
+                None => break,
+            }
+        }
         if storages.len() < needed {
             return Err(NotEnoughTargets {
                 needed,
@@ -278,6 +297,23 @@ fn excluded_by(nodes: &Registry, request: &PlacementRequest<'_>) -> Exclusions<'
     let mut excluded = Exclusions::default();
     excluded.add(request.exclude.iter().filter_map(|it| nodes.find(*it)));
     excluded
+}
+
+/// Returns the `excluded` nodes that have restarted recently, and are doubted or not.
+fn restarted(nodes: &Registry, excluded: &NodeSet, is_doubted: bool) -> NodeSet {
+    let matches = |node: &u32| {
+        let node = nodes.node(*node);
+        node.is_back() && node.restart.is_doubted == is_doubted
+    };
+    excluded.iter().filter(matches).collect()
+}
+
+/// Lifts the exclusions that a restart explains, and returns whether there were any. A rolling
+/// restart would otherwise make a writer exclude every node of a small cluster.
+fn readmit_restarted(nodes: &Registry, excluded: &mut Exclusions<'_>) -> bool {
+    let readmitted = restarted(nodes, &excluded.nodes, false);
+    excluded.nodes = excluded.nodes.filter(|at, _| !readmitted.word(at));
+    readmitted.len() > 0
 }
 
 /// Returns where the next replica should go, best first. `previous` is the storage that was chosen

@@ -242,6 +242,7 @@ fn dispatch(
             existing,
             exclude,
             count,
+            waited_ms,
         } => write::pipeline::get_additional_datanode(
             tx,
             context,
@@ -249,7 +250,7 @@ fn dispatch(
             inode,
             block,
             (&existing, &exclude),
-            count,
+            (count, waited_ms),
         ),
         Request::GetBlockLocations {
             path,

@@ -5,9 +5,7 @@ use crate::config::{DatanodeConfig, DiskHost, NamenodeList};
 use crate::error::RunError;
 use crate::frontends::local::LocalShard;
 use crate::frontends::quic;
-use crate::service::{
-    BlockPoolService, actors, admin, failed_volumes, notices, peer_probes, shutdown,
-};
+use crate::service::{BlockPoolService, actors, admin, failed_volumes, notices, peer_probes};
 use crate::shard::jobs::{JobReceiver, JobSender, jobs};
 use crate::shard::notice::{NoticeReceiver, NoticeSender, notices};
 use crate::shard::pools::Pools;
@@ -150,24 +148,14 @@ impl<E: Env> FirstShard<E> {
         }
     }
 
-    /// Returns a function that reports whether `dfsadmin -shutdownDatanode` is in progress. If it
-    /// is, the DataNode exits on its own within seconds. The caller should not stop the process
-    /// sooner, because clients that are writing to it depend on the shutdown running to completion.
-    pub fn is_shutting_down(&self) -> impl Fn() -> bool + use<E> {
-        let shutdown = self
-            .parts
-            .first()
-            .map(|part| Arc::clone(&part.common.shutdown));
-        move || shutdown.as_ref().is_some_and(|it| it.get().is_some())
-    }
-
-    /// Returns a future that makes the next startup faster. Await it just before stopping the
-    /// process, because the DataNode may reject writes afterward. It takes a few seconds at most.
+    /// Returns a future that prepares the DataNode and its writers for a restart. Await it while the
+    /// DataNode is still running, and then end the process. It usually takes less than a second,
+    /// and at most 27 s.
     pub fn before_exit(&self) -> impl Future<Output = ()> + use<E> {
         let service = Rc::clone(&self.service);
         async move {
             if let Some(service) = service.get().and_then(Weak::upgrade) {
-                shutdown::shut_down_stores(&service).await;
+                service.stop().await;
             }
         }
     }

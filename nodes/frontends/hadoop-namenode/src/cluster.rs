@@ -339,6 +339,7 @@ fn datanode_info(node: &DatanodeStatus, now_ms: u64, https: bool) -> DatanodeInf
         storage_type: Default::default(),
         http_port: node.http_address.port(),
         host_name: node.host_name.clone(),
+        is_restarting: false,
     });
     if https {
         info.id.use_https();

@@ -34,6 +34,9 @@ const RETRY_WINDOW: Duration = Duration::from_secs(2);
 const RETRY_DELAY: Duration = Duration::from_millis(2);
 const RETRY_DELAY_MAX: Duration = Duration::from_millis(50);
 
+/// The delay between requests for a replacement while a DataNode restarts.
+const RESTART_POLL: Duration = Duration::from_millis(200);
+
 /// Maximum number of favored nodes to resolve per block, and the total time allowed for resolving
 /// them.
 const FAVORED_MAX: usize = 16;
@@ -384,16 +387,33 @@ impl<E: Sockets> RpcCall<'_, E> {
             let target = parse_storage(storage).and_then(|storage| node.target(storage));
             target.ok_or_else(|| foreign_error("DataNode", &node.id.datanode_uuid))
         });
-        let request = Request::GetAdditionalDatanode {
-            path: args.src,
-            inode: inode(args.file_id),
-            block: args.blk.block(),
-            existing: existing.collect::<Result<Vec<ReplicaTarget>, _>>()?,
-            exclude: uuids(&args.excludes),
-            count: u8::try_from(args.num_additional_nodes).unwrap_or(u8::MAX),
+        let existing = existing.collect::<Result<Vec<ReplicaTarget>, _>>()?;
+        let env = &self.front_end.env;
+        let started = env.now();
+        // Wait on the client's behalf, because without HA it never retries. The NameNode ends the
+        // wait after `namenode.datanode_restart_timeout`.
+        let mut added = loop {
+            let request = Request::GetAdditionalDatanode {
+                path: args.src.clone(),
+                inode: inode(args.file_id),
+                block: args.blk.block(),
+                existing: existing.clone(),
+                exclude: uuids(&args.excludes),
+                count: u8::try_from(args.num_additional_nodes).unwrap_or(u8::MAX),
+                waited_ms: Some(env.now().ms_since(started)),
+            };
+            let added = self.forward_as_writer(&args.client_name, request).await?;
+            match parts!(added, Response::LocatedBlock { block } => block) {
+                Some(block) => break block,
+                None => env.sleep_until(env.now() + RESTART_POLL).await,
+            }
         };
-        let added = self.forward_as_writer(&args.client_name, request).await?;
-        let added = parts!(added, Response::LocatedBlock { block: Some(block) } => block);
+        // The client takes the first node that it does not recognize for the replacement.
+        let mut pairs = existing.iter().zip(&added.locations);
+        if pairs.any(|(old, new)| (old.address, old.shards) != (new.address, new.shards)) {
+            let count = added.locations.len().saturating_sub(existing.len());
+            added.locations.rotate_right(count);
+        }
         response(&LocatedBlockResponseProto {
             block: self.with_security(LocatedBlockProto::new(&args.blk.pool(), &added)),
         })

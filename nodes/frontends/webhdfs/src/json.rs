@@ -337,6 +337,7 @@ mod tests {
             storage_type: Default::default(),
             http_port: 0,
             host_name: "worker7".into(),
+            is_restarting: false,
         };
         let block = LocatedBlock {
             block: Block {

@@ -284,6 +284,7 @@ impl Scene {
             storage_type: Default::default(),
             http_port: 0,
             host_name: Default::default(),
+            is_restarting: false,
         }
     }
 

@@ -2,9 +2,10 @@
 //!
 //! A member that fails is dropped, and the cluster rebuilds it later. This needs no new generation
 //! stamp, because the replica that it leaves behind is either unfinished or correct.
+//! If the group cannot spare a member that is restarting, the writer waits for it instead.
 
 use super::append_stream::{Failure, FailureKind};
-use super::{Goal, Pipeline};
+use super::{Goal, Pipeline, RESTART_PAUSE_MS};
 use crate::dfs::DistributedFileSystem;
 use crate::error::ClientError;
 use crate::file_handle::FileHandle;
@@ -32,6 +33,8 @@ struct Member<R: Runtime> {
     located: LocatedMember,
     packetizer: Packetizer,
     pipeline: Pipeline<R>,
+    /// Whether the DataNode closed the stream in order to restart.
+    is_evicted: bool,
 }
 
 impl<R: Runtime> Member<R> {
@@ -191,6 +194,7 @@ impl<R: Runtime> GroupWriter<R> {
                 located: located.clone(),
                 packetizer: Packetizer::new(file.bytes_per_checksum, packet_bytes),
                 pipeline: Pipeline::new(dfs, file, allocated.token.clone(), state),
+                is_evicted: false,
             });
         }
     }
@@ -240,13 +244,50 @@ impl<R: Runtime> GroupWriter<R> {
             self.resume().await?;
         }
         self.run(Step::Drive(goal)).await;
+        while self.members.iter().any(|it| it.is_evicted) {
+            self.resume().await?;
+            self.run(Step::Drive(goal)).await;
+        }
         self.in_call = false;
         self.check_redundancy()
     }
 
-    /// Replaces the streams after a canceled call, which may have sent part of a frame. DataNodes
-    /// reopen a replica only under a new generation stamp.
+    /// Waits until enough of the evicted members' DataNodes are back, and drops the others.
+    async fn await_restarts(&mut self) -> Result<(), ClientError> {
+        let (runtime, options) = (&self.dfs.shared.runtime, &self.dfs.shared.options);
+        let deadline = runtime.now().after_ms(options.datanode_restart_timeout_ms);
+        loop {
+            runtime
+                .sleep_until(runtime.now().after_ms(RESTART_PAUSE_MS))
+                .await;
+            let located = self.file.locate(&self.dfs, self.block(), &[]).await?;
+            let current = located.group.into_iter().flat_map(|it| it.members);
+            let current: Vec<_> = current.map(|it| it.target).collect();
+            let is_up = |member: &Member<R>| {
+                let node = member.located.target.datanode;
+                !member.is_evicted
+                    || current
+                        .iter()
+                        .any(|it| it.datanode == node && !it.is_restarting)
+            };
+            let up = self.members.iter().filter(|it| is_up(it)).count();
+            if up >= self.required || runtime.now() >= deadline {
+                self.members.retain(is_up);
+                for member in &mut self.members {
+                    member.pipeline.state.handle_locations(&current);
+                    member.is_evicted = false;
+                }
+                return self.check_redundancy();
+            }
+        }
+    }
+
+    /// Replaces the streams after a restart, or after a canceled call, which may have sent part of
+    /// a frame. DataNodes reopen a replica only under a new generation stamp.
     async fn resume(&mut self) -> Result<(), ClientError> {
+        if self.members.iter().any(|it| it.is_evicted) {
+            self.await_restarts().await?;
+        }
         let old = self.block();
         let (generation_stamp, token) = self.file.new_stamp(&self.dfs, old).await?;
         for member in &mut self.members {
@@ -282,18 +323,25 @@ impl<R: Runtime> GroupWriter<R> {
     /// rejected the token.
     async fn run(&mut self, step: Step) -> bool {
         let steps: Vec<_> = self.members.iter_mut().map(|it| it.run(step)).collect();
-        let mut outcomes = join_all(steps).await.into_iter();
+        let outcomes = join_all(steps).await;
+        let succeeded = outcomes.iter().filter(|it| it.is_ok()).count();
+        let must_wait = matches!(step, Step::Drive(_)) && succeeded < self.required;
+        let mut outcomes = outcomes.into_iter();
         let mut rejected_token = false;
-        self.members.retain(|member| {
+        self.members.retain_mut(|member| {
             let Some(Err(failure)) = outcomes.next() else {
                 return true;
             };
             let node = &member.located.target;
             let error = format!("{}: {}", node.name, failure.reason);
             tracing::debug!("failed to write {} to {error}", member.pipeline.block());
+            self.last_error = error;
+            if must_wait && failure.kind == FailureKind::Restarting {
+                member.is_evicted = true;
+                return true;
+            }
             self.dfs.shared.runtime.count_event("group members dropped");
             self.failed.push(node.datanode);
-            self.last_error = error;
             rejected_token |= failure.kind == FailureKind::Token;
             false
         });

@@ -1,17 +1,13 @@
 //! Pipeline recovery. After a failure, the writer either continues on the remaining nodes or
 //! replaces the block with a new one.
 
-use super::Pipeline;
 use super::append_stream::{Failure, FailureKind};
-use crate::dfs::unexpected;
+use super::{Pipeline, RESTART_PAUSE_MS};
 use crate::error::ClientError;
 use hadal_datastream::Recovery;
 use hadal_env::Runtime;
-use hadal_proto::client::{Request, Response};
+use hadal_proto::client::Request;
 use hadal_proto::transfer::WriteStage;
-
-/// The delay between attempts to reach a restarting node.
-const RESTART_PAUSE_MS: u64 = 500;
 
 impl<R: Runtime> Pipeline<R> {
     /// Recovers from a failure by removing the failed node, and continuing on the remaining nodes
@@ -23,21 +19,14 @@ impl<R: Runtime> Pipeline<R> {
             self.state.block(),
             failure.reason
         );
-        let next = match self.handle_restarting(&failure) {
-            Some(next) => {
-                // During a rolling restart, other nodes may have restarted since the last
-                // acknowledgment.
-                self.locate_nodes().await?;
-                next
-            }
-            // The token may simply have expired, because a file's first block can be written long
-            // after it was allocated. Recovery fetches a new token. A node that also rejects the
-            // new token is treated as failed.
-            None if failure.kind == FailureKind::Token => {
-                self.dfs.shared.runtime.count_event("block tokens renewed");
-                self.state.handle_interrupted()
-            }
-            None => self.handle_failure(&failure).await?,
+        // The token may simply have expired, because a file's first block can be written long after
+        // it was allocated. Recovery fetches a new token. A node that also rejects the new token is
+        // treated as failed.
+        let next = if failure.kind == FailureKind::Token {
+            self.dfs.shared.runtime.count_event("block tokens renewed");
+            self.state.handle_interrupted()
+        } else {
+            self.handle_failure(&failure).await?
         };
         self.run_recovery(next).await
     }
@@ -65,22 +54,24 @@ impl<R: Runtime> Pipeline<R> {
         }
     }
 
-    /// Removes the faulty node, unless the failure was caused by a node that merely changed its
-    /// address.
+    /// Removes the faulty node, unless it has merely changed its address or is worth waiting for.
     async fn handle_failure(&mut self, failure: &Failure) -> Result<Recovery, ClientError> {
-        match self.handle_moved(failure).await? {
+        let has_moved = self.locate_nodes().await?;
+        if let Some(next) = self.handle_restarting(failure, has_moved) {
+            return Ok(next);
+        }
+        match self.handle_moved(failure, has_moved).await {
             Some(next) => Ok(next),
             None => Ok(self.state.handle_failure(failure.bad_node)?),
         }
     }
 
-    /// Checks whether a node now serves the block at a different address, as happens after a
-    /// restart with a different shard count. Returns the next recovery step if so, and `None`
-    /// otherwise. This requires a NameNode call, because the old address may not respond at all.
-    async fn handle_moved(&mut self, failure: &Failure) -> Result<Option<Recovery>, ClientError> {
-        if !self.locate_nodes().await? {
+    /// Returns the next recovery step if a node now serves the block at a different address, as
+    /// happens after a restart with a new IP address or shard count.
+    async fn handle_moved(&mut self, failure: &Failure, has_moved: bool) -> Option<Recovery> {
+        if !has_moved {
             if failure.kind != FailureKind::WrongShard {
-                return Ok(None);
+                return None;
             }
             // The node is responding but has not yet registered its new addresses with the
             // NameNode, so wait before retrying.
@@ -88,41 +79,33 @@ impl<R: Runtime> Pipeline<R> {
             let retry_at = runtime.now().after_ms(RESTART_PAUSE_MS);
             runtime.sleep_until(retry_at).await;
         }
-        Ok(self.state.handle_moved())
+        self.state.handle_moved()
     }
 
     /// Fetches the nodes' current addresses from the NameNode. Returns the result of
     /// [`hadal_datastream::BlockStream::handle_locations`].
     async fn locate_nodes(&mut self) -> Result<bool, ClientError> {
-        let request = Request::GetAdditionalDatanode {
-            path: self.file.path.clone(),
-            inode: self.file.inode,
-            block: self.state.recorded_block(),
-            existing: self.state.nodes().to_vec(),
-            exclude: Vec::new(),
-            count: 0,
-        };
-        match self.dfs.call(request).await {
-            Ok(Response::LocatedBlock {
-                block: Some(located),
-            }) => Ok(self.state.handle_locations(&located.locations)),
-            Ok(other) => Err(unexpected(&other)),
+        let (block, nodes) = (self.state.recorded_block(), self.state.nodes());
+        match self.file.locate(&self.dfs, block, nodes).await {
+            Ok(located) => Ok(self.state.handle_locations(&located.locations)),
             // Ignore the rejection. If it matters, the next recovery step will run into it too.
             Err(ClientError::Fault(fault)) if !fault.is_retriable() => Ok(false),
             Err(error) => Err(error),
         }
     }
 
-    /// Returns the next recovery step if the faulty node announced a restart. Returns `None` if
+    /// Returns the next recovery step if a node has announced a restart. Returns `None` if
     /// there was no announcement, or if the restart must be handled as an ordinary failure.
-    fn handle_restarting(&mut self, failure: &Failure) -> Option<Recovery> {
-        if failure.kind != FailureKind::Restarting {
-            return None;
-        }
+    fn handle_restarting(&mut self, failure: &Failure, has_moved: bool) -> Option<Recovery> {
+        // A writer that was idle may be reading the announcement of a restart that is long over,
+        // so trust the NameNode first.
+        let is_announced = failure.kind == FailureKind::Restarting && !has_moved;
+        let announced = failure.bad_node.filter(|_| is_announced);
+        let restarting = self.state.restarting_node().or(announced);
         let shared = &self.dfs.shared;
         let next = self
             .state
-            .handle_restarting(failure.bad_node, shared.namenodes.host())?;
+            .handle_restarting(restarting, shared.namenodes.host())?;
         let timeout_ms = shared.options.datanode_restart_timeout_ms;
         let deadline = shared.runtime.now().after_ms(timeout_ms);
         self.state.set_restart_deadline(deadline);
@@ -136,12 +119,13 @@ impl<R: Runtime> Pipeline<R> {
         &mut self,
         failure: &Failure,
     ) -> Result<Recovery, ClientError> {
-        if let Some(next) = self.handle_restarting(failure)
+        let has_moved = self.locate_nodes().await?;
+        if let Some(next) = self.handle_restarting(failure, has_moved)
             && !self.state.awaits_restart()
         {
             return Ok(next);
         }
-        if let Some(next) = self.handle_moved(failure).await? {
+        if let Some(next) = self.handle_moved(failure, has_moved).await {
             return Ok(next);
         }
         if !self.state.awaits_restart() {

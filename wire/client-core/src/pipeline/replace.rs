@@ -1,14 +1,14 @@
 //! Replaces a failed DataNode in a pipeline. The NameNode picks a new node, one of the remaining
 //! nodes transfers the data to it, and the new node joins the pipeline.
 
-use super::Pipeline;
+use super::{Pipeline, RESTART_PAUSE_MS};
 use crate::dfs::unexpected;
 use crate::error::ClientError;
 use hadal_datastream::{PipelineError, REPLACEMENT_TRIES_MAX};
 use hadal_env::{Expect, Runtime, until};
-use hadal_proto::client::{BlockToken, ReplicaTarget, Request, Response};
+use hadal_proto::client::{BlockToken, LocatedBlock, ReplicaTarget, Request, Response};
 use hadal_proto::transfer;
-use hadal_types::Role;
+use hadal_types::{DatanodeUuid, Role};
 
 impl<R: Runtime> Pipeline<R> {
     /// Adds a replacement node if the policy requires one. If no node is available, the write fails
@@ -45,27 +45,13 @@ impl<R: Runtime> Pipeline<R> {
         let mut attempt = 0;
         while attempt < REPLACEMENT_TRIES_MAX {
             let exclude = [self.state.bad_nodes(), &self.avoid, &tried].concat();
-            let existing = self.state.nodes().to_vec();
-            let request = Request::GetAdditionalDatanode {
-                path: self.file.path.clone(),
-                inode: self.file.inode,
-                block: self.state.recorded_block(),
-                existing: existing.clone(),
-                exclude: exclude.clone(),
-                count: 1,
-            };
-            let located = match self.dfs.call(request).await {
-                Ok(Response::LocatedBlock {
-                    block: Some(located),
-                }) => located,
-                Ok(other) => return Err(unexpected(&other)),
-                Err(error) => return Err(error),
-            };
-            let known = |node: &ReplicaTarget| {
-                existing.iter().any(|known| known.datanode == node.datanode)
-                    || exclude.contains(&node.datanode)
-            };
-            let Some(candidate) = located.locations.into_iter().find(|node| !known(node)) else {
+            let located = self.request_replacement(&exclude).await?;
+            self.state.handle_locations(&located.locations);
+            let mut existing = self.state.nodes().to_vec();
+            existing.sort_by_key(|node| node.is_restarting);
+            let is_new =
+                |node: &ReplicaTarget| existing.iter().all(|it| it.datanode != node.datanode);
+            let Some(candidate) = located.locations.into_iter().find(is_new) else {
                 // Every node has been tried, but nodes that failed earlier may be back by now.
                 let avoided = std::mem::take(&mut self.avoid);
                 if self.state.readmit_failed() || !avoided.is_empty() {
@@ -100,6 +86,36 @@ impl<R: Runtime> Pipeline<R> {
             }
         }
         Ok(Err(reason))
+    }
+
+    /// Asks the NameNode for one more node, and waits for as long as it expects one to restart.
+    async fn request_replacement(
+        &self,
+        exclude: &[DatanodeUuid],
+    ) -> Result<LocatedBlock, ClientError> {
+        let (runtime, options) = (&self.dfs.shared.runtime, &self.dfs.shared.options);
+        let (started, may_wait) = (runtime.now(), !options.replacement.best_effort);
+        loop {
+            let request = Request::GetAdditionalDatanode {
+                path: self.file.path.clone(),
+                inode: self.file.inode,
+                block: self.state.recorded_block(),
+                existing: self.state.nodes().to_vec(),
+                exclude: exclude.to_vec(),
+                count: 1,
+                waited_ms: may_wait.then(|| runtime.now().ms_since(started)),
+            };
+            match self.dfs.call(request).await? {
+                Response::LocatedBlock {
+                    block: Some(located),
+                } => return Ok(located),
+                Response::LocatedBlock { block: None } => {}
+                other => return Err(unexpected(&other)),
+            }
+            runtime
+                .sleep_until(runtime.now().after_ms(RESTART_PAUSE_MS))
+                .await;
+        }
     }
 
     /// Tells `source` to transfer its replica of the block to `target`. Even an empty replica can

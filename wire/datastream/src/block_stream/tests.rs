@@ -20,6 +20,7 @@ fn node(number: u128) -> ReplicaTarget {
         storage_type: Default::default(),
         http_port: 0,
         host_name: Default::default(),
+        is_restarting: false,
     }
 }
 

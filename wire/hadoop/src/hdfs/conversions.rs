@@ -154,6 +154,7 @@ impl DatanodeIdProto {
             storage_type: Default::default(),
             http_port: 0,
             host_name: Default::default(),
+            is_restarting: false,
         })
     }
 }
@@ -490,6 +491,7 @@ mod tests {
             storage_type: Default::default(),
             http_port: 0,
             host_name: Default::default(),
+            is_restarting: false,
         }
     }
 

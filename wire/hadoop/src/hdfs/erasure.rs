@@ -210,6 +210,7 @@ mod tests {
                 storage_type: Default::default(),
                 http_port: 0,
                 host_name: Default::default(),
+                is_restarting: false,
             },
         };
         let group = LocatedGroup {

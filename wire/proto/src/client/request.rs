@@ -277,9 +277,8 @@ calls! {
     where kind = mutation("Pipeline not updated ", Retry::Done), paths = [path],
         audit = Audit::denials("updatePipeline"), cost = Small;
 
-    /// Returns the `existing` nodes of a pipeline, followed by up to `count` replacements. If
-    /// `count` is 0, this just returns the existing nodes with their current addresses and shard
-    /// counts.
+    /// Returns the `existing` nodes of a pipeline, with their current addresses and shard counts,
+    /// followed by up to `count` replacements.
     11 => GetAdditionalDatanode {
         path: String,
         inode: InodeId,
@@ -287,6 +286,10 @@ calls! {
         existing: Vec<ReplicaTarget>,
         exclude: Vec<DatanodeUuid>,
         count: u8,
+        /// How long the writer has been asking, or `None` if it does not want to wait for a
+        /// DataNode that is restarting. If set, a response without a block means "ask again", and
+        /// the replacement may be an excluded node that has restarted.
+        @since(7, None) waited_ms: Option<u64>,
     }
     where kind = ActiveOnly, paths = [path], audit = Audit::denials("getAdditionalDatanode"),
         cost = Small;

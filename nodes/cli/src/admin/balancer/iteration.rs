@@ -108,6 +108,7 @@ fn move_target(node: &DatanodeStatus, storage_type: StorageType) -> ReplicaTarge
         storage_type,
         http_port: 0,
         host_name: node.host_name.clone(),
+        is_restarting: false,
     }
 }
 

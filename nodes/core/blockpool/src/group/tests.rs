@@ -49,6 +49,7 @@ fn member(index: u8) -> LocatedMember {
         storage_type: Default::default(),
         http_port: 0,
         host_name: Default::default(),
+        is_restarting: false,
     };
     LocatedMember { index, target }
 }

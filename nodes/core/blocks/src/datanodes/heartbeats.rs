@@ -68,6 +68,7 @@ impl Registry {
         entry.round_trips = round_trips;
         entry.last_heartbeat = now;
         entry.disconnected = false;
+        entry.restart.note_heartbeat(now, heartbeat.is_restarting);
         entry.stale = false;
         entry.streams = heartbeat.streams;
         entry.is_transferring = heartbeat.transfers > 0;

@@ -97,7 +97,11 @@ impl Registry {
             let entry = self.node(*other);
             // Omit nodes that have stopped. A DataNode that cannot reach its peers stalls its
             // failed pipelines while it waits to see whether those peers still send heartbeats.
-            *other != node && entry.alive && !entry.stale && !entry.disconnected
+            *other != node
+                && entry.alive
+                && !entry.stale
+                && !entry.disconnected
+                && !entry.restart.is_announced
         };
         let mut chosen: Vec<u32> = Vec::new();
         for part in 0..PROBED_PEERS_MAX {

@@ -29,6 +29,8 @@ pub(crate) enum Flag {
     /// Has many more streams than the average node.
     Busy,
     Isolated,
+    /// Has announced a restart and is not back yet. May have been declared dead since.
+    Restarting,
     HasVolume,
     HasHungVolume,
     /// Is decommissioning or decommissioned.
@@ -186,6 +188,7 @@ impl Registry {
             (Flag::Stale, entry.alive && entry.stale),
             (Flag::Busy, self.is_busy(node)),
             (Flag::Isolated, entry.alive && entry.is_isolated()),
+            (Flag::Restarting, entry.restart.is_announced),
             (Flag::HasVolume, new.volumes > 0),
             (Flag::HasHungVolume, entry.has_hung_volume()),
             (Flag::Decommission, standing == Standing::Leaving),
@@ -258,7 +261,10 @@ impl Registry {
                 is_in_service,
             }),
             volumes,
-            is_available: is_in_service && !entry.stale && !entry.is_isolated(),
+            is_available: is_in_service
+                && !entry.stale
+                && !entry.is_isolated()
+                && !entry.restart.is_announced,
             totals,
             ..entry.summary
         }

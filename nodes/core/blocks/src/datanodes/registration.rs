@@ -176,7 +176,7 @@ impl Registry {
             let mut wait_ms = status.config().stale_interval_ms;
             if known.uuid == registration.uuid {
                 wait_ms = wait_ms.min(MOVED_HEARTBEATS * status.config().heartbeat_interval_ms);
-                if known.disconnected || silent_ms >= wait_ms {
+                if known.disconnected || known.restart.is_announced || silent_ms >= wait_ms {
                     return Ok(());
                 }
             }

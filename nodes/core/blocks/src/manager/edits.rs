@@ -98,6 +98,8 @@ impl BlockManager {
 
     /// Sets the pipeline of an open block.
     pub fn set_pipeline(&mut self, block: BlockId, pipeline: Pipeline) {
+        self.nodes
+            .expect_nodes(pipeline.iter().map(|it| it.datanode));
         if !self.editor().set_group_pipeline(block, &pipeline) {
             self.editor().set_entry_pipeline(block, pipeline);
         }

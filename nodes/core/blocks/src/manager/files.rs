@@ -14,7 +14,8 @@ use hadal_proto::client::{BlockToken, LocatedBlock, ReplicaTarget};
 use hadal_proto::edit::PipelineMember;
 use hadal_proto::erasure::{BlockGroup, EcPolicy, LocatedGroup, LocatedMember};
 use hadal_types::{
-    BlockId, BlockState, DatanodeUuid, GenerationStamp, StorageUuid, Tick, TxId, mix,
+    Block, BlockId, BlockState, DatanodeUuid, GenerationStamp, Planted, StorageUuid, Tick, TxId,
+    mix,
 };
 
 /// Placement and pipelines.
@@ -26,7 +27,8 @@ impl BlockManager {
     /// different rack, and the third usually on the same rack as the second. The rest go anywhere,
     /// with at most two per rack where possible.
     ///
-    /// Stale and busy DataNodes are used only as a last resort.
+    /// Stale and busy DataNodes are used only as a last resort. So are excluded DataNodes that
+    /// have restarted recently. A DataNode that is restarting is never used.
     /// An isolated DataNode is used only in a single-node pipeline, and only if no other node can
     /// take a new block. The result may have fewer than `count` targets.
     ///
@@ -37,6 +39,52 @@ impl BlockManager {
         request: &PlacementRequest<'_>,
     ) -> Result<Vec<ReplicaTarget>, NotEnoughTargets> {
         self.placement.choose_targets(&mut self.nodes, request)
+    }
+
+    /// Chooses DataNodes to add to a pipeline, which may be none. Returns `None` if the writer
+    /// should ask again, because a DataNode is restarting. `waited_ms` is as in
+    /// [`hadal_proto::client::Request::GetAdditionalDatanode`].
+    pub fn choose_replacements(
+        &mut self,
+        now: Tick,
+        request: &PlacementRequest<'_>,
+        waited_ms: Option<u64>,
+    ) -> Option<Vec<ReplicaTarget>> {
+        self.status.advance(now);
+        if let Ok(targets) = self.choose_targets(request) {
+            return Some(targets);
+        }
+        let timeout_ms = self.status.config().restart_timeout_ms;
+        let waited_ms = waited_ms.filter(|it| *it < timeout_ms && !Planted::IgnoreRestarts.is_on());
+        let Some(waited_ms) = waited_ms else {
+            return Some(Vec::new());
+        };
+        let mut exclude = request.exclude.to_vec();
+        exclude.retain(|it| !self.nodes.has_recovered(now, *it, waited_ms));
+        let relaxed = PlacementRequest {
+            exclude: &exclude,
+            ..request.clone()
+        };
+        match self.choose_targets(&relaxed) {
+            Ok(targets) => Some(targets),
+            Err(_) if self.nodes.is_worth_waiting(&self.status, &relaxed) => None,
+            Err(_) => Some(Vec::new()),
+        }
+    }
+
+    /// Tells DataNodes that a writer is about to set up a pipeline with their replicas of `block`,
+    /// so that they wait for it before they restart.
+    pub fn note_awaited(&mut self, block: Block, nodes: &[ReplicaTarget]) {
+        for node in nodes {
+            self.nodes.note_awaited(node.datanode, block);
+        }
+    }
+
+    /// Records that a writer has abandoned a block, probably because one of these nodes is down.
+    pub fn note_abandoned(&mut self, pipeline: &[PipelineMember]) {
+        for member in pipeline {
+            self.nodes.doubt(member.datanode);
+        }
     }
 
     /// Chooses the DataNodes for a new striped group, in the order of their indices. Only the
@@ -172,9 +220,11 @@ impl BlockManager {
 
     /// Returns a block and its readable replicas. Replicas on `reader_host` come first, then those
     /// on the same rack, then the rest in random order. Stale and isolated DataNodes come next,
-    /// followed by nodes that are leaving service. Storages whose reads hang come last. For an open
-    /// block, the locations are the nodes in its pipeline. If all replicas are corrupt, they are
-    /// returned with `corrupt` set. The caller fills in `offset` and the token.
+    /// followed by nodes that are leaving service. Storages whose reads hang and nodes that are
+    /// restarting come last.
+    ///
+    /// For an open block, the locations are the nodes in its pipeline. If all replicas are corrupt,
+    /// they are returned with `corrupt` set. The caller fills in `offset` and the token.
     #[must_use]
     pub fn locate(&self, block: BlockId, reader_host: Option<IpAddr>) -> Option<LocatedBlock> {
         let mut located = locate_entry(self.reader(), &self.placement, block, reader_host)?;

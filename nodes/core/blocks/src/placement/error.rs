@@ -1,6 +1,6 @@
 //! The error returned when placement fails. It explains why each DataNode was not chosen.
 
-use super::Placement;
+use super::{Placement, restarted};
 use crate::api::PlacementRequest;
 use crate::datanodes::{Flag, NodeSet, Registry};
 use crate::schedule::Space;
@@ -27,6 +27,10 @@ pub enum Reason {
     Hung,
     /// The node cannot reach other DataNodes.
     Isolated,
+    /// The node has announced a restart.
+    Restarting,
+    /// The caller excluded the node, but it has restarted. Its next heartbeat makes it eligible.
+    Doubted,
     /// The caller excluded the node.
     Excluded,
     /// The node is decommissioning or decommissioned.
@@ -45,6 +49,8 @@ impl Reason {
             Self::WrongType => "no volume of a type that the storage policy allows",
             Self::Hung => "hung volume",
             Self::Isolated => "cannot reach other DataNodes",
+            Self::Restarting => "restarting",
+            Self::Doubted => "no heartbeat since a write failed",
             Self::Excluded => "excluded by the client",
             Self::Decommission => "decommissioning or decommissioned",
             Self::Maintenance => "in or entering maintenance",
@@ -100,10 +106,15 @@ pub struct NotEnoughTargets {
 }
 
 impl NotEnoughTargets {
-    /// Returns whether waiting may help, because a hung volume may recover at any moment.
+    /// Returns whether waiting may help, because a DataNode may become available at any moment.
     #[must_use]
     pub fn is_transient(&self) -> bool {
-        self.skipped.iter().any(|it| it.reason == Reason::Hung)
+        self.skipped.iter().any(|it| match it.reason {
+            Reason::Hung | Reason::Doubted => true,
+            // Hadal's client can do better than wait: it asks again with fewer exclusions.
+            Reason::Restarting => self.excluded == 0,
+            _ => false,
+        })
     }
 }
 
@@ -189,6 +200,8 @@ impl Placement {
         // Each node gets the first reason that applies.
         for (reason, set) in [
             (Reason::Dead, &dead),
+            (Reason::Restarting, nodes.with_flag(Flag::Restarting)),
+            (Reason::Doubted, &restarted(nodes, &excluded, true)),
             (Reason::Excluded, &excluded),
             (Reason::Decommission, nodes.with_flag(Flag::Decommission)),
             (Reason::Maintenance, nodes.with_flag(Flag::Maintenance)),

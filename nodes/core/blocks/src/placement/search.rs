@@ -136,6 +136,7 @@ impl Search<'_> {
                 health < Health::Stale || excluded.stale || excluded.silent.is_some(),
             ),
             (Flag::Isolated, health < Health::Isolated),
+            (Flag::Restarting, true),
         ];
         let flagged = flags
             .iter()

@@ -17,6 +17,7 @@ mod recovery;
 mod redundancy;
 mod reports;
 mod restart;
+mod rollouts;
 mod safe_mode;
 mod slow_nodes;
 mod states;

@@ -74,6 +74,11 @@ pub(super) fn append(
     // Otherwise, the block would lose replicas every time an append arrived before the reports.
     if let Some(block) = reopened {
         replicas.extend(tx.blocks.unreported_replicas(block.id));
+        // The writer could spend a minute on an address that no longer exists.
+        if replicas.iter().any(|it| !it.is_restarting) {
+            replicas.retain(|it| !it.is_restarting);
+        }
+        tx.blocks.note_awaited(block, &replicas);
     }
 
     let user = &context.caller.user;

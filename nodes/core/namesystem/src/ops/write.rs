@@ -451,6 +451,8 @@ pub(super) fn abandon_block(
                 "Cannot abandon {block} of {path}, because a snapshot contains its data"
             )));
         }
+        let pipeline = tx.state().leases().pipeline(open.inode);
+        tx.blocks.note_abandoned(&pipeline);
         let op = EditOp::AbandonBlock {
             inode: open.inode,
             block: block.id,

@@ -124,6 +124,7 @@ impl Node {
             transfers: 0,
             streams: 0,
             failed_volumes: 0,
+            is_restarting: false,
             acknowledged: world.ns.epoch(),
             wants_report: vec![StorageUuid(self.id)],
             executed: self.executed.get(),

@@ -180,6 +180,7 @@ fn only_the_lease_holder_writes() {
             existing: Vec::new(),
             exclude: Vec::new(),
             count: 1,
+            waited_ms: Some(0),
         },
     ] {
         let name = request.name();
@@ -259,6 +260,7 @@ fn abandon_fsync_and_pipeline_updates() {
         storage_type: Default::default(),
         http_port: 0,
         host_name: Default::default(),
+        is_restarting: false,
     }];
     let extended = expect_block(world.ok(Request::GetAdditionalDatanode {
         path: "/f".into(),
@@ -267,6 +269,7 @@ fn abandon_fsync_and_pipeline_updates() {
         existing,
         exclude: vec![DatanodeUuid(2)],
         count: 1,
+        waited_ms: Some(0),
     }));
     let ids: Vec<_> = extended
         .locations

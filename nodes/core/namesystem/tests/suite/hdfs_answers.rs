@@ -325,6 +325,7 @@ fn pipeline_keeps_remaining_nodes_if_no_replacement_exists() {
         existing: remaining.to_vec(),
         exclude: vec![failed.datanode],
         count: 1,
+        waited_ms: Some(0),
     });
     assert_eq!(expect_block(answer).locations, remaining);
 }

@@ -64,7 +64,7 @@ pub(crate) fn calls(path: &str, inode: InodeId, block: Block) -> Vec<Request> {
         Request::Fsync { path: p(), inode, last_block_length: Some(u64::MAX) },
         Request::UpdateBlockForPipeline { path: s(""), inode: InodeId(0), block },
         Request::UpdatePipeline { path: p(), inode, old: block, new: block, nodes: vec![], members: vec![] },
-        Request::GetAdditionalDatanode { path: p(), inode, block, existing: vec![], exclude: vec![], count: 1 },
+        Request::GetAdditionalDatanode { path: p(), inode, block, existing: vec![], exclude: vec![], count: 1, waited_ms: None },
         Request::AbandonBlock { path: p(), inode, block }, complete(path, inode, Some(block)),
         Request::ReleaseLease { inode }, Request::RecoverLease { path: p() }, truncate(path, 1),
         Request::Concat { target: p(), sources: vec![p()] },

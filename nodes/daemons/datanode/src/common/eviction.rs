@@ -4,6 +4,7 @@ use super::{Common, Shutdown};
 use hadal_env::Notify;
 use hadal_proto::{Fault, FaultClass};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// Signals the writers on one shard to continue without this DataNode.
 pub(crate) struct Eviction {
@@ -48,8 +49,8 @@ impl Eviction {
         }
     }
 
-    /// Returns whether the process is shutting down, in which case new streams are rejected.
+    /// Returns whether new streams are rejected, because the process is about to exit.
     pub(crate) fn is_shutting_down(&self) -> bool {
-        self.common.shutdown.get().is_some()
+        self.common.is_closed.load(Relaxed)
     }
 }

@@ -11,11 +11,12 @@ use crate::config::DatanodeConfig;
 use activity::Activity;
 use background::Background;
 use balance::BalanceBudget;
+use hadal_blockpool::drain::AwaitedBlocks;
 use hadal_proto::admin::ReportTimes;
 use links::Links;
 use std::collections::BTreeMap;
-use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use tokens::Keys;
 
@@ -60,6 +61,9 @@ pub(crate) struct Common {
     report_times: Mutex<BTreeMap<String, ReportTimes>>,
     /// Set once the process starts shutting down.
     pub(crate) shutdown: Arc<OnceLock<Shutdown>>,
+    /// Set once the shutdown rejects new streams.
+    pub(crate) is_closed: Arc<AtomicBool>,
+    awaited: Mutex<AwaitedBlocks>,
 }
 
 impl Common {
@@ -82,6 +86,8 @@ impl Common {
             links: Links::new(config.name.clone(), config.actor.heartbeat_interval_ms),
             report_times: Mutex::default(),
             shutdown: Arc::default(),
+            is_closed: Arc::default(),
+            awaited: Mutex::default(),
         })
     }
 
@@ -107,7 +113,17 @@ impl Common {
             links: Links::new(config.name.clone(), config.actor.heartbeat_interval_ms),
             report_times: Mutex::default(),
             shutdown: Arc::clone(&self.shutdown),
+            is_closed: Arc::clone(&self.is_closed),
+            awaited: Mutex::default(),
         })
+    }
+
+    pub(crate) fn is_restarting(&self) -> bool {
+        self.shutdown.get() == Some(&Shutdown::Restart)
+    }
+
+    pub(crate) fn awaited(&self) -> MutexGuard<'_, AwaitedBlocks> {
+        self.awaited.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn report_times(&self) -> MutexGuard<'_, BTreeMap<String, ReportTimes>> {
@@ -119,7 +135,7 @@ impl Common {
 /// The reason the process is shutting down.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Shutdown {
-    /// The DataNode is restarting for an upgrade. Writers wait for it to return.
+    /// The DataNode expects to be started again. Writers that need it wait for it to return.
     Restart,
     /// The DataNode is not coming back. Writers continue without it.
     Final,

@@ -47,7 +47,8 @@ async fn run<E: Env>(service: Rc<BlockPoolService<E>>, slot: Rc<ActorSlot>) {
     let expect = Expect::node(Role::Namenode, peer.name.clone());
     // In a run of consecutive failures, log only the first failure and the first certificate error.
     let mut logged = None;
-    while !slot.removed.get() {
+    // A NameNode must not accept this DataNode when it is too late to announce the restart.
+    while !slot.removed.get() && !service.first.eviction.is_shutting_down() {
         match CallClient::dial(service.env.net(), &peer.address, &expect).await {
             Ok((conn, client, driver)) => {
                 logged = None;

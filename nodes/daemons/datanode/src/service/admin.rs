@@ -168,7 +168,7 @@ async fn answer<E: Env>(
             outcome
         }
         admin::Request::ShutdownDatanode { for_upgrade } => {
-            service.shut_down(for_upgrade)?;
+            service.shut_down(for_upgrade).await?;
             Ok(admin::Response::Done)
         }
         admin::Request::StartReconfiguration => {

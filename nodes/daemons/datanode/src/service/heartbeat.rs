@@ -70,6 +70,7 @@ pub(crate) async fn heartbeat<E: Env>(
     Heartbeat {
         uuid: service.uuid,
         failed_volumes,
+        is_restarting: service.common.is_restarting(),
         impairments,
         storages,
         transfers: service.common.copies.get(),

@@ -131,7 +131,11 @@ async fn handle_response<E: Env>(
             format,
             peers,
             early_gap_ms,
+            awaited,
         })) => {
+            for block in awaited {
+                service.common.awaited().insert(now, block);
+            }
             // A standby that has just started knows only some of the DataNodes.
             if claim.state == HaState::Active && service.config.peer_check_interval_ms > 0 {
                 let links = &service.common.links;

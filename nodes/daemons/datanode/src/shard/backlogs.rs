@@ -26,6 +26,11 @@ impl Backlogs {
         backlog
     }
 
+    /// Returns whether an internal block of a group is being written.
+    pub(crate) fn has_internal_block(&self) -> bool {
+        self.0.borrow().keys().any(|id| id.is_grouped())
+    }
+
     /// Discards the backlog of a stream that has ended.
     pub(crate) fn close(&self, id: BlockId, backlog: &Rc<Backlog>) {
         backlog.update(FrameQueue::clear);

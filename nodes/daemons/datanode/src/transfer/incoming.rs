@@ -203,9 +203,12 @@ pub(crate) async fn keep_for_recovery<E: Env>(
 /// a crash. This is only safe for a pipeline transfer, which resends every acknowledged byte.
 async fn remove_outdated<E: Env>(shard: &Rc<Shard<E>>, id: BlockId, stamp: GenerationStamp) {
     let Ok(store) = shard.store() else { return };
-    let outdated = store.get(id).filter(|info| {
-        matches!(info.state, ReplicaState::Rwr | ReplicaState::Finalized)
-            && info.block.generation_stamp < stamp
+    let outdated = store.get(id).filter(|info| match info.state {
+        // The stamp is unchanged if the writer has waited for this node, but no writer can resume
+        // a replica in this state.
+        ReplicaState::Rwr => info.block.generation_stamp <= stamp,
+        ReplicaState::Finalized => info.block.generation_stamp < stamp,
+        _ => false,
     });
     if let Some(outdated) = outdated {
         remove_replica(shard, outdated.block).await;

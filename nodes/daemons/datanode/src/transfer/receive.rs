@@ -79,6 +79,14 @@ pub(crate) async fn receive_from<E: Env>(
         let elapsed = shard.env.now().since(started);
         return shard.activity.update(|it| it.writes.record(elapsed));
     };
+    // Hadoop's client rebuilds its pipeline right away, unless it can abandon the block. Hadal's
+    // client may be idle, and can find a node that has moved.
+    if header.tolerates_pauses
+        && let Some(here) = shard.store().ok().and_then(|it| it.get(header.block.id))
+        && here.block.length > 0
+    {
+        shard.common.awaited().insert(shard.env.now(), here.block);
+    }
     // To an isolated node, every other node looks dead. If this node blamed the others, the writer
     // would drop them one by one and keep only this node.
     if failure.bad_node == Some(1)

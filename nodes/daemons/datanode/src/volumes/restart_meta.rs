@@ -1,4 +1,4 @@
-//! Records which replicas were open when the process shut down for an upgrade, so that their
+//! Records which replicas were open when the process shut down for a restart, so that their
 //! writers can resume.
 
 use hadal_env::{Disk, Env};
@@ -78,7 +78,7 @@ pub(crate) async fn save<D: Disk>(
     write_record(disk, dir, &encode(expires_ms, &open)).await
 }
 
-/// After a restart for an upgrade, moves previously open replicas back to the RBW state so that
+/// After a graceful restart, moves previously open replicas back to the RBW state so that
 /// their writers can resume. Does nothing if the restart took too long, because the writers will
 /// have given up.
 pub(crate) async fn resume<D: Disk>(env: &impl Env, disk: &D, dir: &Path, store: &ReplicaStore<D>) {

@@ -150,6 +150,7 @@ impl Namenode {
                     format: FormatVersion::OLDEST,
                     peers: Vec::new(),
                     early_gap_ms: 0,
+                    awaited: Vec::new(),
                 }
             }
             Request::IncrementalReport { report } => Response::Reported {

@@ -187,7 +187,7 @@ pub(crate) fn get_additional_datanode(
     inode: InodeId,
     block: Block,
     (existing, exclude): (&[ReplicaTarget], &[DatanodeUuid]),
-    count: u8,
+    (count, waited_ms): (u8, Option<u64>),
 ) -> Result<Response, Fault> {
     let open = check_lease(tx.reader(), context, path, inode)?;
     let last = check_open_block(tx.reader(), path, &open, block)?;
@@ -208,22 +208,24 @@ pub(crate) fn get_additional_datanode(
     }
     let existing_types: Vec<_> = known.iter().map(|target| target.storage_type).collect();
     let existing_ids: Vec<_> = existing.iter().map(|target| target.datanode).collect();
-    let added = tx
-        .blocks
-        .choose_targets(&PlacementRequest {
-            count: usize::from(count),
-            block_size: open.block_size,
-            writer_host: None,
-            existing: &existing_ids,
-            existing_types: &existing_types,
-            policy: tx.tree().storage_policy(open.inode).unwrap_or_default(),
-            favored: &[],
-            exclude,
-        })
-        // Failing to find more DataNodes is not an error. The writer decides whether the
-        // remaining ones are enough
-        // (`dfs.client.block.write.replace-datanode-on-failure.min-replication`).
-        .unwrap_or_default();
-    let block = located(last, offset, [existing, &added].concat());
-    Ok(Response::LocatedBlock { block: Some(block) })
+    let request = PlacementRequest {
+        count: usize::from(count),
+        block_size: open.block_size,
+        writer_host: None,
+        existing: &existing_ids,
+        existing_types: &existing_types,
+        policy: tx.tree().storage_policy(open.inode).unwrap_or_default(),
+        favored: &[],
+        exclude,
+    };
+    tx.blocks.note_awaited(last, &known);
+    // Failing to find more DataNodes is not an error. The writer decides whether the remaining
+    // ones are enough (`dfs.client.block.write.replace-datanode-on-failure.min-replication`).
+    let added = tx.blocks.choose_replacements(tx.now, &request, waited_ms);
+    let current = existing.iter().map(|node| {
+        let found = known.iter().find(|it| it.datanode == node.datanode);
+        found.unwrap_or(node).clone()
+    });
+    let block = added.map(|added| located(last, offset, current.chain(added).collect()));
+    Ok(Response::LocatedBlock { block })
 }

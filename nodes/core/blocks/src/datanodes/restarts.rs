@@ -1,0 +1,135 @@
+//! Keeps writers alive while their DataNodes restart.
+//!
+//! Hadoop's client drops a restarting DataNode from its pipeline, excludes it from later requests,
+//! and fails if the NameNode has no other node to offer. In a cluster without a spare node, the
+//! NameNode therefore makes the writer wait, and then offers the same node again.
+
+use super::{Datanode, Flag, Registry};
+use crate::api::PlacementRequest;
+use crate::status::Status;
+use alloc::collections::VecDeque;
+use alloc::vec::Vec;
+use hadal_proto::datanode::Registration;
+use hadal_types::{Block, DatanodeUuid, FormatVersion, Tick};
+
+/// How long a restart explains why writers exclude a DataNode. Clients remember a failed node for
+/// this long. Without a limit, a writer could retry a faulty node forever.
+const EXCUSED_MS: u64 = 600_000;
+/// How long a 0.3.0 DataNode may keep sending heartbeats after it has evicted its writers.
+const UNANNOUNCED_SHUTDOWN_MS: u64 = 7_000;
+/// The maximum number of awaited blocks per heartbeat response. The newest are kept.
+const AWAITED_MAX: usize = 64;
+/// The maximum number of expected DataNodes. One is enough to make a writer wait.
+const EXPECTED_MAX: usize = 1_024;
+
+/// What the NameNode knows about a DataNode's latest restart.
+#[derive(Debug, Default)]
+pub(crate) struct Restart {
+    /// Whether the last heartbeat announced a restart.
+    pub(crate) is_announced: bool,
+    /// When the node came back, unless that was more than [`EXCUSED_MS`] ago.
+    returned_at: Option<Tick>,
+    /// Whether a writer has abandoned a block on this node since its last heartbeat.
+    pub(crate) is_doubted: bool,
+    /// The blocks for the next heartbeat response's `awaited`.
+    awaited: VecDeque<Block>,
+}
+
+impl Restart {
+    pub(super) fn note_heartbeat(&mut self, now: Tick, is_announced: bool) {
+        self.is_announced = is_announced;
+        self.is_doubted = false;
+        self.returned_at
+            .take_if(|at| now.ms_since(*at) >= EXCUSED_MS);
+    }
+
+    pub(super) fn note_return(&mut self, now: Tick) {
+        self.is_announced = false;
+        self.returned_at = Some(now);
+    }
+}
+
+impl Datanode {
+    fn announces_restarts(&self) -> bool {
+        self.newest_format >= FormatVersion::V7
+    }
+
+    /// Returns whether the node has restarted recently, and seems to be running.
+    pub(crate) fn is_back(&self) -> bool {
+        self.restart.returned_at.is_some() && self.alive && !self.stale && !self.disconnected
+    }
+}
+
+impl Registry {
+    /// Notes DataNodes that the image or an edit mentions. If they do not register, they may have
+    /// announced a restart before this NameNode started.
+    pub(crate) fn expect_nodes(&mut self, nodes: impl IntoIterator<Item = DatanodeUuid>) {
+        for uuid in nodes {
+            if self.expected.len() < EXPECTED_MAX && self.find(uuid).is_none() {
+                self.expected.insert(uuid);
+            }
+        }
+    }
+
+    /// Returns whether a registration may be the end of a graceful restart.
+    pub(super) fn may_end_restart(&self, registration: &Registration) -> bool {
+        let Some(known) = self.find(registration.uuid).map(|it| self.node(it)) else {
+            return self.expected.contains(&registration.uuid);
+        };
+        known.restart.is_announced
+            || !known.announces_restarts()
+            || known.address != registration.address
+    }
+
+    /// Returns whether a writer that excluded a DataNode `waited_ms` ago should try it again. The
+    /// node must have shown since then that it is running, because it may have crashed instead.
+    pub(crate) fn has_recovered(&self, now: Tick, uuid: DatanodeUuid, waited_ms: u64) -> bool {
+        let Some(index) = self.find(uuid) else {
+            return false;
+        };
+        let node = self.node(index);
+        let silent_ms = now.ms_since(node.last_heartbeat);
+        self.has_reported(index)
+            && if node.announces_restarts() {
+                node.is_back() && silent_ms < waited_ms
+            } else {
+                silent_ms + UNANNOUNCED_SHUTDOWN_MS < waited_ms
+            }
+    }
+
+    /// Returns whether a DataNode that could serve `request` may become available soon.
+    pub(crate) fn is_worth_waiting(&self, status: &Status, request: &PlacementRequest<'_>) -> bool {
+        let (now, config) = (status.now(), status.config());
+        let is_recent = |at: Tick| now.ms_since(at) < config.restart_timeout_ms;
+        let excluded = request.exclude.iter().filter_map(|it| self.find(*it));
+        let excluded = excluded.filter(|it| {
+            let node = self.node(*it);
+            let is_due = now.ms_since(node.last_heartbeat) < 2 * config.heartbeat_interval_ms;
+            !node.announces_restarts() || (node.is_back() && is_due)
+        });
+        let candidates = self.with_flag(Flag::Restarting).iter().chain(excluded);
+        candidates.map(|it| self.node(it)).any(|node| {
+            is_recent(node.last_heartbeat)
+                && !node.is_leaving()
+                && !request.existing.contains(&node.uuid)
+        }) || (!self.expected.is_empty() && is_recent(status.active_since()))
+    }
+
+    pub(crate) fn doubt(&mut self, uuid: DatanodeUuid) {
+        if let Some(node) = self.find(uuid) {
+            self.node_mut(node).restart.is_doubted = true;
+        }
+    }
+
+    pub(crate) fn note_awaited(&mut self, uuid: DatanodeUuid, block: Block) {
+        let Some(node) = self.find(uuid) else { return };
+        let awaited = &mut self.node_mut(node).restart.awaited;
+        awaited.retain(|it| it.id != block.id);
+        awaited.truncate(AWAITED_MAX - 1);
+        awaited.push_front(block);
+    }
+
+    pub(crate) fn take_awaited(&mut self, node: u32) -> Vec<Block> {
+        core::mem::take(&mut self.node_mut(node).restart.awaited).into()
+    }
+}
