@@ -390,17 +390,23 @@ pub fn namenode(args: &NodeArgs) -> Result<i32> {
         lease: Some(lease).filter(|_| !settings.peers.is_empty()),
         journal: Some(journal).filter(|_| arrivals.is_some()),
         arrivals: arrivals.clone(),
-        front_end: None,
+        ..Threads::default()
     };
     hadal_shard::register_disk(&config.namenode.dir);
     hadal_shard::register_disk(&config.cluster.shared_edits_dir);
     let (shard, node_identity) = (ShardOptions::new(&member.id), &endpoints.identity);
-    let result = run_daemon(shard, node_identity, make_endpoint, async {}, |env| async {
-        http::start_for_namenode(&config, member, &endpoints.identity, &security)?;
-        // If there are no network shards, one front end is left over and runs on this shard.
-        threads.front_end = front_ends.pop().map(|front_end| on_shard(front_end, &env));
-        Ok(hadal_namenode::run_with(env, settings, threads).await?)
-    });
+    let result = run_daemon(
+        shard,
+        node_identity,
+        make_endpoint,
+        threads.stop.clone().before_exit(),
+        |env| async {
+            http::start_for_namenode(&config, member, &endpoints.identity, &security)?;
+            // If there are no network shards, one front end is left over and runs on this shard.
+            threads.front_end = front_ends.pop().map(|front_end| on_shard(front_end, &env));
+            Ok(hadal_namenode::run_with(env, settings, threads).await?)
+        },
+    );
     drop(network);
     result
 }

@@ -53,6 +53,7 @@ pub use config::{
     Refreshes,
 };
 pub use election::lease_keeper::LeaseKeeper;
+pub use election::stop::GracefulStop;
 pub use error::{
     BootstrapError, EXIT_REFUSED, FetchError, FormatError, InitializeError, RecoverError,
     RollbackError, RunError,

@@ -5,6 +5,7 @@ use crate::checkpoint::{checkpointer, refetch, upgrade};
 use crate::config::NamenodeConfig;
 use crate::connection::NetConn;
 use crate::election::lease_keeper::LeaseKeeper;
+use crate::election::stop::GracefulStop;
 use crate::error::RunError;
 use crate::frontends::client_calls::ClientCalls;
 use crate::frontends::local::StartFrontEnd;
@@ -39,6 +40,8 @@ pub struct Threads<C: Conn> {
     pub arrivals: Option<async_channel::Receiver<Arrival<C>>>,
     /// Starts a front end on the namespace thread, for a NameNode without network shards.
     pub front_end: Option<StartFrontEnd>,
+    /// Lets another task on the namespace thread stop the NameNode.
+    pub stop: GracefulStop,
 }
 
 impl<C: Conn> Default for Threads<C> {
@@ -48,6 +51,7 @@ impl<C: Conn> Default for Threads<C> {
             journal: None,
             arrivals: None,
             front_end: None,
+            stop: GracefulStop::default(),
         }
     }
 }
@@ -77,6 +81,9 @@ pub async fn run_with<E: Env>(
     // must not request the lease.
     node.role.controller.update().handle_ready(env.now(), false);
     keepers.start(&node, threads.lease, threads.journal)?;
+    threads
+        .stop
+        .attach(env.clone(), node.role.controller.clone());
     node.calls.are_relayed.set(threads.arrivals.is_some());
     env.spawn("namenode checkpoints", checkpointer::run(Rc::clone(&node)));
     env.spawn("namenode upgrade", upgrade::run(Rc::clone(&node)));

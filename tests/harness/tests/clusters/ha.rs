@@ -186,3 +186,23 @@ fn namenode_deposed_while_paused_serves_nothing() {
     // replicated.
     cluster.await_healthy("/", WAIT_LIMIT);
 }
+
+#[test]
+fn active_namenode_hands_over_on_sigterm() {
+    let _turn = take_turn();
+    let cluster = TestCluster::start_with(2, 1);
+    let client = TestClient::new(&cluster);
+    let roles = Roles::new(&cluster, &client);
+    // The standby may not be ready yet, and on a busy machine the role can move by itself.
+    eventually("a handover", || {
+        let (active, _) = roles.settled();
+        cluster.dev(&["stop", &active]).ok();
+        let log = cluster.log(&active);
+        if log.contains("this NameNode is stopping") {
+            roles.active_except(&[&active]);
+            return Ok(());
+        }
+        cluster.start_node(&active);
+        Err(log)
+    });
+}

@@ -70,6 +70,10 @@ impl Controller {
             let message = format!("{name} cannot take over from {from} because it is an observer");
             return Err(Fault::new(FaultClass::Unsupported, message));
         }
+        if self.stop.is_some() {
+            let message = format!("{name} cannot take over from {from} because it is stopping");
+            return Err(Fault::new(FaultClass::Retry, message));
+        }
         if let Some(reason) = &self.barred {
             let message = format!("{name} cannot take over from {from}: {reason}");
             return Err(Fault::new(FaultClass::Retry, message));

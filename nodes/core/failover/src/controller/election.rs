@@ -85,6 +85,7 @@ impl Controller {
             Phase::Claiming { .. } | Phase::Serving { .. } | Phase::Resigning { .. } => {}
         }
         self.advance_health(now);
+        self.advance_stop(now);
         if self.config.leaseless() {
             return;
         }
@@ -141,7 +142,7 @@ impl Controller {
     /// Returns whether this NameNode should stand for election.
     fn wants_role(&self, now: Tick) -> bool {
         // A NameNode whose serving thread is hung would hold the lease without ever using it.
-        if !self.ready || self.barred.is_some() || self.is_hung(now) {
+        if !self.ready || self.stop.is_some() || self.barred.is_some() || self.is_hung(now) {
             return false;
         }
         match &self.pending {

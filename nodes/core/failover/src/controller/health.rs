@@ -66,6 +66,8 @@ pub(super) struct Peer {
     /// The probe in flight and its deadline.
     pending_probe: Option<(CallTag, Tick)>,
     probe_at: Tick,
+    /// When the last probe succeeded or failed.
+    pub(super) probed_at: Tick,
 }
 
 impl Peer {
@@ -78,6 +80,7 @@ impl Peer {
             last_error: "no response yet".to_string(),
             pending_probe: None,
             probe_at: Tick(0),
+            probed_at: Tick(0),
         }
     }
 }
@@ -255,6 +258,7 @@ impl Controller {
                         .is_some_and(|(pending_probe, _)| pending_probe == id)
                 {
                     it.pending_probe = None;
+                    it.probed_at = now;
                     if let Response::Health { health } = response {
                         if !health.healthy && health.state != HaState::Initializing {
                             it.unhealthy_at = Some(now);
@@ -286,6 +290,7 @@ impl Controller {
             .is_some_and(|(pending_probe, _)| pending_probe == id)
         {
             it.pending_probe = None;
+            it.probed_at = now;
             it.health = None;
             it.last_error = reason.to_string();
             self.peer_probed(now, id);
@@ -348,6 +353,7 @@ impl Controller {
             {
                 let it = &mut self.peers[peer];
                 it.pending_probe = None;
+                it.probed_at = now;
                 it.health = None;
                 it.last_error = "no response".to_string();
                 self.peer_probed(now, id);
@@ -370,7 +376,7 @@ impl Controller {
 
     /// Returns the peers that can take over without an operator command. In manual mode, there are
     /// none.
-    fn eligible_peers(&self, now: Tick) -> impl Iterator<Item = usize> {
+    pub(super) fn eligible_peers(&self, now: Tick) -> impl Iterator<Item = usize> {
         (0..self.peers.len()).filter(move |peer| {
             self.config.automatic && self.ineligibility_reason(now, *peer).is_none()
         })

@@ -22,6 +22,7 @@ mod election;
 mod health;
 mod lease;
 mod output;
+mod stop;
 
 pub use config::{ControllerConfig, LEASE_TTL_MS, RENEW_INTERVAL_MS};
 pub use health::{Condition, takeover_obstacle};
@@ -126,6 +127,7 @@ pub struct Controller {
     /// The number of lease expirations, and the start of the window that they are counted in.
     lapses: (u32, Tick),
     pending: Option<Pending>,
+    stop: Option<stop::Stop>,
     outputs: VecDeque<Output>,
 }
 
@@ -174,6 +176,7 @@ impl Controller {
             other_renewed: None,
             lapses: (0, now),
             pending: None,
+            stop: None,
             outputs: VecDeque::new(),
             config,
         };

@@ -5,3 +5,4 @@ pub(crate) mod active_role;
 pub(crate) mod controller;
 pub(crate) mod lease_keeper;
 pub(crate) mod peers;
+pub(crate) mod stop;

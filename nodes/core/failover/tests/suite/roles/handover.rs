@@ -165,3 +165,31 @@ fn handover_does_not_wait_for_the_lease_to_expire() {
         );
     }
 }
+
+#[test]
+fn stopping_active_exits_once_the_standby_serves() {
+    for seed in 0..20 {
+        let mut world = world(seed);
+        let active = run_until_elected(&mut world);
+        world.stop(active);
+        assert_eq!(world.serving(), [1 - active]);
+        assert_eq!((world.handovers, world.violation), (1, None));
+    }
+}
+
+#[test]
+fn stopping_active_does_not_wait_for_an_impossible_handover() {
+    let obstacles: [fn(&mut World, usize); 4] = [
+        |world, standby| world.ready[standby] = Err("in safe mode"),
+        |world, standby| world.crash(standby),
+        |world, standby| _ = world.stop(standby),
+        |world, standby| super::partition(world, 1 - standby, true),
+    ];
+    for obstacle in obstacles {
+        let mut world = world(21);
+        let active = run_until_elected(&mut world);
+        obstacle(&mut world, 1 - active);
+        assert!(world.stop(active) < 3_000);
+        assert_eq!(world.violation, None);
+    }
+}

@@ -351,6 +351,15 @@ impl World {
         self.with(nn, |controller, now| controller.handle_ready(now, loaded));
     }
 
+    /// Stops a NameNode gracefully, and returns how many milliseconds that took.
+    pub fn stop(&mut self, nn: usize) -> u64 {
+        let started = self.now;
+        self.with(nn, Controller::handle_stop);
+        assert!(self.run_until(15_000, |it| it.controller(nn).may_exit(it.local(nn))));
+        self.crash(nn);
+        (self.now - started) / MS
+    }
+
     /// Sets the reason that a NameNode must not become active.
     pub fn set_barred(&mut self, nn: usize, reason: Option<&str>) {
         let reason = reason.map(String::from);
