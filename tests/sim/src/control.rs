@@ -58,6 +58,7 @@ impl Handle {
             incarnation: 1,
             is_retired: false,
             parked: Vec::new(),
+            sigterm: hadal_env::Notify::new(),
             rng: Stream::Env.rng(self.seed(), u64::from(id.0)),
         });
         id
@@ -181,6 +182,11 @@ impl Handle {
             Rc::clone(&machine.disk)
         };
         cell.power_failure();
+    }
+
+    /// Sends SIGTERM to a NameNode or DataNode.
+    pub fn terminate(&self, node: NodeId) {
+        self.shared.nodes.borrow()[node.index()].sigterm.notify();
     }
 
     pub(crate) fn exit(&self, node: NodeId, code: i32, reason: &str) {

@@ -14,8 +14,8 @@ use hadal_datanode::{DatanodeConfig, DiskConfig, DiskHost, NamenodePeer};
 use hadal_env::{Env, pause};
 use hadal_journalnode::JournalnodeConfig;
 use hadal_namenode::{
-    BootstrapError, FormatError, FormatOptions, HaSettings, JournalnodePeer, NamenodeConfig,
-    RunError, StartFrontEnd, Threads,
+    BootstrapError, FormatError, FormatOptions, GracefulStop, HaSettings, JournalnodePeer,
+    NamenodeConfig, RunError, StartFrontEnd, Threads,
 };
 use hadal_namesystem::{CheckpointConfig, NamesystemConfig};
 use hadal_proto::admin::SettingChange;
@@ -296,11 +296,15 @@ pub fn datanode(
 pub async fn run_namenode<E: Env>(
     env: E,
     config: NamenodeConfig,
+    stop: GracefulStop,
     front_ends: impl FnOnce(u16) -> Vec<StartFrontEnd>,
 ) -> Result<(), RunError> {
     let network_shards = [0, 1, 0, 2][env.random_u64() as usize % 4];
     let mut front_ends = front_ends(network_shards.max(1));
-    let mut threads = Threads::default();
+    let mut threads = Threads {
+        stop,
+        ..Threads::default()
+    };
     if network_shards == 0 {
         threads.front_end = front_ends.pop();
         return hadal_namenode::run_with(env, config, threads).await;

@@ -11,9 +11,11 @@ pub use writer::Writer;
 
 use crate::daemons;
 use crate::env::SimEnv;
+use futures_util::future::select;
 use hadal_datanode::DatanodeConfig;
 use hadal_env::Env;
-use hadal_namenode::{NamenodeConfig, StartFrontEnd};
+use hadal_namenode::{GracefulStop, NamenodeConfig, StartFrontEnd};
+use std::pin::pin;
 
 /// Like [`daemons::run_namenode`], but with the Hadoop RPC front end.
 pub(crate) async fn run_namenode(
@@ -35,7 +37,24 @@ pub(crate) async fn run_namenode(
             };
         servers.into_iter().enumerate().map(starter).collect()
     };
-    daemons::run_namenode(env.clone(), config, front_ends).await
+    let stop = GracefulStop::default();
+    let daemon = daemons::run_namenode(env.clone(), config, stop.clone(), front_ends);
+    until_terminated(&env, pin!(daemon), stop.before_exit()).await
+}
+
+/// Runs a daemon, and handles SIGTERM as the launcher does.
+async fn until_terminated<E>(
+    env: &SimEnv,
+    daemon: impl Future<Output = Result<(), E>> + Unpin,
+    before_exit: impl Future<Output = ()>,
+) -> Result<(), E> {
+    let sigterm = env.shared.nodes.borrow()[env.node.index()].sigterm.clone();
+    let stopped = pin!(async {
+        sigterm.changed(sigterm.mark()).await;
+        before_exit.await;
+        Ok(())
+    });
+    select(daemon, stopped).await.factor_first().0
 }
 
 /// Runs a DataNode with the front end for Hadoop clients. The node must have an endpoint for each
@@ -54,9 +73,9 @@ pub(crate) async fn run_datanode(
         env.spawn("datanode shard", running);
     }
     let (server, listener) = (servers.remove(0), env.listen());
-    first
-        .run_with(env, None, None, |shard| {
-            server.start(shard).listen(listener)
-        })
-        .await
+    let before_exit = first.before_exit();
+    let daemon = first.run_with(env.clone(), None, None, |shard| {
+        server.start(shard).listen(listener)
+    });
+    until_terminated(&env, pin!(daemon), before_exit).await
 }

@@ -4,6 +4,7 @@ use crate::disk::DiskCell;
 use crate::env::SimEnv;
 use crate::executor::{TaskFuture, TaskKey};
 use crate::rng::Rng;
+use hadal_env::Notify;
 use hadal_types::{Principal, Role};
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -91,6 +92,7 @@ pub(crate) struct Node {
     pub(crate) is_retired: bool,
     /// Tasks that became ready while the node was paused.
     pub(crate) parked: Vec<TaskKey>,
+    pub(crate) sigterm: Notify,
     pub(crate) rng: Rng,
 }
 

@@ -179,6 +179,7 @@ pub fn registry() -> &'static [&'static dyn Scenario] {
         &crate::scenarios::cluster::Tiers,
         &crate::scenarios::duel::Duel,
         &crate::scenarios::contention::SharedNames,
+        &crate::scenarios::rollout::Rollout,
         &crate::scenarios::records::Records,
         &crate::scenarios::quic::QuicInTheLoop,
     ]

@@ -5,3 +5,4 @@ pub(crate) mod contention;
 pub(crate) mod duel;
 pub(crate) mod quic;
 pub(crate) mod records;
+pub(crate) mod rollout;

@@ -202,6 +202,11 @@ fn files_stay_isolated_under_path_contention() {
 }
 
 #[test]
+fn writers_survive_rollouts_without_a_spare_datanode() {
+    assert_sweep_passes("rollout", 6, 1, &[]);
+}
+
+#[test]
 fn records_survive_disk_faults() {
     assert_sweep_passes("records", 60, 1, &[]);
 }

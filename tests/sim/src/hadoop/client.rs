@@ -15,6 +15,8 @@ pub const CLIENT_PROTOCOL: &str = "org.apache.hadoop.hdfs.protocol.ClientProtoco
 /// How long to keep retrying a call, and the average delay between attempts.
 const RETRY_WINDOW_MS: u64 = 15_000;
 const RETRY_PAUSE_MS: u64 = 200;
+/// Java counts attempts, so a call does not use up its retries while the NameNode holds it.
+const HELD_CALL_WINDOW_MS: u64 = 150_000;
 
 /// Simulates one Java process with a `DistributedFileSystem`.
 pub struct Client {
@@ -55,7 +57,11 @@ impl Client {
         request: &impl Message,
     ) -> Result<R, Error> {
         self.calls += 1;
-        let deadline = self.env.now().after_ms(RETRY_WINDOW_MS);
+        let window_ms = match method {
+            "getAdditionalDatanode" => HELD_CALL_WINDOW_MS,
+            _ => RETRY_WINDOW_MS,
+        };
+        let deadline = self.env.now().after_ms(window_ms);
         loop {
             let error = match self.attempt(method, request).await {
                 Ok(response) => return Ok(response),

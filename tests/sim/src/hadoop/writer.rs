@@ -1,20 +1,22 @@
 //! Writes a file the way Java's `DataStreamer` does, including pipeline recovery. Unlike
-//! `DataStreamer`, this writer never replaces a failed DataNode and sends nothing between flushes.
+//! `DataStreamer`, this writer does nothing between flushes, and replaces failed DataNodes only on
+//! request.
 
 use super::client::Client;
-use super::connection::{Connection, Error, JAVA_CHECKSUM, write_request};
+use super::connection::{Connection, Error, JAVA_CHECKSUM, header_of, write_request};
 use hadal_env::{Random, Runtime, pause};
 use hadal_hadoop::client::{
     AbandonBlockRequestProto, AddBlockRequestProto, CompleteRequestProto, CreateFlag,
-    CreateRequestProto, EmptyProto, FileResponseProto, FlagProto, LocatedBlockResponseProto,
+    CreateRequestProto, EmptyProto, FileResponseProto, FlagProto,
+    GetAdditionalDatanodeRequestProto, LocatedBlockResponseProto,
     UpdateBlockForPipelineRequestProto, UpdatePipelineRequestProto,
 };
 use hadal_hadoop::hdfs::{
     DatanodeInfoProto, ExtendedBlockProto, FsPermissionProto, LocatedBlockProto,
 };
 use hadal_hadoop::transfer::{
-    BlockConstructionStage, OpWriteBlockProto, Operation, PacketHeaderProto, PipelineAckProto,
-    Status,
+    BlockConstructionStage, OpTransferBlockProto, OpWriteBlockProto, Operation, PacketHeaderProto,
+    PipelineAckProto, Status,
 };
 use std::io;
 
@@ -35,6 +37,9 @@ pub struct Writer<'a> {
     /// The bytes of the current block.
     data: Vec<u8>,
     pipeline: Option<Pipeline>,
+    replaces_nodes: bool,
+    /// The nodes that have been dropped from any of the file's pipelines.
+    failed: Vec<DatanodeInfoProto>,
 }
 
 struct Pipeline {
@@ -82,6 +87,8 @@ impl Client {
             previous: None,
             data: Vec::new(),
             pipeline: None,
+            replaces_nodes: false,
+            failed: Vec::new(),
         })
     }
 }
@@ -97,6 +104,16 @@ impl Writer<'_> {
         self.pipeline
             .as_ref()
             .map_or(&[], |pipeline| &pipeline.block.locs)
+    }
+
+    /// Makes the writer fail unless it can replace each DataNode that it drops, as Java's client
+    /// does by default after an `hflush` at replication 3.
+    #[must_use]
+    pub fn replacing_nodes(self) -> Self {
+        Self {
+            replaces_nodes: true,
+            ..self
+        }
     }
 
     /// Appends bytes to the file.
@@ -259,6 +276,47 @@ impl Writer<'_> {
         }
     }
 
+    /// Follows `DataStreamer.addDatanode2ExistingPipeline`.
+    async fn add_datanode(&mut self, block: &mut LocatedBlockProto) -> Result<(), Error> {
+        let mut request = GetAdditionalDatanodeRequestProto {
+            src: self.path.clone(),
+            blk: block.b.clone(),
+            existings: block.locs.clone(),
+            excludes: self.failed.clone(),
+            num_additional_nodes: 1,
+            client_name: self.client.name.clone(),
+            existing_storage_uuids: block.storage_ids.clone(),
+            file_id: self.file_id,
+        };
+        for tried in 0..3 {
+            let added: LocatedBlockResponseProto =
+                self.client.call("getAdditionalDatanode", &request).await?;
+            let added = LocatedBlockProto {
+                b: block.b.clone(),
+                ..added.block
+            };
+            let is_new = |node: &DatanodeInfoProto| block.locs.iter().all(|it| it.id != node.id);
+            let new = added.locs.iter().position(is_new);
+            let Some(new) = new.filter(|_| added.locs.len() > block.locs.len()) else {
+                break;
+            };
+            let operation = Operation::TransferBlock(Box::new(OpTransferBlockProto {
+                header: header_of(&added),
+                targets: vec![added.locs[new].clone()],
+                target_storage_ids: vec![added.storage_ids[new].clone()],
+            }));
+            let source = &block.locs[tried % block.locs.len()];
+            if let Ok(mut connection) = Connection::to_datanode(&self.client.env, source).await
+                && connection.request(&operation).await.is_ok()
+            {
+                *block = added;
+                return Ok(());
+            }
+            request.excludes.push(added.locs[new].clone());
+        }
+        Err(io::Error::other("failed to replace a bad DataNode").into())
+    }
+
     /// Rebuilds the pipeline without the node at index `bad_index`, using a new generation stamp.
     async fn recover(
         &mut self,
@@ -273,10 +331,13 @@ impl Writer<'_> {
             _ => BlockConstructionStage::PipelineSetupStreamingRecovery,
         };
         let stamp = loop {
-            block.locs.remove(bad_index);
+            self.failed.push(block.locs.remove(bad_index));
             block.storage_ids.remove(bad_index);
             if block.locs.is_empty() {
                 return Err(io::Error::other("all DataNodes are bad").into());
+            }
+            if self.replaces_nodes {
+                self.add_datanode(block).await?;
             }
             let request = UpdateBlockForPipelineRequestProto {
                 block: block.b.clone(),

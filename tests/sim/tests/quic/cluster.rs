@@ -35,7 +35,10 @@ pub(super) fn over_quic(
             let env = bind_namenode(env, Role::Namenode, &config.name);
             Box::pin(async move {
                 let run = async || {
-                    daemons::run_namenode(env.clone(), config.clone(), |_| Vec::new()).await
+                    daemons::run_namenode(env.clone(), config.clone(), Default::default(), |_| {
+                        Vec::new()
+                    })
+                    .await
                 };
                 let result = daemons::run_or_format(&env, index, &config, run).await;
                 daemons::exit(&env, result);

@@ -595,3 +595,45 @@ fn reads_and_checksums_find_resharded_datanode() {
         assert!(reader.read_to_end().await.expect("failed to read the file") == data);
     });
 }
+
+/// The restarted node's replica cannot be resumed, so it must be replaced although its generation
+/// stamp is current.
+#[test]
+fn writer_without_a_spare_datanode_waits_until_the_restart_timeout() {
+    Cluster::start(55, 3).run(|scene| async move {
+        let mut file = scene.create("/f", Some(3)).await;
+        file.write_all(&content(9_001, 55))
+            .await
+            .expect("write the file");
+        file.hflush().await.expect("flush the file");
+        scene.upgrade("dn2", Some(60_000)).await;
+        file.write_all(b"more").await.expect("write the file");
+        file.hflush().await.expect("flush the file");
+        assert_eq!(file.pipeline_nodes().len(), 3);
+        scene.upgrade("dn3", None).await;
+        file.write_all(b"more").await.expect("write the file");
+        let error = file.hflush().await.expect_err("dn3 is gone for good");
+        assert!(error.to_string().contains("no other DataNode"), "{error}");
+    });
+}
+
+#[test]
+fn client_connects_by_host_name_if_configured() {
+    let cluster = Cluster::start(56, 1);
+    let by_name = |options: &mut ClientOptions| options.use_datanode_hostname = true;
+    cluster.run(|scene| async move { scene.make("/f", b"data").await });
+    cluster.run_with(by_name, |scene| async move {
+        let mut reader = scene.dfs.open("/f").await.expect("open the file");
+        reader
+            .read_to_end()
+            .await
+            .expect_err("the name does not resolve yet");
+        scene
+            .env
+            .world()
+            .set_dns_record("dn1", &[datanode_address(0).ip()]);
+        scene.wait(10_000).await;
+        scene.make("/g", b"more").await;
+        assert!(scene.read("/g").await == b"more");
+    });
+}

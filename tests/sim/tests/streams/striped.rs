@@ -269,3 +269,29 @@ fn open_reader_survives_conversion_and_the_loss_of_a_holder() {
         assert!(scene.read("/f").await == data);
     });
 }
+
+/// The group can spare one member. The writer waits for each of the others to restart.
+#[test]
+fn open_group_survives_a_restart_of_every_datanode() {
+    start(90, 5).run(|scene| async move {
+        let (world, data) = (scene.env.world(), content(GROUP - 1, 90));
+        let mut parts = data.chunks(2 * STRIPE as usize);
+        let mut file = scene.create("/f", None).await;
+        for (&node, part) in scene.datanodes.iter().zip(&mut parts) {
+            file.write_all(part).await.expect("write the file");
+            while !scene.datanodes.iter().all(|it| world.is_up(*it)) {
+                scene.wait(3_000).await;
+            }
+            world.terminate(node);
+            while world.is_up(node) {
+                scene.wait(100).await;
+            }
+            world.at(Duration::from_secs(2), move |world| world.restart(node));
+        }
+        for part in parts {
+            file.write_all(part).await.expect("write the file");
+        }
+        file.close().await.expect("close the file");
+        assert!(scene.read("/f").await == data);
+    });
+}
