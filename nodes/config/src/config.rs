@@ -643,6 +643,7 @@ section! {
         pub local_reads: bool = true,
         /// Connect to DataNodes by `datanode.hostname` instead of by IP address, as clients outside
         /// the cluster's network may have to. `hadal client-config` passes this on to Hadoop.
+        /// On a NameNode, it makes WebHDFS redirect clients to these names.
         #[hadoop("dfs.client.use.datanode.hostname", Flag)]
         pub use_datanode_hostname: bool = false,
         /// Replication factor for new files. 0 uses the cluster default.

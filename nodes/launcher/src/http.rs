@@ -179,8 +179,6 @@ fn web(config: &Config, identity: &Identity, access: Access) -> Result<hadal_web
     let mut client = ClientOptions::from_config(config)?;
     // All uploads share this client, and any of them may set the `sync_block` flag.
     client.sync_on_close = true;
-    // The names may resolve only outside the cluster.
-    client.use_datanode_hostname = false;
     Ok(hadal_webhdfs::Options {
         client,
         identity: identity.in_process(),

@@ -21,6 +21,8 @@ const CACHE_TTL: Duration = Duration::from_secs(3);
 #[derive(Clone, Debug)]
 pub(crate) struct Datanode {
     pub(crate) uuid: DatanodeUuid,
+    /// The registered host name, or else the IP address.
+    pub(crate) host: String,
     /// The data transfer address.
     pub(crate) data: SocketAddr,
     /// The HTTP server address.
@@ -46,6 +48,7 @@ impl Datanode {
         let is_isolated = impairments.any(|it| matches!(it, Impairment::Isolated { .. }));
         (http.port() != 0).then_some(Self {
             uuid: status.uuid,
+            host: status.host(),
             data,
             http,
             is_healthy: status.state == DatanodeState::Live && !is_isolated,
@@ -68,8 +71,9 @@ impl Excluded {
 
     fn has(&self, node: &Datanode) -> bool {
         let (address, host) = (node.data.to_string(), host_of(node.data.ip()));
+        let named = format!("{}:{}", node.host, node.data.port());
         let mut names = self.0.iter();
-        names.any(|name| *name == address || *name == host)
+        names.any(|name| [&address, &host, &node.host, &named].contains(&name))
     }
 }
 
@@ -167,7 +171,7 @@ pub(crate) mod tests {
             name: "dn1".into(),
             address: ([10, 0, 0, 7], 9866).into(),
             http_address: HttpAddress(http.parse().ok()),
-            host_name: "worker7".into(),
+            host_name: String::new(),
             rack: "/r1".into(),
             state: DatanodeState::from_name(state).unwrap(),
             last_contact_ms: 10,

@@ -1,6 +1,6 @@
 //! WebHDFS on a NameNode: handles metadata operations and redirects clients for file data.
 
-use crate::datanodes::{Datanodes, Excluded, nearest_holder};
+use crate::datanodes::{Datanode, Datanodes, Excluded, nearest_holder};
 use crate::delegation;
 use crate::fsck::Servlet;
 use crate::json::{self, Reply};
@@ -28,7 +28,6 @@ use hadal_http::url_token::DELEGATION;
 use hadal_http::{Credential, GRANT, ReverseDns, STATIC_USER};
 use hadal_proto::{check_new_path, client};
 use hadal_types::HaState;
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 /// Timeout for checking whether the local NameNode is active.
@@ -45,6 +44,8 @@ struct Namenode {
     fsck: Servlet,
     datanodes: Datanodes,
     host_names: ReverseDns,
+    /// Whether redirects use the names that the DataNodes registered.
+    use_datanode_hostname: bool,
     data: DataPath,
 }
 
@@ -71,6 +72,7 @@ pub fn namenode(
     local.failover.window_ms = ACTIVE_CHECK_TIMEOUT_MS;
     let local = connect(local, &options.identity)?;
     let node = Namenode {
+        use_datanode_hostname: options.client.use_datanode_hostname,
         nameservice: Nameservice::new(options)?,
         local_namenode: local.clone(),
         fsck: Servlet::new(local_namenode.clone()),
@@ -123,11 +125,13 @@ impl Namenode {
                 | Operation::GetFileChecksum,
                 DataPath::Datanodes,
             ) => {
-                let address = self.datanode_for(dfs.core(), &admitted).await?;
-                let authority = if self.nameservice.https {
-                    self.host_names.authority(address).await
+                let node = self.datanode_for(dfs.core(), &admitted).await?;
+                let authority = if self.use_datanode_hostname {
+                    format!("{}:{}", node.host, node.http.port())
+                } else if self.nameservice.https {
+                    self.host_names.authority(node.http).await
                 } else {
-                    address.to_string()
+                    node.http.to_string()
                 };
                 self.redirect(&admitted, &authority, &[])
             }
@@ -179,13 +183,13 @@ impl Namenode {
         }
     }
 
-    /// Returns the HTTP address of the DataNode to redirect the client to. Prefers a node that
-    /// holds the requested bytes or, for an append, the end of the file.
+    /// Returns the DataNode to redirect the client to. Prefers a node that holds the requested
+    /// bytes or, for an append, the end of the file.
     async fn datanode_for(
         &self,
         dfs: &Dfs,
         admitted: &Admitted,
-    ) -> Result<SocketAddr, RemoteException> {
+    ) -> Result<Datanode, RemoteException> {
         let excluded = Excluded::parse(admitted.parameters.text("excludedatanodes"));
         check_new_path(&admitted.path).map_err(ClientError::Fault)?;
         let nodes = self.datanodes.all().await?;
@@ -193,11 +197,11 @@ impl Namenode {
             let located = locations(dfs, admitted, Some((offset, 1))).await?;
             let replicas = located.blocks.first().map(|block| &*block.locations);
             if let Some(node) = nearest_holder(&nodes, replicas.unwrap_or_default(), &excluded) {
-                return Ok(node.http);
+                return Ok(node.clone());
             }
         }
         let node = self.datanodes.any(&nodes, admitted.peer, &excluded)?;
-        Ok(node.http)
+        Ok(node.clone())
     }
 
     /// Redirects the client to the server at `address`, or returns the URL in the body if the

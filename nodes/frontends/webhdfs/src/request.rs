@@ -58,8 +58,11 @@ impl Nameservice {
         } else {
             tracing::info!("WebHDFS is enabled: {}", options.access);
         }
+        let mut client = options.client;
+        // The names may resolve only outside the cluster.
+        client.use_datanode_hostname = false;
         Ok(Self {
-            client: connect(options.client, &options.identity)?.into(),
+            client: connect(client, &options.identity)?.into(),
             access: options.access,
             hosts: options.hosts,
             refusal_limit: LogLimit::default(),
