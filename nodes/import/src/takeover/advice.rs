@@ -52,12 +52,18 @@ impl Node {
         }
     }
 
-    /// Fails if `hdfs`, a translation of this host's site files, has a directory that this node lacks.
+    /// Fails if `hdfs`, a translation of this host's site files, has a directory that this node
+    /// lacks, or gives the DataNode another name.
     pub fn check_covers(&self, hdfs: &Config) -> Result<()> {
         let resolve = |path: &Path| path.canonicalize().unwrap_or_else(|_| path.into());
         let listed: Vec<PathBuf> = self.hdfs_roots()?.iter().map(|it| resolve(it)).collect();
         let owner = |root: &Path| Some(DataDir::open(root).ok()?.datanode_uuid);
         let own = listed.iter().find_map(|it| owner(it));
+        let (expected, found) = (&hdfs.datanode.hostname, &self.config.datanode.hostname);
+        if own.is_some() && !expected.is_empty() && !found.is_empty() && expected != found {
+            let (expected, found) = (expected.clone(), found.clone());
+            return Err(TakeoverError::OtherHostName { expected, found });
+        }
         let mut complete = self.clone();
         complete.config.import = hdfs.import.clone();
         for root in complete.hdfs_roots()? {

@@ -12,6 +12,16 @@ pub(super) type Result<T, E = TakeoverError> = std::result::Result<T, E>;
 #[derive(Debug, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum TakeoverError {
+    /// The configuration was copied from a host that has its own `dfs.datanode.hostname`.
+    #[error(
+        "datanode.hostname is {found}, but this host's dfs.datanode.hostname is {expected}: set both to this host's name"
+    )]
+    OtherHostName {
+        /// The name in the site files.
+        expected: String,
+        /// The name in Hadal's configuration.
+        found: String,
+    },
     #[error(transparent)]
     Hdfs(Box<store_hdfs::Error>),
     #[error(transparent)]
