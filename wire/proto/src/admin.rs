@@ -7,15 +7,16 @@ use crate::datanode::{HttpAddress, Impairment, StorageReport};
 use crate::erasure::GroupStats;
 use crate::protocol::{Protocol, ProtocolId};
 use crate::upgrade::{OpenUpgrade, UpgradeAction, UpgradeStatus};
-use crate::{wire_enum, wire_struct};
+use crate::{Fault, FaultClass, wire_enum, wire_struct};
 use alloc::boxed::Box;
+use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
 use core::net::SocketAddr;
 use hadal_types::{
     Block, BlockId, BlockPoolId, DatanodeUuid, Epoch, FormatVersion, HaState, NamespaceInfo,
-    ReplicaState, StorageUuid, TxId,
+    Principal, ReplicaState, Role, StorageUuid, TxId,
 };
 
 /// The protocol between operators and nodes.
@@ -123,6 +124,37 @@ wire_enum! {
 }
 
 impl Request {
+    /// Checks whether `caller` may send this request. Any node may check the cluster's health, so
+    /// that a host does not need the superuser's key to restart safely.
+    ///
+    /// # Errors
+    /// Returns a `Forbidden` fault.
+    pub fn authorize(&self, caller: &Principal) -> Result<(), Fault> {
+        let is_allowed = match caller.role {
+            // A NameNode serves requests from Hadoop's admin tools by calling itself.
+            Role::Admin | Role::Namenode => true,
+            Role::Datanode | Role::Journalnode => matches!(
+                self,
+                Self::GetStatus
+                    | Self::Diagnose
+                    | Self::NamenodeStats
+                    | Self::JournalStats
+                    | Self::DatanodeReport
+                    | Self::SafeMode {
+                        action: SafeModeAction::Get
+                    }
+            ),
+            Role::Client => false,
+        };
+        is_allowed.then_some(()).ok_or_else(|| {
+            let message = format!(
+                "{caller} may not send {}; use the superuser's certificate",
+                self.name()
+            );
+            Fault::new(FaultClass::Forbidden, message)
+        })
+    }
+
     /// Returns how the NameNode's audit log records this request.
     #[must_use]
     pub fn audit(&self) -> Audit {

@@ -60,9 +60,8 @@ impl ProtocolId {
                 caller,
                 Role::Client | Role::Admin | Role::Datanode | Role::Namenode
             ),
-            // NameNodes are allowed because a NameNode serves requests from Hadoop's admin tools by
-            // calling itself.
-            Self::Admin => matches!(caller, Role::Admin | Role::Namenode),
+            // See `admin::Request::authorize`.
+            Self::Admin => caller != Role::Client,
             Self::Election => caller != Role::Journalnode,
             Self::Ha => matches!(caller, Role::Namenode | Role::Admin),
             Self::Image => matches!(caller, Role::Namenode | Role::Admin),

@@ -5,10 +5,15 @@ use hadal_env::Env;
 use hadal_proto::admin::{Diagnosis, JournalStats, NodeStatus, Request, Response, SegmentStatus};
 use hadal_proto::qjournal::Standing;
 use hadal_proto::{Fault, FaultClass};
-use hadal_types::HaState;
+use hadal_types::{HaState, Principal};
 use std::rc::Rc;
 
-pub(crate) fn answer<E: Env>(node: &Rc<Node<E>>, request: &Request) -> Result<Response, Fault> {
+pub(crate) fn answer<E: Env>(
+    node: &Rc<Node<E>>,
+    caller: &Principal,
+    request: &Request,
+) -> Result<Response, Fault> {
+    request.authorize(caller)?;
     let acceptor = node.acceptor.borrow();
     match request {
         Request::GetStatus => Ok(Response::Status {

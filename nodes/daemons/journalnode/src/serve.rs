@@ -56,7 +56,7 @@ async fn serve_connection<E: Env>(node: Rc<Node<E>>, conn: NetConn<E>) {
                 env.spawn("journalnode answers", writer);
                 env.spawn("journalnode admin calls", async move {
                     while let Some((request, responder)) = requests.next().await {
-                        responder.answer(admin::answer(&node, &request));
+                        responder.answer(admin::answer(&node, &peer, &request));
                     }
                 });
             }

@@ -4,7 +4,7 @@
 use super::*;
 use bytes::Bytes;
 use hadal_env::{Conn, Expect, Net, NetErrorKind, RecvStream, Runtime, SendStream};
-use hadal_proto::admin::{Request, Response};
+use hadal_proto::admin::{AdminProtocol, Request, Response, SafeModeAction};
 use hadal_proto::client::{self, ClientCall, ClientProtocol, ProxiedUser};
 use hadal_proto::datanode::{self, DatanodeProtocol, IncrementalReport};
 use hadal_proto::election::{self, ElectionProtocol, LeaseRequest};
@@ -20,6 +20,12 @@ const CALLS: &[StreamKind] = &[StreamKind::Call];
 
 /// Every role except JournalNodes, which only call each other.
 const CALLERS: &[Role] = &[Role::Namenode, Role::Datanode, Role::Client, Role::Admin];
+const NON_CLIENTS: &[Role] = &[
+    Role::Namenode,
+    Role::Journalnode,
+    Role::Datanode,
+    Role::Admin,
+];
 const OPERATORS: &[Role] = &[Role::Namenode, Role::Admin];
 
 /// The permitted combinations of node, protocol, stream kinds and caller roles. Everything else is
@@ -32,7 +38,7 @@ const ALLOWED: [(Role, ProtocolId, &[StreamKind], &[Role]); 10] = [
         CALLS,
         &[Role::Datanode],
     ),
-    (Role::Namenode, ProtocolId::Admin, CALLS, OPERATORS),
+    (Role::Namenode, ProtocolId::Admin, CALLS, NON_CLIENTS),
     (Role::Namenode, ProtocolId::Ha, CALLS, OPERATORS),
     // Operators may download images. They may also open an upload stream, but it is rejected once
     // its header arrives.
@@ -43,10 +49,10 @@ const ALLOWED: [(Role, ProtocolId, &[StreamKind], &[Role]); 10] = [
         &[StreamKind::Call, StreamKind::Append],
         &[Role::Namenode, Role::Journalnode],
     ),
-    (Role::Journalnode, ProtocolId::Admin, CALLS, OPERATORS),
+    (Role::Journalnode, ProtocolId::Admin, CALLS, NON_CLIENTS),
     (Role::Journalnode, ProtocolId::Election, CALLS, CALLERS),
     (Role::Datanode, ProtocolId::Transfer, &KINDS, CALLERS),
-    (Role::Datanode, ProtocolId::Admin, CALLS, OPERATORS),
+    (Role::Datanode, ProtocolId::Admin, CALLS, NON_CLIENTS),
 ];
 
 /// Returns whether a node denies access to a stream with this prelude. The stream's body is
@@ -190,7 +196,22 @@ const HIGHER_EPOCH: Epoch = Epoch(1_000);
 
 /// Calls that exceed the caller's privileges. Each entry holds a description, the target node, and
 /// the roles that may use the protocol but must be denied this call.
-const FORBIDDEN_CALLS: [(&str, Role, &[Role], Call); 9] = [
+const FORBIDDEN_CALLS: [(&str, Role, &[Role], Call); 11] = [
+    (
+        "enter safe mode",
+        Role::Namenode,
+        &[Role::Datanode, Role::Journalnode],
+        |conn, _| {
+            let action = SafeModeAction::Enter;
+            call::<AdminProtocol>(conn, Request::SafeMode { action })
+        },
+    ),
+    (
+        "evict writers",
+        Role::Datanode,
+        &[Role::Datanode, Role::Journalnode],
+        |conn, _| call::<AdminProtocol>(conn, Request::EvictWriters),
+    ),
     (
         "impersonate the superuser",
         Role::Namenode,

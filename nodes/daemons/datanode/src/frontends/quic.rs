@@ -95,7 +95,7 @@ fn serve_stream<E: Env>(
         (Incoming::Call(ProtocolId::Admin, stream), Some(service)) => {
             let (requests, writer) = stream.split();
             env.spawn("datanode answers", writer);
-            env.spawn("datanode admin", admin::serve(service, requests));
+            env.spawn("datanode admin", admin::serve(service, caller, requests));
         }
         (other, _) => other.refuse(FaultClass::Unsupported),
     }

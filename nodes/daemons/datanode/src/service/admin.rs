@@ -7,7 +7,7 @@ use hadal_proto::admin::{self, AdminProtocol, NodeStatus, ReplicaStatus};
 use hadal_proto::import::ORIGINALS_PAGE;
 use hadal_proto::{Fault, FaultClass};
 use hadal_quic::CallRequests;
-use hadal_types::{Block, BlockId, BlockPoolId, HaState, mix};
+use hadal_types::{Block, BlockId, BlockPoolId, HaState, Principal, mix};
 use std::rc::Rc;
 
 /// The maximum number of replicas in one page of `debug dn-replicas`.
@@ -15,10 +15,14 @@ const REPLICAS_PAGE: usize = 10_000;
 
 pub(crate) async fn serve<E: Env, C: Conn>(
     service: Rc<BlockPoolService<E>>,
+    caller: Principal,
     mut requests: CallRequests<AdminProtocol, C>,
 ) {
     while let Some((request, responder)) = requests.next().await {
-        responder.answer(answer(&service, request).await);
+        responder.answer(match request.authorize(&caller) {
+            Ok(()) => answer(&service, request).await,
+            Err(fault) => Err(fault),
+        });
     }
 }
 

@@ -371,6 +371,10 @@ fn serve<E: Env>(node: &Rc<Node<E>>, shard: u16, stream: PeerStream<NetConn<E>>)
     match stream {
         Stream::Admin(mut requests) => env.spawn("namenode admin calls", async move {
             while let Some((request, responder)) = requests.next().await {
+                if let Err(fault) = request.authorize(&peer) {
+                    responder.answer(Err(fault));
+                    continue;
+                }
                 node.log_operator(&peer, audit_origin, &request);
                 admin_call(&node, shard, request, responder);
             }
