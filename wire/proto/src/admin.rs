@@ -114,7 +114,7 @@ wire_enum! {
         24 => RollingUpgrade { action: UpgradeAction },
         /// DataNode: send a full block report now, but only to the NameNode at this address.
         25 => TriggerBlockReportTo { namenode: SocketAddr },
-        /// NameNode or JournalNode: list the problems that prevent the node from working properly.
+        /// Any node: report its problems, and whether it is ready.
         26 => Diagnose,
         /// Active NameNode: attach a note to the namespace, which `NamenodeStats` then shows. This
         /// call exists only in the next format version, for use in upgrade tests.
@@ -274,8 +274,8 @@ wire_struct! {
     pub struct Diagnosis {
         /// The checks that failed, most serious first. Empty if the node is healthy.
         pub problems: Vec<Problem>,
-        /// The reason this NameNode is not ready to take over the active role in a handover. Empty
-        /// if the node is ready, is already active, or is not a NameNode.
+        /// Why a rolling restart must still wait for this node, or empty if it is ready. A standby
+        /// is ready if it could take over. JournalNodes of Hadal 0.3.0 leave this empty.
         pub not_ready: String,
     }
 }
@@ -794,6 +794,8 @@ wire_struct! {
         pub learner: bool,
         /// The segments stored on the node.
         pub segments: Vec<SegmentStatus>,
+        /// Whether the writer of the promised epoch is connected.
+        @since(7, false) pub has_writer: bool,
     }
 }
 

@@ -16,6 +16,9 @@ use std::time::Duration;
 
 /// A node that does not respond within this time is shown as `up`, with no further state.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(1500);
+/// How long to wait for the remaining nodes to become ready once the cluster is usable.
+const READINESS_TIMEOUT: Duration = Duration::from_secs(2);
+const READINESS_POLL: Duration = Duration::from_millis(20);
 
 #[derive(Serialize)]
 struct Status {
@@ -143,6 +146,18 @@ pub(super) async fn readiness(
     for namenodes in layout.nameservices() {
         is_ready(dfs, layout, &namenodes, stalled_on).await?;
     }
+    // The cluster is usable now, but a script may go straight on to a failover or `hadal status`.
+    // This wait is short, because a node can be unready for good.
+    let nodes = layout.nodes();
+    let all = join_all(nodes.iter().map(async |node| {
+        while let Some(Response::Diagnosis { diagnosis }) =
+            query(dfs, layout, node, &Request::Diagnose).await
+            && !diagnosis.not_ready.is_empty()
+        {
+            tokio::time::sleep(READINESS_POLL).await;
+        }
+    }));
+    drop(tokio::time::timeout(READINESS_TIMEOUT, all).await);
     Ok(())
 }
 

@@ -10,6 +10,7 @@ pub use output::ActorOutput;
 
 use crate::error_reports::ErrorReports;
 use crate::pending_reports::PendingReports;
+use crate::readiness::Contact;
 use crate::schedule::ReportSchedule;
 use alloc::collections::BTreeSet;
 use alloc::string::{String, ToString};
@@ -65,6 +66,10 @@ pub struct Actor {
     heartbeat_in_flight: bool,
     /// Whether the address or the storages have changed since the last registration was sent.
     is_registration_stale: bool,
+    /// Whether the last attempt to reach the NameNode failed.
+    is_unreachable: bool,
+    /// How far the first reports after a registration have come. Periodic reports do not affect it.
+    progress: Contact,
     /// The end of the current pause. Until then, only handshake messages are sent.
     pause_until: Tick,
     /// The earliest time to send the next error report after a failure.
@@ -97,6 +102,8 @@ impl Actor {
             report_id: 0,
             heartbeat_in_flight: false,
             is_registration_stale: false,
+            is_unreachable: false,
+            progress: Contact::Joining,
             pause_until: Tick(0),
             error_reports_after: Tick(0),
             deletes_due: Tick::NEVER,
@@ -132,6 +139,23 @@ impl Actor {
         self.is_registered() && self.due_reports.is_empty()
     }
 
+    /// Returns what the NameNode knows about this DataNode.
+    #[must_use]
+    pub fn contact(&self, now: Tick) -> Contact {
+        match self.refusal() {
+            // A refusal can close the connection, so it counts until the next attempt.
+            Some((reason, retry_at)) if now < retry_at => Contact::Refused(reason.into()),
+            _ if self.is_unreachable => Contact::Unreachable,
+            _ => self.progress.clone(),
+        }
+    }
+
+    fn note_progress(&mut self) {
+        if self.has_reported() && !self.is_registration_stale {
+            self.progress = Contact::Reported;
+        }
+    }
+
     /// Returns the reason this NameNode rejected the DataNode and the time of the next retry, or
     /// `None` if the DataNode is not currently rejected.
     #[must_use]
@@ -149,6 +173,7 @@ impl Actor {
         // Add jitter, because a misconfigured NameNode rejects all DataNodes at the same time.
         let wait = self.config.refused_retry_ms
             + self.random.next_u64() % self.config.refused_retry_ms.max(1);
+        self.progress = Contact::Joining;
         self.phase = Phase::Refused {
             at: now.after_ms(wait),
             reason: reason.into(),
@@ -192,11 +217,13 @@ impl Actor {
         self.heartbeat_in_flight = false;
         self.pending.handle_failed();
         self.error_reports.handle_disconnected();
+        self.is_unreachable = true;
         self.abandon_report();
     }
 
     /// Moves on to registration after the NameNode's version and identity have been accepted.
     pub fn handle_version(&mut self, now: Tick) {
+        self.is_unreachable = false;
         self.phase = Phase::Register {
             at: now,
             in_flight: false,
@@ -207,6 +234,20 @@ impl Actor {
     /// a problem seen in HDFS, where one failed handshake made a DataNode ignore the NameNode until
     /// the DataNode was restarted.
     pub fn handle_version_failed(&mut self, now: Tick) {
+        self.defer_handshake(now);
+        self.is_unreachable = true;
+    }
+
+    /// Repeats a deferred or failed handshake now.
+    pub fn resume_handshake(&mut self, now: Tick) {
+        if let Phase::Handshake { at, .. } = &mut self.phase {
+            *at = now;
+        }
+    }
+
+    /// Schedules another handshake, because the NameNode responded before the volumes were open.
+    pub fn defer_handshake(&mut self, now: Tick) {
+        self.is_unreachable = false;
         // Add jitter so that the cluster's DataNodes do not all retry at the same time.
         let wait = self.config.handshake_retry_ms * 3 / 4
             + self.random.next_u64() % (self.config.handshake_retry_ms / 2).max(1);
@@ -219,6 +260,7 @@ impl Actor {
     /// Handles a successful registration. Pending changes are dropped because every storage is
     /// about to be reported.
     pub fn handle_registered(&mut self, now: Tick) {
+        self.is_unreachable = false;
         self.phase = Phase::Serving;
         self.pending.clear();
         self.deletes_due = Tick::NEVER;
@@ -232,6 +274,7 @@ impl Actor {
 
     /// Schedules a retry after a failed registration.
     pub fn handle_register_failed(&mut self, now: Tick) {
+        self.is_unreachable = false;
         self.phase = Phase::Register {
             at: now.after_ms(self.config.register_retry_ms),
             in_flight: false,
@@ -244,6 +287,9 @@ impl Actor {
         if Planted::IgnoreRegister.is_on() {
             return;
         }
+        if self.progress == Contact::Reported {
+            self.progress = Contact::Rejoining;
+        }
         self.phase = Phase::Handshake {
             at: now,
             in_flight: false,
@@ -255,6 +301,7 @@ impl Actor {
     /// Handles a change of this DataNode's address. The DataNode re-registers so that the NameNode
     /// learns the new address.
     pub fn handle_moved(&mut self) {
+        self.progress = Contact::Joining;
         self.is_registration_stale = true;
     }
 
@@ -269,6 +316,9 @@ impl Actor {
     /// Handles a heartbeat response. If the NameNode granted a report slot, `slot` is the storage
     /// that may use it.
     pub fn handle_heartbeat(&mut self, slot: Option<StorageUuid>) {
+        self.is_unreachable = false;
+        // The last storage that had to report may have failed.
+        self.note_progress();
         self.heartbeat_in_flight = false;
         if let Some(storage) = slot.filter(|storage| self.due_reports.contains(storage)) {
             self.granted = Some(storage);
@@ -302,6 +352,7 @@ impl Actor {
         self.report_in_flight = false;
         self.needs_full_report.remove(&storage);
         self.due_reports.remove(&storage);
+        self.note_progress();
         if self.due_reports.is_empty() {
             let random = self.random.next_u64();
             self.schedule.handle_report_sent(now, random);

@@ -19,6 +19,7 @@ pub mod isolation;
 pub mod offer_service;
 pub mod opened;
 pub mod pending_reports;
+pub mod readiness;
 pub mod receiver;
 pub mod recent_mean;
 pub mod recovery;

@@ -86,6 +86,12 @@ impl Grantor {
         }
     }
 
+    /// Returns whether the node started too recently to grant a lease.
+    #[must_use]
+    pub fn is_quiet(&self, now: Tick) -> bool {
+        now < self.quiet_until
+    }
+
     /// Handles a request from `from`. `now` comes from the JournalNode's own monotonic clock.
     /// Nothing needs to be persisted before the response is sent.
     ///

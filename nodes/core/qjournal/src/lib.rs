@@ -20,6 +20,7 @@ extern crate alloc;
 pub mod acceptor;
 pub mod purged;
 pub mod reader;
+pub mod readiness;
 pub mod recovery;
 pub mod tail;
 pub mod writer;

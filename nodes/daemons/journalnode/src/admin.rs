@@ -1,19 +1,24 @@
 //! Handles the admin requests that operators and tests send to a JournalNode.
 
 use crate::node::Node;
+use crate::readiness;
 use hadal_env::Env;
-use hadal_proto::admin::{Diagnosis, JournalStats, NodeStatus, Request, Response, SegmentStatus};
+use hadal_proto::admin::{JournalStats, NodeStatus, Request, Response, SegmentStatus};
 use hadal_proto::qjournal::Standing;
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{HaState, Principal};
 use std::rc::Rc;
 
-pub(crate) fn answer<E: Env>(
+pub(crate) async fn answer<E: Env>(
     node: &Rc<Node<E>>,
     caller: &Principal,
     request: &Request,
 ) -> Result<Response, Fault> {
     request.authorize(caller)?;
+    if *request == Request::Diagnose {
+        let diagnosis = readiness::diagnose(node).await;
+        return Ok(Response::Diagnosis { diagnosis });
+    }
     let acceptor = node.acceptor.borrow();
     match request {
         Request::GetStatus => Ok(Response::Status {
@@ -34,6 +39,7 @@ pub(crate) fn answer<E: Env>(
                     writer: state.writer,
                     committed: state.committed.txid,
                     learner: state.standing == Standing::Learner,
+                    has_writer: readiness::catch_up_goal(node).is_some(),
                     segments: acceptor
                         .segments()
                         .map(|segment| SegmentStatus {
@@ -45,12 +51,6 @@ pub(crate) fn answer<E: Env>(
                 },
             })
         }
-        Request::Diagnose => Ok(Response::Diagnosis {
-            diagnosis: Diagnosis {
-                problems: node.stuck_disk().into_iter().collect(),
-                ..Diagnosis::default()
-            },
-        }),
         other => Err(Fault::new(
             FaultClass::Unsupported,
             format!("JournalNodes do not support {}", other.name()),

@@ -23,6 +23,7 @@ mod load;
 mod node;
 mod peers;
 mod read;
+mod readiness;
 mod records;
 mod serve;
 mod store;

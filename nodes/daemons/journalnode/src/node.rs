@@ -11,14 +11,14 @@ use hadal_env::{Env, Net, Runtime, next_turn};
 use hadal_failover::{Grantor, GrantorConfig};
 use hadal_proto::admin::Problem;
 use hadal_proto::frame::Ack;
-use hadal_proto::qjournal::{QjournalProtocol, Response};
+use hadal_proto::qjournal::{BatchHead, QjournalProtocol, Response};
 use hadal_proto::{Fault, FaultClass};
 use hadal_qjournal::acceptor::{
     Acceptor, AcceptorConfig, FetchId, Output, StoreOp, StreamKey, Ticket, WriteId,
 };
 use hadal_quic::Responder;
 use hadal_types::Tick;
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
@@ -43,6 +43,8 @@ const DISK_CHECK_MS: u64 = 1_000;
 pub(crate) struct AckQueue {
     pub(crate) acks: RefCell<VecDeque<Ack>>,
     pub(crate) wake: Notify,
+    /// The header of the first batch or commit mark on the stream.
+    pub(crate) first_head: OnceCell<BatchHead>,
     /// The tracing spans of batches, each with its frame's sequence number. A span ends when its
     /// frame is acknowledged.
     pub(crate) spans: RefCell<VecDeque<(u64, tracing::Span)>>,

@@ -17,7 +17,7 @@ const RESPONSE_TIMEOUT_MS: u64 = 5_000;
 /// Another JournalNode.
 pub(crate) struct Peer {
     pub(crate) name: String,
-    address: Address,
+    pub(crate) address: Address,
     client: RefCell<Option<CallClient<QjournalProtocol>>>,
     /// The next request for exchanging incarnation counts. A newer request replaces one that has
     /// not been sent yet.

@@ -56,7 +56,7 @@ async fn serve_connection<E: Env>(node: Rc<Node<E>>, conn: NetConn<E>) {
                 env.spawn("journalnode answers", writer);
                 env.spawn("journalnode admin calls", async move {
                     while let Some((request, responder)) = requests.next().await {
-                        responder.answer(admin::answer(&node, &peer, &request));
+                        responder.answer(admin::answer(&node, &peer, &request).await);
                     }
                 });
             }
@@ -132,6 +132,7 @@ async fn read_frames<E: Env>(
             Ok(head) => head,
             Err(error) => return error.to_string(),
         };
+        queue.first_head.get_or_init(|| head);
         if head.count > 0 {
             let (first, last) = (head.first.0, head.last().0);
             tracing::debug!(epoch = head.epoch.0, "edits {first} to {last} arrived");

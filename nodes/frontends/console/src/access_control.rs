@@ -11,7 +11,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use hadal_env::{Address, LookupPool, uptime};
 use hadal_hadoop::access::{Access, Origin, may_connect};
-use hadal_http::{Authenticated, Hosts, Peer};
+use hadal_http::{Authenticated, Hosts, Peer, Probe};
 use hadal_quic::host;
 use hadal_types::LogLimit;
 use std::sync::Arc;
@@ -124,6 +124,9 @@ pub(crate) async fn guard(
         (StatusCode::FORBIDDEN, format!("{reason}\n")).into_response()
     };
     if !may_connect(&access_control.access.networks, client.address) {
+        if let Some(probe) = Probe::at(request.uri().path()) {
+            return probe.without_details(next.run(request).await.status());
+        }
         return reject(format!("clients from {} are not allowed", client.address));
     }
     let checked = access_control

@@ -45,7 +45,8 @@ pub fn datanode(
         .route("/api/datanode", get(overview))
         .route("/metrics", get(metrics))
         .route("/jmx", get(beans).layer(counters))
-        .route("/healthz", get(is_healthy));
+        .route("/healthz", get(is_healthy))
+        .route("/readyz", get(is_ready));
     Ok(build_router(routes, options, node))
 }
 
@@ -128,6 +129,10 @@ async fn beans(
         &activity(),
         kerberos.is_some(),
     ))
+}
+
+async fn is_ready(State(node): State<Arc<Node>>) -> Response {
+    node.readiness().await
 }
 
 /// Reports the DataNode's health. A DataNode that has not registered with a NameNode yet counts as

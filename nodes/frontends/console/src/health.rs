@@ -4,6 +4,7 @@ use crate::snapshot::{LocalState, Unavailable};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use hadal_client_core::ClientError;
+use hadal_proto::admin::Diagnosis;
 use hadal_types::HaState;
 
 /// Returns 200 on the active NameNode and 405 on the others, as HDFS does. Load balancers use this
@@ -34,9 +35,15 @@ pub(crate) fn namenode_health(local: &Result<LocalState, Unavailable>) -> Respon
 /// wait for this check to pass before stopping the next NameNode.
 pub(crate) fn namenode_readiness(local: &Result<LocalState, Unavailable>) -> Response {
     match local {
-        Ok(local) if local.diagnosis.not_ready.is_empty() => "ready\n".into_response(),
-        Ok(local) => unhealthy(&local.diagnosis.not_ready),
+        Ok(local) => readiness(&local.diagnosis),
         Err(unavailable) => unhealthy(unavailable.reason()),
+    }
+}
+
+pub(crate) fn readiness(diagnosis: &Diagnosis) -> Response {
+    match diagnosis.not_ready.as_str() {
+        "" => "ready\n".into_response(),
+        reason => unhealthy(reason),
     }
 }
 

@@ -61,7 +61,8 @@ pub fn journalnode(
         .route("/api/journalnode", get(overview))
         .route("/metrics", get(serve_metrics))
         .route("/jmx", get(beans))
-        .route("/healthz", get(is_healthy));
+        .route("/healthz", get(is_healthy))
+        .route("/readyz", get(is_ready));
     Ok(build_router(routes, options, console))
 }
 
@@ -107,6 +108,10 @@ async fn beans(
     let state = console.fetch_state().await.ok();
     let (local, nameservice) = (&console.node.member, &console.nameservice);
     params.reply(jmx::journalnode::beans(local, nameservice, state.as_ref()))
+}
+
+async fn is_ready(State(console): State<Arc<Console>>) -> Response {
+    console.node.readiness().await
 }
 
 /// Reports the JournalNode's health. A JournalNode that cannot vote in the quorum yet counts as

@@ -12,7 +12,7 @@
 //! | `/conf`, `/logLevel`, `/topology` | as in HDFS |
 //! | `/isActive` | 200 on the active NameNode, 405 on the others |
 //! | `/healthz` | 200 if the node is healthy, 503 if it is not |
-//! | `/readyz` | 200 if the NameNode is active or could take over, 503 if it could not |
+//! | `/readyz` | 200 if a rolling restart can move on to the next node, 503 if it must wait |
 //! | `/api/…` | the data for the web UI, which may change in any version |
 #![forbid(unsafe_code)]
 

@@ -3,19 +3,25 @@
 use crate::access_control::{AccessControl, guard};
 use crate::options::{Member, Options};
 use crate::session::{self, for_superusers};
-use crate::{assets, log, servlets};
+use crate::{assets, health, log, servlets};
+use axum::response::Response;
 use axum::routing::get;
 use axum::{Router, middleware};
 use hadal_client_core::{ClientError, ClientOptions, Dfs, Identity, connect};
+use hadal_env::Expect;
+use hadal_proto::admin;
 use std::sync::Arc;
 
 /// The timeout for querying the node's state.
 const QUERY_TIMEOUT_MS: u64 = 1_000;
+/// The timeout for readiness checks. It is longer, because a node that is busy is still ready.
+const READINESS_TIMEOUT_MS: u64 = 5_000;
 
 /// The node that a console reports on.
 pub(crate) struct Node {
     /// The client used to call the node.
     pub(crate) dfs: Dfs,
+    readiness_dfs: Dfs,
     pub(crate) identity: Identity,
     pub(crate) member: Member,
     /// The NameNodes whose web UIs this console links to.
@@ -29,13 +35,27 @@ impl Node {
         namenodes: Vec<Member>,
     ) -> Result<Self, ClientError> {
         let mut client: ClientOptions = options.client.clone();
+        client.failover.window_ms = READINESS_TIMEOUT_MS;
+        let readiness_dfs = connect(client.clone(), &options.identity)?;
         client.failover.window_ms = QUERY_TIMEOUT_MS;
         Ok(Self {
             dfs: connect(client, &options.identity)?,
+            readiness_dfs,
             identity: options.identity.clone(),
             member,
             namenodes,
         })
+    }
+
+    /// Responds to `/readyz`.
+    pub(crate) async fn readiness(&self) -> Response {
+        let expect = Expect::node(self.identity.principal().role, self.member.name.clone());
+        let (address, request) = (&self.member.address, &admin::Request::Diagnose);
+        match self.readiness_dfs.admin(address, &expect, request).await {
+            Ok(admin::Response::Diagnosis { diagnosis }) => health::readiness(&diagnosis),
+            Ok(other) => health::unhealthy(&format!("unexpected response: {}", other.name())),
+            Err(error) => health::unhealthy(&error.to_string()),
+        }
     }
 }
 

@@ -176,10 +176,9 @@ impl Authenticator {
         }))
     }
 
-    /// Returns whether `path` is served without a login.
+    /// Returns whether `path` is served in full without a login.
     pub(crate) fn is_open(&self, path: &str) -> bool {
-        path == "/healthz"
-            || (path == "/metrics" && self.options.open_metrics)
+        (path == "/metrics" && self.options.open_metrics)
             || (matches!(path, "/jmx" | "/isActive") && self.options.open_probes)
     }
 

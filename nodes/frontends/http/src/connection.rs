@@ -4,12 +4,13 @@ use crate::access::Peer;
 use crate::authentication::{Authenticator, KerberosEnabled, Refusal};
 use crate::data_threads::{Placement, Socket};
 use crate::interim::{Interim, InterimStream};
+use crate::probes::Probe;
 use crate::tls::Https;
 use crate::upload::{Upload, finish};
 use axum::Router;
 use axum::body::{Body, HttpBody};
 use axum::extract::Request;
-use axum::http::header::CACHE_CONTROL;
+use axum::http::header::{AUTHORIZATION, CACHE_CONTROL};
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use hadal_auth::PendingConnection;
@@ -149,8 +150,8 @@ impl Connection {
         let outcome = authenticator
             .authenticate(&parts, self.origin, &mut headers)
             .await;
-        let mut response = match outcome {
-            Ok(authenticated) => {
+        let mut response = match (outcome, Probe::at(parts.uri.path())) {
+            (Ok(authenticated), _) => {
                 self.accepted.notify_one();
                 *self.unanswered() = None;
                 // Java logs in with an OPTIONS request, and then uses the cookie.
@@ -161,16 +162,18 @@ impl Connection {
                     self.route(Request::from_parts(parts, body)).await
                 }
             }
-            Err(Refusal::Anonymous(_)) if authenticator.is_open(parts.uri.path()) => {
-                let is_health_check = parts.uri.path() == "/healthz";
-                let response = self.route(Request::from_parts(parts, Body::empty())).await;
-                if is_health_check {
-                    without_details(response.status())
-                } else {
-                    response
+            (Err(refusal), Some(probe)) => {
+                // Log failed logins here too, or a probe would be a way to try credentials unseen.
+                if parts.headers.contains_key(AUTHORIZATION) {
+                    self.record(&refusal);
                 }
+                let response = self.route(Request::from_parts(parts, Body::empty())).await;
+                probe.without_details(response.status())
             }
-            Err(refusal) => {
+            (Err(Refusal::Anonymous(_)), None) if authenticator.is_open(parts.uri.path()) => {
+                self.route(Request::from_parts(parts, Body::empty())).await
+            }
+            (Err(refusal), None) => {
                 self.record(&refusal);
                 // Draining a refused upload costs as much as receiving it.
                 if !body.is_end_stream() {
@@ -223,16 +226,6 @@ impl Drop for Connection {
             self.log_refusal(cause);
         }
     }
-}
-
-/// Answers an anonymous health check. The full answer can name hosts and directories.
-fn without_details(status: StatusCode) -> Response {
-    let text = match status {
-        StatusCode::OK => "ok\n",
-        StatusCode::SERVICE_UNAVAILABLE => "unhealthy; log in to see the reason\n",
-        _ => "",
-    };
-    (status, text).into_response()
 }
 
 #[cfg(test)]

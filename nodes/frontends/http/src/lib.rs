@@ -17,6 +17,7 @@
 //! * `access`: user names without Kerberos
 //! * `hosts`: the defense against other websites
 //! * `interim`: keepalives during slow requests
+//! * `probes`: the endpoints that need no login
 //! * `tls`: certificates
 //! * `reverse_dns`: host names for HTTPS URLs
 //! * `upload`: request bodies
@@ -34,6 +35,7 @@ mod grant;
 mod hosts;
 mod interim;
 pub mod parameters;
+mod probes;
 mod reverse_dns;
 mod server;
 mod tls;
@@ -46,6 +48,7 @@ pub use authentication::{
 };
 pub use grant::GRANT;
 pub use hosts::Hosts;
+pub use probes::Probe;
 pub use reverse_dns::ReverseDns;
 pub use server::{ConnectionLimits, Server};
 pub use tls::Https;

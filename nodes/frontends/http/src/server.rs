@@ -60,7 +60,7 @@ pub struct Server {
 }
 
 impl Server {
-    /// Listens on `address`. With `kerberos`, all routes but `/healthz` require a login by default.
+    /// Listens on `address`. With `kerberos`, all routes but the probes require a login by default.
     ///
     /// # Errors
     /// Fails if the address is in use or does not belong to this host.

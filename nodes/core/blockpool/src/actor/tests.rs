@@ -479,3 +479,32 @@ fn triggered_report_covers_only_storages_in_use() {
     let wants_report = expect_heartbeat(&mut actor, now);
     assert_eq!(wants_report, [StorageUuid(2)]);
 }
+
+#[test]
+fn readiness_needs_the_first_reports_but_not_later_ones() {
+    let (mut actor, now) = (registered(), Tick(0));
+    let is_ready = |actor: &Actor, other| {
+        let namenodes = [("nn1".into(), actor.contact(now)), ("nn2".into(), other)];
+        crate::readiness::obstacle(&namenodes).is_none()
+    };
+    for storage in [1, 2] {
+        assert!(!is_ready(&actor, Contact::Reported));
+        actor.handle_report_done(now, StorageUuid(storage));
+    }
+    actor.report_now(now);
+    assert!(is_ready(&actor, Contact::Unreachable));
+
+    let other_suffices_after = |event: fn(&mut Actor, Tick)| {
+        let mut actor = actor.clone();
+        event(&mut actor, now);
+        assert!(!is_ready(&actor, Contact::Unreachable));
+        is_ready(&actor, Contact::Reported)
+    };
+    assert!(other_suffices_after(Actor::handle_disconnected));
+    assert!(other_suffices_after(Actor::handle_register_command));
+    assert!(!other_suffices_after(|actor, _| actor.handle_moved()));
+    assert!(!other_suffices_after(|actor, now| {
+        actor.handle_refused(now, "a clone");
+        actor.handle_disconnected(now);
+    }));
+}

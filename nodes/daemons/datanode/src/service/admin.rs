@@ -1,7 +1,9 @@
 //! Admin requests from operators, which are handled on the first shard.
 
+use super::info::datanode_info;
 use super::{ActorSlot, BlockPoolService, actors, import, reconfiguration};
 use crate::shard::Shard;
+use hadal_blockpool::readiness;
 use hadal_env::{Conn, Env};
 use hadal_proto::admin::{self, AdminProtocol, NodeStatus, ReplicaStatus};
 use hadal_proto::import::ORIGINALS_PAGE;
@@ -98,6 +100,23 @@ fn all_slots<E: Env>(service: &BlockPoolService<E>) -> Vec<Rc<ActorSlot>> {
         .collect()
 }
 
+/// Returns why this DataNode is not ready, or `None` if it is.
+fn readiness_obstacle<E: Env>(service: &BlockPoolService<E>) -> Option<String> {
+    if service.common.shutdown.get().is_some() {
+        return Some("it is shutting down".into());
+    }
+    let (all, now) = (service.all(), service.env.now());
+    let contact = |slot: &Rc<ActorSlot>| (slot.peer.name.clone(), slot.actor.borrow().contact(now));
+    all.iter().find_map(|service| {
+        let namenodes: Vec<_> = service.slots().iter().map(contact).collect();
+        let reason = readiness::obstacle(&namenodes)?;
+        Some(match all.len() {
+            1 => reason,
+            _ => format!("{reason} (nameservice {})", service.config.nameservice),
+        })
+    })
+}
+
 async fn answer<E: Env>(
     service: &Rc<BlockPoolService<E>>,
     request: admin::Request,
@@ -119,6 +138,17 @@ async fn answer<E: Env>(
                 wall_ms: service.env.wall_ms(),
             },
         }),
+        admin::Request::Diagnose => {
+            // This fails only before the volumes are open, which `not_ready` covers.
+            let info = datanode_info(service).into_iter();
+            let impairments = info.flat_map(|info| info.impairments);
+            let problems = impairments.map(|it| admin::Problem::new("impairment", it.to_string()));
+            let diagnosis = admin::Diagnosis {
+                problems: problems.collect(),
+                not_ready: readiness_obstacle(service).unwrap_or_default(),
+            };
+            Ok(admin::Response::Diagnosis { diagnosis })
+        }
         admin::Request::Replicas { pool, after, limit } => {
             let limit = (limit as usize).clamp(1, REPLICAS_PAGE);
             let pool_service = match pool {

@@ -255,9 +255,13 @@ async fn handle_version<E: Env>(
     // Start tracking token use before the volumes are opened. No replica can be created until then,
     // so this DataNode will see every use of a token that is signed from now on.
     service.common.keys.learn(service.env.now(), &[]);
+    let was_open = service.first.is_open();
     match service.open_store(info).await {
         Ok(()) if service.first.is_open() => {
             trash::restore_from_trash(service, rolled_back).await;
+            if !was_open {
+                service.each_actor(|actor, now| actor.resume_handshake(now));
+            }
             let now = service.env.now();
             slot.actor.borrow_mut().handle_version(now);
             apply_claim(service, slot, claim).await;
@@ -270,7 +274,7 @@ async fn handle_version<E: Env>(
         // Another actor is opening the volumes. Try again later.
         Ok(()) => {
             let now = service.env.now();
-            slot.actor.borrow_mut().handle_version_failed(now);
+            slot.actor.borrow_mut().defer_handshake(now);
         }
         Err(error) => {
             let code = match &error {

@@ -244,7 +244,15 @@ impl<E: Env> Node<E> {
         let loading = health.state == HaState::Initializing;
         let loading = loading.then(|| Problem::new("loading", LOADING));
         let findings = self.findings();
-        let obstacle = takeover_obstacle(&health).filter(|_| health.state != HaState::Active);
+        let obstacle = match health.state {
+            HaState::Active => None,
+            // An observer never takes over, but needs all that a standby does to serve reads.
+            HaState::Observer => takeover_obstacle(&Health {
+                state: HaState::Standby,
+                ..health
+            }),
+            HaState::Standby | HaState::Initializing => takeover_obstacle(&health),
+        };
         Diagnosis {
             problems: loading
                 .into_iter()

@@ -127,6 +127,7 @@ fn snapshot(state: HaState) -> Snapshot {
         journalnodes: vec![PollResult {
             member: member("jn1", 8485),
             reply: Ok(JournalStats {
+                has_writer: true,
                 promised: Epoch(4),
                 writer: Epoch(4),
                 committed: TxId(88),
@@ -492,6 +493,27 @@ async fn listing_open_files_requires_permission() {
     // The path is returned verbatim, since the web UI never interprets it as HTML.
     assert!(text.contains("/a<script>"), "{text}");
     assert!(text.contains("\"state\":\"writing\""), "{text}");
+}
+
+#[tokio::test]
+async fn probes_from_other_networks_learn_only_the_status() {
+    let mut starting = snapshot(HaState::Standby);
+    starting.local = Err(Unavailable::Starting("reading /secret".into()));
+    let access = Access {
+        networks: vec!["10.0.0.0/8".parse().unwrap()],
+        ..Access::default()
+    };
+    let mut routes = server(starting, access);
+    for (path, status) in [("/healthz", 200), ("/readyz", 503), ("/metrics", 403)] {
+        let request = Request::get(path).header("host", "pod.example:9870");
+        let response = routes
+            .call(request.body(Body::empty()).unwrap())
+            .await
+            .unwrap();
+        assert_eq!(response.status().as_u16(), status, "{path}");
+        let body = to_bytes(response.into_body(), usize::MAX).await.unwrap();
+        assert!(!String::from_utf8_lossy(&body).contains("secret"), "{path}");
+    }
 }
 
 #[tokio::test]

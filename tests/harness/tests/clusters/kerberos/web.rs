@@ -31,7 +31,7 @@ const ROUTES: [&str; 23] = [
     "/isActive",
     "/jmx",
     "/metrics",
-    "/readyz",
+    "/readyz/../jmx",
     "/unknown",
     "/webhdfs/v1?op=LISTSTATUS",
     "/webhdfs/v1/?op=GETDELEGATIONTOKEN&user.name=hdfs",
@@ -101,6 +101,9 @@ pub(super) fn anonymous_requests(target: &Target) {
         curl(target, &format!("{base}/jmx"), &AS_ALICE).unwrap();
         let health = format!("{base}/healthz");
         curl(target, &health, &[]).unwrap();
+        harness::await_text(&["ready\n\n200"], || {
+            run(command(target).arg(format!("{base}/readyz"))).stdout
+        });
         let plain = run(command(target)
             .arg("--fail")
             .arg(health.replace("https:", "http:")));
