@@ -334,9 +334,9 @@ impl<'a> Editor<'a> {
     }
 
     pub(crate) fn advance_safe_mode(&mut self, progress: Progress) {
-        // The extension lets late DataNodes report before their replicas are replaced. After an
-        // import or a reload, it would be most of the downtime, so skip it if there is nothing to
-        // wait for.
+        // The extension lets late DataNodes report before their replicas are replaced. It would be
+        // most of the downtime after an import, a reload or a standby's restart, so skip it if
+        // there is nothing to wait for.
         let is_complete = self
             .status
             .safe_mode()

@@ -113,7 +113,8 @@ impl BlockManager {
     }
 
     /// Skips the safe mode extension once `count` DataNodes have reported all of their storages.
-    /// `count` comes from [`Self::datanodes_to_expect`] of the block manager that this one replaces.
+    /// `count` comes from the active NameNode, or from [`Self::datanodes_to_expect`] of the block
+    /// manager that this one replaces.
     pub fn expect_datanodes(&mut self, count: Option<u64>) {
         self.status.safe_mode_mut().expected_datanodes = count;
     }

@@ -49,7 +49,7 @@ pub(crate) struct SafeMode {
     manual: bool,
     /// Whether startup ends as soon as the thresholds are met.
     pub(super) skips_extension: bool,
-    /// How many DataNodes are known to be running, if this startup is a reload.
+    /// How many DataNodes are known to be running, from the active or from before a reload.
     pub(crate) expected_datanodes: Option<u64>,
     /// When a storage last sent its first report, if other live storages have yet to send theirs.
     pub(crate) last_arrival: Option<Tick>,
@@ -81,7 +81,7 @@ impl SafeMode {
         self.is_startup() && !self.manual
     }
 
-    /// Returns whether the DataNodes from before a reload are back. Among thousands, a few may have
+    /// Returns whether the expected DataNodes have registered. Among thousands, a few may have
     /// failed in the meantime.
     pub(crate) fn has_expected_datanodes(&self, live: u64) -> bool {
         self.expected_datanodes

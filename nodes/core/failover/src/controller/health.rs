@@ -161,6 +161,35 @@ impl Controller {
         let is_short = count.is_some_and(|count| 2 * count < self.peer_datanodes());
         let since = self.short_of_datanodes_since.unwrap_or(now);
         self.short_of_datanodes_since = is_short.then_some(since);
+        self.loaded_at = count.map(|_| self.loaded_at.unwrap_or(now));
+        self.has_had_all_datanodes = count.is_some_and(|count| {
+            self.has_had_all_datanodes || self.active_datanodes().is_some_and(|it| count >= it)
+        });
+    }
+
+    /// Returns the number of responsive DataNodes according to an active peer that is healthy and
+    /// out of safe mode. A starting standby that has as many has nothing more to wait for.
+    #[must_use]
+    pub fn active_datanodes(&self) -> Option<u64> {
+        let mut reports = self.peers.iter().filter_map(|peer| peer.health.as_ref());
+        let (_, active) =
+            reports.find(|(_, it)| it.state == HaState::Active && it.healthy && it.ready)?;
+        Some(active.datanodes).filter(|count| *count > 0)
+    }
+
+    /// Returns whether this NameNode has just started, and the active may have more than its
+    /// `count` DataNodes.
+    #[must_use]
+    pub fn awaits_datanodes(&self, now: Tick, count: u64) -> bool {
+        let limit_ms = match self.active_datanodes() {
+            Some(expected) if count < expected => DATANODE_GRACE_MS,
+            // The first health probe usually fails, because it precedes the connection.
+            None if self.peers.iter().any(|it| it.health.is_none()) => {
+                self.config.probe_interval_ms
+            }
+            _ => return false,
+        };
+        !self.has_had_all_datanodes && self.loaded_at.is_none_or(|at| now.ms_since(at) < limit_ms)
     }
 
     /// Returns the largest number of responsive DataNodes that any peer reports.

@@ -98,6 +98,10 @@ pub struct Controller {
     is_reclaiming: bool,
     /// Since when a peer has had more than twice as many responsive DataNodes as this NameNode.
     short_of_datanodes_since: Option<Tick>,
+    /// The time of the first health check since the namespace was loaded.
+    loaded_at: Option<Tick>,
+    /// Whether this NameNode has had as many DataNodes as the active since `loaded_at`.
+    has_had_all_datanodes: bool,
     /// When the driver last reported this NameNode's health.
     probed_at: Tick,
     /// Why the last health check failed, or an empty string if it passed.
@@ -162,6 +166,8 @@ impl Controller {
             can_serve: true,
             is_reclaiming: false,
             short_of_datanodes_since: None,
+            loaded_at: None,
+            has_had_all_datanodes: false,
             probed_at: now,
             reason: String::new(),
             yielded_until: Tick(0),

@@ -136,6 +136,12 @@ pub(crate) async fn probe<E: Env>(node: Rc<Node<E>>) {
             .controller
             .update()
             .handle_datanodes(now, datanodes);
+        let expected = node.role.controller.read().active_datanodes();
+        if expected.is_some()
+            && let Some(namesystem) = node.namesystem.borrow_mut().as_mut()
+        {
+            namesystem.expect_datanodes(expected);
+        }
         let findings = node.findings();
         log.update(&findings);
         let condition = match state {

@@ -219,6 +219,14 @@ impl<E: Env> Node<E> {
         {
             // A standby that started before the first block was written is not in safe mode.
             "it is not receiving heartbeats from any DataNode".into()
+        } else if self
+            .role
+            .controller
+            .read()
+            .awaits_datanodes(self.env.now(), datanodes)
+        {
+            // Safe mode does not wait for DataNodes that hold only open blocks, or none.
+            "some DataNodes have not registered with it yet".into()
         } else if self.role.controller.read().lacks_grantors(self.env.now()) {
             "it cannot reach enough JournalNodes to win the active lease".into()
         } else {
