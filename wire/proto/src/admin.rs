@@ -104,6 +104,15 @@ wire_enum! {
         @since(7) 170 => StartReconfiguration,
         /// DataNode: describe the latest reconfiguration.
         @since(7) 171 => GetReconfiguration,
+        /// Active NameNode: look for blocks that cannot be read or written without `datanodes`.
+        @since(7) 180 => CheckStop {
+            /// Node IDs.
+            datanodes: Vec<String>,
+            /// The age of the check. Only DataNodes that have sent a heartbeat since it began count
+            /// as running.
+            elapsed_ms: u64,
+            from: StopCursor,
+        },
         /// NameNode: reload the user-to-group mappings.
         21 => RefreshUserToGroupsMappings,
         /// Active NameNode: dump the state of blocks and DataNodes to `file` in the log directory.
@@ -140,6 +149,7 @@ impl Request {
                     | Self::NamenodeStats
                     | Self::JournalStats
                     | Self::DatanodeReport
+                    | Self::CheckStop { .. }
                     | Self::SafeMode {
                         action: SafeModeAction::Get
                     }
@@ -220,6 +230,8 @@ wire_enum! {
         8 => Replicas { replicas: Vec<ReplicaStatus>, more: bool },
         /// Response to `AdoptedReplicas` and `HeldReplicas`.
         @since(7) 130 => Originals { replicas: Vec<Block> },
+        /// Response to `CheckStop`.
+        @since(7) 180 => StopCheck { step: StopStep },
         /// Response to `CheckHealth`.
         9 => Health { healthy: bool, reason: String },
         /// Response to `GetBalancerBandwidth`.
@@ -236,6 +248,31 @@ wire_enum! {
         15 => Diagnosis { diagnosis: Diagnosis },
         /// Response to `GetReconfiguration`. `None` if there has been none since startup.
         @since(7) 170 => Reconfiguration { latest: Option<Reconfiguration> },
+    }
+}
+
+wire_struct! {
+    /// A position in the scan of a `CheckStop`. The default is the start.
+    #[derive(Copy, Default)]
+    pub struct StopCursor {
+        /// An index into the request's DataNodes.
+        pub datanode: u32,
+        /// The `hadal_types::mix` of the next block ID.
+        pub key: u64,
+    }
+}
+
+wire_enum! {
+    /// The outcome of one step of a `CheckStop`.
+    pub enum StopStep {
+        /// Some DataNodes have yet to be heard from. Repeat the request shortly.
+        0 => Wait,
+        /// No block is at risk so far.
+        1 => Continue { from: StopCursor },
+        /// No block is at risk.
+        2 => Safe,
+        /// Describes a few of the blocks that are at risk, each with its file.
+        3 => Unsafe { examples: Vec<String> },
     }
 }
 
@@ -620,6 +657,8 @@ wire_struct! {
         pub groups: GroupStats,
         /// The number of delegation tokens, including those that expired within the last hour.
         pub delegation_tokens: u64,
+        /// This NameNode's `ha.automatic`.
+        @since(7, None) pub automatic_failover: Option<bool>,
         /// DataNodes that placement has examined since startup.
         @since(7, 0) pub placement_probes: u64,
         /// Block map entries looked up or iterated over since the image was loaded.

@@ -161,6 +161,8 @@ faults! {
     UnlimitedDepartures,
     /// A readable replica is deleted in favor of one whose DataNode is about to be declared dead.
     TrustOverdueDatanode,
+    /// `ok-to-stop` relies on a DataNode that has died, but is not stale yet.
+    TrustSilentHolder,
     /// An excess replica counts as live again after it moves to another volume of its DataNode.
     ForgetExcessOnMove,
     /// Moves between storage types may use all of a volume's space.

@@ -35,7 +35,9 @@ use hadal_proto::client::ReplicaTarget;
 use hadal_proto::datanode::{HttpAddress, Impairment, Registration, StorageReport};
 use hadal_proto::import::AdoptedReplicas;
 use hadal_proto::storage::StorageType;
-use hadal_types::{Block, BlockId, DatanodeUuid, Epoch, FormatVersion, StorageUuid, Tick};
+use hadal_types::{
+    Block, BlockId, DatanodeUuid, Epoch, FormatVersion, GenerationStamp, StorageUuid, Tick,
+};
 use heartbeats::DeletionIndex;
 use index::{Index, Summary};
 use restarts::Restart;
@@ -89,7 +91,10 @@ pub(crate) struct Datanode {
     pub(crate) blockers: Vec<(BlockId, usize, usize)>,
     pub(crate) last_heartbeat: Tick,
     /// Whether the node's connection has ended since its last heartbeat.
-    disconnected: bool,
+    pub(crate) disconnected: bool,
+    /// The newest generation stamp when the node last registered again, as it does after a restart.
+    /// Streams that were opened with this stamp or an older one may be broken.
+    pub(crate) restart_stamp: Option<GenerationStamp>,
     pub(crate) restart: Restart,
     pub(crate) streams: u32,
     pub(crate) failed_volumes: u32,
@@ -362,6 +367,7 @@ impl Registry {
                     last_heartbeat: now,
                     disconnected: false,
                     restart: Restart::default(),
+                    restart_stamp: None,
                     streams: 0,
                     failed_volumes: 0,
                     adopted: None,

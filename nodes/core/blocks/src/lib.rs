@@ -30,6 +30,7 @@
 //! Each module imports only the modules listed after it.
 //!
 //! * `manager`: the public API, the routing of calls, and the scheduler for background work.
+//! * `stop_check`: finds the blocks that depend on DataNodes that an operator wants to stop.
 //! * `decommission`: recounts and checks the blocks of DataNodes that leave service.
 //! * `departures`: removes the replicas of dead DataNodes and failed storages.
 //! * `replication`: works through the replication queues.
@@ -76,6 +77,7 @@ mod replication;
 mod reports;
 mod schedule;
 mod status;
+mod stop_check;
 mod sweeps;
 mod transfers;
 
@@ -88,3 +90,4 @@ pub use manager::BlockManager;
 pub use map::{Helpers, Piece, REPLICAS_MAX, Sorted, Sorting, Staged};
 pub use placement::{NotEnoughTargets, Reason, SkippedNodes};
 pub use status::{DiscardedMetadata, Lineage};
+pub use stop_check::StopCheck;

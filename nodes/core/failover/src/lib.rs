@@ -7,6 +7,7 @@
 //!   checks and operator commands.
 //! * [`Reachability`] judges from the JournalNodes' probes whether clients can connect.
 //! * [`fence`] implements the steps of `haadmin -failover`.
+//! * [`stop_check`] decides whether NameNodes and JournalNodes can be stopped.
 //!
 //! The lease prevents two NameNodes from serving at the same time. The quorum journal's epoch
 //! prevents two from writing, even if the lease fails. Both mechanisms are needed.
@@ -18,6 +19,7 @@ pub mod controller;
 pub mod fence;
 mod grantor;
 mod reachability;
+pub mod stop_check;
 mod timing;
 
 pub use controller::{

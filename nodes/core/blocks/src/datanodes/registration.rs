@@ -11,7 +11,7 @@ use alloc::string::ToString;
 use core::net::SocketAddr;
 use hadal_proto::datanode::Registration;
 use hadal_proto::{Fault, FaultClass};
-use hadal_types::{DatanodeUuid, Epoch};
+use hadal_types::DatanodeUuid;
 
 /// How long a conflicting registration attempt is remembered. A rejected DataNode retries within a
 /// minute, so after two minutes it has presumably been shut down.
@@ -35,10 +35,11 @@ impl Registry {
     }
 
     /// Resumes the commands to a DataNode that has just registered, for the first time or `again`.
-    pub(crate) fn resume(&mut self, node: u32, epoch: Epoch, again: bool, was_alive: bool) {
+    pub(crate) fn resume(&mut self, node: u32, status: &Status, again: bool, was_alive: bool) {
         let max_forgotten_sequence = self.max_forgotten_sequence;
         let entry = self.node_mut(node);
         entry.must_reregister = false;
+        entry.restart_stamp = again.then(|| status.stamp());
         entry.report_requested = false;
         entry.deletions.resend_all();
         if !was_alive && entry.admin_state == AdminState::Decommissioned {
@@ -46,7 +47,7 @@ impl Registry {
             entry.admin_state = AdminState::TO_DECOMMISSION;
         }
         if !again {
-            entry.outbox.restart(epoch);
+            entry.outbox.restart(status.epoch());
             entry.outbox.number_above(max_forgotten_sequence);
         }
     }

@@ -294,8 +294,7 @@ impl BlockManager {
             // Groups that crowd a rack are not queued while they have nowhere better to go.
             self.groups.review_all();
         }
-        self.nodes
-            .resume(node, self.status.epoch(), again, was_alive);
+        self.nodes.resume(node, &self.status, again, was_alive);
         self.reports.registered(node);
         let storages = self.nodes.node(node).storages.clone();
         self.editor().forget_queued(node);

@@ -6,6 +6,7 @@ use crate::datanodes::{AdminState, Flag, Total};
 use crate::map::{
     ALL_KEYS, BADLY_DISTRIBUTED, Entry, HIGHEST, LEVELS, MISPLACED, Partition, UPKEEP,
 };
+use crate::stop_check::StopCheck;
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -216,6 +217,12 @@ impl BlockManager {
         report.extend(self.refusals.statuses(now));
         report.sort_by(|a, b| a.name.cmp(&b.name));
         report
+    }
+
+    /// Continues a check, begun `elapsed_ms` ago, of whether DataNodes can be stopped.
+    #[must_use]
+    pub fn stop_check(&self, now: Tick, elapsed_ms: u64) -> StopCheck<'_> {
+        StopCheck::new(self.reader(), now, elapsed_ms)
     }
 
     /// Returns up to `limit` blocks that are waiting for replication, highest priority first.

@@ -16,7 +16,7 @@ use hadal_proto::storage::StorageType;
 use hadal_types::{Block, BlockId, Epoch, GenerationStamp, HaState, InodeId, TxId};
 use std::collections::BTreeSet;
 
-const RS_3_2: EcPolicy = EcPolicy::SYSTEM[1];
+pub(crate) const RS_3_2: EcPolicy = EcPolicy::SYSTEM[1];
 const INODE: InodeId = InodeId(7);
 
 fn number(target: &ReplicaTarget) -> usize {
@@ -40,7 +40,7 @@ struct Done {
 }
 
 impl World {
-    fn next_group(&mut self, length: u64) -> Block {
+    pub(crate) fn next_group(&mut self, length: u64) -> Block {
         self.next_block += 1;
         Block {
             id: BlockId(self.next_block - 1).to_group(),
@@ -50,7 +50,7 @@ impl World {
     }
 
     /// Commits a striped group whose first members are on `dns`.
-    fn striped_on(&mut self, length: u64, dns: &[usize]) -> BlockGroup {
+    pub(crate) fn striped_on(&mut self, length: u64, dns: &[usize]) -> BlockGroup {
         let (block, txid) = (self.next_group(length), self.next_txid());
         self.m
             .allocated_striped(txid, with_length(block, 0), RS_3_2, INODE);
@@ -105,7 +105,7 @@ impl World {
         self.convert(converted)
     }
 
-    fn convert(&mut self, converted: Vec<Block>) -> BlockGroup {
+    pub(crate) fn convert(&mut self, converted: Vec<Block>) -> BlockGroup {
         let group = BlockGroup {
             converted,
             block: self.next_group(300),

@@ -22,6 +22,7 @@ mod safe_mode;
 mod slow_nodes;
 mod states;
 mod steps;
+mod stop_check;
 mod storage_types;
 mod suspects;
 mod upgrade;

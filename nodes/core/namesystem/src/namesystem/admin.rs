@@ -2,7 +2,7 @@
 
 use super::Namesystem;
 use crate::ops::admin::{
-    current_fs_stats, datanode_report, find_block, get_blocks, set_balancer_bandwidth,
+    check_stop, current_fs_stats, datanode_report, find_block, get_blocks, set_balancer_bandwidth,
 };
 use crate::ops::history::{discard_newer_history, force_exit, roll_back};
 use crate::ops::unsupported;
@@ -89,6 +89,11 @@ impl Namesystem {
                 min_bytes,
                 limit,
             } => get_blocks(self.reader(), datanode, after, min_bytes, limit),
+            Request::CheckStop {
+                datanodes,
+                elapsed_ms,
+                from,
+            } => check_stop(self.reader(), now, &datanodes, elapsed_ms, from),
             Request::FindBlock { block } => find_block(self.reader(), block),
             Request::NamespaceDigest => unreachable!("handle_admin starts the digest itself"),
             Request::SaveNamespace

@@ -3,11 +3,13 @@
 use crate::transaction::Transaction;
 use crate::transaction::reader::Reader;
 use alloc::format;
+use alloc::string::String;
 use alloc::vec::Vec;
-use hadal_proto::admin::{DatanodeStatus, Response};
+use hadal_blocks::StoredBlock;
+use hadal_proto::admin::{DatanodeStatus, Response, StopCursor};
 use hadal_proto::client::FsStats;
 use hadal_proto::{Fault, FaultClass};
-use hadal_types::{BlockId, BlockState, DatanodeUuid, Tick};
+use hadal_types::{BlockId, BlockState, DatanodeUuid, InodeId, Tick};
 
 pub(crate) fn set_balancer_bandwidth(
     tx: &mut Transaction<'_>,
@@ -48,12 +50,40 @@ pub(crate) fn find_block(ns: Reader<'_>, block: BlockId) -> Result<Response, Fau
         let message = format!("block {block} does not belong to any file");
         Fault::new(FaultClass::NotFound, message)
     })?;
+    Ok(Response::BlockOf {
+        path: path_of_block(ns, stored.inode, block),
+    })
+}
+
+/// Returns a path to a block of `inode`, which leads into a snapshot if only that has the block.
+fn path_of_block(ns: Reader<'_>, inode: InodeId, block: BlockId) -> String {
     let tree = ns.tree();
     // A file lists its groups, not their internal blocks.
     let block = block.split().map_or(block, |(group, _)| group);
-    Ok(Response::BlockOf {
-        path: tree.path_in(stored.inode, tree.snapshot_with_block(stored.inode, block)),
-    })
+    tree.path_in(inode, tree.snapshot_with_block(inode, block))
+}
+
+/// Runs one step of `hadal ok-to-stop`.
+pub(crate) fn check_stop(
+    ns: Reader<'_>,
+    now: Tick,
+    datanodes: &[String],
+    elapsed_ms: u64,
+    from: StopCursor,
+) -> Result<Response, Fault> {
+    ns.require_active()?;
+    let describe = |stored: StoredBlock| {
+        let path = path_of_block(ns, stored.inode, stored.block.id);
+        match stored.state {
+            BlockState::Complete => path,
+            _ => format!("{path} (open for write)"),
+        }
+    };
+    let step = ns
+        .blocks
+        .stop_check(now, elapsed_ms)
+        .step(datanodes, from, describe)?;
+    Ok(Response::StopCheck { step })
 }
 
 /// Returns the detailed status of every DataNode. For a DataNode that is being decommissioned,

@@ -373,6 +373,7 @@ impl<E: Env> Node<E> {
             })
             .collect();
         stats.behind_txids = self.edit_log.behind_txids();
+        stats.automatic_failover = Some(self.config.ha.automatic);
         stats.behind_ms = self.edit_log.behind_ms(self.env.now());
         stats.checkpoints_cancelled = self.images.policy.borrow().cancelled();
         stats.lease_left_ms = match self.role.controller.read().lease_end() {
