@@ -35,6 +35,10 @@ impl Protocol for AdminProtocol {
 /// `fsck` searches for this text, so it is part of the protocol and must not be reworded.
 pub const STALE_METADATA: &str = "The metadata is stale";
 
+/// Text that appears in the safe mode message if an operator entered safe mode.
+/// `haadmin -failover` searches for it, so it must not be reworded either.
+pub const MANUAL_SAFE_MODE: &str = "It was turned on manually";
+
 wire_enum! {
     /// An operator's request. The documentation of each variant starts with the kind of node that
     /// handles it. Other nodes respond with `Unsupported`.

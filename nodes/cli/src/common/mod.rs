@@ -13,3 +13,4 @@ pub(crate) mod spelling;
 pub(crate) mod unsupported;
 pub(crate) mod uri;
 pub(crate) mod vectored;
+pub(crate) mod wait;

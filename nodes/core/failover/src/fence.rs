@@ -8,7 +8,11 @@
 //! from writing. With a shared directory, fencing is the only protection.
 
 use alloc::string::String;
+use hadal_proto::admin::MANUAL_SAFE_MODE;
 use thiserror::Error;
+
+/// Identifies an active NameNode's refusal to hand over, so it must not be reworded.
+pub(crate) const NOT_READY: &str = "is not ready to become active";
 
 /// The result of a fencing command.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -95,7 +99,7 @@ pub enum FailoverError {
     )]
     NoFencer,
     /// The target is not ready. Nothing was changed.
-    #[error("{to} is not ready to become active: {reason}")]
+    #[error("{to} {}: {reason}", NOT_READY)]
     NotReady {
         /// The NameNode to promote.
         to: String,
@@ -135,6 +139,19 @@ pub enum FailoverError {
         /// Why the old active could not be restored, or `None` if it was.
         restored: Option<String>,
     },
+}
+
+impl FailoverError {
+    /// Returns whether nothing was changed, and the target may become ready without an operator.
+    #[must_use]
+    pub fn is_premature(&self) -> bool {
+        let reason = match self {
+            Self::NotReady { reason, .. } => reason,
+            Self::Refused { reason, .. } if reason.contains(NOT_READY) => reason,
+            _ => return false,
+        };
+        !reason.contains(MANUAL_SAFE_MODE)
+    }
 }
 
 fn restore_status(from: &str, failed: Option<&str>) -> String {

@@ -8,12 +8,16 @@ use crate::common::exit::USAGE;
 use crate::common::global::Global;
 use crate::common::operator::{self, Operator, unexpected};
 use crate::common::unsupported::missing;
+use crate::common::wait::Wait;
 use anyhow::Result;
 use clap::Subcommand;
 use futures_util::future::join_all;
 use hadal_client_core::{ClientError, FaultClass};
+use hadal_config::Duration;
 use hadal_config::config::Member;
-use hadal_failover::fence::{Failover, FailoverPlan, FenceOutcome, Step, fence_environment};
+use hadal_failover::fence::{
+    Failover, FailoverError, FailoverPlan, FenceOutcome, Step, fence_environment,
+};
 use hadal_proto::admin::{NodeStatus, Request, Response, SafeModeAction};
 use hadal_types::HaState;
 use serde_json::json;
@@ -68,8 +72,11 @@ pub(crate) enum Haadmin {
         /// Node ID of the NameNode
         id: String,
     },
-    /// Fail over from one NameNode to another
+    /// Fail over from one NameNode to another, once that one is ready
     Failover {
+        /// How long to wait for the target NameNode to start and become ready
+        #[arg(long, value_name = "DURATION", default_value = "1m")]
+        timeout: Duration,
         /// Fence the old active NameNode even if it steps down gracefully
         #[arg(long)]
         forcefence: bool,
@@ -111,6 +118,7 @@ pub(crate) fn run(global: &Global, console: Arc<Console>, subcommand: Haadmin) -
                 transition(operator, &id, HaState::Observer, forcemanual).await
             }
             Haadmin::Failover {
+                timeout,
                 forcefence,
                 forceactive,
                 from,
@@ -127,7 +135,7 @@ pub(crate) fn run(global: &Global, console: Arc<Console>, subcommand: Haadmin) -
                     force_fence: forcefence,
                     force_active: forceactive,
                 };
-                match failover(operator, plan).await? {
+                match failover_when_ready(operator, plan, Wait::new(timeout)).await? {
                     Ok(()) => {
                         operator.console.line(words);
                         Ok(0)
@@ -275,11 +283,43 @@ async fn transition(operator: &Operator, id: &str, to: HaState, force: bool) -> 
     }
 }
 
+/// Repeats a failover that was refused because the target is starting or is not ready. Asking only
+/// the target would not do, because the source may not have reconnected to it yet.
+async fn failover_when_ready(
+    operator: &Operator,
+    plan: FailoverPlan,
+    mut wait: Wait,
+) -> Result<Result<(), FailoverError>> {
+    let (source, target) = (operator.namenode(&plan.from)?, operator.namenode(&plan.to)?);
+    loop {
+        match failover(operator, plan.clone()).await? {
+            Err(error)
+                if error.is_premature()
+                    && can_become_ready(operator, source, target).await
+                    && wait.retry(&operator.console, &error.to_string()).await => {}
+            outcome => return Ok(outcome),
+        }
+    }
+}
+
+/// Returns `false` if the target has the wrong role, is in another cluster, or refuses this user.
+async fn can_become_ready(operator: &Operator, source: &Member, target: &Member) -> bool {
+    match operator.ask_namenode(target, &Request::GetStatus).await {
+        Ok(Response::Status { status }) => {
+            let source = operator.status(source).await.1.ok();
+            matches!(status.state, HaState::Initializing | HaState::Standby)
+                && source.is_none_or(|it| it.info.namespace_id == status.info.namespace_id)
+        }
+        Ok(_) => false,
+        Err(error) => error.class() != Some(FaultClass::Forbidden),
+    }
+}
+
 /// Performs a failover in the only safe order: demote the old active NameNode, fence it if
 /// necessary, and then promote the target. The fencing step runs when demotion has failed and
 /// fencing is required. If fencing fails, no NameNode is promoted. The inner error corresponds to
 /// Hadoop's `FailoverFailedException`.
-async fn failover(operator: &Operator, plan: FailoverPlan) -> Result<Result<(), String>> {
+async fn failover(operator: &Operator, plan: FailoverPlan) -> Result<Result<(), FailoverError>> {
     let (source, target) = (operator.namenode(&plan.from)?, operator.namenode(&plan.to)?);
     let force_active = plan.force_active;
     let mut failover = Failover::new(plan);
@@ -298,7 +338,7 @@ async fn failover(operator: &Operator, plan: FailoverPlan) -> Result<Result<(), 
                 warn_if_in_safe_mode(operator, target).await;
                 return Ok(Ok(()));
             }
-            Step::Done(Err(error)) => return Ok(Err(error.to_string())),
+            Step::Done(Err(error)) => return Ok(Err(error)),
         }
     }
 }

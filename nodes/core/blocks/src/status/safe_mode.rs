@@ -4,6 +4,7 @@
 use crate::config::BlockConfig;
 use alloc::format;
 use alloc::string::String;
+use hadal_proto::admin::MANUAL_SAFE_MODE;
 use hadal_types::Tick;
 
 /// The counts that determine when safe mode ends.
@@ -182,7 +183,8 @@ impl SafeMode {
         }
         text += examples;
         if self.manual {
-            text += "It was turned on manually. Use \"hadal dfsadmin -safemode leave\" to turn safe mode off.";
+            text += MANUAL_SAFE_MODE;
+            text += ". Use \"hadal dfsadmin -safemode leave\" to turn safe mode off.";
             return text;
         }
         match self.phase {

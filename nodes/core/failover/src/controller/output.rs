@@ -176,7 +176,7 @@ pub enum CommandError {
         to: HaState,
     },
     /// The NameNode that should become active is not ready. Nothing was changed.
-    #[error("{peer} is not ready to become active: {reason}")]
+    #[error("{peer} {}: {reason}", crate::fence::NOT_READY)]
     NotReady {
         /// The NameNode that was supposed to become active.
         peer: String,
