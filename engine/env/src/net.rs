@@ -201,6 +201,11 @@ pub trait Conn: Clone + 'static {
         false
     }
 
+    /// When the certificate that the peer connected with expires, in seconds since the Unix epoch.
+    fn peer_not_after_s(&self) -> Option<i64> {
+        None
+    }
+
     /// The peer's current address.
     fn remote_addr(&self) -> SocketAddr;
 

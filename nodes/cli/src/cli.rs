@@ -14,8 +14,11 @@ use crate::common::console::Console;
 use crate::common::exit::USAGE;
 use crate::common::global::Global;
 use crate::common::unsupported;
+use crate::common::wait::WaitArg;
 use crate::dev::demo::{self, DemoArgs};
 use crate::dev::{self, UpArgs};
+use crate::health::ok_to_stop::{self, OkToStopArgs};
+use crate::health::status;
 use crate::import::{self, Import};
 use crate::setup::client_config::ClientConfigArgs;
 use crate::setup::doctor::DoctorArgs;
@@ -59,6 +62,10 @@ pub(crate) enum Command {
     /// Manage files and directories, with the same commands as `hdfs dfs`
     #[command(visible_alias = "fs")]
     Dfs(DfsArgs),
+    /// Show whether the cluster is healthy, and what to do if it is not
+    Status(WaitArg),
+    /// Check that nodes can be stopped without making the cluster or any file unavailable
+    OkToStop(OkToStopArgs),
     /// Administer the cluster
     #[command(subcommand, disable_help_subcommand = true)]
     Dfsadmin(Dfsadmin),
@@ -386,6 +393,8 @@ pub(crate) fn run(cli: Cli) -> Result<i32> {
             command.as_deref(),
         )),
         Command::Dfsadmin(verb) => admin::dfsadmin::run(&global, console, verb),
+        Command::Status(wait) => status::run(&global, &console, wait),
+        Command::OkToStop(args) => ok_to_stop::run(&global, &console, &args),
         Command::Haadmin(verb) => admin::haadmin::run(&global, console, verb),
         Command::Debug(verb) => admin::debug::run(&global, console, verb),
         Command::Fsck(args) => fsck::run(&global, console, args),

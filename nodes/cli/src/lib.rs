@@ -12,6 +12,7 @@
 //! * `import`: takes over an HDFS cluster in place.
 //! * `dev`: the development cluster (`dev` and `demo`).
 //! * `setup`: the host setup commands (`tls`, `getconf`, `client-config` and `doctor`).
+//! * `health`: surveys the cluster (`status` and `ok-to-stop`).
 //! * `viewers`: the offline viewers (`oiv` and `oev`).
 //! * `pages`: generates the top-level help, shell completions and man pages.
 //! * `common`: global options, cluster connections, paths and output, shared by all commands.
@@ -25,6 +26,7 @@ mod dev;
 mod dialect;
 #[cfg(test)]
 mod handbook;
+mod health;
 mod import;
 #[cfg(test)]
 mod packaging;

@@ -15,6 +15,8 @@ const GROUPS: [(&str, &[&str]); 6] = [
     (
         "Administration",
         &[
+            "status",
+            "ok-to-stop",
             "dfsadmin",
             "haadmin",
             "fsck",

@@ -11,6 +11,7 @@ mod election;
 mod feed;
 mod import;
 mod promotion;
+mod readiness;
 mod roles;
 mod sickness;
 mod snapshot_data;

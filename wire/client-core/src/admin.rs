@@ -3,7 +3,7 @@
 use crate::dfs::DistributedFileSystem;
 use crate::error::{AttemptError, ClientError};
 use crate::namenode::LIVENESS_CHECK_MS;
-use hadal_env::{Address, Expect, Runtime, until};
+use hadal_env::{Address, Conn, Expect, Runtime, until};
 use hadal_proto::admin::{Request, Response};
 use hadal_proto::client::ReplicaTarget;
 use hadal_proto::qjournal::{JournalState, QjournalProtocol};
@@ -15,8 +15,8 @@ use std::pin::pin;
 use std::sync::OnceLock;
 
 impl<R: Runtime> DistributedFileSystem<R> {
-    /// Sends an admin protocol request to the node at `address`. Requires a certificate with the
-    /// admin role.
+    /// Sends an admin protocol request to the node at `address`. Most requests require a
+    /// certificate with the admin role.
     ///
     /// Some requests can take minutes. For those, the client keeps waiting as long as the node
     /// responds to `GetStatus`.
@@ -73,6 +73,26 @@ impl<R: Runtime> DistributedFileSystem<R> {
             namenodes: format!("{} {node} at {address}", expect.role),
             reason,
         })
+    }
+
+    /// Returns when a node's certificate expires, in seconds since the Unix epoch, or `None` if the
+    /// transport has no certificates.
+    ///
+    /// # Errors
+    /// Returns [`ClientError::Unreachable`] if the handshake fails.
+    pub async fn certificate_expiry(
+        &self,
+        address: Address,
+        expect: &Expect,
+    ) -> Result<Option<i64>, ClientError> {
+        match self.shared.peers.connect(&address, expect).await {
+            Ok(conn) => Ok(conn.peer_not_after_s()),
+            Err(AttemptError::Fault(fault)) => Err(fault.into()),
+            Err(AttemptError::Net(reason)) => Err(ClientError::Unreachable {
+                namenodes: format!("{} at {address}", expect.role),
+                reason,
+            }),
+        }
     }
 
     /// Tells the DataNode `proxy` to copy a block to `target`. The new replica replaces the one on

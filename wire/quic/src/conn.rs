@@ -289,6 +289,10 @@ impl Conn for NetworkConn {
         &self.0.principal
     }
 
+    fn peer_not_after_s(&self) -> Option<i64> {
+        Some(self.0.not_after_s)
+    }
+
     fn peer_used_kerberos(&self) -> bool {
         self.0.renewals.is_some()
     }

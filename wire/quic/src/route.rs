@@ -73,6 +73,10 @@ impl Conn for QuicConn {
         either!(&self.0, conn => conn.peer())
     }
 
+    fn peer_not_after_s(&self) -> Option<i64> {
+        either!(&self.0, conn => conn.peer_not_after_s())
+    }
+
     fn peer_used_kerberos(&self) -> bool {
         either!(&self.0, conn => conn.peer_used_kerberos())
     }

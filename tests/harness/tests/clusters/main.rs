@@ -35,6 +35,7 @@ mod operators;
 mod platforms;
 mod proxied;
 mod quotas_and_snapshots;
+mod readiness;
 mod recover_namespace;
 mod recovery;
 mod refresh;

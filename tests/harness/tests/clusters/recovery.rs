@@ -156,7 +156,10 @@ fn write_survives_eviction_and_upgrade_restart() {
     );
     assert_eq!(&nodes, std::slice::from_ref(remaining));
     let command = ["dfsadmin", "-shutdownDatanode", remaining, "upgrade"];
-    let output = cluster.run(&command).ok();
+    cluster
+        .run(&command)
+        .fails(255, &["/upgrade (open for write)", "-force"]);
+    let output = cluster.run(&[&command[..], &["-force"]].concat()).ok();
     let expected = format!("Submitted a shutdown request to datanode {remaining}\n");
     assert_eq!(output.stdout, expected);
     // The command waits for the DataNode to exit, so an operator can restart it right away.

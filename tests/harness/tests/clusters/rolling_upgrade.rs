@@ -85,9 +85,10 @@ fn prepare(cluster: &TestCluster) {
 fn restart(cluster: &TestCluster, roles: &Roles<'_>, id: &str, software: Software) {
     let is_datanode = id.starts_with("dn");
     if is_datanode {
-        cluster
-            .run(&["dfsadmin", "-shutdownDatanode", id, "upgrade"])
-            .ok();
+        // The command is refused while a block has no other replica.
+        harness::await_success("the DataNode shuts down", || {
+            cluster.run(&["dfsadmin", "-shutdownDatanode", id, "upgrade"])
+        });
     } else {
         cluster.dev(&["stop", id]).ok();
     }

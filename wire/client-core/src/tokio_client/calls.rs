@@ -116,6 +116,7 @@ impl Dfs {
 
     forward_to_node! {
         fn admin(expect: &'a Expect, request: &'a admin::Request) -> admin::Response;
+        fn certificate_expiry(expect: &'a Expect) -> Option<i64>;
         fn datanode_info(name: Option<&'a str>) -> DatanodeInfo;
         fn journal_state(name: &'a str) -> JournalState;
     }

@@ -2,7 +2,8 @@
 
 use crate::common::humanize::report_size;
 use crate::common::operator::{Operator, unexpected};
-use anyhow::{Context, Result};
+use crate::health::ok_to_stop;
+use anyhow::{Context, Result, ensure};
 use hadal_client_core::ClientError;
 use hadal_proto::admin::{Request, Response};
 use hadal_proto::transfer::DatanodeInfo;
@@ -35,7 +36,22 @@ pub(crate) async fn send_command(
 
 /// Runs `dfsadmin -shutdownDatanode` and waits for the DataNode to exit. Returns exit code 1 if the
 /// DataNode keeps running.
-pub(crate) async fn shut_down(operator: &Operator, id: &str, for_upgrade: bool) -> Result<i32> {
+pub(crate) async fn shut_down(
+    operator: &Operator,
+    id: &str,
+    for_upgrade: bool,
+    force: bool,
+) -> Result<i32> {
+    if !force {
+        let ids = [operator.datanode(id).await?.0];
+        let reasons = ok_to_stop::obstacles(&operator.dfs, &operator.config, &ids).await?;
+        ensure!(
+            reasons.is_empty(),
+            "not safe to stop {id}: {}\nWait with `hadal ok-to-stop {} --wait', or add -force to stop it anyway",
+            reasons.join("; "),
+            ids[0]
+        );
+    }
     let request = Request::ShutdownDatanode { for_upgrade };
     let (name, address) = send_command(operator, id, &request).await?;
     let message = format!("Submitted a shutdown request to datanode {name}");

@@ -97,14 +97,17 @@ pub(crate) enum Dfsadmin {
         /// Node ID or address of the DataNode
         id: String,
     },
-    /// Shut down a DataNode and wait for it to exit. With `upgrade`, notify writers that it will
-    /// restart
+    /// Shut down a DataNode, if `hadal ok-to-stop` allows it, and wait for it to exit. With
+    /// `upgrade`, notify writers that it will restart
     #[command(alias = "shutdownDatanode")]
     ShutdownDatanode {
         /// Node ID or address of the DataNode
         id: String,
         /// Notify writers that the DataNode will restart shortly
         upgrade: Option<UpgradeArg>,
+        /// Proceed even if files would become unavailable
+        #[arg(long)]
+        force: bool,
     },
     /// Force all clients that are writing to a DataNode to drop it from their pipelines
     #[command(alias = "evictWriters")]
@@ -301,8 +304,8 @@ async fn execute(operator: &Operator, subcommand: Dfsadmin) -> Result<i32> {
         Dfsadmin::RefreshNamenodes { id } => datanode::refresh_namenodes(operator, &id).await,
         Dfsadmin::SetBalancerBandwidth { bandwidth } => set_bandwidth(operator, bandwidth.0).await,
         Dfsadmin::GetBalancerBandwidth { id } => datanode::bandwidth(operator, &id).await,
-        Dfsadmin::ShutdownDatanode { id, upgrade } => {
-            datanode::shut_down(operator, &id, upgrade.is_some()).await
+        Dfsadmin::ShutdownDatanode { id, upgrade, force } => {
+            datanode::shut_down(operator, &id, upgrade.is_some(), force).await
         }
         Dfsadmin::Reconfig { kind, id, action } => reconfig::run(operator, kind, &id, action).await,
         Dfsadmin::EvictWriters { id } => datanode::evict_writers(operator, &id).await,

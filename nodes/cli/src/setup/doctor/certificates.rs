@@ -2,18 +2,15 @@
 //! to expire.
 
 use super::finding::{Finding, Verdict};
+use crate::health::checks::certificate_expiry;
 use hadal_client_core::Identity;
 use hadal_config::Config;
 use hadal_config::config::Tls;
 use hadal_quic::identity::RENEW_DAYS;
-use hadal_types::{Principal, Role};
+use hadal_types::Role;
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt;
 use std::time::SystemTime;
-
-/// If a certificate expires within this many days, it is reported as an error rather than a
-/// warning, so that scripts can detect it from the exit code.
-const URGENT_DAYS: i64 = 7;
 
 /// Checks the client certificate and all other certificates on this host.
 pub(super) fn check(config: &Config) -> Vec<Finding> {
@@ -116,18 +113,7 @@ fn certificate(tls: &Tls, name: &str, role: Option<Role>, for_https: bool) -> Fi
         let remedy = "replace the certificate, or set security.https_certificate";
         return Finding::new(check, Verdict::Poor, problem.to_owned(), remedy);
     }
-    check_expiry(check, holder, days)
-}
-
-fn check_expiry(check: String, holder: &Principal, days: i64) -> Finding {
-    let detail = format!("{holder}, valid for {days} more days");
-    let verdict = match days {
-        RENEW_DAYS.. => return Finding::good(check, detail),
-        URGENT_DAYS.. => Verdict::Poor,
-        _ => Verdict::Bad,
-    };
-    let remedy = "renew it with `hadal tls renew'; running nodes reload it automatically";
-    Finding::new(check, verdict, detail, remedy)
+    certificate_expiry(check, &holder.to_string(), days)
 }
 
 #[cfg(test)]

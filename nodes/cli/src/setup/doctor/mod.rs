@@ -3,7 +3,6 @@
 mod certificates;
 mod cluster;
 mod exposure;
-mod finding;
 mod interface;
 mod kerberos;
 mod kinit;
@@ -13,9 +12,9 @@ mod storage;
 
 use crate::common::console::Console;
 use crate::common::global::Global;
+use crate::health::finding::{self, Finding, Verdict};
 use anyhow::Result;
 use clap::Args;
-use finding::{Finding, Verdict};
 use serde_json::json;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -41,7 +40,7 @@ pub(crate) fn run(global: &Global, console: Arc<Console>, args: &DoctorArgs) -> 
     findings.extend(network::ports(config, &cluster));
     findings.extend(certificates::check(config));
     findings.extend(kerberos::check(config));
-    findings.extend(cluster.findings());
+    findings.extend(cluster.findings);
     let has_errors = findings
         .iter()
         .any(|finding| finding.verdict == Verdict::Bad);
@@ -65,7 +64,7 @@ pub(crate) fn storage_problem(dir: PathBuf) -> Option<String> {
 fn label(verdict: Verdict) -> (&'static str, u8) {
     match verdict {
         Verdict::Good => ("good", 32),
-        Verdict::Poor => ("poor", 33),
+        Verdict::Poor | Verdict::Degraded => ("poor", 33),
         Verdict::Bad => ("bad", 31),
         Verdict::Skipped => ("skipped", 90),
     }

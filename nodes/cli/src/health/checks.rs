@@ -1,0 +1,346 @@
+//! Turns a survey into findings, each with its remedy.
+
+use super::abridge;
+use super::finding::Finding;
+use super::finding::Verdict::{Bad, Degraded, Poor, Skipped};
+use super::survey::{Failure, Nameservice, Node, Report, Survey};
+use crate::common::humanize::{percent, report_time};
+use hadal_config::Config;
+use hadal_failover::stop_check::check_journalnodes;
+use hadal_proto::admin::{DatanodeState, DatanodeStatus, MANUAL_SAFE_MODE, STALE_METADATA};
+use hadal_proto::client::FsStats;
+use hadal_proto::import::ImportPhase;
+use hadal_quic::identity::RENEW_DAYS;
+use std::collections::BTreeSet;
+
+/// Clock skew above this many milliseconds is reported as a warning.
+const SKEW_WARNING_MS: u64 = 1_000;
+/// Clock skew above this many milliseconds is reported as an error, because certificates and tokens
+/// may be rejected. Kerberos uses the same limit.
+const SKEW_ERROR_MS: u64 = 5 * 60_000;
+/// If a certificate expires within this many days, it is reported as an error rather than a
+/// warning, so that scripts can detect it from the exit code.
+const URGENT_DAYS: i64 = 7;
+/// A DataNode is reported after this many missed heartbeats, which is well before it is stale.
+const MISSED_HEARTBEATS: u64 = 3;
+
+/// The remedy for [`Failure::Forbidden`].
+pub(super) const USE_ANOTHER_CERTIFICATE: &str = "use the superuser's certificate, or a node's with -D tls.name=ID; Hadal 0.3.0 accepts only a NameNode's";
+
+pub(crate) fn all(survey: &Survey, config: &Config) -> Vec<Finding> {
+    let is_up = survey.nodes().any(Node::responds);
+    let silence_max_ms = config
+        .datanode
+        .heartbeat_interval
+        .0
+        .saturating_mul(MISSED_HEARTBEATS);
+    let mut findings = Vec::new();
+    for nameservice in &survey.nameservices {
+        let mut own = Vec::from_iter(quorum(nameservice));
+        match &nameservice.report {
+            None => own.extend(missing_active(nameservice)),
+            Some(Err(failure)) => {
+                let remedy = "run `hadal dfsadmin -report'";
+                own.push(Finding::new(
+                    "DataNodes",
+                    Skipped,
+                    failure.to_string(),
+                    remedy,
+                ));
+            }
+            Some(Ok(report)) => {
+                own.extend(report.safe_mode.as_deref().map(safe_mode));
+                own.extend(blocks(&report.stats));
+                own.push(liveness(&report.datanodes, silence_max_ms));
+                own.extend(datanode_conditions(&report.datanodes));
+                own.extend(capacity(&report.stats));
+                own.extend(import(report));
+            }
+        }
+        own.extend(upgrade(nameservice));
+        own.extend(nameservice.nodes().map(|it| node(it, is_up)));
+        findings.extend(own.into_iter().map(|finding| Finding {
+            check: survey.qualify(nameservice, &finding.check),
+            ..finding
+        }));
+    }
+    findings.extend(
+        [versions(survey), clocks(survey), certificates(survey)]
+            .into_iter()
+            .flatten(),
+    );
+    findings
+}
+
+/// `is_up` indicates whether any node in the cluster responds.
+fn node(node: &Node, is_up: bool) -> Finding {
+    let Node {
+        role, id, address, ..
+    } = node;
+    let check = format!("{role}/{id} at {address}");
+    let Some(reason) = node.obstacle() else {
+        let state = node.stats().map(|it| format!(" ({})", it.state));
+        return Finding::good(check, format!("responding{}", state.unwrap_or_default()));
+    };
+    let unit = format!("hadal-{role}@{id}");
+    let (verdict, remedy) = match &node.reply {
+        // If no node responds at all, the cluster may simply not have been started yet.
+        Err(Failure::Unreachable(_)) => (
+            if is_up { Bad } else { Degraded },
+            format!(
+                "start it (`systemctl start {unit}'); if it is running, check its address and that the firewall allows UDP"
+            ),
+        ),
+        Err(Failure::Forbidden) => (Skipped, USE_ANOTHER_CERTIFICATE.into()),
+        Ok(reply) if !reply.diagnosis.problems.is_empty() => (
+            Bad,
+            format!(
+                "read its log (`journalctl -u {unit}') and the handbook's page on failure modes"
+            ),
+        ),
+        _ => (
+            Degraded,
+            format!(
+                "run `hadal status --wait'; if this lasts, read its log (`journalctl -u {unit}')"
+            ),
+        ),
+    };
+    Finding::new(check, verdict, reason, remedy)
+}
+
+fn quorum(nameservice: &Nameservice) -> Option<Finding> {
+    let all = &nameservice.journalnodes;
+    let down: Vec<_> = all
+        .iter()
+        .filter(|it| !it.responds())
+        .map(|it| &it.id)
+        .collect();
+    let is_lost =
+        !down.is_empty() && check_journalnodes(all.len() - down.len(), all.len()).is_err();
+    (is_lost && nameservice.nodes().any(Node::responds)).then(|| {
+        let detail = "no quorum, so nothing can be written";
+        Finding::new("journal", Bad, detail, format!("start {}", abridge(down)))
+    })
+}
+
+fn missing_active(nameservice: &Nameservice) -> Option<Finding> {
+    let standby = nameservice.namenodes.iter().find(|it| it.reply.is_ok())?;
+    Some(Finding::new(
+        "active NameNode",
+        Bad,
+        "none of the responding NameNodes is active",
+        format!(
+            "if ha.automatic is off, run `hadal haadmin -transitionToActive {}'; otherwise, check the NameNodes' logs",
+            standby.id
+        ),
+    ))
+}
+
+fn safe_mode(message: &str) -> Finding {
+    let (detail, remedy) = if message.contains(STALE_METADATA) {
+        (message, "follow the handbook's troubleshooting guide")
+    } else if message.contains(MANUAL_SAFE_MODE) {
+        (
+            "an operator has made the namespace read-only",
+            "run `hadal dfsadmin -safemode leave'",
+        )
+    } else {
+        (
+            message,
+            "start any DataNodes that are down, and run `hadal dfsadmin -safemode wait'",
+        )
+    };
+    Finding::new("safe mode", Degraded, detail, remedy)
+}
+
+fn blocks(stats: &FsStats) -> impl Iterator<Item = Finding> {
+    let repaired = "they are repaired automatically if there are enough DataNodes; `hadal fsck /' lists the files";
+    let lost = "bring back the DataNodes that hold them; `hadal fsck / -list-corruptfileblocks' lists the files";
+    let counts = [
+        ("missing blocks", Bad, stats.missing_blocks, lost),
+        (
+            "under-replicated blocks",
+            Poor,
+            stats.under_replicated,
+            repaired,
+        ),
+        (
+            "blocks with a corrupt replica",
+            Poor,
+            stats.corrupt_blocks,
+            repaired,
+        ),
+    ];
+    counts
+        .into_iter()
+        .filter(|it| it.2 > 0)
+        .map(|(check, verdict, count, remedy)| {
+            Finding::new(
+                check,
+                verdict,
+                format!("{count} of {}", stats.blocks),
+                remedy,
+            )
+        })
+}
+
+/// Reports the DataNodes that are out of service, unless an operator took them out.
+fn liveness(nodes: &[DatanodeStatus], silence_max_ms: u64) -> Finding {
+    use DatanodeState::{Dead, DeadInMaintenance, Decommissioned, InMaintenance, Refused, Stale};
+    let (check, total) = ("DataNodes", nodes.len());
+    let remedy = "start them (`systemctl start hadal-datanode@ID') or read their logs; `hadal dfsadmin -report' has details";
+    if total == 0 {
+        return Finding::new(check, Degraded, "none has registered", remedy);
+    }
+    let describe = |node: &DatanodeStatus| match node.state {
+        Dead | Refused | Stale => Some(format!("{} is {}", node.name, node.state)),
+        DeadInMaintenance | InMaintenance | Decommissioned => None,
+        _ => (node.last_contact_ms > silence_max_ms).then(|| format!("{} is silent", node.name)),
+    };
+    let down: Vec<_> = nodes.iter().filter_map(describe).collect();
+    if down.is_empty() {
+        return Finding::good(check, format!("{total} registered, none unexpectedly down"));
+    }
+    let is_lasting = nodes.iter().any(|it| matches!(it.state, Dead | Refused));
+    let detail = format!("{} of {total} unavailable: {}", down.len(), abridge(&down));
+    Finding::new(
+        check,
+        if is_lasting { Bad } else { Degraded },
+        detail,
+        remedy,
+    )
+}
+
+fn datanode_conditions(nodes: &[DatanodeStatus]) -> impl Iterator<Item = Finding> {
+    use DatanodeState::{Decommissioning, EnteringMaintenance};
+    let find = |check, verdict, remedy, applies: fn(&DatanodeStatus) -> bool| {
+        let ids = abridge(nodes.iter().filter(|it| applies(it)).map(|it| &it.name));
+        (!ids.is_empty()).then(|| Finding::new(check, verdict, ids, remedy))
+    };
+    let details = "`hadal dfsadmin -report' has details";
+    let replace = "find the disk with `hadal dfsadmin -getVolumeReport ID', and replace it";
+    [
+        find("failed volumes", Degraded, replace, |it| {
+            it.state.is_alive() && it.failed_volumes > 0
+        }),
+        find("hung or isolated DataNodes", Degraded, details, |it| {
+            !it.impairments.is_empty()
+        }),
+        find("slow DataNodes", Poor, details, |it| !it.slow.is_empty()),
+        find("decommissioning", Poor, details, |it| {
+            it.state == Decommissioning
+        }),
+        find("maintenance", Poor, details, |it| {
+            it.state == EnteringMaintenance || it.state.is_in_maintenance()
+        }),
+    ]
+    .into_iter()
+    .flatten()
+}
+
+fn capacity(stats: &FsStats) -> Option<Finding> {
+    let verdict = match stats.remaining.checked_div(stats.capacity / 100)? {
+        0 => Degraded,
+        1..10 => Poor,
+        _ => return None,
+    };
+    let detail = format!("only {} is free", percent(stats.remaining, stats.capacity));
+    let remedy =
+        "add DataNodes or disks, or delete files; `hadal dfs -du -h /' shows what uses the space";
+    Some(Finding::new("capacity", verdict, detail, remedy))
+}
+
+fn import(report: &Report) -> Option<Finding> {
+    let (verdict, detail, remedy) = match report.stats.import.as_ref()?.info.phase {
+        ImportPhase::Finalized => return None,
+        ImportPhase::Open => (
+            Poor,
+            "not finalized, so deleting imported files frees no space",
+            "once you no longer need the way back to HDFS, run `hadal import finalize'",
+        ),
+        ImportPhase::Abandoned => (
+            Degraded,
+            "the cluster is being returned to HDFS",
+            "run `hadal import status'",
+        ),
+    };
+    Some(Finding::new("import", verdict, detail, remedy))
+}
+
+fn upgrade(nameservice: &Nameservice) -> Option<Finding> {
+    let since = report_time(nameservice.active()?.stats()?.upgrade?.started_ms);
+    let remedy = "once all nodes run the new version to your satisfaction, run `hadal dfsadmin -rollingUpgrade finalize'";
+    Some(Finding::new(
+        "rolling upgrade",
+        Poor,
+        format!("open since {since}"),
+        remedy,
+    ))
+}
+
+fn versions(survey: &Survey) -> Option<Finding> {
+    let versions = survey.versions().into_iter();
+    let all: Vec<_> = versions
+        .map(|(version, ids)| format!("{version}: {}", abridge(ids)))
+        .collect();
+    let remedy = "upgrade all nodes to the same version";
+    match &all[..] {
+        [] => None,
+        [only] => Some(Finding::good("versions", only)),
+        _ => Some(Finding::new("versions", Poor, all.join("; "), remedy)),
+    }
+}
+
+fn clocks(survey: &Survey) -> Option<Finding> {
+    let worst_ms = survey
+        .replies()
+        .map(|it| it.ahead_ms.unsigned_abs())
+        .max()?;
+    if worst_ms <= SKEW_WARNING_MS {
+        let count = survey.replies().count();
+        let detail = format!("within one second of the clocks of all {count} nodes checked");
+        return Some(Finding::good("clock", detail));
+    }
+    let skewed = survey
+        .replies()
+        .filter(|it| it.ahead_ms.unsigned_abs() > SKEW_WARNING_MS)
+        .map(|it| {
+            let seconds = it.ahead_ms.unsigned_abs().div_ceil(1_000);
+            let direction = if it.ahead_ms > 0 { "ahead" } else { "behind" };
+            format!("{} is {seconds} s {direction}", it.status.name)
+        });
+    Some(Finding::new(
+        "clock",
+        if worst_ms > SKEW_ERROR_MS { Bad } else { Poor },
+        format!("compared with this host, {}", abridge(skewed)),
+        "synchronize all hosts with NTP; run `timedatectl' on each host to check whether it is enabled",
+    ))
+}
+
+/// Reports the nodes whose certificates expire first.
+fn certificates(survey: &Survey) -> Option<Finding> {
+    let days = survey
+        .replies()
+        .filter_map(|it| it.certificate_days)
+        .min()?;
+    let first = survey
+        .replies()
+        .filter(|it| it.certificate_days == Some(days));
+    let ids: BTreeSet<_> = first.map(|it| &it.status.name).collect();
+    Some(certificate_expiry(
+        "node certificates".into(),
+        &abridge(ids),
+        days,
+    ))
+}
+
+pub(crate) fn certificate_expiry(check: String, holders: &str, days: i64) -> Finding {
+    let detail = format!("{holders}, valid for {days} more days");
+    let verdict = match days {
+        RENEW_DAYS.. => return Finding::good(check, detail),
+        URGENT_DAYS.. => Poor,
+        _ => Bad,
+    };
+    let remedy = "run `hadal tls renew'; running nodes reload their certificates automatically";
+    Finding::new(check, verdict, detail, remedy)
+}

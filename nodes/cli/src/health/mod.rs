@@ -1,0 +1,60 @@
+//! Surveys the cluster and judges its health, for `status`, `ok-to-stop` and `doctor`.
+
+pub(crate) mod checks;
+pub(crate) mod finding;
+pub(crate) mod ok_to_stop;
+pub(crate) mod status;
+pub(crate) mod survey;
+#[cfg(test)]
+mod tests;
+
+use crate::common::session;
+use anyhow::Result;
+use hadal_client_core::login::{self, LoginError};
+use hadal_client_core::{ClientOptions, Dfs, Identity};
+use hadal_config::Config;
+
+/// How long to wait for a node to respond.
+const RESPONSE_TIMEOUT_MS: u64 = 5_000;
+/// Maximum number of items that a message lists.
+const LISTED_MAX: usize = 6;
+
+/// Returns the user's identity, without waiting long for a cluster that is down.
+pub(crate) fn identity(config: &Config) -> Result<Identity, LoginError> {
+    let mut config = config.clone();
+    config.client.retry_window.0 = RESPONSE_TIMEOUT_MS;
+    login::identity(&config)
+}
+
+/// Runs `work` with a client that soon gives up on a node that does not respond.
+pub(crate) fn with_client<T>(
+    config: &Config,
+    identity: &Identity,
+    work: impl AsyncFnOnce(&Dfs) -> Result<T>,
+) -> Result<T> {
+    let mut options = ClientOptions::from_config(config)?;
+    options.failover.window_ms = RESPONSE_TIMEOUT_MS;
+    let runtime = session::runtime()?;
+    let outcome = runtime.block_on(async {
+        let dfs = hadal_client_core::connect(options, identity)?;
+        let outcome = work(&dfs).await;
+        dfs.close().await;
+        outcome
+    });
+    runtime.shutdown_background();
+    outcome
+}
+
+/// Lists the first few items, and counts the rest.
+fn abridge(items: impl IntoIterator<Item = impl ToString>) -> String {
+    let mut items = items.into_iter();
+    let listed: Vec<_> = items
+        .by_ref()
+        .take(LISTED_MAX)
+        .map(|it| it.to_string())
+        .collect();
+    match items.count() {
+        0 => listed.join(", "),
+        rest => format!("{} and {rest} more", listed.join(", ")),
+    }
+}

@@ -1,0 +1,195 @@
+//! `hadal ok-to-stop`: checks that every nameservice, and all of its files, would stay available
+//! without some nodes.
+
+use super::abridge;
+use super::checks::USE_ANOTHER_CERTIFICATE;
+use super::survey::{Failure, Nameservice, Node, Survey};
+use crate::common::console::{Console, printable};
+use crate::common::global::Global;
+use crate::common::operator::{WAIT, unexpected};
+use crate::common::wait::WaitArg;
+use anyhow::{Result, ensure};
+use clap::Args;
+use hadal_client_core::Dfs;
+use hadal_config::Config;
+use hadal_failover::stop_check::{Obstacle, Survivor, check_journalnodes, check_namenodes};
+use hadal_proto::admin::{DatanodeState, Request, Response, StopCursor, StopStep};
+use serde_json::json;
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+/// A heartbeat that arrives this soon after a check begins may be from a node that died before it.
+const HEARTBEAT_TRANSIT: Duration = Duration::from_millis(200);
+
+/// Options for `ok-to-stop`.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct OkToStopArgs {
+    /// IDs of the NameNodes, JournalNodes and DataNodes that would be down at the same time
+    #[arg(required = true, value_name = "ID")]
+    ids: Vec<String>,
+    #[command(flatten)]
+    wait: WaitArg,
+}
+
+/// Runs `hadal ok-to-stop`. Returns exit code 1 unless the nodes are known to be safe to stop.
+pub(crate) fn run(global: &Global, console: &Console, args: &OkToStopArgs) -> Result<i32> {
+    let config = &global.load(console)?.config;
+    let mut wait = args.wait.start();
+    let reasons = super::with_client(config, &super::identity(config)?, async |dfs| {
+        loop {
+            let reasons = obstacles(dfs, config, &args.ids).await?;
+            if reasons.is_empty() || !wait.retry(console, &reasons.join("; ")).await {
+                return Ok(reasons);
+            }
+        }
+    })?;
+    let ids = abridge(&args.ids);
+    if console.json {
+        console.json(&json!({ "ok": reasons.is_empty(), "ids": args.ids, "reasons": reasons }));
+    } else if reasons.is_empty() {
+        console.line(format!("ok to stop {ids}"));
+    } else {
+        console.line(format!("not safe to stop {ids}:"));
+        reasons
+            .iter()
+            .for_each(|it| console.line(format!("  {it}")));
+    }
+    console.flush();
+    Ok(i32::from(!reasons.is_empty()))
+}
+
+/// Returns the reasons not to stop the nodes `ids` now. Fails if waiting cannot help, because an ID
+/// is unknown or the user has no access.
+pub(crate) async fn obstacles(dfs: &Dfs, config: &Config, ids: &[String]) -> Result<Vec<String>> {
+    let began = Instant::now();
+    let mut survey = Survey::take(dfs, config).await;
+    ensure!(
+        !survey.is_forbidden(),
+        "access denied: {USE_ANOTHER_CERTIFICATE}"
+    );
+    let datanodes = select_datanodes(&survey, ids)?;
+    let mut reasons = Vec::new();
+    if !datanodes.is_empty() {
+        for nameservice in &survey.nameservices {
+            let reason = check_blocks(dfs, nameservice, &datanodes, began)
+                .await
+                .err();
+            reasons.extend(reason.map(|it| survey.qualify(nameservice, &it)));
+        }
+        // The scan takes seconds, in which other nodes may have stopped.
+        if survey.nodes().any(|node| ids.contains(&node.id)) {
+            survey = Survey::take(dfs, config).await;
+        }
+    }
+    for nameservice in &survey.nameservices {
+        let journal = check_members(&nameservice.journalnodes, ids, |ready| {
+            check_journalnodes(ready.len(), nameservice.journalnodes.len())
+        });
+        let namenodes = check_members(&nameservice.namenodes, ids, |ready| {
+            check_namenodes(ready.iter().filter_map(|node| survivor(node, config)))
+        });
+        let found = journal.into_iter().chain(namenodes);
+        reasons.extend(found.map(|it| survey.qualify(nameservice, &it)));
+    }
+    Ok(reasons)
+}
+
+/// Returns the IDs that belong, or may belong, to DataNodes.
+fn select_datanodes<'a>(survey: &Survey, ids: &'a [String]) -> Result<BTreeSet<&'a String>> {
+    let known: BTreeSet<_> = survey.datanodes().map(|it| &it.name).collect();
+    let is_member = |id: &String| survey.nodes().any(|node| node.id == *id);
+    let selected: BTreeSet<_> = ids
+        .iter()
+        .filter(|id| known.contains(id) || !is_member(id))
+        .collect();
+    // In safe mode, DataNodes may still be registering.
+    let mut reports = survey.nameservices.iter().map(Nameservice::report);
+    let knows_all = reports.all(|report| report.is_some_and(|it| it.safe_mode.is_none()));
+    let unknown: Vec<_> = selected.difference(&known).collect();
+    ensure!(
+        unknown.is_empty() || !knows_all,
+        "unknown node {}: not a configured NameNode or JournalNode, and not among the DataNodes in `hadal dfsadmin -report'",
+        abridge(unknown)
+    );
+    Ok(selected)
+}
+
+fn survivor<'a>(node: &'a Node, config: &Config) -> Option<Survivor<'a>> {
+    let stats = node.stats()?;
+    Some(Survivor {
+        id: &node.id,
+        state: stats.state,
+        is_automatic: stats.automatic_failover.unwrap_or(config.ha.automatic),
+    })
+}
+
+/// If some of `nodes` are to stop, applies `check` to the ready ones that remain. Returns the
+/// obstacle, along with what is wrong with the others.
+fn check_members(
+    nodes: &[Node],
+    stopping: &[String],
+    check: impl Fn(&[&Node]) -> Result<(), Obstacle>,
+) -> Option<String> {
+    let remaining = || nodes.iter().filter(|it| !stopping.contains(&it.id));
+    if remaining().count() == nodes.len() {
+        return None;
+    }
+    let ready: Vec<_> = remaining().filter(|it| it.obstacle().is_none()).collect();
+    let mut reason = check(&ready).err()?.to_string();
+    reason.extend(remaining().filter_map(|it| Some(format!("; {}: {}", it.id, it.obstacle()?))));
+    Some(reason)
+}
+
+/// Has the active NameNode examine the blocks of the DataNodes `ids`.
+async fn check_blocks(
+    dfs: &Dfs,
+    nameservice: &Nameservice,
+    ids: &BTreeSet<&String>,
+    began: Instant,
+) -> Result<(), String> {
+    let Some((active, report)) = nameservice.active().zip(nameservice.report.as_ref()) else {
+        return Err("the blocks cannot be checked, because no active NameNode responds".into());
+    };
+    let failed = |failure: &Failure| format!("{} cannot check the blocks: {failure}", active.id);
+    // A refused DataNode serves nothing, but it may be the clone of one that does.
+    let all = &report.as_ref().map_err(failed)?.datanodes;
+    let is_refused = |id: &String| {
+        let mut states = all
+            .iter()
+            .filter(|it| it.name == *id)
+            .map(|it| it.state)
+            .peekable();
+        states.peek().is_some() && states.all(|it| it == DatanodeState::Refused)
+    };
+    let datanodes: Vec<_> = ids
+        .iter()
+        .copied()
+        .filter(|id| !is_refused(id))
+        .cloned()
+        .collect();
+    let mut cursor = StopCursor::default();
+    loop {
+        let request = Request::CheckStop {
+            datanodes: datanodes.clone(),
+            elapsed_ms: began
+                .elapsed()
+                .saturating_sub(HEARTBEAT_TRANSIT)
+                .as_millis() as u64,
+            from: cursor,
+        };
+        let step = match active.ask(dfs, &request).await.map_err(|it| failed(&it))? {
+            Response::StopCheck { step } => step,
+            other => return Err(unexpected(&other).to_string()),
+        };
+        match step {
+            // The NameNode stops answering this after a few heartbeat intervals.
+            StopStep::Wait => tokio::time::sleep(WAIT).await,
+            StopStep::Continue { from } => cursor = from,
+            StopStep::Safe => return Ok(()),
+            StopStep::Unsafe { examples } => {
+                let files = abridge(examples.iter().map(|it| printable(it)));
+                return Err(format!("files would become unavailable, including {files}"));
+            }
+        }
+    }
+}

@@ -1,0 +1,272 @@
+//! `hadal status`: one screen that says whether the cluster is healthy, and what to do if not.
+
+use super::finding::{Finding, Verdict};
+use super::survey::{Failure, Nameservice, Node, Report, Survey};
+use super::{abridge, checks};
+use crate::common::console::Console;
+use crate::common::global::Global;
+use crate::common::humanize::binary;
+use crate::common::wait::WaitArg;
+use anyhow::Result;
+use hadal_config::Config;
+use hadal_proto::admin::DatanodeState;
+use hadal_types::HaState;
+use serde_json::{Map, Value, json};
+
+/// Maximum number of findings on the screen.
+const FINDINGS_MAX: usize = 8;
+/// Maximum number of characters in a finding's details. A safe mode message can name every node.
+const DETAIL_MAX: usize = 300;
+
+/// Runs `hadal status`. Returns exit code 1 unless the cluster is healthy.
+pub(crate) fn run(global: &Global, console: &Console, wait: WaitArg) -> Result<i32> {
+    let config = &global.load(console)?.config;
+    let mut wait = wait.start();
+    let status = super::with_client(config, &super::identity(config)?, async |dfs| {
+        loop {
+            let status = Status::new(Survey::take(dfs, config).await, config);
+            match status
+                .problems
+                .first()
+                .filter(|_| !status.survey.is_forbidden())
+            {
+                Some(problem) if wait.retry(console, &headline(problem)).await => {}
+                _ => return Ok(status),
+            }
+        }
+    })?;
+    let is_healthy = status.problems.is_empty();
+    if console.json {
+        console.json(&status.to_json());
+    } else {
+        let (color, word) = if is_healthy {
+            (32, "HEALTHY")
+        } else {
+            (31, "UNHEALTHY")
+        };
+        let cluster = status.cluster_id().map(|id| format!("  cluster {id}"));
+        console.colored_line(color, word, &cluster.unwrap_or_default());
+        status.lines().iter().for_each(|line| console.line(line));
+    }
+    console.flush();
+    Ok(i32::from(!is_healthy))
+}
+
+pub(super) struct Status {
+    survey: Survey,
+    /// What makes the cluster unhealthy, most serious first.
+    pub(super) problems: Vec<Finding>,
+    notices: Vec<Finding>,
+}
+
+impl Status {
+    pub(super) fn new(survey: Survey, config: &Config) -> Self {
+        let mut findings = match unreachable(&survey) {
+            Some(finding) => vec![finding],
+            None => checks::all(&survey, config),
+        };
+        findings.retain(|it| it.verdict != Verdict::Good);
+        findings.sort_by_key(|it| it.verdict != Verdict::Bad);
+        let (notices, problems) = findings
+            .into_iter()
+            .partition(|it| it.verdict == Verdict::Poor);
+        Self {
+            survey,
+            problems,
+            notices,
+        }
+    }
+
+    fn cluster_id(&self) -> Option<&str> {
+        let active = self
+            .survey
+            .nameservices
+            .iter()
+            .filter_map(Nameservice::active);
+        let replies = active.flat_map(|it| &it.reply).chain(self.survey.replies());
+        replies
+            .map(|it| &*it.status.info.cluster_id.0)
+            .find(|id| !id.is_empty())
+    }
+
+    pub(super) fn lines(&self) -> Vec<String> {
+        let mut lines = Vec::new();
+        for nameservice in &self.survey.nameservices {
+            lines.push(String::new());
+            let rows = summary(nameservice)
+                .into_iter()
+                .filter(|it| !it.1.is_empty());
+            lines.extend(rows.map(|(label, value)| format!("{label:<14}{value}")));
+        }
+        let versions = abridge(self.survey.versions().keys());
+        if !versions.is_empty() {
+            lines.push(format!("{:<14}{versions}", "Version"));
+        }
+        let problems = self.problems.iter().map(|it| ("problem", it));
+        let all: Vec<_> = problems
+            .chain(self.notices.iter().map(|it| ("notice", it)))
+            .collect();
+        lines.extend(all.first().map(|_| String::new()));
+        for (label, finding) in all.iter().take(FINDINGS_MAX) {
+            lines.push(format!("{label:<9}{}", headline(finding)));
+            lines.push(format!("{:<9}{}", "", finding.remedy));
+        }
+        if let rest @ 1.. = all.len().saturating_sub(FINDINGS_MAX) {
+            lines.push(format!("and {rest} more; `hadal status --json' lists all"));
+        }
+        lines
+    }
+
+    pub(super) fn to_json(&self) -> Value {
+        let finding =
+            |it: &Finding| json!({ "check": it.check, "detail": it.detail, "remedy": it.remedy });
+        json!({
+            "healthy": self.problems.is_empty(),
+            "cluster_id": self.cluster_id(),
+            "nameservices": Value::from_iter(self.survey.nameservices.iter().map(nameservice_json)),
+            "versions": self.survey.versions(),
+            "problems": Value::from_iter(self.problems.iter().map(finding)),
+            "notices": Value::from_iter(self.notices.iter().map(finding)),
+        })
+    }
+}
+
+/// Returns one finding for the whole cluster if all of its nodes fail in the same way.
+fn unreachable(survey: &Survey) -> Option<Finding> {
+    let (detail, remedy) = if survey.is_forbidden() {
+        (
+            Failure::Forbidden.to_string(),
+            checks::USE_ANOTHER_CERTIFICATE,
+        )
+    } else if survey.nodes().any(Node::responds) {
+        return None;
+    } else if let Some(first) = survey.nodes().next() {
+        (
+            format!(
+                "no node can be reached; {} is {}",
+                first.id,
+                first.obstacle()?
+            ),
+            "start the nodes (`systemctl start hadal-ROLE@ID', or `hadal dev'); if they are running, run `hadal doctor'",
+        )
+    } else {
+        ("no NameNode is configured".into(), "set cluster.namenodes")
+    };
+    Some(Finding::new("cluster", Verdict::Bad, detail, remedy))
+}
+
+fn headline(Finding { check, detail, .. }: &Finding) -> String {
+    match detail.char_indices().nth(DETAIL_MAX) {
+        Some((end, _)) => format!("{check}: {}...", &detail[..end]),
+        None => format!("{check}: {detail}"),
+    }
+}
+
+fn state(node: &Node) -> String {
+    match (&node.reply, node.stats()) {
+        (_, Some(stats)) => stats.state.to_string(),
+        (Ok(_), None) => "up".into(),
+        (Err(Failure::NotYet(_)), _) => HaState::Initializing.to_string(),
+        (Err(Failure::Unreachable(_)), _) => "down".into(),
+        (Err(_), _) => "unknown".into(),
+    }
+}
+
+fn datanode_counts(report: &Report) -> impl Iterator<Item = (DatanodeState, usize)> {
+    let count = |state| {
+        report
+            .datanodes
+            .iter()
+            .filter(|it| it.state == state)
+            .count()
+    };
+    DatanodeState::ALL
+        .map(|state| (state, count(state)))
+        .into_iter()
+}
+
+fn summary(nameservice: &Nameservice) -> Vec<(&'static str, String)> {
+    let describe = |node: &Node| match node.reply.is_ok() && node.obstacle().is_some() {
+        true => format!("{} {} (not ready)", node.id, state(node)),
+        false => format!("{} {}", node.id, state(node)),
+    };
+    let mut rows = vec![
+        ("Nameservice", nameservice.name.clone()),
+        (
+            "NameNodes",
+            abridge(nameservice.namenodes.iter().map(describe)),
+        ),
+        (
+            "JournalNodes",
+            abridge(nameservice.journalnodes.iter().map(describe)),
+        ),
+    ];
+    let Some(report @ Report { stats, .. }) = nameservice.report() else {
+        rows.push(("DataNodes", "unknown".into()));
+        return rows;
+    };
+    let counts = datanode_counts(report).filter(|it| it.1 > 0 || it.0 == DatanodeState::Live);
+    let counts: Vec<_> = counts
+        .map(|(state, count)| format!("{count} {state}"))
+        .collect();
+    let [used, free, total] =
+        [stats.used, stats.remaining, stats.capacity].map(|it| binary(it, "B", 1));
+    rows.extend([
+        ("DataNodes", counts.join(", ")),
+        ("Capacity", format!("{used} used, {free} free of {total}")),
+        (
+            "Namespace",
+            format!(
+                "{} files and directories, {} blocks",
+                stats.inodes, stats.blocks
+            ),
+        ),
+    ]);
+    rows
+}
+
+fn node_json(node: &Node) -> Value {
+    json!({
+        "id": node.id,
+        "address": node.address.to_string(),
+        "state": state(node),
+        "ready": node.obstacle().is_none(),
+        "reason": node.obstacle(),
+        "version": node.reply.as_ref().ok().map(|it| &it.status.software),
+    })
+}
+
+fn nameservice_json(nameservice: &Nameservice) -> Value {
+    let (active, report) = (nameservice.active(), nameservice.report());
+    let (namenode, stats) = (active.and_then(Node::stats), report.map(|it| &it.stats));
+    let mut namenodes = nameservice.namenodes.iter().filter_map(Node::stats);
+    let upgrade = namenode.map(|it| match it.upgrade {
+        None => "none",
+        open if namenodes.any(|it| it.upgrade == open && it.has_rollback_image) => "prepared",
+        _ => "preparing",
+    });
+    let import = stats.map(|it| {
+        it.import
+            .as_ref()
+            .map_or("none".into(), |it| it.info.phase.to_string())
+    });
+    let entry =
+        |(state, count): (DatanodeState, usize)| (state.name().replace(' ', "_"), json!(count));
+    json!({
+        "name": nameservice.name,
+        "active": active.map(|it| &it.id),
+        "safe_mode": namenode.map(|it| it.safe_mode),
+        "upgrade": upgrade,
+        "import": import,
+        "format": namenode.map(|it| it.format.0),
+        "capacity": stats.map(|it| it.capacity),
+        "used": stats.map(|it| it.used),
+        "remaining": stats.map(|it| it.remaining),
+        "blocks": stats.map(|it| it.blocks),
+        "missing_blocks": stats.map(|it| it.missing_blocks),
+        "under_replicated_blocks": stats.map(|it| it.under_replicated),
+        "datanodes": report.map(|it| Map::from_iter(datanode_counts(it).map(entry))),
+        "namenodes": Value::from_iter(nameservice.namenodes.iter().map(node_json)),
+        "journalnodes": Value::from_iter(nameservice.journalnodes.iter().map(node_json)),
+    })
+}

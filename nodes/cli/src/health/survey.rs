@@ -1,0 +1,331 @@
+//! Asks the NameNodes and JournalNodes of every nameservice for their state. DataNodes are not
+//! contacted, because there can be thousands: the active NameNodes describe them.
+
+use crate::common::humanize::now_ms;
+use crate::common::operator::{WAIT, unexpected};
+use futures_util::future::join_all;
+use hadal_client_core::{ClientError, Dfs, FaultClass};
+use hadal_config::Config;
+use hadal_config::config::{Cluster, Member};
+use hadal_env::{Address, Expect};
+use hadal_proto::admin::{
+    DatanodeStatus, Diagnosis, NamenodeStats, NodeStatus, Request, Response, SafeModeAction,
+};
+use hadal_proto::client::FsStats;
+use hadal_types::{HaState, Role};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+/// How many times to look again whether a JournalNode has acknowledged an edit.
+const LAG_RECHECKS: usize = 4;
+const DAY_S: i64 = 24 * 3_600;
+
+/// Sends a request to a [`Node`], and extracts a value from the expected response.
+macro_rules! fetch {
+    ($node:expr, $dfs:expr, $request:expr, $response:pat => $value:expr) => {
+        $node
+            .ask($dfs, &$request)
+            .await
+            .and_then(|response| match response {
+                $response => Ok($value),
+                other => Err(Failure::Rejected(unexpected(&other).to_string())),
+            })
+    };
+}
+
+/// Why a node's state is unknown.
+#[derive(Clone, Debug)]
+pub(crate) enum Failure {
+    Unreachable(String),
+    /// The node asks to be tried again, usually because it is starting.
+    NotYet(String),
+    Forbidden,
+    Unsupported,
+    Rejected(String),
+}
+
+impl From<ClientError> for Failure {
+    fn from(error: ClientError) -> Self {
+        match error {
+            ClientError::Fault(fault) => match fault.class {
+                FaultClass::Forbidden => Self::Forbidden,
+                FaultClass::Unsupported => Self::Unsupported,
+                FaultClass::Retry => Self::NotYet(fault.message),
+                _ => Self::Rejected(fault.message),
+            },
+            ClientError::Unreachable { reason, .. } => Self::Unreachable(reason),
+            other => Self::Rejected(other.to_string()),
+        }
+    }
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Unreachable(reason) => write!(f, "not responding ({reason})"),
+            Self::NotYet(reason) | Self::Rejected(reason) => f.write_str(reason),
+            Self::Forbidden => f.write_str("it does not show its status to this user"),
+            Self::Unsupported => {
+                f.write_str("UnsupportedOperation: its version of Hadal is too old for this check")
+            }
+        }
+    }
+}
+
+/// What a NameNode or JournalNode says about itself.
+#[derive(Clone, Debug)]
+pub(super) struct Reply {
+    pub(super) status: NodeStatus,
+    pub(super) diagnosis: Diagnosis,
+    /// Set for a NameNode.
+    pub(super) stats: Option<Box<NamenodeStats>>,
+    /// How far the node's clock is ahead of this host's.
+    pub(super) ahead_ms: i64,
+    /// The number of whole days until the node's certificate expires.
+    pub(super) certificate_days: Option<i64>,
+}
+
+/// A NameNode or JournalNode.
+#[derive(Clone, Debug)]
+pub(crate) struct Node {
+    pub(super) role: Role,
+    pub(super) id: String,
+    pub(crate) address: Address,
+    pub(super) reply: Result<Reply, Failure>,
+}
+
+impl Node {
+    async fn query(dfs: &Dfs, role: Role, member: &Member) -> Self {
+        let mut node = Self {
+            role,
+            id: member.id.clone(),
+            address: member.address.clone(),
+            reply: Err(Failure::NotYet("not queried yet".into())),
+        };
+        node.reply = node.fetch_reply(dfs).await;
+        node
+    }
+
+    async fn fetch_reply(&self, dfs: &Dfs) -> Result<Reply, Failure> {
+        let before = now_ms();
+        let status = fetch!(self, dfs, Request::GetStatus, Response::Status { status } => status)?;
+        // The node read its clock during the call. Only a reading outside that window is skew.
+        let local_ms = status.wall_ms.max(before).min(now_ms());
+        let mut diagnosis =
+            fetch!(self, dfs, Request::Diagnose, Response::Diagnosis { diagnosis } => diagnosis)?;
+        let mut stats = None;
+        if self.role == Role::Namenode {
+            stats = Some(self.fetch_stats(dfs).await?);
+        } else if diagnosis.not_ready.is_empty() {
+            // A JournalNode of Hadal 0.3.0 does not judge its own readiness.
+            let journal = fetch!(self, dfs, Request::JournalStats, Response::JournalStats { stats } => stats)?;
+            if journal.learner || status.safe_mode || status.info == Default::default() {
+                diagnosis.not_ready = "it does not vote yet".into();
+            }
+        }
+        let expiry_s = dfs
+            .certificate_expiry(&self.address, &self.expect())
+            .await?;
+        let now_s = (before / 1_000).cast_signed();
+        Ok(Reply {
+            ahead_ms: status.wall_ms.wrapping_sub(local_ms).cast_signed(),
+            certificate_days: expiry_s.map(|it| (it - now_s).div_euclid(DAY_S)),
+            status,
+            diagnosis,
+            stats,
+        })
+    }
+
+    async fn fetch_stats(&self, dfs: &Dfs) -> Result<Box<NamenodeStats>, Failure> {
+        fetch!(self, dfs, Request::NamenodeStats, Response::NamenodeStats { stats } => stats)
+    }
+
+    fn expect(&self) -> Expect {
+        Expect::node(self.role, self.id.clone())
+    }
+
+    pub(crate) async fn ask(&self, dfs: &Dfs, request: &Request) -> Result<Response, Failure> {
+        Ok(dfs.admin(&self.address, &self.expect(), request).await?)
+    }
+
+    pub(crate) fn responds(&self) -> bool {
+        !matches!(self.reply, Err(Failure::Unreachable(_)))
+    }
+
+    pub(super) fn stats(&self) -> Option<&NamenodeStats> {
+        self.reply.as_ref().ok()?.stats.as_deref()
+    }
+
+    /// Returns why the cluster cannot rely on this node, or `None` if it is healthy and ready.
+    pub(super) fn obstacle(&self) -> Option<String> {
+        match &self.reply {
+            Ok(Reply { diagnosis, .. }) => {
+                let not_ready = Some(diagnosis.not_ready.clone()).filter(|it| !it.is_empty());
+                diagnosis.summary().or(not_ready)
+            }
+            Err(failure) => Some(failure.to_string()),
+        }
+    }
+}
+
+/// What an active NameNode says about its nameservice.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Report {
+    pub(super) stats: FsStats,
+    pub(super) datanodes: Vec<DatanodeStatus>,
+    /// Why safe mode is on, if it is.
+    pub(super) safe_mode: Option<String>,
+}
+
+impl Report {
+    async fn fetch(dfs: &Dfs, active: &Node) -> Result<Self, Failure> {
+        let (stats, datanodes) = fetch!(active, dfs, Request::DatanodeReport, Response::Datanodes { stats, nodes } => (stats, nodes))?;
+        let request = Request::SafeMode {
+            action: SafeModeAction::Get,
+        };
+        let safe_mode = fetch!(active, dfs, request, Response::SafeMode { on, message } => on.then_some(message))?;
+        Ok(Self {
+            stats,
+            datanodes,
+            safe_mode,
+        })
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Nameservice {
+    /// Empty if the only nameservice has no name.
+    pub(super) name: String,
+    pub(super) namenodes: Vec<Node>,
+    pub(crate) journalnodes: Vec<Node>,
+    /// `None` if no NameNode is active.
+    pub(super) report: Option<Result<Report, Failure>>,
+}
+
+impl Nameservice {
+    async fn query(dfs: &Dfs, view: Cluster) -> Self {
+        let query = async |role, members: &[Member]| {
+            join_all(members.iter().map(|it| Node::query(dfs, role, it))).await
+        };
+        let (namenodes, journalnodes) = futures_util::join!(
+            query(Role::Namenode, &view.namenodes),
+            query(Role::Journalnode, &view.journalnodes)
+        );
+        let mut this = Self {
+            name: view.nameservice,
+            namenodes,
+            journalnodes,
+            report: None,
+        };
+        if let Some(active) = this.active().cloned() {
+            this.report = Some(Report::fetch(dfs, &active).await);
+            this.mark_lagging_journalnodes(dfs, &active).await;
+        }
+        this
+    }
+
+    /// Marks the JournalNodes as not ready that do not soon acknowledge what `active` had committed.
+    /// They take seconds to notice a broken connection themselves.
+    async fn mark_lagging_journalnodes(&mut self, dfs: &Dfs, active: &Node) {
+        let Some(first) = active.stats() else { return };
+        let lags = |node: &Node, stats: &NamenodeStats| {
+            let lag = stats.journal_lag.iter().find(|it| it.name == node.id);
+            let behind = lag.and_then(|it| it.behind);
+            behind.is_none_or(|it| stats.last_written.0.saturating_sub(it) < first.committed.0)
+        };
+        let mut lagging: Vec<&mut Node> = self.journalnodes.iter_mut().collect();
+        lagging.retain(|node| node.obstacle().is_none() && lags(node, first));
+        for _ in 0..LAG_RECHECKS {
+            if lagging.is_empty() {
+                return;
+            }
+            tokio::time::sleep(WAIT).await;
+            let Ok(stats) = active.fetch_stats(dfs).await else {
+                break;
+            };
+            lagging.retain(|node| lags(node, &stats));
+        }
+        for reply in lagging.into_iter().flat_map(|node| &mut node.reply) {
+            reply.diagnosis.not_ready =
+                format!("it has not acknowledged {}'s latest edits", active.id);
+        }
+    }
+
+    pub(super) fn nodes(&self) -> impl Iterator<Item = &Node> {
+        self.namenodes.iter().chain(&self.journalnodes)
+    }
+
+    pub(super) fn active(&self) -> Option<&Node> {
+        let all = self
+            .namenodes
+            .iter()
+            .filter_map(|node| Some((node, node.stats()?)));
+        let active = all.filter(|(_, stats)| stats.state == HaState::Active);
+        // A deposed NameNode may not have noticed yet.
+        Some(active.max_by_key(|(_, stats)| stats.epoch)?.0)
+    }
+
+    pub(super) fn report(&self) -> Option<&Report> {
+        self.report.as_ref()?.as_ref().ok()
+    }
+}
+
+/// The state of the whole cluster.
+#[derive(Clone, Debug)]
+pub(crate) struct Survey {
+    /// Never empty. The configuration's own nameservice comes first.
+    pub(crate) nameservices: Vec<Nameservice>,
+}
+
+impl Survey {
+    /// Queries all nodes concurrently.
+    pub(crate) async fn take(dfs: &Dfs, config: &Config) -> Self {
+        let views = config.cluster.nameservice_views().into_iter();
+        Self {
+            nameservices: join_all(views.map(|view| Nameservice::query(dfs, view))).await,
+        }
+    }
+
+    pub(crate) fn nodes(&self) -> impl Iterator<Item = &Node> {
+        self.nameservices.iter().flat_map(Nameservice::nodes)
+    }
+
+    pub(super) fn replies(&self) -> impl Iterator<Item = &Reply> {
+        self.nodes().flat_map(|node| &node.reply)
+    }
+
+    /// Lists each DataNode once per nameservice.
+    pub(super) fn datanodes(&self) -> impl Iterator<Item = &DatanodeStatus> {
+        let reports = self.nameservices.iter().filter_map(Nameservice::report);
+        reports.flat_map(|report| &report.datanodes)
+    }
+
+    /// Returns whether every node that responds denies this user access.
+    pub(super) fn is_forbidden(&self) -> bool {
+        self.replies().next().is_none()
+            && self
+                .nodes()
+                .any(|it| matches!(it.reply, Err(Failure::Forbidden)))
+    }
+
+    /// Returns the IDs of the running nodes, by software version.
+    pub(super) fn versions(&self) -> BTreeMap<&str, BTreeSet<&str>> {
+        let members = self
+            .replies()
+            .map(|it| (&it.status.software, &it.status.name));
+        let datanodes = self.datanodes().filter(|it| it.state.is_alive());
+        let mut versions = BTreeMap::<&str, BTreeSet<&str>>::new();
+        for (version, id) in members.chain(datanodes.map(|it| (&it.software, &it.name))) {
+            versions.entry(version).or_default().insert(id);
+        }
+        versions
+    }
+
+    /// Adds the name of a nameservice to `text`, if there are several.
+    pub(super) fn qualify(&self, nameservice: &Nameservice, text: &str) -> String {
+        match self.nameservices.len() {
+            1 => text.into(),
+            _ => format!("{text} ({})", nameservice.name),
+        }
+    }
+}

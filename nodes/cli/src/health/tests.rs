@@ -1,0 +1,211 @@
+//! Tests of the findings and the status screen, with made-up surveys.
+
+use super::checks;
+use super::finding::Verdict::{self, Bad, Degraded, Good, Poor};
+use super::status::Status;
+use super::survey::{Failure, Nameservice, Node, Reply, Report, Survey};
+use hadal_config::Config;
+use hadal_proto::admin::{DatanodeState, DatanodeStatus, NamenodeStats, NodeStatus};
+use hadal_proto::upgrade::OpenUpgrade;
+use hadal_types::{BlockId, HaState, Role, TxId};
+
+fn node(id: &str, role: Role, state: HaState) -> Node {
+    let stats = NamenodeStats {
+        state,
+        ..NamenodeStats::default()
+    };
+    Node {
+        role,
+        id: id.into(),
+        address: ([127, 0, 0, 1], 8020).into(),
+        reply: Ok(Reply {
+            status: NodeStatus {
+                name: id.into(),
+                state,
+                safe_mode: false,
+                info: Default::default(),
+                software: "1".into(),
+                wall_ms: 0,
+            },
+            diagnosis: Default::default(),
+            stats: (role == Role::Namenode).then(|| stats.into()),
+            ahead_ms: 0,
+            certificate_days: Some(100),
+        }),
+    }
+}
+
+fn datanode(number: usize, state: DatanodeState) -> DatanodeStatus {
+    DatanodeStatus {
+        uuid: Default::default(),
+        name: format!("dn{number}"),
+        address: ([127, 0, 0, 1], 9866).into(),
+        http_address: Default::default(),
+        rack: String::new(),
+        state,
+        last_contact_ms: 0,
+        streams: 0,
+        failed_volumes: 0,
+        storages: Vec::new(),
+        software: "1".into(),
+        held_up: Vec::new(),
+        shards: 1,
+        slow: Vec::new(),
+        replicas: 0,
+        impairments: Vec::new(),
+    }
+}
+
+/// Returns the survey of a healthy cluster after `change`.
+fn survey(change: impl FnOnce(&mut Nameservice)) -> Survey {
+    let mut nameservice = Nameservice {
+        name: "ns".into(),
+        namenodes: vec![
+            node("nn1", Role::Namenode, HaState::Active),
+            node("nn2", Role::Namenode, HaState::Standby),
+        ],
+        journalnodes: ["jn1", "jn2", "jn3"]
+            .map(|id| node(id, Role::Journalnode, HaState::Initializing))
+            .into(),
+        report: Some(Ok(Report {
+            datanodes: vec![datanode(1, DatanodeState::Live)],
+            ..Report::default()
+        })),
+    };
+    change(&mut nameservice);
+    Survey {
+        nameservices: vec![nameservice],
+    }
+}
+
+fn report(nameservice: &mut Nameservice) -> &mut Report {
+    nameservice.report.as_mut().unwrap().as_mut().unwrap()
+}
+
+fn nn1(nameservice: &mut Nameservice) -> &mut Reply {
+    nameservice.namenodes[0].reply.as_mut().unwrap()
+}
+
+fn stop(nodes: &mut [Node]) {
+    for node in nodes {
+        node.reply = Err(Failure::Unreachable("timed out".into()));
+    }
+}
+
+fn stop_all(nameservice: &mut Nameservice) {
+    stop(&mut nameservice.namenodes);
+    stop(&mut nameservice.journalnodes);
+    nameservice.report = None;
+}
+
+/// Asserts a check's verdict after `change`, and that `status` fails only for a problem.
+#[track_caller]
+fn expect(check: &str, verdict: Verdict, change: impl FnOnce(&mut Nameservice)) {
+    let (survey, config) = (survey(change), Config::default());
+    let all = checks::all(&survey, &config);
+    let found = all.iter().find(|it| it.check.starts_with(check));
+    assert_eq!(found.map(|it| it.verdict), Some(verdict), "{all:?}");
+    let is_healthy = Status::new(survey, &config).problems.is_empty();
+    assert_eq!(is_healthy, matches!(verdict, Good | Poor), "{all:?}");
+}
+
+#[test]
+fn datanodes_that_are_unexpectedly_down_are_reported() {
+    use DatanodeState::{Dead, DeadInMaintenance, Stale};
+    for (state, verdict) in [(DeadInMaintenance, Good), (Stale, Degraded), (Dead, Bad)] {
+        expect("DataNodes", verdict, |it| {
+            report(it).datanodes[0].state = state
+        });
+    }
+    expect("DataNodes", Degraded, |it| {
+        report(it).datanodes[0].last_contact_ms = 10_000
+    });
+}
+
+#[test]
+fn unresponsive_node_is_an_error_only_in_a_running_cluster() {
+    expect("journalnode/jn1", Bad, |it| stop(&mut it.journalnodes[..1]));
+    expect("journalnode/jn1", Degraded, stop_all);
+}
+
+#[test]
+fn cluster_without_an_active_namenode_is_an_error() {
+    expect("active NameNode", Bad, |it| {
+        it.namenodes.remove(0);
+        it.report = None;
+    });
+}
+
+#[test]
+fn thresholds_separate_notices_from_problems() {
+    for (ahead_ms, verdict) in [(900, Good), (-1_100, Poor), (301_000, Bad)] {
+        expect("clock", verdict, |it| nn1(it).ahead_ms = ahead_ms);
+    }
+    for (days, verdict) in [(100, Good), (20, Poor), (3, Bad)] {
+        expect("node certificates", verdict, |it| {
+            nn1(it).certificate_days = Some(days)
+        });
+    }
+    for (remaining, verdict) in [(50, Poor), (5, Degraded)] {
+        expect("capacity", verdict, |it| {
+            let stats = &mut report(it).stats;
+            (stats.capacity, stats.remaining) = (1_000, remaining);
+        });
+    }
+    expect("missing blocks", Bad, |it| {
+        report(it).stats.missing_blocks = 1
+    });
+}
+
+#[test]
+fn planned_work_is_a_notice() {
+    expect("versions", Good, |_| {});
+    expect("versions", Poor, |it| nn1(it).status.software = "2".into());
+    expect("import", Poor, |it| {
+        report(it).stats.import = Some(Box::default())
+    });
+    expect("decommissioning", Poor, |it| {
+        report(it).datanodes[0].state = DatanodeState::Decommissioning
+    });
+    expect("rolling upgrade", Poor, |it| {
+        nn1(it).stats.as_mut().unwrap().upgrade = Some(OpenUpgrade {
+            started_ms: 0,
+            txid: TxId(1),
+            last_block: BlockId(1),
+        });
+    });
+}
+
+#[test]
+fn status_of_a_large_broken_cluster_fits_on_a_screen() {
+    let broken = survey(|it| {
+        stop(&mut it.journalnodes);
+        let states = DatanodeState::ALL.into_iter().cycle();
+        let nodes = (0..5_000)
+            .zip(states)
+            .map(|(number, state)| DatanodeStatus {
+                failed_volumes: 1,
+                ..datanode(number, state)
+            });
+        report(it).datanodes = nodes.collect();
+        report(it).safe_mode = Some("dn, ".repeat(5_000));
+    });
+    let lines = Status::new(broken, &Config::default()).lines();
+    let text = lines.join("\n");
+    assert!(lines.len() < 30 && text.len() < 3_000, "{text}");
+    assert!(
+        text.contains("dn2 is dead") && text.contains("no quorum"),
+        "{text}"
+    );
+}
+
+#[test]
+fn stopped_cluster_has_one_problem_and_no_figures() {
+    let status = Status::new(survey(stop_all), &Config::default());
+    assert_eq!(status.problems.len(), 1);
+    let json = status.to_json();
+    assert_eq!(
+        json["nameservices"][0].get("missing_blocks"),
+        Some(&serde_json::Value::Null)
+    );
+}

@@ -1,0 +1,75 @@
+//! Tests the gates of a rolling restart: `/readyz`, `status`, `ok-to-stop` and `haadmin -failover`.
+
+use crate::console::expect;
+use harness::{Output, Roles, TestClient, TestCluster, assert_contains, await_text, take_turn};
+
+/// Checks that a command exited with 1, and explained why on standard output.
+#[track_caller]
+fn assert_negative(output: &Output, parts: &[&str]) {
+    assert_eq!(output.code, 1, "{output:?}");
+    assert_contains(&output.stdout, parts);
+}
+
+#[test]
+fn nodes_may_stop_only_while_the_rest_can_serve() {
+    let _turn = take_turn();
+    let cluster = TestCluster::start_with(2, 2);
+    cluster.write_local("data", "content");
+    cluster.await_put("data", "/file");
+    for id in cluster.ids() {
+        expect(&cluster, &id, "/readyz", 200, "ready");
+    }
+    let status = cluster
+        .hadal("-D tls.name=dn1 status --json --wait 1m")
+        .ok()
+        .json();
+    assert_eq!(status["nameservices"][0]["datanodes"]["live"], 2);
+    cluster
+        .hadal("-D tls.name=jn1 ok-to-stop nn1 jn1 dn1 --wait 1m")
+        .ok();
+    await_text(&["unknown node dn9"], || {
+        cluster.hadal("ok-to-stop dn9").stderr
+    });
+    assert_negative(
+        &cluster.hadal("ok-to-stop nn1 nn2 jn1 jn2"),
+        &["no NameNode", "quorum"],
+    );
+
+    let client = TestClient::new(&cluster);
+    let (active, standbys) = Roles::new(&cluster, &client).settled();
+    let standby = &standbys[0];
+    cluster.kill_nodes(&[standby, "jn1", "dn1"]);
+    let cluster = &cluster;
+    std::thread::scope(|scope| {
+        let begin = |line: String| scope.spawn(move || cluster.hadal(&line));
+        let failover = begin(format!("haadmin -failover -timeout 2m {active} {standby}"));
+        let refusals = [
+            ("status".into(), "systemctl start hadal-journalnode@jn1"),
+            (format!("ok-to-stop {active}"), "no NameNode"),
+            ("ok-to-stop jn2".into(), "jn1: not responding"),
+            ("ok-to-stop dn2".into(), "not safe to stop dn2"),
+        ];
+        let already_down = begin(format!("ok-to-stop {standby} jn1 --wait 1m"));
+        for (command, text) in refusals.map(|(line, text)| (begin(line), text)) {
+            assert_negative(&command.join().unwrap(), &[text]);
+        }
+        already_down.join().unwrap().ok();
+        cluster.start_nodes(&[standby, "jn1", "dn1"]);
+        failover.join().unwrap().ok();
+    });
+    cluster.hadal("status --wait 1m").ok();
+}
+
+#[test]
+fn files_of_every_nameservice_keep_a_datanode_running() {
+    let _turn = take_turn();
+    let cluster = TestCluster::start_federated(2, 1, 1);
+    let status = cluster.hadal("status --json --wait 1m").ok().json();
+    let second = status["nameservices"][1]["name"].as_str().unwrap();
+    cluster.write_local("data", "content");
+    cluster.await_put("data", &format!("hdfs://{second}/only"));
+    assert_negative(
+        &cluster.hadal("ok-to-stop dn1"),
+        &[&format!("/only ({second})")],
+    );
+}
