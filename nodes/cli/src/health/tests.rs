@@ -41,6 +41,7 @@ fn datanode(number: usize, state: DatanodeState) -> DatanodeStatus {
         name: format!("dn{number}"),
         address: ([127, 0, 0, 1], 9866).into(),
         http_address: Default::default(),
+        host_name: String::new(),
         rack: String::new(),
         state,
         last_contact_ms: 0,

@@ -108,7 +108,9 @@ impl<'a> StopCheck<'a> {
     fn is_running(&self, node: &Datanode) -> bool {
         let limit_ms = self.elapsed_ms.min(self.silence_max_ms);
         let is_recent = self.now.ms_since(node.last_heartbeat) < limit_ms;
-        !node.disconnected && (is_recent || Planted::TrustSilentHolder.is_on())
+        !node.disconnected
+            && !node.restart.is_announced
+            && (is_recent || Planted::TrustSilentHolder.is_on())
     }
 
     /// Returns whether a DataNode has stopped already, so that stopping it changes nothing.
