@@ -420,10 +420,15 @@ wire_struct! {
         /// The block pool of the NameNode's nameservice. Empty until the DataNode has contacted
         /// that nameservice.
         pub pool: BlockPoolId,
-        /// Whether the DataNode is registered with this NameNode.
+        /// Whether the DataNode is registered with this NameNode, and gets responses from it.
         pub registered: bool,
-        /// Whether the DataNode accepts commands from this NameNode.
+        /// Whether the DataNode accepts commands from this NameNode, and gets responses from it.
         pub active: bool,
+        /// If the NameNode is not responding, the milliseconds since it last did, or else since the
+        /// DataNode started. `None` while it responds.
+        @since(7, None) pub silent_ms: Option<u64>,
+        /// Why the NameNode rejected this DataNode, if it did.
+        @since(7, None) pub refusal: Option<String>,
     }
 }
 

@@ -170,7 +170,7 @@ async fn serve<E: Env>(
     }
 }
 
-/// Records the duration of a successful heartbeat or report.
+/// Records when the NameNode responded, and how long a successful heartbeat or report took.
 fn record_time<E: Env>(
     service: &BlockPoolService<E>,
     slot: &ActorSlot,
@@ -184,8 +184,10 @@ fn record_time<E: Env>(
         Outcome::Report(_, Ok(())) => &mut times.full,
         Outcome::Digest(_, Ok(_), _) => &mut times.digest,
         Outcome::Incremental(Ok(_)) => &mut times.incremental,
+        Outcome::Registered(Ok(_)) => return slot.last_response.set(Some(service.env.now())),
         _ => return,
     };
+    slot.last_response.set(Some(service.env.now()));
     histogram.record(service.env.now().0.saturating_sub(started.0) / 1_000);
 }
 

@@ -10,6 +10,9 @@ use hadal_proto::transfer::{DatanodeInfo, FailedVolume, PoolInfo, ServedNamenode
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+/// A NameNode is reported as not responding once a heartbeat has gone unanswered for this long.
+const RESPONSE_TIMEOUT_MS: u64 = 5_000;
+
 /// Describes this DataNode, including every nameservice whose NameNodes it has reached. The result
 /// is the same regardless of which service is passed in.
 pub(crate) fn datanode_info<E: Env>(
@@ -115,13 +118,24 @@ fn served_namenodes<E: Env>(service: &BlockPoolService<E>) -> Vec<ServedNamenode
     let (active, info) = (offer_service.active(), offer_service.info());
     let pool = info.map(|info| info.block_pool_id.clone());
     let pool = pool.unwrap_or_default();
+    let interval_ms = service.config.actor.heartbeat_interval_ms;
+    let timeout_ms = interval_ms.saturating_add(RESPONSE_TIMEOUT_MS);
     let slots = service.slots().into_iter();
     slots
-        .map(|slot| ServedNamenode {
-            name: slot.peer.name.clone(),
-            pool: pool.clone(),
-            registered: slot.actor.borrow().is_registered(),
-            active: active == Some(slot.index),
+        .map(|slot| {
+            // An actor stays registered while its NameNode is away, so that it can resume without a
+            // block report. A frozen NameNode does not even close the connection.
+            let (actor, last) = (slot.actor.borrow(), slot.last_response.get());
+            let silent_ms = service.env.now().ms_since(last.unwrap_or(service.started));
+            let is_responding = slot.client.borrow().is_some() && silent_ms <= timeout_ms;
+            ServedNamenode {
+                name: slot.peer.name.clone(),
+                pool: pool.clone(),
+                registered: is_responding && actor.is_registered(),
+                active: is_responding && active == Some(slot.index),
+                silent_ms: (!is_responding).then_some(silent_ms),
+                refusal: actor.refusal().map(|(reason, _)| reason.into()),
+            }
         })
         .collect()
 }

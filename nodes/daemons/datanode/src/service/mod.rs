@@ -65,6 +65,8 @@ pub(crate) struct ActorSlot {
     pub(crate) wake: Notify,
     /// The call stream, or `None` while disconnected.
     pub(crate) client: RefCell<Option<CallClient<DatanodeProtocol>>>,
+    /// When the NameNode last responded to a registration, heartbeat or report.
+    last_response: Cell<Option<Tick>>,
     /// The IP address at which the NameNode was last reached.
     remote_addr: Cell<Option<SocketAddr>>,
     /// The addresses to register, or `None` before the first connection.
@@ -276,6 +278,7 @@ impl<E: Env> BlockPoolService<E> {
             actor: RefCell::new(actor),
             wake: Notify::new(),
             client: RefCell::new(None),
+            last_response: Cell::new(None),
             remote_addr: Cell::new(None),
             advertised: Cell::new(None),
             removed: Cell::new(false),
