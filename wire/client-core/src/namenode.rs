@@ -45,7 +45,11 @@ const DELETE_RETRIES_MAX: u32 = 2;
 /// walk a large tree.
 fn retry_limit_error(request: &Request, losses: u32) -> Option<ClientError> {
     let (action, path) = match request {
-        Request::GetContentSummary { path } if losses > SUMMARY_RETRIES_MAX => ("counted", path),
+        Request::GetContentSummary { path } | Request::GetSpaceUsage { path, .. }
+            if losses > SUMMARY_RETRIES_MAX =>
+        {
+            ("counted", path)
+        }
         Request::Delete { path, .. } if losses > DELETE_RETRIES_MAX => ("deleted", path),
         _ => return None,
     };

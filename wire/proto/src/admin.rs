@@ -7,6 +7,7 @@ use crate::datanode::{HttpAddress, Impairment, StorageReport};
 use crate::erasure::GroupStats;
 use crate::protocol::{Protocol, ProtocolId};
 use crate::upgrade::{OpenUpgrade, UpgradeAction, UpgradeStatus};
+use crate::usage::{Capacity, LoadWindow, Traffic};
 use crate::{Fault, FaultClass, wire_enum, wire_struct};
 use alloc::boxed::Box;
 use alloc::format;
@@ -57,6 +58,8 @@ wire_enum! {
         5 => RefreshNodes,
         /// NameNode: report statistics for tests.
         6 => NamenodeStats,
+        /// NameNode: report the users who have made the most calls recently.
+        @since(7) 190 => TopUsers,
         /// NameNode: report the digest of the tree and the txid that it reflects.
         7 => NamespaceDigest,
         /// JournalNode: report segments and epochs.
@@ -226,6 +229,8 @@ wire_enum! {
         4 => Datanodes { stats: FsStats, nodes: Vec<DatanodeStatus> },
         /// Response to `NamenodeStats`.
         5 => NamenodeStats { stats: Box<NamenodeStats> },
+        /// Response to `TopUsers`, with the shortest window first.
+        @since(7) 190 => TopUsers { windows: Vec<LoadWindow> },
         /// Response to `NamespaceDigest`.
         6 => Digest { txid: TxId, digest: [u8; 16] },
         /// Response to `JournalStats`.
@@ -667,6 +672,10 @@ wire_struct! {
         @since(7, 0) pub placement_probes: u64,
         /// Block map entries looked up or iterated over since the image was loaded.
         @since(7, 0) pub block_visits: u64,
+        /// The data traffic that DataNodes have reported since the image was loaded.
+        @since(7, Traffic::default()) pub traffic: Traffic,
+        /// The DataNodes' disk space, or `None` if no DataNode is live.
+        @since(7, None) pub capacity: Option<Capacity>,
         /// How long the namespace thread has kept calls waiting.
         @since(7, Pauses::default()) pub pauses: Pauses,
         /// Further counters since startup.

@@ -20,6 +20,7 @@ pub use crate::proxied_user::{HadoopProtocol, Login, ProxiedClient, ProxiedUser}
 use crate::quota::{SnapshotUsage, TypeUsage};
 use crate::snapshot::{DiffPage, SnapshotStatus, SnapshottableDirectory};
 use crate::storage::{StoragePolicy, StorageType};
+use crate::usage::SpaceUsage;
 use crate::{Fault, wire_enum, wire_struct};
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -105,6 +106,8 @@ wire_enum! {
         3 => Listing { listing: Option<Listing> },
         /// Response to `GetContentSummary` and `GetQuotaUsage`.
         4 => ContentSummary { summary: ContentSummary },
+        /// Response to `GetSpaceUsage`.
+        @since(7) 190 => SpaceUsage { usage: Box<SpaceUsage> },
         /// Response to `AddBlock` and `GetAdditionalDatanode`.
         5 => LocatedBlock { block: Option<LocatedBlock> },
         /// Response to `UpdateBlockForPipeline`.

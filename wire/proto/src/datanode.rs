@@ -11,6 +11,7 @@ use crate::import::AdoptedReplicas;
 use crate::protocol::{Protocol, ProtocolId};
 use crate::storage::StorageType;
 pub use crate::upgrade::RolledBack;
+use crate::usage::Traffic;
 use crate::{wire_enum, wire_struct};
 use alloc::boxed::Box;
 use alloc::string::{String, ToString};
@@ -379,6 +380,8 @@ wire_struct! {
         pub impairments: Vec<Impairment>,
         /// Set if any of the DataNode's volumes was imported from HDFS.
         pub adopted: Option<AdoptedReplicas>,
+        /// The data traffic since the DataNode started.
+        @since(7, Traffic::default()) pub traffic: Traffic,
     }
 }
 

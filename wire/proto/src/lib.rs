@@ -40,6 +40,7 @@ pub mod ticket_login;
 pub mod transfer;
 pub mod trash;
 pub mod upgrade;
+pub mod usage;
 pub mod xattr;
 
 pub use codec::{

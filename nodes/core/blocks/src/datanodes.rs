@@ -35,6 +35,7 @@ use hadal_proto::client::ReplicaTarget;
 use hadal_proto::datanode::{HttpAddress, Impairment, Registration, StorageReport};
 use hadal_proto::import::AdoptedReplicas;
 use hadal_proto::storage::StorageType;
+use hadal_proto::usage::Traffic;
 use hadal_types::{
     Block, BlockId, DatanodeUuid, Epoch, FormatVersion, GenerationStamp, StorageUuid, Tick,
 };
@@ -97,6 +98,8 @@ pub(crate) struct Datanode {
     pub(crate) restart_stamp: Option<GenerationStamp>,
     pub(crate) restart: Restart,
     pub(crate) streams: u32,
+    /// The counters in the last heartbeat, if there has been one since the node registered.
+    traffic: Option<Traffic>,
     pub(crate) failed_volumes: u32,
     pub(crate) adopted: Option<AdoptedReplicas>,
     /// The impairments in the last heartbeat.
@@ -214,6 +217,8 @@ pub(crate) struct Registry {
     /// The highest command sequence number used for any DataNode that has since been removed from
     /// the registry.
     max_forgotten_sequence: u64,
+    /// The sum of what the DataNodes' counters have grown by between heartbeats.
+    traffic: Traffic,
     /// The last time that a previously unknown or dead DataNode registered.
     last_joined_at: Tick,
     /// Storages from the loaded image that have not registered yet, each with its index in the
@@ -369,6 +374,7 @@ impl Registry {
                     restart: Restart::default(),
                     restart_stamp: None,
                     streams: 0,
+                    traffic: None,
                     failed_volumes: 0,
                     adopted: None,
                     impairments: Vec::new(),
@@ -401,6 +407,7 @@ impl Registry {
         entry.host_name.clone_from(&registration.host_name);
         entry.aliases = HostLists::aliases(&entry.name, entry.address);
         entry.origin = origin;
+        entry.traffic = None;
         entry.challenge = None;
         entry.http_address = registration.http_address;
         entry.software.clone_from(&registration.software);

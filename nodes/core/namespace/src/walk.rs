@@ -4,6 +4,7 @@
 pub mod diff;
 pub mod page;
 pub mod policy;
+pub mod space;
 pub mod summary;
 
 use crate::access::Checker;
@@ -22,7 +23,9 @@ use alloc::vec::Vec;
 use core::net::IpAddr;
 use hadal_proto::Fault;
 use hadal_proto::client::ContentSummary;
+use hadal_proto::usage::SpaceUsage;
 use hadal_types::InodeId;
+use space::SpaceWalk;
 use summary::SummaryWalk;
 
 /// An inode to visit.
@@ -213,6 +216,7 @@ impl Gap {
 pub enum Task {
     Delete(Walker),
     Summary(Box<SummaryWalk>),
+    Space(Box<SpaceWalk>),
     Skip(Gap),
     Count(Box<MoveCount>),
 }
@@ -225,6 +229,7 @@ pub enum TaskResult {
         top: InodeId,
     },
     Summary(ContentSummary),
+    Space(Box<SpaceUsage>),
     /// What a snapshot shows of the directory that a rename is about to move.
     Counted {
         key: EntryKey,
@@ -272,6 +277,7 @@ impl TreeWalk {
                 let (key, shown) = (count.key, count.run(&self.tree, STEP));
                 Ok(shown.map(|shown| TaskResult::Counted { key, shown }))
             }
+            Task::Space(walk) => Ok(walk.run(&checker, STEP).map(TaskResult::Space)),
             Task::Summary(walk) => walk
                 .run(&checker, STEP)
                 .map(|it| it.map(TaskResult::Summary)),

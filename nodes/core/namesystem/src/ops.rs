@@ -93,6 +93,7 @@ fn execute(
         Request::GetContentSummary { path } => {
             read::summarize(tx, context, path, SummaryKind::Content)
         }
+        Request::GetSpaceUsage { path, order } => read::space_usage(tx, context, path, *order),
         Request::GetQuotaUsage { path } => {
             read::summarize(tx, context, path, SummaryKind::QuotaUsage)
         }
@@ -450,6 +451,7 @@ fn dispatch(
         Request::GetContentSummary { .. }
         | Request::GetListing { .. }
         | Request::GetQuotaUsage { .. }
+        | Request::GetSpaceUsage { .. }
         | Request::Append { .. }
         | Request::Truncate { .. }
         | Request::Delete { .. }

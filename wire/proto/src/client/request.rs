@@ -9,6 +9,7 @@ use crate::admin;
 use crate::delegation::DelegationToken;
 use crate::erasure::{LocatedMember, PolicySpec, PolicyState};
 use crate::storage::StorageType;
+use crate::usage::SpaceOrder;
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -71,6 +72,11 @@ calls! {
     /// Returns a path's quotas and usage as a content summary.
     38 => GetQuotaUsage { path: String }
     where kind = Read, paths = [path], audit = Audit::always("quotaUsage"), cost = Walk;
+
+    /// Breaks a directory's totals down by its entries. Unlike a content summary, this skips the
+    /// subdirectories that the caller may not list instead of failing.
+    @since(7) 190 => GetSpaceUsage { path: String, order: SpaceOrder }
+    where kind = Read, paths = [path], audit = Audit::always("spaceUsage"), cost = Walk;
 
     /// Returns the blocks that overlap a range of a file, along with their replica locations.
     12 => GetBlockLocations {

@@ -9,6 +9,7 @@ use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::ops::{Deref, DerefMut};
 use hadal_proto::datanode::{Action, Command, Heartbeat};
+use hadal_proto::usage::Traffic;
 use hadal_types::{Block, Epoch, FormatVersion, Planted, Tick, TxId, mix};
 
 /// Maximum number of suspect replicas that a DataNode is told to verify at a time.
@@ -80,6 +81,16 @@ impl Registry {
         entry
             .outbox
             .acknowledge(heartbeat.acknowledged, heartbeat.executed);
+        // The first heartbeat only sets the baseline, because its counters may cover months.
+        if let Some(last) = entry.traffic.replace(heartbeat.traffic) {
+            let (Traffic { read, written }, new) = (&mut self.traffic, heartbeat.traffic);
+            *read = read.wrapping_add(new.read.saturating_sub(last.read));
+            *written = written.wrapping_add(new.written.saturating_sub(last.written));
+        }
+    }
+
+    pub(crate) fn traffic(&self) -> Traffic {
+        self.traffic
     }
 
     pub(crate) fn set_stale(&mut self, node: u32, is_stale: bool) {

@@ -13,6 +13,7 @@ use alloc::vec::Vec;
 use hadal_proto::admin::{DatanodeState, DatanodeStatus, NamenodeStats};
 use hadal_proto::client::FsStats;
 use hadal_proto::erasure::GroupStats;
+use hadal_proto::usage::Capacity;
 use hadal_types::{
     BlockId, DatanodeUuid, Digest, PARTITION_COUNT, StorageUuid, Tick, mix, partition_of, unmix,
 };
@@ -153,6 +154,11 @@ impl BlockManager {
         stats.pending_deletion = counts.pending_deletion;
         stats.pending_datanode_messages = counts.queued_reports;
         stats.live_datanodes = counts.live_datanodes;
+        stats.traffic = self.nodes.traffic();
+        stats.capacity = (counts.live_datanodes > 0).then(|| Capacity {
+            used: self.nodes.total(Total::Used),
+            remaining: self.nodes.total(Total::Remaining),
+        });
         stats.refused_datanodes = self.refusals.count(self.status.now());
         stats.newer_replicas = counts.future;
     }

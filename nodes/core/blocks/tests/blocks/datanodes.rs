@@ -3,6 +3,7 @@
 use crate::world::{EPOCH, RACK, World, block, class, config, info};
 use hadal_blocks::BlockEvent;
 use hadal_proto::FaultClass;
+use hadal_proto::admin::NamenodeStats;
 use hadal_proto::datanode::{Action, Heartbeat, IncrementalReport, Request, Response};
 use hadal_types::{
     Block, BlockPoolId, ClusterId, DatanodeUuid, Epoch, FormatRange, FormatVersion, HaState,
@@ -167,6 +168,25 @@ fn silent_datanode_becomes_stale_then_dead() {
             .map(|d| d.state.name())
             .collect();
     assert_eq!(states, ["dead", "live"]);
+}
+
+#[test]
+fn traffic_counts_neither_old_bytes_nor_a_restart() {
+    let mut w = World::active(config(), &[RACK]);
+    for counters in [[9_000, 9_010], [0, 5]] {
+        w.register(0);
+        for written in counters {
+            let mut heartbeat = Heartbeat {
+                uuid: w.dns[0].uuid,
+                ..Heartbeat::default()
+            };
+            heartbeat.traffic.written = written;
+            w.call(0, Request::Heartbeat { heartbeat }).unwrap();
+        }
+    }
+    let mut stats = NamenodeStats::default();
+    w.m.fill_namenode_stats(&mut stats);
+    assert_eq!((stats.traffic.read, stats.traffic.written), (0, 15));
 }
 
 impl World {

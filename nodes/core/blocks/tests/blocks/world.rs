@@ -237,6 +237,7 @@ impl World {
             round_trips: it.round_trips.clone(),
             set_aside: it.set_aside.clone(),
             adopted: it.adopted,
+            traffic: Default::default(),
             impairments: it.impairments.clone(),
         };
         self.call(dn, Request::Heartbeat { heartbeat }).unwrap()

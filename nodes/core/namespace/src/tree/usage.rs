@@ -26,6 +26,8 @@ pub struct Usage {
     /// The part of the total that content summaries leave out of their figures per storage type:
     /// space reserved for writers, kept for earlier versions, or cut off from its storage policy.
     pub(crate) surplus: Amount,
+    /// The number of live files that are [small](hadal_proto::usage::SMALL_FILE_BYTES).
+    pub(crate) small_files: u64,
     /// The work needed to recount the subtree: the number of inodes, blocks and former entries.
     weight: u64,
     /// The number of directories that allow snapshots.
@@ -66,6 +68,7 @@ impl Usage {
             live: self.live.combine(other.live, op),
             retained: self.retained.combine(other.retained, op),
             surplus: self.surplus.combine(other.surplus, op),
+            small_files: op(self.small_files, other.small_files),
             weight: op(self.weight, other.weight),
             snapshottable: op(self.snapshottable, other.snapshottable),
             type_quotas: op(self.type_quotas, other.type_quotas),

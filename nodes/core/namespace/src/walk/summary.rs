@@ -229,7 +229,7 @@ fn visit(
 }
 
 /// Returns whether a caller who may list `top` is known to be allowed to list everything below it.
-fn is_listable_throughout(checker: &Checker<'_>, top: Entry<'_>) -> bool {
+pub(super) fn is_listable_throughout(checker: &Checker<'_>, top: Entry<'_>) -> bool {
     match checker.subtree(top) {
         SubtreeRules::Unrestricted => true,
         SubtreeRules::ByMode => {

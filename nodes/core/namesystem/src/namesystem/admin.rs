@@ -99,6 +99,7 @@ impl Namesystem {
             Request::SaveNamespace
             | Request::RefreshNodes
             | Request::RefreshUserToGroupsMappings
+            | Request::TopUsers
             | Request::MetaSave { .. }
             | Request::Transition { .. }
             | Request::Failover { .. }

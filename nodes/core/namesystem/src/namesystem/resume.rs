@@ -98,12 +98,10 @@ impl Namesystem {
                         self.rerun(now, wall_ms, pending);
                     }
                     Ok(TaskResult::Summary(summary)) => {
-                        let response = Response::ContentSummary { summary };
-                        self.reply_as_of(
-                            txid,
-                            pending.ticket,
-                            Answer::Client(Ok(Reply { txid, response })),
-                        );
+                        self.respond_as_of(txid, ticket, Response::ContentSummary { summary });
+                    }
+                    Ok(TaskResult::Space(usage)) => {
+                        self.respond_as_of(txid, ticket, Response::SpaceUsage { usage });
                     }
                     Err(fault) => {
                         let fault = self.concealed(&pending, fault);
@@ -149,6 +147,10 @@ impl Namesystem {
             Some(concealment) => concealment.fault(fault),
             None => fault,
         }
+    }
+
+    fn respond_as_of(&mut self, txid: TxId, ticket: u64, response: Response) {
+        self.reply_as_of(txid, ticket, Answer::Client(Ok(Reply { txid, response })));
     }
 
     /// Replies to a call that observed edits up to `observed_txid`.

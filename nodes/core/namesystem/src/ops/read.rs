@@ -16,11 +16,17 @@ use hadal_namespace::path::Resolved;
 use hadal_namespace::path::status::{reserved_status, target_status};
 use hadal_namespace::tree::ancestors::Ancestry;
 use hadal_namespace::walk::Task;
+use hadal_namespace::walk::space::SpaceWalk;
 use hadal_namespace::walk::summary::{SummaryKind, SummaryWalk};
 use hadal_proto::client::{BadReplica, OpenFile, Response, ServerDefaults};
 use hadal_proto::feed::EventPage;
+use hadal_proto::usage::SpaceOrder;
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{BlockId, InodeId, TxId};
+
+/// The work limit of `GetSpaceUsage`, as a multiple of `inodes_per_step`. It amounts to a few
+/// seconds, during which the same user's other walks have to wait.
+const SPACE_STEPS_MAX: u64 = 20_000;
 
 /// The trash interval of a new cluster.
 const DEFAULT_TRASH_INTERVAL_MS: u64 = 24 * 3_600_000;
@@ -148,6 +154,24 @@ pub(super) fn summarize(
     Ok(match walk.run(&checker, tx.config.inodes_per_step)? {
         Some(summary) => Progress::Done(Response::ContentSummary { summary }),
         None => Progress::Unfinished(Task::Summary(Box::new(walk))),
+    })
+}
+
+/// Ranks the entries of a directory.
+pub(super) fn space_usage(
+    tx: &mut Transaction<'_>,
+    context: Context<'_>,
+    path: &str,
+    order: SpaceOrder,
+) -> Result<Progress, Fault> {
+    tx.tree_for_usage().flush_usage();
+    let (checker, step) = (tx.checker(context), tx.config.inodes_per_step);
+    let resolved = checker.resolve(path, Intent::Read)?;
+    let work_max = step.saturating_mul(SPACE_STEPS_MAX);
+    let mut walk = SpaceWalk::new(&checker, &resolved, order, work_max)?;
+    Ok(match walk.run(&checker, step) {
+        Some(usage) => Progress::Done(Response::SpaceUsage { usage }),
+        None => Progress::Unfinished(Task::Space(Box::new(walk))),
     })
 }
 

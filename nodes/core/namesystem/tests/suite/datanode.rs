@@ -133,6 +133,7 @@ impl Node {
             round_trips: Vec::new(),
             set_aside: Vec::new(),
             adopted: None,
+            traffic: Default::default(),
             impairments: Vec::new(),
         };
         match self.ask(world, FromNode::Heartbeat { heartbeat }) {

@@ -9,6 +9,7 @@ use crate::support::{
 use hadal_namesystem::Caller;
 use hadal_proto::client::{ListingCursor, QuotaChange, Request, Response, XAttr};
 use hadal_proto::storage::StorageType;
+use hadal_proto::usage::SpaceOrder;
 use hadal_proto::{FaultClass, inode_path};
 use hadal_types::{Block, InodeId, TxId};
 
@@ -46,6 +47,7 @@ pub(crate) fn calls(path: &str, inode: InodeId, block: Block) -> Vec<Request> {
         Request::GetLocatedFileInfo { path: p(), for_reading: true, reader_host: None },
         Request::GetBatchedListing { paths: vec![s("/own"), p()], from, locations: true },
         Request::GetContentSummary { path: p() }, Request::GetQuotaUsage { path: p() },
+        Request::GetSpaceUsage { path: p(), order: SpaceOrder::Space },
         Request::GetPreferredBlockSize { path: p() }, Request::IsFileClosed { path: p() },
         Request::CheckAccess { path: p(), access: 7 }, Request::GetAclStatus { path: p() },
         Request::GetXAttrs { path: p(), names: vec![] }, Request::ListXAttrs { path: p() },

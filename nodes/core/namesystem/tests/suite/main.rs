@@ -34,6 +34,7 @@ mod rollback;
 mod rules;
 mod snapshot_model;
 mod snapshots;
+mod space;
 mod stale_metadata;
 mod standby_reads;
 mod striped;

@@ -8,6 +8,7 @@ use crate::datanode::{
 use crate::ec_policies::{set_policy, set_state};
 use crate::quotas::{space_quota, summary};
 use crate::snapshots::{take_snapshot, throws};
+use crate::space::usage;
 use crate::support::{World, concat, create_sized, reload, set_replication};
 use hadal_proto::FaultClass;
 use hadal_proto::JavaException::{HadoopIllegalArgument, SpaceQuota};
@@ -91,6 +92,11 @@ fn striped_file_closes_only_once_it_has_redundancy() {
     }
     let status = world.stat("/d/f").unwrap();
     assert_eq!((status.length, status.replication), (2 * STRIPE, 1));
+    let totals = usage(&mut world, "/").largest[0].totals;
+    assert_eq!(
+        (totals.space, totals.files, totals.small_files),
+        (10 * CELL, 1, 0)
+    );
     assert_replays(&world);
 
     let request = Request::ListCorruptFileBlocks {

@@ -6,6 +6,7 @@ use hadal_env::{Conn, Env, Net};
 use hadal_proto::datanode::{
     Heartbeat, HttpAddress, ROUND_TRIPS_MAX, Registration, RoundTrip, StorageReport,
 };
+use hadal_proto::usage::Traffic;
 use hadal_types::StorageUuid;
 use store_replica::VolumeStatus;
 
@@ -67,6 +68,7 @@ pub(crate) async fn heartbeat<E: Env>(
     let (newest, registered_epoch) = (service.newest(), service.registered_epoch());
     let offer_service = service.offer_service.borrow();
     let acknowledged = offer_service.acknowledged();
+    let activity = service.common.activity.total();
     Heartbeat {
         uuid: service.uuid,
         failed_volumes,
@@ -81,6 +83,10 @@ pub(crate) async fn heartbeat<E: Env>(
         newest,
         registered_epoch,
         round_trips: round_trips(service),
+        traffic: Traffic {
+            read: activity.bytes_read,
+            written: activity.bytes_written,
+        },
         adopted: import::adopted(service),
         set_aside: service
             .store()

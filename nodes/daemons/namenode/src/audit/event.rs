@@ -202,6 +202,11 @@ impl AuditEvent {
         &self.text[self.user_at..self.line_at]
     }
 
+    /// Returns the operation's name, or `None` if a node made the call on its own behalf.
+    pub(crate) fn user_operation(&self) -> Option<&'static str> {
+        (!self.is_from_node).then_some(self.command.name)
+    }
+
     /// Returns the file that the operation creates or changes, if the line shows its owner and
     /// permissions.
     pub(crate) fn file(&self) -> Option<&str> {

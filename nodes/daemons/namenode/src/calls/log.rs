@@ -158,6 +158,11 @@ impl CallNotes {
         self.event.user()
     }
 
+    /// See [`AuditEvent::user_operation`].
+    pub(crate) fn user_operation(&self) -> Option<&'static str> {
+        self.event.user_operation()
+    }
+
     /// Records when the namespace evaluated the call. If the call is audited, `audited` holds the
     /// namespace and the ID of its newest inode before the call. These are used to look up the
     /// file's resulting ownership. Call this immediately after evaluation, before another call can

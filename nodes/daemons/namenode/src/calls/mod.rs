@@ -13,6 +13,7 @@ pub(crate) mod outbox;
 pub(crate) mod queues;
 pub(crate) mod responses;
 pub(crate) mod tokens;
+pub(crate) mod top_users;
 
 use crate::config::NamenodeConfig;
 use awaiting_role::AwaitingRole;
@@ -34,6 +35,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use top_users::TopUsers;
 
 /// The responder for an outstanding call. Each such call is identified by a ticket number.
 pub(crate) enum Waiting {
@@ -69,6 +71,7 @@ pub(crate) struct Calls {
     pub(crate) awaiting_role: AwaitingRole,
     pub(crate) groups: Rc<Groups>,
     pub(crate) share: FairShare,
+    pub(crate) top_users: RefCell<TopUsers>,
     pub(crate) queues: Arc<Queues>,
     pub(crate) limits: Limits,
     pub(crate) pauses: RefCell<Pauses>,
@@ -92,6 +95,7 @@ impl Calls {
             awaiting_role: AwaitingRole::new(config.namesystem.awaiting_commit_max),
             groups: Rc::new(Groups::new(config)),
             share: FairShare::default(),
+            top_users: RefCell::default(),
             queues: Arc::default(),
             limits: Limits::default(),
             pauses: RefCell::default(),

@@ -462,6 +462,10 @@ fn admin_call<E: Env>(
             let refreshed = async move { responder.answer(task_node.refresh_nodes().await) };
             node.env.spawn("namenode refresh", refreshed);
         }
+        Request::TopUsers => {
+            let windows = node.calls.top_users.borrow_mut().report(node.env.now());
+            responder.answer(Ok(Response::TopUsers { windows }));
+        }
         Request::RefreshUserToGroupsMappings => {
             let task_node = Rc::clone(node);
             let refreshed = async move { responder.answer(task_node.refresh_groups().await) };

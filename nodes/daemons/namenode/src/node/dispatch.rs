@@ -129,6 +129,10 @@ impl<E: Env> Node<E> {
         let audited = self.config.audit.is_some();
         let audited = audited.then_some((&*namesystem, newest_before));
         open.notes.note_evaluated(now, evaluated, wall_ms, audited);
+        if let Some(operation) = open.notes.user_operation().filter(|_| !is_state_query) {
+            let mut top_users = self.calls.top_users.borrow_mut();
+            top_users.record(open.user(), operation, now, evaluated);
+        }
         self.calls.wait(ticket, shard, Waiting::Client(open));
         self.kick();
     }

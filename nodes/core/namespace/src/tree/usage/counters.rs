@@ -12,11 +12,12 @@ use super::{Amount, Usage, access_fingerprint};
 use crate::inode::page::InodeRef;
 use crate::inode::striping::{reserved_bytes, stored_bytes};
 use crate::radix::{Radix, Sparse};
-use crate::tree::{NO_PARENT, Tree};
+use crate::tree::{Entry, NO_PARENT, Tree};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use hadal_proto::client::PATH_DEPTH_MAX;
 use hadal_proto::storage::StoragePolicy;
+use hadal_proto::usage::SMALL_FILE_BYTES;
 use hadal_types::InodeId;
 use rpds::RedBlackTreeMapSync;
 
@@ -121,6 +122,7 @@ impl Tree {
                 },
                 retained: Amount::default(),
                 surplus: Amount::default(),
+                small_files: 0,
                 weight: 1,
                 snapshottable: self.snapshots.is_allowed(id).into(),
                 type_quotas: inode.extras().has_type_quota().into(),
@@ -156,6 +158,7 @@ impl Tree {
                 ..space.under(storage_policy)
             },
             surplus: surplus.under(storage_policy),
+            small_files: (length < SMALL_FILE_BYTES).into(),
             weight: 1 + file.blocks.len() as u64,
             ..Usage::default()
         }
@@ -177,6 +180,15 @@ impl Tree {
             self.with_contents(id, self.contents(id))
         } else {
             self.usage_of(id, inode)
+        }
+    }
+
+    /// Returns the number of inodes and blocks that [`Self::flushed_usage`] visits.
+    pub(crate) fn cost_of_usage(&self, entry: Entry<'_>) -> u64 {
+        1 + match entry.inode.file() {
+            Some(file) => file.blocks.len() as u64,
+            None if self.counters.get(entry.id).is_some() => 0,
+            None => entry.inode.weight(),
         }
     }
 
