@@ -33,6 +33,12 @@ pub(crate) fn start_for_namenode(
     let cluster = hadal_console::Cluster {
         namenodes: members(config, &config.cluster.namenodes),
         journalnodes: members(config, &config.cluster.journalnodes),
+        history_file: config.namenode.dir.join("charts.json"),
+        profile: hadal_console::Profile {
+            nameservice: config.cluster.nameservice.clone(),
+            kerberos: config.security.kerberos,
+            superuser: (!config.security.kerberos).then(|| config.cluster.superuser.clone()),
+        },
     };
     let local_member = console_member(config, member);
     let mut web = web(config, identity, access)?;

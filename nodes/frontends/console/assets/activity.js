@@ -1,19 +1,23 @@
-// The Activity page, which shows call rates and latencies, thread load, and files with missing blocks.
+// The Activity page, which shows the busiest users, throughput and capacity over time, call rates and latencies, and thread load.
 
-import { bar, el, onClick, show } from './dom.js';
+import { bar, el, show, showOptions } from './dom.js';
 import { chart } from './charts.js';
-import { count, duration, percent, plural, rate } from './format.js';
-import { ResponseError, poll } from './source.js';
-import { userField } from './user.js';
+import { bytes, count, duration, percent, rate } from './format.js';
+import { latestOnly, poll } from './source.js';
+import { topUsers } from './topusers.js';
 
 const HOUR_MS = 3_600_000;
 
 export function activity(root, app) {
+  const users = topUsers(app);
+  const period = showOptions(el('select', { 'aria-label': 'Period' }), [['hour', 'Last hour'], ['day', 'Last 24 hours'], ['month', 'Last 30 days']]);
+  const coverage = el('p', { class: 'note' });
   const charts = el('div', { class: 'charts' });
   const calls = el('tbody');
   const threads = el('tbody');
   root.append(
-    el('h1', null, 'Activity'), charts,
+    el('h1', null, 'Activity'), users.element,
+    el('div', { class: 'toolbar' }, el('h2', null, 'Over time'), coverage, period), charts,
     el('section', { class: 'card wide' },
       el('h2', null, 'Recent thread activity'),
       el('table', { class: 'stack' },
@@ -25,6 +29,43 @@ export function activity(root, app) {
         el('thead', null, el('tr', null, ['Call', 'Count', 'Average', 'Median', '99th percentile'].map((name, index) => el('th', { class: index > 0 && 'number' }, name)))),
         calls)));
   const chartUpdaters = [
+    chart(charts, {
+      title: 'Throughput',
+      note: 'Writes count every replica. Short-circuit reads are not counted.',
+      format: (value) => `${bytes(value)}/s`,
+      isBytes: true,
+      lines: [
+        { name: 'read', style: 'first', value: (sample) => sample.bytesRead },
+        { name: 'written', style: 'second', value: (sample) => sample.bytesWritten },
+      ],
+    }),
+    chart(charts, {
+      title: 'Capacity',
+      note: 'Usable space is DFS used plus DFS remaining.',
+      format: bytes,
+      isBytes: true,
+      lines: [
+        { name: 'used', style: 'first', value: (sample) => sample.used },
+        { name: 'usable', style: 'second', value: (sample) => (sample.used == null ? null : sample.used + sample.remaining) },
+      ],
+    }),
+    chart(charts, {
+      title: 'DFS used',
+      note: 'The axis starts near the lowest value, to show growth.',
+      format: bytes,
+      isBytes: true,
+      isZoomed: true,
+      lines: [{ name: 'used', style: 'first', value: (sample) => sample.used }],
+    }),
+    chart(charts, {
+      title: 'Files and blocks',
+      note: 'These determine how much memory a NameNode needs.',
+      format: count,
+      lines: [
+        { name: 'files and directories', style: 'first', value: (sample) => sample.inodes },
+        { name: 'blocks', style: 'second', value: (sample) => sample.blocks },
+      ],
+    }),
     chart(charts, {
       title: 'Calls per second',
       format: rate,
@@ -57,17 +98,23 @@ export function activity(root, app) {
     }),
   ];
   let samples = [];
-  let lastBase = '';
+  let lastSeries = null;
+  // Each NameNode keeps its own history, so samples from different NameNodes must not be mixed.
+  const series = () => `${period.value} ${app.source.base}`;
+  const fetchSamples = latestOnly((after) => app.source.get('samples', { period: period.value, after }));
+  async function refreshCharts() {
+    const requested = series();
+    // The longer periods are fetched in full, because their resolution changes as the history grows.
+    const kept = requested === lastSeries && period.value === 'hour' ? samples.filter(({ atMs }) => atMs > samples.at(-1).atMs - HOUR_MS) : [];
+    const next = await fetchSamples(kept.at(-1)?.atMs ?? 0);
+    if (!next || requested !== series()) return;
+    lastSeries = requested;
+    samples = [...kept, ...next];
+    for (const update of chartUpdaters) update(samples);
+  }
   async function refresh() {
     try {
-      const after = lastBase === app.source.base ? samples.at(-1)?.atMs ?? 0 : 0;
-      const next = await app.source.get('samples', { after });
-      // Each NameNode keeps its own history, so discard the samples when the UI switches to another NameNode.
-      const isSameNamenode = lastBase === app.source.base && after > 0;
-      lastBase = app.source.base;
-      const all = isSameNamenode ? [...samples, ...next] : next;
-      samples = all.filter((sample) => sample.atMs > (all.at(-1)?.atMs ?? 0) - HOUR_MS);
-      for (const update of chartUpdaters) update(samples);
+      await Promise.all([users.refresh(), refreshCharts()]);
       const loads = await app.source.get('threads');
       show(threads, loads.length === 0 ? el('tr', null, el('td', { colspan: 4 }, 'Collecting data. This takes up to 10 seconds.'))
         : loads.filter((thread) => thread.load >= 0.001 || thread.requests != null).map(threadRow));
@@ -83,8 +130,11 @@ export function activity(root, app) {
       // The page header already shows the connection status.
     }
   }
-  missingBlockFiles(root, app);
-  return { stop: poll(refresh, () => 5000) };
+  period.addEventListener('change', refresh);
+  return {
+    stop: poll(refresh, () => 5000),
+    update: ({ name }) => show(coverage, `As recorded by ${name}`),
+  };
 }
 
 /** The purpose of each NameNode thread, keyed by name prefix. */
@@ -104,44 +154,4 @@ function threadRow({ name, load, requests }, index) {
     el('td', { 'data-name': purpose && 'Purpose' }, purpose),
     el('td', { class: 'number usage', 'data-name': 'Load' }, bar(load, `${percent(load)} busy`, load > 0.9 ? 'bad' : load > 0.7 ? 'warn' : ''), percent(load)),
     el('td', { class: 'number', 'data-name': 'Requests per second' }, requests == null ? '–' : rate(requests)));
-}
-
-/** Adds the list of files with missing blocks, which only superusers can see. */
-function missingBlockFiles(root, app) {
-  const result = el('div', { role: 'status' });
-  const user = userField();
-  root.append(el('section', { class: 'card wide' },
-    el('h2', null, 'Files with missing blocks'),
-    el('div', { class: 'tools' }, user.element,
-      el('button', { 'data-action': 'broken' }, 'Show files')),
-    result));
-
-  async function list(after, loaded) {
-    let found;
-    try {
-      found = await app.source.get('broken-files', { after, ...user.query() });
-    } catch (error) {
-      const text = error instanceof ResponseError ? error.message : 'The NameNode is not responding.';
-      show(result, el('p', { class: 'problem' }, text));
-      return;
-    }
-    const files = [...loaded, ...found.files];
-    const hasMore = found.next != null && found.next !== after;
-    // In a large namespace, a page can be empty even though more files follow.
-    if (hasMore && found.files.length === 0) {
-      if (files.length === 0) show(result, el('p', null, 'Searching…'));
-      if (result.isConnected) list(found.next, files);
-      return;
-    }
-    show(result,
-      el('p', null, files.length === 0 ? 'No files have missing blocks.' : `${hasMore ? 'First ' : ''}${plural(files.length, 'file')}`),
-      el('ul', { class: 'paths' }, files.map((file) => el('li', null, el('code', null, file)))),
-      hasMore && el('button', { 'data-action': 'more' }, 'Show more'));
-    more = () => list(found.next, files);
-  }
-  let more = () => {};
-  onClick(root, {
-    broken: () => list('0', []),
-    more: () => more(),
-  });
 }

@@ -73,9 +73,9 @@ export async function attributes(get, path, status) {
 }
 
 /** Lists the snapshottable directories that the user can see, with their newest snapshots. `link(path)` returns the URL for browsing a path. */
-export async function snapshots(get, link) {
+export async function snapshots(get, link, user) {
   const { SnapshottableDirectoryList: directories } = await get('/', 'GETSNAPSHOTTABLEDIRECTORYLIST');
-  if (!directories?.length) return el('p', { class: 'note' }, 'This user has no snapshottable directories. A superuser sees those of all users.');
+  if (!directories?.length) return el('p', { class: 'note' }, `${user} has no snapshottable directories. A superuser sees those of all users.`);
   const absolute = (...parts) => `/${parts.join('/').split('/').filter(Boolean).join('/')}`;
   const newest = async (path) => {
     const all = (await get(path, 'GETSNAPSHOTLIST')).SnapshotList ?? [];

@@ -1,7 +1,7 @@
 // The DataNode web UI.
 
 import { badge, bar, el, fact } from './dom.js';
-import { bytes, count, percent, plural } from './format.js';
+import { bytes, count, duration, percent, plural } from './format.js';
 import { banner, nodePage } from './node.js';
 
 function volumeRow(volume) {
@@ -13,16 +13,27 @@ function volumeRow(volume) {
     el('td', { class: 'number', 'data-name': 'Replicas' }, count(volume.blocks)));
 }
 
+const names = (namenodes) => namenodes.map((namenode) => namenode.name).join(', ');
+
 // Each nameservice has its own block pool and its own active NameNode.
 function health(state) {
   if (state.absent) return ['busy', 'Not serving yet', state.absent];
+  if (state.impairments.length > 0) return ['bad', 'Impaired', state.impairments.join('; ')];
   const active = state.namenodes.filter((namenode) => namenode.active);
   const activePools = new Set(active.map((namenode) => namenode.pool));
   const withoutActive = state.namenodes.filter((namenode) => !activePools.has(namenode.pool));
   if (active.length === 0) return ['warn', 'No active NameNode', 'This DataNode still serves reads, but accepts no commands until a NameNode becomes active.'];
-  if (withoutActive.length > 0) return ['warn', 'A nameservice has no active NameNode', `Not active: ${withoutActive.map((namenode) => namenode.name).join(', ')}. This DataNode still serves reads for that nameservice.`];
+  if (withoutActive.length > 0) return ['warn', 'A nameservice has no active NameNode', `Not active: ${names(withoutActive)}. This DataNode still serves reads for that nameservice.`];
   if (state.failed.length > 0) return ['warn', plural(state.failed.length, 'failed volume'), 'The remaining volumes are still in use.'];
-  return ['good', 'Healthy', `Accepting commands from ${active.map((namenode) => namenode.name).join(' and ')}.`];
+  const commands = `Accepting commands from ${names(active)}.`;
+  const lost = state.namenodes.filter((namenode) => !namenode.registered);
+  return lost.length > 0 ? ['warn', `Not reporting to ${names(lost)}`, commands] : ['good', 'Healthy', commands];
+}
+
+function namenodeState({ registered, active, silentMs, refusal }) {
+  if (refusal) return [badge('bad', 'refuses this DataNode'), el('p', { class: 'note' }, refusal)];
+  if (silentMs != null) return badge('bad', `not responding for ${duration(silentMs)}`);
+  return registered ? badge('good', active ? 'registered, active' : 'registered') : badge('busy', 'registering');
 }
 
 function poolRow(pool) {
@@ -51,6 +62,6 @@ nodePage('datanode', (state) => [
       el('section', { class: 'card' }, el('h2', null, 'NameNodes'),
         el('table', null, el('tbody', null, state.namenodes.map((namenode) => el('tr', { 'data-key': namenode.name },
           el('th', { scope: 'row' }, namenode.name),
-          el('td', null, namenode.registered ? badge('good', namenode.active ? 'registered, active' : 'registered') : badge('bad', 'not registered')))))))),
+          el('td', null, namenodeState(namenode)))))))),
   ],
 ]);

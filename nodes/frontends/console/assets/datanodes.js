@@ -1,8 +1,8 @@
-// The DataNodes page. The NameNode does the searching and sorting, so the page stays fast even with a thousand nodes.
+// The DataNodes page. The NameNode does the searching and sorting, so the page stays fast even with thousands of nodes.
 
-import { badge, bar, el, onClick, show } from './dom.js';
-import { bytes, count, duration, percent, plural } from './format.js';
-import { latestOnly, poll } from './source.js';
+import { badge, bar, el, onClick, show, showOptions, sortHeader } from './dom.js';
+import { bytes, count, duration, pageLink, percent, plural } from './format.js';
+import { explain, latestOnly, poll } from './source.js';
 
 const ROWS = 50;
 const LEVELS = { live: 'good', stale: 'busy', dead: 'bad', refused: 'bad', 'dead in maintenance': 'off', decommissioned: 'off', 'in maintenance': 'off' };
@@ -10,18 +10,24 @@ const LEVELS = { live: 'good', stale: 'busy', dead: 'bad', refused: 'bad', 'dead
 const COLUMNS = [
   ['Name', 'name', false, false],
   ['State', 'state', false, false],
+  ['Rack', 'rack', false, false],
+  ['Version', 'version', false, false],
   ['Last contact', 'contact', true, true],
   ['DFS used', 'used', true, true],
   ['Blocks', 'blocks', true, true],
   ['Streams', 'streams', true, true],
 ];
+/** The filters, each with the label for not filtering. */
+const FILTERS = { state: 'All states', rack: 'All racks', version: 'All versions' };
 
+const naturalOrder = new Intl.Collator('en', { numeric: true }).compare;
 const ago = (ms) => `${ms < 90_000 ? `${(ms / 1000).toFixed(1)} s` : duration(ms)} ago`;
 
 function volumes(node) {
+  const remarks = [...node.impairments ?? [], ...node.slow, ...node.heldUp];
   return el('div', { class: 'volumes' },
-    el('p', { class: 'note' }, `${node.address}, rack ${node.rack}, version ${node.software || 'unknown'}. `, node.page && el('a', { href: location.protocol === 'https:' ? `/datanodes/${encodeURIComponent(node.page)}` : `http://${node.page}/` }, 'Open its web UI')),
-    [...node.slow, ...node.heldUp].length > 0 && el('ul', null, [...node.slow, ...node.heldUp].map((line) => el('li', null, line))),
+    el('p', { class: 'note' }, `${node.address}. `, node.page && el('a', { href: location.protocol === 'https:' ? `/datanodes/${encodeURIComponent(node.page)}` : `http://${node.page}/` }, 'Open its web UI')),
+    remarks.length > 0 && el('ul', null, remarks.map((line) => el('li', null, line))),
     node.volumes.map((volume) => {
       const fraction = volume.used / (volume.used + volume.remaining || 1);
       return el('div', { class: 'volume', 'data-key': volume.id },
@@ -36,70 +42,94 @@ function row(node, isOpen) {
   const failed = node.failedVolumes > 0 && badge('warn', plural(node.failedVolumes, 'failed volume'));
   return [
     el('tr', { 'data-key': node.name },
-      el('th', { scope: 'row' }, el('button', { class: 'link', 'data-action': 'open', 'data-name': node.name, 'aria-expanded': String(isOpen) }, node.name)),
-      el('td', { 'data-name': 'State' }, badge(LEVELS[node.state] ?? 'busy', node.state), failed, node.slow.length > 0 && badge('warn', 'slow', node.slow.join(' '))),
+      el('th', { scope: 'row' }, el('button', { class: 'link', 'data-action': 'open', 'data-name': node.name, 'aria-expanded': String(isOpen) }, node.name),
+        el('small', { class: 'host' }, node.host || node.address)),
+      el('td', { 'data-name': 'State' }, badge(LEVELS[node.state] ?? 'busy', node.state), failed,
+        node.impairments?.length > 0 && badge('warn', 'impaired', node.impairments.join('; ')), node.slow.length > 0 && badge('warn', 'slow', node.slow.join(' '))),
+      el('td', { 'data-name': 'Rack' }, node.rack ? el('a', { href: pageLink('datanodes', '/', { rack: node.rack }) }, node.rack) : '–'),
+      el('td', { 'data-name': 'Version' }, node.software || '–'),
       el('td', { class: 'number', 'data-name': 'Last contact' }, node.state === 'refused' ? '–' : ago(node.contactMs)),
-      el('td', { class: 'number usage', 'data-name': 'DFS used' }, bar(fraction, `${percent(fraction)} used`, fraction > 0.9 ? 'bad' : fraction > 0.8 ? 'warn' : ''), `${bytes(node.used)} of ${bytes(node.used + node.remaining)}`),
+      el('td', { class: 'number usage', 'data-name': 'DFS used' }, bar(fraction, `${percent(fraction)} used`, fraction > 0.9 ? 'bad' : fraction > 0.8 ? 'warn' : ''), el('span', null, `${bytes(node.used)} of ${bytes(node.used + node.remaining)}`)),
       el('td', { class: 'number', 'data-name': 'Blocks' }, count(node.blocks)),
       el('td', { class: 'number', 'data-name': 'Streams' }, count(node.streams))),
     isOpen && el('tr', { class: 'more', 'data-key': `${node.name} more` }, el('td', { colspan: COLUMNS.length }, volumes(node))),
   ];
 }
 
-export function datanodes(root, app) {
-  const query = { search: '', sort: 'state', descending: false, from: 0, rows: ROWS };
+export function datanodes(root, app, subpath, params) {
+  const query = {
+    search: params.search ?? '',
+    ...Object.fromEntries(Object.keys(FILTERS).map((key) => [key, params[key] ?? ''])),
+    sort: COLUMNS.some(([, key]) => key === params.sort) ? params.sort : 'state',
+    descending: params.descending === 'true',
+  };
+  let from = 0;
   const open = new Set();
-  const search = el('input', { type: 'search', placeholder: 'Name, address, rack or state', 'aria-label': 'Search DataNodes' });
-  // The phone layout hides the column headers, so it sorts with a dropdown instead.
-  const sort = el('select', { class: 'narrow', 'aria-label': 'Sort by' }, COLUMNS.map(([name, key]) => el('option', { value: key, selected: key === query.sort }, name)));
+  const search = el('input', { type: 'search', placeholder: 'Name, host, rack or version', 'aria-label': 'Search DataNodes', value: query.search });
+  // The narrow layout hides the column headers, so it sorts with a dropdown instead.
+  const sort = showOptions(el('select', { class: 'narrow', 'aria-label': 'Sort by' }), COLUMNS.map(([name, key]) => [key, `Sort: ${name}`]), query.sort);
+  const filters = Object.entries(FILTERS).map(([name, all]) => showOptions(el('select', { name, 'aria-label': `Filter by ${name}` }), [['', all]]));
   const head = el('thead');
   const body = el('tbody');
   const footer = el('p', { class: 'pager', role: 'status' });
   root.append(
-    el('div', { class: 'toolbar' }, el('h1', null, 'DataNodes'), sort, search),
-    el('table', { class: 'stack datanodes' }, head, body), footer);
+    el('div', { class: 'toolbar' }, el('h1', null, 'DataNodes'), filters, sort, search),
+    el('table', { class: 'stack roomy datanodes' }, head, body), footer);
 
-  const fetchRows = latestOnly(() => app.source.get('datanodes', query));
-  async function refresh() {
-    const result = await fetchRows().catch(() => null);
-    if (!result) return;
-    if (query.from > 0 && result.rows.length === 0) {
-      query.from = 0;
-      return;
-    }
-    show(head, el('tr', null, COLUMNS.map(([name, key, isNumber]) => el('th', {
-      scope: 'col',
-      class: isNumber && 'number',
-      'aria-sort': query.sort === key ? (query.descending ? 'descending' : 'ascending') : null,
-    }, el('button', { class: 'sort', 'data-action': 'sort', 'data-key': key }, name)))));
-    show(body, result.rows.map((node) => row(node, open.has(node.name))));
-    const last = query.from + result.rows.length;
-    const range = result.count > ROWS ? `${count(query.from + 1)} to ${count(last)} of ` : '';
-    show(footer,
-      result.count === 0 ? (result.all === 0 ? 'No DataNodes have registered yet.' : 'No matching DataNodes.') : `${range}${plural(result.count, 'DataNode')}`,
-      query.from > 0 && el('button', { 'data-action': 'previous' }, 'Previous'),
-      last < result.count && el('button', { 'data-action': 'next' }, 'Next'));
+  function showFilter(select, counts) {
+    const chosen = query[select.name];
+    // Keep the choice even if no DataNode matches it any longer.
+    const values = Object.entries({ ...(chosen && { [chosen]: 0 }), ...counts }).sort(([a], [b]) => naturalOrder(a, b));
+    showOptions(select, [['', FILTERS[select.name]], ...values.map(([value, nodes]) => [value, `${value} (${count(nodes)})`])], chosen);
   }
 
-  const change = (values) => {
-    Object.assign(query, { from: 0 }, values);
+  const fetchRows = latestOnly(() => app.source.get('datanodes', { ...query, from, rows: ROWS }));
+  async function refresh() {
+    const result = await fetchRows().catch((error) => show(footer, el('span', { class: 'problem' }, explain(error))));
+    if (!result) return;
+    if (from > 0 && result.rows.length === 0) {
+      turnTo(0);
+      return;
+    }
+    for (const select of filters) showFilter(select, result.filters?.[select.name]);
+    const order = query.descending ? 'descending' : 'ascending';
+    show(head, el('tr', null, COLUMNS.map(([name, key, isNumber]) => sortHeader(name, key, query.sort === key && order, isNumber))));
+    show(body, result.rows.map((node) => row(node, open.has(node.name))));
+    const last = from + result.rows.length;
+    const range = result.count > ROWS ? `${count(from + 1)} to ${count(last)} of ` : '';
+    show(footer,
+      result.count === 0 ? (result.all === 0 ? 'No DataNodes have registered yet.' : 'No matching DataNodes.') : `${range}${plural(result.count, 'DataNode')}`,
+      from > 0 && el('button', { 'data-action': 'previous' }, 'Previous'),
+      last < result.count && el('button', { 'data-action': 'next' }, 'Next'),
+      result.count < result.all && el('a', { href: pageLink('datanodes') }, `Show all ${count(result.all)}`));
+  }
+
+  function turnTo(index) {
+    from = index;
     refresh();
-  };
-  const sortBy = (key) => {
+  }
+  function change(values) {
+    Object.assign(query, values);
+    // The URL holds the view, so that it can be bookmarked or sent to a colleague.
+    history.replaceState(null, '', pageLink('datanodes', '/', query));
+    turnTo(0);
+  }
+  function sortBy(key) {
     const [, , , isDescending] = COLUMNS.find(([, columnKey]) => columnKey === key);
     sort.value = key;
     change({ sort: key, descending: query.sort === key ? !query.descending : isDescending });
-  };
+  }
   onClick(root, {
     open({ name }) {
       if (!open.delete(name)) open.add(name);
       refresh();
     },
     sort: ({ key }) => sortBy(key),
-    previous: () => change({ from: Math.max(0, query.from - ROWS) }),
-    next: () => change({ from: query.from + ROWS }),
+    previous: () => turnTo(Math.max(0, from - ROWS)),
+    next: () => turnTo(from + ROWS),
   });
   sort.addEventListener('change', () => sortBy(sort.value));
   search.addEventListener('input', () => change({ search: search.value }));
+  for (const select of filters) select.addEventListener('change', () => change({ [select.name]: select.value }));
   return { stop: poll(refresh, () => 3000) };
 }

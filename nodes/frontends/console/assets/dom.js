@@ -81,3 +81,22 @@ export function bar(fraction, label, level = '') {
 export function fact(name, value, note) {
   return el('div', { class: 'fact' }, el('dt', null, name), el('dd', null, value), note && el('dd', { class: 'note' }, note));
 }
+
+/** Creates a link for each directory from the root to `path`. `link(path)` returns its target. */
+export function breadcrumbs(path, link) {
+  const names = path.split('/').filter(Boolean);
+  return [el('a', { href: link('/') }, 'Root'), names.map((name, index) => [' / ', el('a', { href: link(`/${names.slice(0, index + 1).join('/')}`) }, name)])];
+}
+
+/** Creates a column header that runs the `sort` action. `order` is `ascending` or `descending` if the table is sorted by this column. */
+export function sortHeader(label, key, order, isNumber) {
+  return el('th', { scope: 'col', class: isNumber && 'number', 'aria-sort': order }, el('button', { class: 'sort', 'data-action': 'sort', 'data-key': key }, label));
+}
+
+/** Renders `[value, label]` pairs as the options of a dropdown, and selects `chosen`. Returns the dropdown. */
+export function showOptions(select, options, chosen = select.value || options[0][0]) {
+  show(select, options.map(([value, label]) => el('option', { value, 'data-key': value }, label)));
+  // Setting the value would move the highlight in an open dropdown.
+  if (select.value !== chosen) select.value = chosen;
+  return select;
+}

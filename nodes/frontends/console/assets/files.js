@@ -1,17 +1,15 @@
 // The file browser. It uses WebHDFS on the server that served this page, so the same rules apply as for any other client.
 
 import { attributes, snapshots } from './attributes.js';
-import { el, onClick, show } from './dom.js';
-import { bytes, count, date, plural } from './format.js';
+import { breadcrumbs, el, onClick, show } from './dom.js';
+import { bytes, count, date, encodePath, join, pageLink, plural } from './format.js';
 import { userField } from './user.js';
 
 const PREVIEW_BYTES = 64 * 1024;
 const IMAGE_BYTES_MAX = 20 * 1024 * 1024;
 const IMAGES = { png: 'image/png', jpg: 'image/jpeg', jpeg: 'image/jpeg', gif: 'image/gif', webp: 'image/webp' };
 
-const encodePath = (path) => path.split('/').map(encodeURIComponent).join('/');
-const join = (directory, name) => `${directory === '/' ? '' : directory}/${name}`;
-const link = (path) => `#/files${path === '/' ? '' : encodePath(path)}`;
+const link = (path) => pageLink('files', path);
 const isInTrash = (path) => /^\/user\/[^/]+\/\.Trash\/(Current|\d{12}(-\d+)?)\/./.test(path);
 const isInSnapshot = (path) => path.split('/').includes('.snapshot');
 
@@ -25,7 +23,8 @@ function mode(permission, isDirectory) {
 /** Converts a failed response to an error with the server's message. */
 async function toError(response) {
   const body = await response.json().catch(() => null);
-  return new Error(body?.RemoteException?.message ?? `${response.status} ${response.statusText}`);
+  const { message = `${response.status} ${response.statusText}`, exception } = body?.RemoteException ?? {};
+  return Object.assign(new Error(message), { isDenied: exception === 'AccessControlException' });
 }
 
 export function files(root, app, initialPath) {
@@ -35,7 +34,7 @@ export function files(root, app, initialPath) {
   /** The status of the directory at `path`, or `null` if it is unknown. */
   let current = null;
   let latestId = 0;
-  const user = userField(() => load());
+  const user = userField(root, app, () => load());
   const url = (file, op, params) => `/webhdfs/v1${encodePath(file === '/' ? '' : file)}?${new URLSearchParams({ op, data: 'true', ...user.query(), ...params })}`;
 
   const crumbs = el('nav', { class: 'crumbs', 'aria-label': 'Directory' });
@@ -67,12 +66,13 @@ export function files(root, app, initialPath) {
   const put = async (file, op) => (await send(url(file, op), { method: 'PUT' })).json();
   const action = (name, file, label) => el('button', { class: 'link', 'data-action': name, 'data-path': file, 'aria-label': `${label}: ${file}` }, label);
   const snapshotLink = (directory) => el('a', { href: link(join(directory, '.snapshot')) }, '.snapshot');
-  const fail = (error) => show(message, el('p', { class: 'problem' }, error.message));
+  const fail = (error) => show(message, el('p', { class: 'problem' }, error.message), error.isDenied && el('p', { class: 'notice' }, user.hint()));
+  const trashNotice = (text) => el('p', { class: 'notice' }, text, ' Each user has a separate trash: ',
+    el('a', { href: pageLink('space', '/user', { sort: 'inTrash' }) }, 'show the trash by user'), '.', user.hint());
 
   function draw() {
-    const names = path.split('/').filter(Boolean);
-    show(crumbs, el('a', { href: link('/') }, 'Root'), names.map((name, index) => [' / ', el('a', { href: link(`/${names.slice(0, index + 1).join('/')}`) }, name)]),
-      current && [action('details', path, 'Details'), current.snapshotEnabled && snapshotLink(path)].filter(Boolean).map((extra) => el('small', { class: 'extra' }, extra)));
+    show(crumbs, breadcrumbs(path, link),
+      current && [action('details', path, 'Details'), !isInSnapshot(path) && el('a', { href: pageLink('space', path) }, 'Space used'), current.snapshotEnabled && snapshotLink(path)].filter(Boolean).map((extra) => el('small', { class: 'extra' }, extra)));
     show(body, entries.map((entry) => {
       const isDirectory = entry.type === 'DIRECTORY';
       const name = entry.pathSuffix;
@@ -104,14 +104,17 @@ export function files(root, app, initialPath) {
       const found = listing.partialListing.FileStatuses.FileStatus;
       entries = after ? [...entries, ...found] : found;
       hasMore = listing.remainingEntries > 0;
-      show(message);
+      show(message, path === `/user/${user.name()}/.Trash` && trashNotice(`This is the trash of ${user.name()}.`));
+      draw();
     } catch (error) {
       if (id !== latestId) return;
       if (!after) entries = [];
       hasMore = false;
       fail(error);
+      draw();
+      // The number of entries is unknown, so do not call the directory empty.
+      show(footer);
     }
-    draw();
   }
 
   function upload(file, directory) {
@@ -210,15 +213,18 @@ export function files(root, app, initialPath) {
     show(message, el('p', { class: 'pager' }, `Restored ${restored}.`));
   }
 
+  async function openTrash() {
+    const { Paths: roots } = await get('/', 'GETTRASHROOTS');
+    if (roots) location.hash = link(roots[0].path);
+    else show(message, trashNotice(`${user.name()} has nothing in the trash.`));
+  }
+
   onClick(root, {
     upload: () => picker.click(),
     more: () => load(entries.at(-1).pathSuffix),
     details: (data) => openDetails(data.path),
-    trash: () => get('/', 'GETTRASHROOTS').then(({ Paths: roots }) => {
-      if (roots) location.hash = link(roots[0].path);
-      else show(message, el('p', { class: 'pager' }, 'The trash is empty.'));
-    }, fail),
-    snapshots: () => openDialog('Snapshottable directories', pending(async (container) => show(container, await snapshots(get, link)))),
+    trash: () => openTrash().catch(fail),
+    snapshots: () => openDialog('Snapshottable directories', pending(async (container) => show(container, await snapshots(get, link, user.name())))),
     close: () => dialog.close(),
     async mkdir() {
       const name = prompt(`New directory in ${path}`)?.trim();

@@ -1,4 +1,4 @@
-// Human-readable formatting for numbers, sizes and times.
+// Human-readable formatting for numbers, sizes and times, and the encoding of links.
 
 const integer = new Intl.NumberFormat('en', { maximumFractionDigits: 0 });
 const short = new Intl.NumberFormat('en', { maximumSignificantDigits: 3 });
@@ -54,3 +54,16 @@ export function date(ms) {
 
 /** Formats a timestamp as a time if it is from today, and as a date and time otherwise. */
 export const timestamp = (ms) => (new Date(ms).toDateString() === new Date().toDateString() ? time(ms) : date(ms));
+
+/** Formats a query string with its question mark. Parameters that are missing or empty are left out. */
+export function queryString(params) {
+  const text = new URLSearchParams(Object.entries(params ?? {}).filter(([, value]) => value != null && value !== '')).toString();
+  return text && `?${text}`;
+}
+
+export const encodePath = (path) => path.split('/').map(encodeURIComponent).join('/');
+
+export const join = (directory, name) => `${directory === '/' ? '' : directory}/${name}`;
+
+/** Returns the link to one of the NameNode's pages, optionally at a path in the file system. */
+export const pageLink = (page, path = '/', params = {}) => `#/${page}${path === '/' ? '' : encodePath(path)}${queryString(params)}`;

@@ -1,8 +1,8 @@
 // Shows the most recent lines of a node's log, which the node keeps in memory.
 
-import { badge, el, onClick, show } from './dom.js';
+import { badge, el, onClick, show, showOptions } from './dom.js';
 import { plural, timestamp } from './format.js';
-import { ResponseError, latestOnly, poll } from './source.js';
+import { ResponseError, latestOnly, namenodeOptions, poll } from './source.js';
 
 const LEVELS = { error: 'bad', warn: 'warn' };
 const ROWS = 100;
@@ -62,10 +62,7 @@ export function log(root, app) {
   return {
     stop,
     update(state) {
-      const chosen = node.value;
-      const others = state.namenodes.filter(({ page }) => page).map(({ name }) => el('option', { value: name, 'data-key': name }, name));
-      show(node, el('option', { value: '' }, 'Active NameNode'), others);
-      node.value = chosen;
+      showOptions(node, namenodeOptions(state));
     },
   };
 }

@@ -6,12 +6,14 @@ import { activity } from './activity.js';
 import { datanodes } from './datanodes.js';
 import { files } from './files.js';
 import { log } from './log.js';
+import { missing } from './missing.js';
 import { openFiles } from './openfiles.js';
 import { overview } from './overview.js';
 import { settings } from './settings.js';
+import { space } from './space.js';
 import { showLoggedInUser } from './user.js';
 
-const PAGES = { '': overview, datanodes, files, 'open-files': openFiles, activity, log, settings };
+const PAGES = { '': overview, datanodes, files, space, missing, 'open-files': openFiles, activity, log, settings };
 
 const main = document.getElementById('main');
 const live = document.getElementById('live');
@@ -21,13 +23,15 @@ const source = new Source();
 const app = { source, state: null };
 
 /**
- * The current page. Its optional hooks are `update(state)` for each new overview, `navigate(subpath)` when only the subpath changes,
+ * The current page. Its optional hooks are `update(state)` for each new overview, `navigate(subpath, params)` when the rest of the URL changes,
  * `disconnected()` when no NameNode responds, and `stop()` when the user leaves the page.
  */
 let page = null;
 
 function route() {
-  const [name = '', ...rest] = location.hash.replace(/^#\/?/, '').split('/');
+  const [target, query] = location.hash.replace(/^#\/?/, '').split('?');
+  const [name, ...rest] = target.split('/');
+  const params = Object.fromEntries(new URLSearchParams(query));
   const pageName = Object.hasOwn(PAGES, name) ? name : '';
   const subpath = rest.map(decodeURIComponent).join('/');
   for (const link of document.querySelectorAll('#nav a')) {
@@ -40,13 +44,13 @@ function route() {
     }
   }
   if (page?.name === pageName && page.navigate) {
-    page.navigate(subpath);
+    page.navigate(subpath, params);
     return;
   }
   page?.stop?.();
   const root = el('div', { class: `page ${pageName || 'overview'}` });
   main.replaceChildren(root);
-  page = { name: pageName, ...PAGES[pageName](root, app, subpath) };
+  page = { name: pageName, ...PAGES[pageName](root, app, subpath, params) };
   if (app.state) page.update?.(app.state);
 }
 
@@ -61,10 +65,15 @@ async function refresh() {
     if (source.updateNamenodes(state)) state = await source.get('overview');
     app.state = state;
     showConnection(state);
-    page?.update?.(state);
+    main.classList.remove('stale');
+    // The first page waits for this overview, so that its queries go to the active NameNode.
+    if (page) page.update?.(state);
+    else route();
   } catch {
     show(live, badge('bad', 'No NameNode responding'));
-    page?.disconnected?.();
+    if (!page) route();
+    main.classList.toggle('stale', !page.disconnected);
+    page.disconnected?.();
   }
 }
 
@@ -79,6 +88,5 @@ window.addEventListener('hashchange', () => {
   window.scrollTo(0, 0);
 });
 showLoggedInUser();
-route();
 // Poll faster while no NameNode is active, because the state changes quickly during a failover.
 poll(refresh, () => (app.state?.active ? 1500 : 500));

@@ -1,6 +1,7 @@
 // Code shared by the DataNode and JournalNode pages.
 
 import { badge, el, show } from './dom.js';
+import { duration } from './format.js';
 import { logView } from './log.js';
 import { Source, poll } from './source.js';
 import { showLoggedInUser } from './user.js';
@@ -16,19 +17,22 @@ export function nodePage(path, draw) {
   document.getElementById('main').replaceChildren(content, log, footer);
   showLoggedInUser();
   logView(log, 'h2', (query) => source.get('log', query));
+  let ownName = location.host;
   poll(async () => {
     let state;
     try {
       state = await source.get(path);
     } catch {
       show(live, badge('bad', 'Node not responding'));
+      show(content, banner(ownName, ['bad', 'Not responding', 'Retrying automatically…']));
       return;
     }
+    ownName = state.name;
     document.title = `${state.name} · Hadal`;
     show(live, badge('good', `Connected to ${state.name}`));
     show(nav, Object.entries(state.pages).filter(([, page]) => page).map(([name, page]) => el('a', { href: `${page}/` }, name)));
     show(content, draw(state));
-    show(footer, state.cluster && `Cluster ${state.cluster}, version ${state.software}. This node uses ${state.diskIo}. `, el('a', { href: '/metrics' }, 'Metrics'), ' · ', el('a', { href: '/jmx' }, 'JMX'));
+    show(footer, state.cluster && `Cluster ${state.cluster}, version ${state.software}. This node has been up for ${duration(state.uptimeMs)}, and uses ${state.diskIo}. `, el('a', { href: '/metrics' }, 'Metrics'), ' · ', el('a', { href: '/jmx' }, 'JMX'));
   }, () => 2000);
 }
 

@@ -2,7 +2,7 @@
 
 import { badge, el, onClick, show } from './dom.js';
 import { count, plural } from './format.js';
-import { ResponseError, latestOnly, poll } from './source.js';
+import { explain, latestOnly, poll } from './source.js';
 import { loggedInUser, userField } from './user.js';
 
 const STATES = {
@@ -12,7 +12,7 @@ const STATES = {
 };
 
 export function openFiles(root, app) {
-  const user = userField(() => load());
+  const user = userField(root, app, () => load());
   const directory = el('input', { type: 'search', placeholder: 'Directory, such as /data', 'aria-label': 'Directory' });
   const summary = el('p', { class: 'note' });
   const body = el('tbody');
@@ -32,7 +32,7 @@ export function openFiles(root, app) {
   async function load(after = 0) {
     if (!hasUserName()) {
       show(body);
-      show(footer, 'Only superusers can list open files. Enter your user name above.');
+      show(footer, el('span', null, 'Only superusers can list open files.', user.hint()));
       return;
     }
     try {
@@ -45,9 +45,9 @@ export function openFiles(root, app) {
     } catch (error) {
       files = [];
       next = null;
-      isRejected = error instanceof ResponseError;
+      isRejected = error.isFinal;
       show(body);
-      show(footer, el('span', { class: 'problem' }, isRejected ? error.message : 'The NameNode is not responding.'));
+      show(footer, el('span', { class: 'problem' }, explain(error)));
       return;
     }
     show(body, files.map((file) => {
@@ -57,7 +57,7 @@ export function openFiles(root, app) {
         el('td', { 'data-name': 'State' }, badge(...STATES[file.state])),
         el('td', { 'data-name': 'Lease holder' }, isHeldByClient ? el('code', { title: file.holder }, file.holder.slice(0, 12)) : 'NameNode'));
     }));
-    show(footer, files.length === 0 ? 'No files are open for writing.' : `${next == null ? '' : 'First '}${plural(files.length, 'file')}`,
+    show(footer, files.length === 0 ? `No files are open for writing${directory.value.trim() && ` in ${directory.value.trim()}`}.` : `${next == null ? '' : 'First '}${plural(files.length, 'file')}`,
       next != null && el('button', { 'data-action': 'more' }, 'Show more'));
   }
   onClick(root, { more: () => load(next) });

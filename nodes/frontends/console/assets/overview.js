@@ -1,7 +1,7 @@
 // The Overview page, which summarizes cluster health and explains any problems.
 
 import { badge, bar, el, fact, show, svg } from './dom.js';
-import { bytes, count, duration, percent, plural, timestamp } from './format.js';
+import { bytes, count, date, duration, pageLink, percent, plural, timestamp } from './format.js';
 
 const majority = (nodes) => Math.floor(nodes.length / 2) + 1;
 
@@ -13,6 +13,14 @@ export function findIssues(state) {
   const downJournalnodes = journalnodes.filter((node) => node.why);
   const responding = journalnodes.length - downJournalnodes.length;
   const names = (nodes) => nodes.map((node) => node.name).join(', ');
+  const addDatanodes = (level, condition, text, title) => {
+    // During an upgrade, the overview can come from a NameNode that reports only the counts.
+    const affected = datanodes.conditions?.[condition] ?? { count: datanodes.conditions ? 0 : datanodes[condition], names: [] };
+    if (!affected.count) return;
+    const rest = affected.count - affected.names.length;
+    const named = affected.names.length > 0 ? `: ${affected.names.join(', ')}${rest > 0 ? ` and ${count(rest)} more` : ''}` : '';
+    add(level, (title ?? `${plural(affected.count, 'DataNode is', 'DataNodes are')} ${condition}`) + named, text, [pageLink('datanodes', '/', { state: condition }), 'Show DataNodes']);
+  };
   if (state.absent) add('busy', `${state.name} is starting`, state.absent);
   if (journalnodes.length > 0 && responding < majority(journalnodes)) {
     add('bad', 'JournalNode quorum lost', `Writes are blocked until ${majority(journalnodes)} of ${journalnodes.length} JournalNodes respond. Not responding: ${names(downJournalnodes)}. Acknowledged writes are safe.`);
@@ -21,7 +29,7 @@ export function findIssues(state) {
   }
   if (state.trouble) add('bad', `${state.name} is unhealthy`, state.trouble);
   if (blocks?.missing > 0) {
-    add('bad', plural(blocks.missing, 'missing block'), 'Parts of some files cannot be read because no valid replica is available. Blocks on a DataNode that is down become readable again when it returns.', ['#/activity', 'Show affected files']);
+    add('bad', plural(blocks.missing, 'missing block'), 'Parts of some files cannot be read because no valid replica is available. Blocks on a DataNode that is down become readable again when it returns.', ['#/missing', 'Show affected files']);
   }
   if (state.groups?.endangered > 0) {
     add('warn', `${plural(state.groups.endangered, 'block group')} without redundancy`, 'Losing one more block of such a group would lose data. Do not stop any DataNodes until the groups are rebuilt.');
@@ -30,11 +38,10 @@ export function findIssues(state) {
     const { safe, total, message } = state.safeMode;
     add('warn', 'Safe mode is on: the file system is read-only', message, null, total > 0 && [safe / total, `${count(safe)} of ${plural(total, 'block')} reported`]);
   }
-  if (datanodes.dead > 0) {
-    add('warn', `${plural(datanodes.dead, 'DataNode')} ${datanodes.dead === 1 ? 'is' : 'are'} dead`, 'The affected blocks are re-replicated from the remaining replicas, or rebuilt from parity.', ['#/datanodes', 'Show DataNodes']);
-  }
-  if (datanodes.refused > 0) add('warn', plural(datanodes.refused, 'refused DataNode'), 'A refused DataNode tried to register but is not allowed to join the cluster.', ['#/datanodes', 'Show DataNodes']);
-  if (datanodes.failedVolumes > 0) add('warn', plural(datanodes.failedVolumes, 'failed volume'), 'The affected DataNodes keep running on their remaining volumes.', ['#/datanodes', 'Show DataNodes']);
+  addDatanodes('warn', 'dead', 'The affected blocks are re-replicated from the remaining replicas, or rebuilt from parity.');
+  addDatanodes('warn', 'refused', 'A refused DataNode tried to register but is not allowed to join the cluster.');
+  addDatanodes('warn', 'failed volumes', 'The affected DataNodes keep running on their remaining volumes.', plural(datanodes.failedVolumes, 'failed volume'));
+  addDatanodes('warn', 'impaired', 'An impaired DataNode has a disk that hangs, or cannot reach the other DataNodes.');
   if (downJournalnodes.length > 0 && responding >= majority(journalnodes)) {
     add('warn', `${names(downJournalnodes)} ${downJournalnodes.length === 1 ? 'is' : 'are'} not responding`, `Edits still reach ${responding} of ${journalnodes.length} JournalNodes. ${responding - majority(journalnodes) === 0 ? 'If one more fails, writes will be blocked.' : ''}`);
   }
@@ -62,7 +69,11 @@ export function findIssues(state) {
       ? 'Restart the nodes with the new version, one at a time. Finalize the upgrade once you no longer need to roll back.'
       : 'The rollback image is being saved. Wait for it to finish before you restart any node with the new version.');
   }
-  if (datanodes.stale > 0) add('busy', plural(datanodes.stale, 'stale DataNode'), 'A stale DataNode has missed recent heartbeats. It may be busy, or it may soon be marked dead.', ['#/datanodes', 'Show DataNodes']);
+  addDatanodes('busy', 'stale', 'A stale DataNode has missed recent heartbeats. It may be busy, or it may soon be marked dead.');
+  addDatanodes('busy', 'slow', 'A slow DataNode has a much slower disk or network than its peers.');
+  addDatanodes('busy', 'decommissioning', 'Keep a DataNode running until its blocks have been copied.');
+  addDatanodes('busy', 'entering maintenance', 'Keep a DataNode running until its blocks have enough replicas elsewhere.');
+  addDatanodes('busy', 'dead in maintenance', 'The affected blocks are re-replicated only if the maintenance expires.');
   const order = ['bad', 'warn', 'busy'];
   return issues.sort((a, b) => order.indexOf(a.level) - order.indexOf(b.level));
 }
@@ -80,6 +91,14 @@ function banner(state, issues) {
       badge(issue.level, issue.title),
       issue.progress && el('div', { class: 'progress' }, bar(...issue.progress), issue.progress[1]),
       issue.text && el('p', null, issue.text, issue.link && ' ', issue.link && el('a', { href: issue.link[0] }, issue.link[1]))))));
+}
+
+function identity({ profile, name, nowMs, uptimeMs, software }) {
+  return profile && el('dl', { class: 'card tiles' },
+    fact('Nameservice', profile.nameservice || 'Unnamed', profile.nameservice && `hdfs://${profile.nameservice}`),
+    fact('Uptime', duration(uptimeMs), uptimeMs != null && `${name}, since ${date(nowMs - uptimeMs)}`),
+    fact('Security', ...(profile.kerberos ? ['Kerberos', 'Every user is authenticated'] : ['Simple', 'Hadoop and web users are not verified'])),
+    fact('Version', software ?? '–', `on ${name}`));
 }
 
 const LEVELS = { active: 'good', standby: 'good', observer: 'good', starting: 'busy', initializing: 'busy', silent: 'bad' };
@@ -113,7 +132,7 @@ function storage(state) {
     el('h2', null, 'Storage'),
     el('p', { class: 'big' }, bytes(remaining), el('small', null, ' DFS remaining')),
     bar(fraction, `${percent(fraction)} used`, fraction > 0.9 ? 'bad' : fraction > 0.8 ? 'warn' : ''),
-    el('p', { class: 'note' }, `DFS used: ${bytes(used)} (${percent(fraction)}). Non-DFS used or reserved: ${bytes(nonDfs)}.`),
+    el('p', { class: 'note' }, `DFS used: ${bytes(used)} (${percent(fraction)}). Non-DFS used or reserved: ${bytes(nonDfs)}. `, el('a', { href: '#/space' }, 'Show space by directory')),
     el('dl', { class: 'facts' },
       fact('Live nodes', count(live)),
       stale > 0 && fact('Stale nodes', count(stale)),
@@ -132,7 +151,7 @@ function namespace(state) {
       files.inRecovery > 0 && fact('Files in lease recovery', count(files.inRecovery)),
       fact('Blocks', count(blocks.total)),
       fact('Under-replicated blocks', count(blocks.underReplicated)),
-      fact('Missing blocks', count(blocks.missing)),
+      fact('Missing blocks', el('a', { href: '#/missing' }, count(blocks.missing))),
       fact('Blocks with corrupt replicas', count(blocks.corrupt)),
       fact('Replicas pending deletion', count(blocks.deleting)),
       fact('Namespace memory', bytes(state.memory))));
@@ -210,8 +229,9 @@ export function overview(root) {
     update(state) {
       show(root,
         banner(state, findIssues(state)),
+        identity(state),
         el('div', { class: 'cards' }, namenodes(state), storage(state), namespace(state), erasureCoding(state), journal(state), failovers(state)),
-        el('footer', null, state.cluster ? `Cluster ${state.cluster}, version ${state.software}. This node uses ${state.diskIo}. ` : '', el('a', { href: '/metrics' }, 'Metrics'), ' · ', el('a', { href: '/jmx' }, 'JMX')));
+        el('footer', null, state.cluster ? `Cluster ${state.cluster}. This node uses ${state.diskIo}. ` : '', el('a', { href: '/metrics' }, 'Metrics'), ' · ', el('a', { href: '/jmx' }, 'JMX')));
     },
     disconnected() {
       show(root, el('section', { class: 'banner bad' },

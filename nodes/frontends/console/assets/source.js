@@ -1,13 +1,19 @@
 // Fetches the UI's data from the active NameNode, which has the most complete view. Falls back to any NameNode that responds.
 
+import { queryString } from './format.js';
 import { loggedInUser } from './user.js';
 
 const TIMEOUT_MS = 4000;
+/** The timeout for a query that may walk a large directory. */
+const WALK_TIMEOUT_MS = 120_000;
 /** How long to skip a NameNode after it fails to respond. If all NameNodes have failed, none is skipped. */
 const BACKOFF_MS = 10_000;
 
 /** Returns the URL prefix for requests to a NameNode. */
 const base = (node) => (node.page === location.origin ? '' : node.page);
+
+/** Returns the choices for a dropdown that selects the NameNode to query. */
+export const namenodeOptions = ({ namenodes }) => [['', 'Active NameNode'], ...namenodes.filter(({ page }) => page).map(({ name }) => [name, name])];
 
 export class Source {
   constructor() {
@@ -35,8 +41,7 @@ export class Source {
 
   /** Queries `node` if given. Otherwise tries the NameNodes in order of preference until one responds. */
   async get(path, query, node) {
-    const search = new URLSearchParams(query ?? {}).toString();
-    const url = `/api/${path}${search && `?${search}`}`;
+    const url = `/api/${path}${queryString(query)}`;
     if (node) return fetchJson(base(node) + url);
     const all = [...new Set([this.base, '', ...this.others])];
     const candidates = all.filter((base) => !this.isBackingOff(base));
@@ -55,16 +60,30 @@ export class Source {
     }
     throw failure;
   }
+
+  /** Sends a query that may take long. It is not repeated elsewhere, and a timeout does not count against the NameNode. */
+  walk(path, query) {
+    return fetchJson(`${this.base}/api/${path}${queryString(query)}`, WALK_TIMEOUT_MS);
+  }
 }
 
 /** The node responded with an error status. */
-export class ResponseError extends Error {}
+export class ResponseError extends Error {
+  constructor(message, status) {
+    super(message);
+    this.isFinal = status < 500;
+    this.isDenied = status === 403;
+  }
+}
 
-async function fetchJson(url) {
-  const response = await fetch(url, { credentials: loggedInUser ? 'include' : 'same-origin', signal: AbortSignal.timeout(TIMEOUT_MS) });
+/** Describes why a query failed. */
+export const explain = (error) => (error instanceof ResponseError ? error.message : 'The NameNode is not responding.');
+
+async function fetchJson(url, timeoutMs = TIMEOUT_MS) {
+  const response = await fetch(url, { credentials: loggedInUser ? 'include' : 'same-origin', signal: AbortSignal.timeout(timeoutMs) });
+  if (response.ok) return response.json();
   const result = await response.json().catch(() => ({}));
-  if (!response.ok) throw new ResponseError(result.reason ?? result.RemoteException?.message ?? `${response.status} ${response.statusText}`);
-  return result;
+  throw new ResponseError(result.reason ?? result.RemoteException?.message ?? `${response.status} ${response.statusText}`, response.status);
 }
 
 /** Wraps `request` so that a call resolves to `null` if a newer call has superseded it. */
@@ -80,6 +99,24 @@ export function latestOnly(request) {
       if (id === latestId) throw error;
       return null;
     }
+  };
+}
+
+/**
+ * For pages that do not poll. Call `failed(error)` when a query fails, and pass each overview to `update`. Unless the error is final, `load`
+ * runs again once the active NameNode responds.
+ */
+export function retryOnActive(load) {
+  let isDue = false;
+  return {
+    failed(error) {
+      isDue = !error.isFinal;
+    },
+    update({ name, active }) {
+      if (!isDue || name !== active) return;
+      isDue = false;
+      load();
+    },
   };
 }
 

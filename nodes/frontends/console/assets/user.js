@@ -1,8 +1,10 @@
 // The user that requests run as. With Kerberos, this is the owner of the ticket. Without it, as in HDFS, it is whatever name the user enters.
 
-import { el } from './dom.js';
+import { el, onClick } from './dom.js';
 
 const KEY = 'hadal.user';
+/** The user for requests that name none. */
+const ANONYMOUS = 'dr.who';
 
 /** The name of the authenticated user, or `null` if Kerberos is off. */
 export const loggedInUser = await fetch('/api/session').then((response) => response.json()).then(({ user }) => user ?? null, () => null);
@@ -20,23 +22,38 @@ function storedName() {
   }
 }
 
-/** Returns the user name field and a function that builds the matching query parameter. */
-export function userField(onChange) {
-  if (loggedInUser) return { element: null, query: () => ({}) };
-  const input = el('input', { type: 'text', size: 12, placeholder: 'dr.who', autocomplete: 'username', autocapitalize: 'none', spellcheck: 'false', value: storedName() });
+/**
+ * Creates the user name field for the page in `root`. Returns its `element`, and functions for the user's `name`, the matching `query`
+ * parameter, and a `hint` to show wherever another user might see more.
+ */
+export function userField(root, app, onChange) {
+  if (loggedInUser) return { element: null, name: () => loggedInUser, query: () => ({}), hint: () => ` You are logged in as ${loggedInUser}.` };
+  const input = el('input', { type: 'text', size: 12, placeholder: ANONYMOUS, autocomplete: 'username', autocapitalize: 'none', spellcheck: 'false', value: storedName() });
+  const entered = () => input.value.trim();
+  const name = () => entered() || ANONYMOUS;
+  const superuser = () => app.state?.profile?.superuser;
   input.addEventListener('change', () => {
     try {
-      localStorage.setItem(KEY, input.value.trim());
+      localStorage.setItem(KEY, entered());
     } catch {
       // Without local storage, the name only lasts until the page is closed.
     }
-    onChange?.();
+    onChange();
+  });
+  onClick(root, {
+    superuser() {
+      input.value = superuser();
+      input.dispatchEvent(new Event('change'));
+    },
   });
   return {
     element: el('label', { class: 'user' }, 'User ', input),
-    query() {
-      const name = input.value.trim();
-      return name ? { 'user.name': name } : {};
-    },
+    name,
+    query: () => (entered() ? { 'user.name': entered() } : {}),
+    hint: () => [
+      ` The UI is acting as ${name()}. You can enter another name in the User field`,
+      superuser() && superuser() !== name() ? [', or ', el('button', { class: 'link', 'data-action': 'superuser' }, `act as ${superuser()}`)] : null,
+      '.',
+    ],
   };
 }

@@ -1,8 +1,8 @@
 //! The JSON responses that the web UI is built from.
 
 use crate::history::{ThreadActivity, quantile};
-use crate::process::FIRST_THREAD;
-use crate::query::Query;
+use crate::process::{FIRST_THREAD, uptime_ms};
+use crate::query::{Query, conditions};
 use crate::snapshot::{PollResult, Snapshot, count_dead, count_in};
 use hadal_namesystem::{IMPORT_HOLDER, NAMENODE_HOLDER, TRUNCATE_HOLDER};
 use hadal_proto::admin::{CallTimes, DatanodeState, DatanodeStatus, JournalStats};
@@ -10,10 +10,14 @@ use hadal_proto::client::OpenFile;
 use hadal_proto::erasure::GroupStats;
 use hadal_proto::import::ImportSummary;
 use hadal_types::{HaState, InodeId};
+use serde::Serialize;
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 
 /// The maximum number of threads in one response.
 const THREADS_MAX: usize = 40;
+/// The maximum number of DataNodes that the overview names for each condition.
+const NAMES_MAX: usize = 5;
 
 fn import(summary: &ImportSummary) -> Value {
     json!({
@@ -39,9 +43,11 @@ pub(crate) fn overview(snapshot: &Snapshot, now_ms: u64, has_webhdfs: bool) -> V
     json!({
         "nowMs": now_ms,
         "name": snapshot.member.name,
+        "profile": snapshot.profile,
         "hasWebhdfs": has_webhdfs,
         "absent": snapshot.local.as_ref().err().map(|absent| absent.reason()),
         "trouble": local.and_then(|local| local.diagnosis.summary()),
+        "uptimeMs": uptime_ms(),
         "diskIo": hadal_shard::IoBackend::describe(),
         "software": status.map(|status| &status.software),
         "cluster": status.map(|status| status.info.cluster_id.to_string()),
@@ -93,7 +99,6 @@ pub(crate) fn overview(snapshot: &Snapshot, now_ms: u64, has_webhdfs: bool) -> V
             "live": count_in(nodes, &[DatanodeState::Live]),
             "stale": count_in(nodes, &[DatanodeState::Stale]),
             "dead": count_dead(nodes),
-            "refused": count_in(nodes, &[DatanodeState::Refused]),
             "leaving": count_in(nodes, &[
                 DatanodeState::Decommissioning,
                 DatanodeState::Decommissioned,
@@ -101,11 +106,33 @@ pub(crate) fn overview(snapshot: &Snapshot, now_ms: u64, has_webhdfs: bool) -> V
                 DatanodeState::InMaintenance,
             ]),
             "failedVolumes": failed,
+            "conditions": by_condition(nodes),
         },
         "namenodes": namenodes(snapshot),
         "journalnodes": snapshot.journalnodes.iter().map(|seen| journalnode(snapshot, seen)).collect::<Vec<_>>(),
         "changes": snapshot.changes,
     })
+}
+
+/// The DataNodes that share a condition.
+#[derive(Default, Serialize)]
+struct Affected<'a> {
+    count: u64,
+    names: Vec<&'a str>,
+}
+
+fn by_condition(nodes: &[DatanodeStatus]) -> BTreeMap<&'static str, Affected<'_>> {
+    let mut all: BTreeMap<_, Affected<'_>> = BTreeMap::new();
+    for node in nodes {
+        for condition in conditions(node) {
+            let affected = all.entry(condition).or_default();
+            affected.count += 1;
+            if affected.names.len() < NAMES_MAX {
+                affected.names.push(&node.name);
+            }
+        }
+    }
+    all
 }
 
 fn groups(stats: &GroupStats) -> Value {
@@ -174,7 +201,21 @@ fn journalnode(snapshot: &Snapshot, seen: &PollResult<JournalStats>) -> Value {
 pub(crate) fn datanodes(nodes: &[DatanodeStatus], query: &Query) -> Value {
     let (found, count) = query.select(nodes);
     let rows: Vec<Value> = found.into_iter().map(datanode).collect();
-    json!({ "count": count, "all": nodes.len(), "rows": rows })
+    let filters = json!({
+        "state": tally(nodes.iter().flat_map(conditions)),
+        "rack": tally(nodes.iter().map(|node| &*node.rack)),
+        "version": tally(nodes.iter().map(|node| &*node.software)),
+    });
+    json!({ "count": count, "all": nodes.len(), "rows": rows, "filters": filters })
+}
+
+/// Counts how often each value occurs. Empty values are unknown, and are skipped.
+fn tally<'a>(values: impl Iterator<Item = &'a str>) -> BTreeMap<&'a str, u64> {
+    let mut counts = BTreeMap::new();
+    for value in values.filter(|it| !it.is_empty()) {
+        *counts.entry(value).or_default() += 1;
+    }
+    counts
 }
 
 fn datanode(node: &DatanodeStatus) -> Value {
@@ -193,6 +234,7 @@ fn datanode(node: &DatanodeStatus) -> Value {
     json!({
         "name": node.name,
         "address": node.address,
+        "host": node.host(),
         "page": node.http_address.to_string(),
         "rack": node.rack,
         "state": node.state.name(),
@@ -202,6 +244,7 @@ fn datanode(node: &DatanodeStatus) -> Value {
         "software": node.software,
         "heldUp": node.held_up,
         "slow": node.slow,
+        "impairments": node.impairments.iter().map(ToString::to_string).collect::<Vec<_>>(),
         "capacity": space.capacity,
         "used": space.used,
         "remaining": space.remaining,

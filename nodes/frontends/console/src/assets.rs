@@ -27,13 +27,16 @@ const ASSETS: &[(&str, &str, &str)] = assets! {
     "icon.svg": "image/svg+xml",
     "journalnode.js": SCRIPT,
     "log.js": SCRIPT,
+    "missing.js": SCRIPT,
     "namenode.js": SCRIPT,
     "node.js": SCRIPT,
     "openfiles.js": SCRIPT,
     "overview.js": SCRIPT,
     "settings.js": SCRIPT,
     "source.js": SCRIPT,
+    "space.js": SCRIPT,
     "style.css": "text/css; charset=utf-8",
+    "topusers.js": SCRIPT,
     "user.js": SCRIPT,
 };
 

@@ -4,6 +4,7 @@ use crate::json::Json;
 use crate::metrics::{self, DatanodeMetrics};
 use crate::node::{Node, build_router};
 use crate::options::{Member, Options};
+use crate::process::uptime_ms;
 use crate::{assets, health, jmx};
 use axum::extract::{Query, State};
 use axum::response::{IntoResponse, Response};
@@ -81,6 +82,8 @@ fn of(name: &str, info: &DatanodeInfo, pages: Value) -> Value {
             "pool": served.pool.to_string(),
             "registered": served.registered,
             "active": served.active,
+            "silentMs": served.silent_ms,
+            "refusal": served.refusal,
         })
     });
     let pools = info.pools.iter().map(|pool| {
@@ -94,9 +97,11 @@ fn of(name: &str, info: &DatanodeInfo, pages: Value) -> Value {
     json!({
         "name": name,
         "diskIo": hadal_shard::IoBackend::describe(),
+        "uptimeMs": uptime_ms(),
         "software": info.software,
         "cluster": info.namespace.cluster_id.to_string(),
         "streams": info.streams,
+        "impairments": info.impairments.iter().map(ToString::to_string).collect::<Vec<_>>(),
         "copies": info.copies,
         "volumes": volumes.collect::<Vec<_>>(),
         "failed": failed.collect::<Vec<_>>(),

@@ -1,15 +1,17 @@
-//! Keeps a recent history of failovers and of this NameNode's load.
+//! Keeps a recent history of failovers, this NameNode's load, and throughput and capacity.
 
 use crate::process::Threads;
 use hadal_proto::admin::{CALL_TIME_BUCKETS, CallTimes, NamenodeStats, Promotion, ShardRequests};
 use hadal_proto::client::{Kind, Request};
-use serde::Serialize;
+use hadal_proto::usage::{Capacity, Traffic};
+use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
-/// The interval between samples.
-pub(crate) const SAMPLE_MS: u64 = 5_000;
-/// The number of samples to keep, which covers one hour.
-const SAMPLES_MAX: usize = 720;
+/// The number of samples to keep for each [`Period`].
+const SAMPLES_MAX: usize = 600;
+/// The interval between samples for each [`Period`]. These are multiples of the default heartbeat
+/// interval, or a steady throughput would zigzag with the number of heartbeats in a sample.
+const INTERVALS_MS: [u64; 3] = [6_000, 144_000, 4_320_000];
 /// Maximum number of active NameNode changes to keep.
 const CHANGES_MAX: usize = 100;
 
@@ -56,12 +58,24 @@ impl From<&Promotion> for Phases {
     }
 }
 
-/// A NameNode's load over a few seconds.
-#[derive(Clone, PartialEq, Debug, Default, Serialize)]
+/// How far back a chart reaches.
+#[derive(Clone, Copy, Debug, Default, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Period {
+    #[default]
+    Hour,
+    Day,
+    Month,
+}
+
+/// The averages over one interval, and the cluster's size at its end.
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Sample {
     /// The end of the interval, in milliseconds since the Unix epoch.
     pub(crate) at_ms: u64,
+    /// The intended length of the interval. A much longer one is a gap in the history.
+    pub(crate) interval_ms: u64,
     /// Read calls per second.
     pub(crate) reads: f64,
     pub(crate) writes: f64,
@@ -73,6 +87,14 @@ pub(crate) struct Sample {
     pub(crate) slow_us: Option<f64>,
     /// The fraction of time that the busiest thread was running.
     pub(crate) load: f64,
+    /// Bytes per second on all DataNodes together.
+    pub(crate) bytes_read: f64,
+    pub(crate) bytes_written: f64,
+    /// The DataNodes' space in bytes, or `None` if none was live.
+    pub(crate) used: Option<u64>,
+    pub(crate) remaining: Option<u64>,
+    pub(crate) inodes: u64,
+    pub(crate) blocks: u64,
 }
 
 /// The activity of this NameNode's threads during the last interval.
@@ -94,6 +116,10 @@ struct Counters {
     buckets: [u64; CALL_TIME_BUCKETS],
     threads: Threads,
     requests: Vec<ShardRequests>,
+    traffic: Traffic,
+    capacity: Option<Capacity>,
+    inodes: u64,
+    blocks: u64,
 }
 
 impl Counters {
@@ -103,6 +129,10 @@ impl Counters {
             threads,
             requests: stats.requests.clone(),
             edits: stats.last_applied.0,
+            traffic: stats.traffic,
+            capacity: stats.capacity,
+            inodes: stats.inodes,
+            blocks: stats.total_blocks,
             ..Self::default()
         };
         for call in &stats.calls {
@@ -119,11 +149,37 @@ impl Counters {
     }
 }
 
+/// The samples for each [`Period`], oldest first.
+pub(crate) type SavedSamples = [VecDeque<Sample>; INTERVALS_MS.len()];
+
+/// The samples for one [`Period`].
+#[derive(Default, Debug)]
+struct Series {
+    samples: VecDeque<Sample>,
+    last: Option<Counters>,
+}
+
+impl Series {
+    fn is_due(&self, now_ms: u64, interval_ms: u64) -> bool {
+        let last = self.last.as_ref();
+        last.is_none_or(|last| now_ms.saturating_sub(last.at_ms) >= interval_ms)
+    }
+
+    fn push(&mut self, counts: &Counters, interval_ms: u64) {
+        if let Some(last) = self.last.replace(counts.clone()) {
+            if self.samples.len() == SAMPLES_MAX {
+                self.samples.pop_front();
+            }
+            self.samples
+                .push_back(sample_between(&last, counts, interval_ms));
+        }
+    }
+}
+
 /// The recorded load samples and active NameNode changes.
 #[derive(Default, Debug)]
 pub(crate) struct History {
-    samples: VecDeque<Sample>,
-    last: Option<Counters>,
+    series: [Series; INTERVALS_MS.len()],
     work: ThreadActivity,
     changes: VecDeque<Change>,
     /// The last known active NameNode and the last time it was seen to be active.
@@ -194,19 +250,30 @@ impl History {
         stats: &NamenodeStats,
         threads: impl FnOnce() -> Threads,
     ) {
-        let since = self.last.as_ref().map(|last| last.at_ms);
-        if since.is_some_and(|since| now_ms.saturating_sub(since) < SAMPLE_MS) {
+        let finest = &self.series[0];
+        if !finest.is_due(now_ms, INTERVALS_MS[0]) {
             return;
         }
         let counts = Counters::new(now_ms, stats, threads());
-        if let Some(last) = self.last.replace(counts.clone()) {
-            if self.samples.len() == SAMPLES_MAX {
-                self.samples.pop_front();
+        if let Some(last) = &finest.last {
+            self.work = work(last, &counts);
+        }
+        for (series, interval_ms) in self.series.iter_mut().zip(INTERVALS_MS) {
+            if series.is_due(now_ms, interval_ms) {
+                series.push(&counts, interval_ms);
             }
-            self.work = work(&last, &counts);
-            let mut sample = sample_between(&last, &counts);
-            sample.load = self.work.loads.first().map_or(0.0, |(_, load)| *load);
-            self.samples.push_back(sample);
+        }
+    }
+
+    pub(crate) fn to_saved(&self) -> SavedSamples {
+        self.series.each_ref().map(|it| it.samples.clone())
+    }
+
+    /// Puts the samples from before a restart in front of the new ones.
+    pub(crate) fn restore(&mut self, saved: SavedSamples) {
+        for (series, mut samples) in self.series.iter_mut().zip(saved) {
+            samples.append(&mut series.samples);
+            series.samples = samples.split_off(samples.len().saturating_sub(SAMPLES_MAX));
         }
     }
 
@@ -219,9 +286,19 @@ impl History {
         self.work.clone()
     }
 
-    /// Returns the samples taken after `after_ms`.
-    pub(crate) fn samples(&self, after_ms: u64) -> Vec<Sample> {
-        let samples = self.samples.iter();
+    /// Returns the samples taken after `after_ms`. They come from a shorter period if that still
+    /// holds the whole history, because its samples are finer.
+    pub(crate) fn samples(&self, period: Period, after_ms: u64) -> Vec<Sample> {
+        // After a long downtime, restored samples can be older than the period.
+        let now_ms = self.series[0].last.as_ref().map_or(0, |it| it.at_ms);
+        let length_ms = INTERVALS_MS[period as usize] * SAMPLES_MAX as u64;
+        let after_ms = after_ms.max(now_ms.saturating_sub(length_ms));
+        let mut shorter = self.series[..period as usize].iter();
+        let complete = shorter.find(|it| it.samples.len() < SAMPLES_MAX);
+        let samples = complete
+            .unwrap_or(&self.series[period as usize])
+            .samples
+            .iter();
         samples
             .filter(|sample| sample.at_ms > after_ms)
             .cloned()
@@ -251,9 +328,8 @@ fn work(last: &Counters, now: &Counters) -> ThreadActivity {
     }
 }
 
-/// Computes the sample for the interval between two snapshots. The caller fills in the `load`
-/// field.
-fn sample_between(last: &Counters, now: &Counters) -> Sample {
+/// Computes the sample for the interval between two snapshots.
+fn sample_between(last: &Counters, now: &Counters, interval_ms: u64) -> Sample {
     let seconds = seconds(last, now);
     let delta = |now: u64, last: u64| now.saturating_sub(last);
     let mut buckets = [0; CALL_TIME_BUCKETS];
@@ -267,7 +343,14 @@ fn sample_between(last: &Counters, now: &Counters) -> Sample {
         edits: delta(now.edits, last.edits) as f64 / seconds,
         median_us: quantile(&buckets, 0.5),
         slow_us: quantile(&buckets, 0.99),
-        load: 0.0,
+        load: work(last, now).loads.first().map_or(0.0, |(_, load)| *load),
+        interval_ms,
+        bytes_read: delta(now.traffic.read, last.traffic.read) as f64 / seconds,
+        bytes_written: delta(now.traffic.written, last.traffic.written) as f64 / seconds,
+        used: now.capacity.map(|it| it.used),
+        remaining: now.capacity.map(|it| it.remaining),
+        inodes: now.inodes,
+        blocks: now.blocks,
     }
 }
 
@@ -377,14 +460,42 @@ mod tests {
         history.note_calls(0, &stats("Create", 10), Threads::default);
         history.note_calls(100, &stats("Create", 20), Threads::default);
         history.note_calls(10_000, &stats("Create", 110), Threads::default);
-        let samples = history.samples(0);
+        let samples = history.samples(Period::Hour, 0);
         let [sample] = &samples[..] else {
             panic!("{samples:?}");
         };
         assert_eq!((sample.reads, sample.writes), (0.0, 10.0));
         let median = sample.median_us.unwrap();
         assert!((16.0..=32.0).contains(&median), "{median}");
-        assert!(history.samples(10_000).is_empty());
+        assert!(history.samples(Period::Hour, 10_000).is_empty());
+    }
+
+    #[test]
+    fn each_period_reaches_back_with_a_bounded_number_of_samples() {
+        let (mut history, mut stats) = (History::default(), NamenodeStats::default());
+        for seconds in (0..=48 * 3_600).step_by(6) {
+            stats.traffic.written = 100 * seconds;
+            history.note_calls(seconds * 1_000, &stats, Threads::default);
+            if seconds == 60 {
+                assert_eq!(history.samples(Period::Month, 0).len(), 10);
+            }
+        }
+        for (period, hours) in [(Period::Hour, 1), (Period::Day, 24), (Period::Month, 48)] {
+            let samples = history.samples(period, 0);
+            assert_eq!(
+                samples.len() as u64 * samples[0].interval_ms,
+                hours * 3_600_000
+            );
+            assert!(samples.iter().all(|it| it.bytes_written == 100.0));
+        }
+
+        // Restart after 12 hours of downtime.
+        let saved = serde_json::to_vec(&history.to_saved()).unwrap();
+        let mut history = History::default();
+        history.note_calls(60 * 3_600_000, &stats, Threads::default);
+        history.restore(serde_json::from_slice(&saved).unwrap());
+        let periods = [Period::Hour, Period::Day, Period::Month];
+        assert_eq!(periods.map(|it| history.samples(it, 0).len()), [0, 300, 40]);
     }
 
     #[test]

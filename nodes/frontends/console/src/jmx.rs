@@ -7,6 +7,7 @@ mod activity;
 pub(crate) mod datanode;
 pub(crate) mod journalnode;
 pub(crate) mod namenode;
+pub(crate) mod top_users;
 
 use crate::process::Usage;
 use axum::http::StatusCode;

@@ -4,6 +4,7 @@ use crate::json::Json;
 use crate::metrics::{self, JournalnodeMetrics};
 use crate::node::{Node, build_router};
 use crate::options::{Member, Options};
+use crate::process::uptime_ms;
 use crate::{assets, health, jmx};
 use axum::Router;
 use axum::extract::{Query, State};
@@ -73,6 +74,7 @@ async fn overview(State(console): State<Arc<Console>>) -> Json<Value> {
     };
     reply["name"] = json!(console.node.member.name);
     reply["diskIo"] = json!(hadal_shard::IoBackend::describe());
+    reply["uptimeMs"] = json!(uptime_ms());
     reply["software"] = json!(env!("CARGO_PKG_VERSION"));
     reply["pages"] = Member::pages(&console.node.namenodes);
     Json(reply)

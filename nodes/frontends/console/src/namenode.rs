@@ -1,26 +1,28 @@
 //! The NameNode console.
 
 use crate::access_control::{AccessControl, guard, origin_of};
-use crate::history::Sample;
+use crate::history::{Period, Sample};
 use crate::json::{Json, error_response};
 use crate::metrics::{self, NamenodeMetrics};
 use crate::options::{Cluster, Member, Options, Setting, SuperuserCheck};
 use crate::query::Query as QueryParams;
-use crate::session::{self, for_superusers};
+use crate::session::{self, Session, for_superusers};
 use crate::snapshot::wall_ms;
+use crate::usage::{self, SpaceParams};
 use crate::watch::{Source, Watch};
 use crate::{api, assets, health, jmx, log, servlets};
 use axum::extract::{Path, Query, Request, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::get;
-use axum::{Extension, Router, middleware};
-use hadal_client_core::ClientError;
+use axum::{Router, middleware};
+use hadal_client_core::{ClientError, FaultClass};
 use hadal_hadoop::access::HadoopProtocol;
-use hadal_http::{Authenticated, KerberosEnabled, ReverseDns};
+use hadal_http::{Authenticated, ReverseDns};
 use hadal_proto::client;
 use hadal_types::InodeId;
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::sync::Arc;
 
@@ -65,6 +67,8 @@ fn routes<S: Source>(console: Console<S>) -> Router {
         .route("/api/datanodes", get(datanodes::<S>))
         .route("/api/samples", get(samples::<S>))
         .route("/api/calls", get(calls::<S>))
+        .route("/api/top-users", get(top_users::<S>))
+        .route("/api/space", get(space::<S>))
         .route("/api/threads", get(threads::<S>))
         .route(
             "/api/settings",
@@ -87,8 +91,17 @@ fn routes<S: Source>(console: Console<S>) -> Router {
         .with_state(Arc::new(console))
 }
 
-async fn overview<S: Source>(State(console): ConsoleState<S>) -> Json<Value> {
-    let snapshot = console.source.snapshot().await;
+async fn overview<S: Source>(State(console): ConsoleState<S>, request: Request) -> Json<Value> {
+    let (access, client) = (
+        &console.access_control.access,
+        origin_of(request.extensions()),
+    );
+    let mut snapshot = console.source.quick_snapshot().await;
+    // The UI offers to act as the superuser, which by default works only from this host.
+    snapshot.profile.superuser.take_if(|name| {
+        let user = access.admit(client, HadoopProtocol::WebHdfs, name, None);
+        !user.is_ok_and(|it| it.may_be_superuser)
+    });
     Json(api::overview(&snapshot, wall_ms(), console.has_webhdfs))
 }
 
@@ -96,7 +109,7 @@ async fn datanodes<S: Source>(
     State(console): ConsoleState<S>,
     Query(params): Query<QueryParams>,
 ) -> Json<Value> {
-    let snapshot = console.source.snapshot().await;
+    let snapshot = console.source.quick_snapshot().await;
     Json(api::datanodes(&snapshot.report.nodes, &params))
 }
 
@@ -120,18 +133,19 @@ async fn datanode_page<S: Source>(
     Redirect::temporary(&format!("https://{authority}/")).into_response()
 }
 
-/// A pagination cursor.
+/// Selects the samples that the UI does not have yet.
 #[derive(Deserialize, Default)]
 #[serde(default)]
 struct Cursor {
+    period: Period,
     after: u64,
 }
 
 async fn samples<S: Source>(
     State(console): ConsoleState<S>,
-    Query(Cursor { after }): Query<Cursor>,
+    Query(Cursor { period, after }): Query<Cursor>,
 ) -> Json<Vec<Sample>> {
-    Json(console.source.samples(after))
+    Json(console.source.samples(period, after))
 }
 
 async fn calls<S: Source>(State(console): ConsoleState<S>) -> Json<Value> {
@@ -141,8 +155,17 @@ async fn calls<S: Source>(State(console): ConsoleState<S>) -> Json<Value> {
     ))
 }
 
+async fn top_users<S: Source>(State(console): ConsoleState<S>) -> Response {
+    match console.source.top_users().await {
+        Ok(windows) => {
+            Json(windows.iter().map(usage::top_users).collect::<Value>()).into_response()
+        }
+        Err(reason) => error_response(StatusCode::SERVICE_UNAVAILABLE, &reason),
+    }
+}
+
 async fn threads<S: Source>(State(console): ConsoleState<S>) -> Json<Value> {
-    let local = console.source.snapshot().await.member;
+    let local = console.source.quick_snapshot().await.member;
     Json(api::threads(&local.name, &console.source.work()))
 }
 
@@ -160,10 +183,10 @@ struct PageParams {
 }
 
 /// Sends a query as the request's user, applying the same rules as WebHDFS.
-async fn send_query<S: Source>(
+async fn send_query<S: Source, P: DeserializeOwned>(
     console: &Console<S>,
     request: Request,
-    build_request: impl FnOnce(PageParams) -> client::Request,
+    build_request: impl FnOnce(P) -> client::Request,
 ) -> Result<client::Response, Response> {
     let query = |error: axum::extract::rejection::QueryRejection| error.into_response();
     let Query(page) = Query::try_from_uri(request.uri()).map_err(query)?;
@@ -176,9 +199,16 @@ async fn send_query<S: Source>(
     };
     let user = user.map_err(|refusal| error_response(StatusCode::FORBIDDEN, &refusal))?;
     let reply = console.source.send_query(user, build_request(page)).await;
-    reply.map_err(|error| match &error {
-        ClientError::Fault(_) => error_response(StatusCode::FORBIDDEN, &error),
-        _ => error_response(StatusCode::SERVICE_UNAVAILABLE, &error),
+    reply.map_err(|error| {
+        let status = match &error {
+            ClientError::Fault(fault) if !fault.is_retriable() => match fault.class {
+                FaultClass::AccessDenied | FaultClass::Forbidden => StatusCode::FORBIDDEN,
+                FaultClass::NotFound => StatusCode::NOT_FOUND,
+                _ => StatusCode::BAD_REQUEST,
+            },
+            _ => StatusCode::SERVICE_UNAVAILABLE,
+        };
+        error_response(status, &error)
     })
 }
 
@@ -194,10 +224,20 @@ fn nobody() -> String {
     "dr.who".into()
 }
 
+async fn space<S: Source>(State(console): ConsoleState<S>, request: Request) -> Response {
+    match send_query(&console, request, SpaceParams::into_request).await {
+        Ok(client::Response::SpaceUsage { usage }) => Json(usage::space(&usage)).into_response(),
+        Ok(other) => error_response(StatusCode::BAD_GATEWAY, &other.name()),
+        Err(refusal) => refusal,
+    }
+}
+
 async fn open_files<S: Source>(State(console): ConsoleState<S>, request: Request) -> Response {
-    let reply = send_query(&console, request, |page| client::Request::ListOpenFiles {
-        after: InodeId(page.after),
-        path: page.path,
+    let reply = send_query(&console, request, |page: PageParams| {
+        client::Request::ListOpenFiles {
+            after: InodeId(page.after),
+            path: page.path,
+        }
     });
     match reply.await {
         Ok(client::Response::OpenFiles { files, next }) => {
@@ -209,7 +249,7 @@ async fn open_files<S: Source>(State(console): ConsoleState<S>, request: Request
 }
 
 async fn broken_files<S: Source>(State(console): ConsoleState<S>, request: Request) -> Response {
-    let reply = send_query(&console, request, |page| {
+    let reply = send_query(&console, request, |page: PageParams| {
         client::Request::ListCorruptFileBlocks {
             path: page.path,
             cookie: page.after,
@@ -233,13 +273,22 @@ async fn serve_metrics<S: Source>(State(console): ConsoleState<S>) -> Response {
 async fn beans<S: Source>(
     State(console): ConsoleState<S>,
     Query(params): Query<jmx::QueryParams>,
-    kerberos: Option<Extension<KerberosEnabled>>,
+    session: Session,
 ) -> Response {
     // Refresh first, because HDFS's beans are live and scripts read them right after making a
     // change.
     console.source.refresh().await;
     let snapshot = console.source.snapshot().await;
-    params.reply(jmx::namenode::beans(&snapshot, kerberos.is_some(), &params))
+    let mut beans = jmx::namenode::beans(&snapshot, snapshot.profile.kerberos, &params);
+    // A probe that is exempt from logging in must not learn the users' names.
+    if (session.is_some() || !snapshot.profile.kerberos)
+        && snapshot.local.is_ok()
+        && jmx::top_users::is_wanted(&params)
+        && let Ok(windows) = console.source.top_users().await
+    {
+        jmx::top_users::add(&mut beans, &windows, wall_ms());
+    }
+    params.reply(beans)
 }
 
 async fn topology<S: Source>(State(console): ConsoleState<S>, headers: HeaderMap) -> Response {

@@ -4,6 +4,7 @@ use hadal_client_core::{Address, ClientOptions, Identity};
 use hadal_hadoop::access::Access;
 use hadal_http::Hosts;
 use serde_json::Value;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 /// Returns whether a user is a superuser, or an error message if the lookup fails. May block.
@@ -71,11 +72,26 @@ impl Member {
     }
 }
 
-/// The nodes that a NameNode's console monitors in addition to the DataNodes.
+/// What a NameNode's console knows about its cluster from the configuration.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Cluster {
     /// All NameNodes, including this one.
     pub namenodes: Vec<Member>,
     /// All JournalNodes.
     pub journalnodes: Vec<Member>,
+    /// The settings that the overview shows.
+    pub profile: Profile,
+    /// The file that keeps the charts' samples across restarts.
+    pub history_file: PathBuf,
+}
+
+/// The settings that identify a cluster and its security mode.
+#[derive(Clone, PartialEq, Eq, Debug, Default, serde::Serialize)]
+pub struct Profile {
+    /// The cluster's name in URIs. Empty if the nameservice is unnamed.
+    pub nameservice: String,
+    /// Whether users need a Kerberos ticket, a token or a certificate.
+    pub kerberos: bool,
+    /// The superuser's name. `None` with Kerberos, where the UI cannot switch users.
+    pub superuser: Option<String>,
 }

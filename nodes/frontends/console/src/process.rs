@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::{read_dir, read_to_string};
+use std::sync::LazyLock;
 
 /// The resolution of CPU times in `/proc`. Linux always reports hundredths of a second.
 const TICKS_PER_SECOND: f64 = 100.0;
@@ -93,6 +94,13 @@ impl Usage {
             disk_written_bytes: value(&io, "write_bytes:").unwrap_or(0),
         }
     }
+}
+
+/// Returns how long this process has been running, or `None` if the OS does not say.
+pub(crate) fn uptime_ms() -> Option<u64> {
+    // Reading the usage takes milliseconds in a process with thousands of connections.
+    static STARTED_MS: LazyLock<u64> = LazyLock::new(|| (Usage::now().started * 1000.0) as u64);
+    (*STARTED_MS > 0).then(|| hadal_http::wall_ms().saturating_sub(*STARTED_MS))
 }
 
 /// Returns the number that follows `name` at the start of a line.

@@ -2,7 +2,7 @@
 
 use hadal_proto::admin::{DatanodeState, DatanodeStatus};
 use serde::Deserialize;
-use std::cmp::Ordering;
+use std::cmp::Reverse;
 
 /// The maximum number of DataNodes in one response.
 const ROWS_MAX: usize = 200;
@@ -11,8 +11,13 @@ const ROWS_MAX: usize = 200;
 #[derive(Clone, PartialEq, Eq, Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Query {
-    /// Space-separated substrings, each of which must appear in the name, address, rack, or state.
+    /// Space-separated substrings, each of which must appear in the name, host, address, rack,
+    /// version or one of the [`conditions`].
     search: String,
+    /// One of the [`conditions`]. This filter and the next two must match exactly.
+    state: Option<String>,
+    rack: Option<String>,
+    version: Option<String>,
     sort: Column,
     descending: bool,
     from: usize,
@@ -26,6 +31,8 @@ enum Column {
     #[default]
     State,
     Name,
+    Rack,
+    Version,
     Used,
     Blocks,
     Contact,
@@ -41,13 +48,25 @@ fn used_fraction(node: &DatanodeStatus) -> f64 {
     }
 }
 
+/// Returns a DataNode's state, followed by anything else that is wrong with it.
+pub(crate) fn conditions(node: &DatanodeStatus) -> impl Iterator<Item = &'static str> + use<> {
+    let all = [
+        Some(node.state.name()),
+        (node.failed_volumes > 0).then_some("failed volumes"),
+        (!node.impairments.is_empty()).then_some("impaired"),
+        (!node.slow.is_empty()).then_some("slow"),
+    ];
+    all.into_iter().flatten()
+}
+
 /// Ranks how urgently a DataNode needs attention. Higher values sort first.
 fn urgency(node: &DatanodeStatus) -> u8 {
     match node.state {
         DatanodeState::Dead => 6,
         DatanodeState::Refused => 5,
         DatanodeState::Stale => 4,
-        _ if node.failed_volumes > 0 => 3,
+        _ if node.failed_volumes > 0 || !node.impairments.is_empty() => 3,
+        _ if !node.slow.is_empty() => 2,
         DatanodeState::Live => 0,
         _ => 1,
     }
@@ -61,24 +80,15 @@ impl Query {
     ) -> (Vec<&'n DatanodeStatus>, usize) {
         let search = self.search.to_lowercase();
         let words: Vec<&str> = search.split_whitespace().collect();
-        let matches = |node: &&DatanodeStatus| {
-            let address = node.address.to_string();
-            let fields = [&*node.name, &address, &node.rack, node.state.name()];
-            words.iter().all(|word| {
-                let mut fields = fields.iter();
-                fields.any(|field| field.to_lowercase().contains(word))
-            })
-        };
-        let mut found: Vec<&DatanodeStatus> = nodes.iter().filter(matches).collect();
-        found.sort_by(|a, b| {
-            let order = self.compare(a, b);
-            let order = if self.descending {
-                order.reverse()
-            } else {
-                order
-            };
-            order.then_with(|| natural_cmp(&a.name, &b.name))
-        });
+        let found = nodes
+            .iter()
+            .filter(|it| self.passes_filters(it) && contains_all(it, &words));
+        let mut found: Vec<&DatanodeStatus> = found.collect();
+        if self.descending {
+            found.sort_by_cached_key(|it| (Reverse(self.key(it)), natural_key(&it.name)));
+        } else {
+            found.sort_by_cached_key(|it| (self.key(it), natural_key(&it.name)));
+        }
         let count = found.len();
         let rows = self.rows.unwrap_or(ROWS_MAX).min(ROWS_MAX);
         (
@@ -87,26 +97,65 @@ impl Query {
         )
     }
 
-    fn compare(&self, a: &DatanodeStatus, b: &DatanodeStatus) -> Ordering {
+    fn passes_filters(&self, node: &DatanodeStatus) -> bool {
+        let has_condition = |wanted: &str| conditions(node).any(|it| it == wanted);
+        self.state.as_deref().is_none_or(has_condition)
+            && self.rack.as_ref().is_none_or(|it| *it == node.rack)
+            && self.version.as_ref().is_none_or(|it| *it == node.software)
+    }
+
+    fn key(&self, node: &DatanodeStatus) -> SortKey {
         match self.sort {
-            Column::State => urgency(b).cmp(&urgency(a)),
-            Column::Name => natural_cmp(&a.name, &b.name),
-            Column::Used => used_fraction(a).total_cmp(&used_fraction(b)),
-            Column::Blocks => a.space().blocks.cmp(&b.space().blocks),
-            Column::Contact => a.last_contact_ms.cmp(&b.last_contact_ms),
-            Column::Streams => a.streams.cmp(&b.streams),
+            Column::State => SortKey::Number((u8::MAX - urgency(node)).into()),
+            Column::Name => natural_key(&node.name),
+            Column::Rack => natural_key(&node.rack),
+            Column::Version => natural_key(&node.software),
+            // Floats that are not negative sort like their bits.
+            Column::Used => SortKey::Number(used_fraction(node).to_bits()),
+            Column::Blocks => SortKey::Number(node.space().blocks),
+            Column::Contact => SortKey::Number(node.last_contact_ms),
+            Column::Streams => SortKey::Number(node.streams.into()),
         }
     }
 }
 
-/// Compares names by the value of their numeric suffix, so that `dn2` sorts before `dn10`.
-fn natural_cmp(a: &str, b: &str) -> Ordering {
-    fn split(name: &str) -> (&str, u128) {
-        let digits = name.bytes().rev().take_while(u8::is_ascii_digit).count();
-        let (word, number) = name.split_at(name.len() - digits);
-        (word, number.parse().unwrap_or(0))
+/// Returns whether each of the lowercase `words` occurs in one of a DataNode's fields.
+fn contains_all(node: &DatanodeStatus, words: &[&str]) -> bool {
+    if words.is_empty() {
+        return true;
     }
-    split(a).cmp(&split(b)).then_with(|| a.cmp(b))
+    let address = node.address.to_string();
+    let fields = [
+        &*node.name,
+        &node.host_name,
+        &address,
+        &node.rack,
+        &node.software,
+    ];
+    let mut text = fields.join(" ").to_lowercase();
+    text.extend(conditions(node).flat_map(|it| [" ", it]));
+    words.iter().all(|word| text.contains(word))
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum SortKey {
+    Number(u64),
+    Text(Vec<u8>),
+}
+
+/// Prefixes each run of digits with its length, so that `dn2` sorts before `dn10`.
+fn natural_key(text: &str) -> SortKey {
+    let mut key = Vec::with_capacity(2 * text.len());
+    for run in text
+        .as_bytes()
+        .chunk_by(|a, b| a.is_ascii_digit() == b.is_ascii_digit())
+    {
+        if run[0].is_ascii_digit() {
+            key.push(u8::try_from(run.len()).unwrap_or(u8::MAX));
+        }
+        key.extend(run);
+    }
+    SortKey::Text(key)
 }
 
 #[cfg(test)]
@@ -143,6 +192,32 @@ mod tests {
         };
         assert_eq!(search("DN dead"), ["dn2"]);
         assert_eq!(search("dn1 dead"), Vec::<String>::new());
+    }
+
+    #[test]
+    fn racks_and_versions_sort_by_value_and_filter_exactly() {
+        let nodes = [
+            ("a", "/r10", "0.9.1"),
+            ("b", "/r1", "0.10.0"),
+            ("c", "/r2", "0.9.1"),
+        ];
+        let nodes = nodes.map(|(name, rack, software)| DatanodeStatus {
+            rack: rack.into(),
+            software: software.into(),
+            ..datanode(name, "live")
+        });
+        for (query, expected) in [
+            ("sort=rack", "bca"),
+            ("sort=version&descending=true", "bac"),
+            ("rack=/r1", "b"),
+            ("version=0.9.1&state=live", "ac"),
+            ("search=0.10", "b"),
+            ("state=dead", ""),
+        ] {
+            let uri = format!("/?{query}").parse().unwrap();
+            let parsed = axum::extract::Query::<Query>::try_from_uri(&uri).unwrap();
+            assert_eq!(names(&parsed.0, &nodes).concat(), expected, "{query}");
+        }
     }
 
     #[test]

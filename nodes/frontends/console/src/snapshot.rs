@@ -1,7 +1,7 @@
 //! The cluster snapshot from which a NameNode's web UI, metrics, and JMX beans are built.
 
 use crate::history::Change;
-use crate::options::Member;
+use crate::options::{Member, Profile};
 pub(crate) use hadal_http::wall_ms;
 use hadal_proto::admin::{
     DatanodeState, DatanodeStatus, Diagnosis, JournalStats, NamenodeStats, NodeStatus,
@@ -56,6 +56,7 @@ pub(crate) struct PollResult<T> {
 pub(crate) struct Snapshot {
     /// This NameNode.
     pub(crate) member: Member,
+    pub(crate) profile: Profile,
     pub(crate) local: Result<LocalState, Unavailable>,
     pub(crate) report: Arc<Report>,
     /// The NameNode that the local NameNode believes to be active, or empty if there is none.

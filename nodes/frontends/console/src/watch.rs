@@ -1,8 +1,9 @@
 //! Monitors the cluster's nodes by polling them for their state.
 
-use crate::history::{History, Sample, ThreadActivity};
+use crate::history::{History, Period, Sample, ThreadActivity};
+use crate::history_file;
 use crate::metrics::TransportMetrics;
-use crate::options::{Cluster, Member, Options};
+use crate::options::{Cluster, Member, Options, Profile};
 use crate::process::Threads;
 use crate::snapshot::{LocalState, PollResult, Report, Snapshot, Unavailable, wall_ms};
 use hadal_client_core::{
@@ -11,10 +12,13 @@ use hadal_client_core::{
 use hadal_env::Expect;
 use hadal_proto::admin::{JournalStats, Request, Response, SafeModeAction};
 use hadal_proto::client;
+use hadal_proto::usage::LoadWindow;
 use hadal_types::{HaState, Role};
+use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 use tokio::sync::Mutex as AsyncMutex;
+use tokio::task::spawn_blocking;
 
 /// The interval between queries to a node.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -28,6 +32,11 @@ const REPORT_TIMEOUT_MS: u64 = 3_000;
 /// How long the DataNode report is cached. The report is expensive in a large cluster, so it is
 /// fetched only on demand and reused until it expires.
 const REPORT_TTL: Duration = Duration::from_secs(2);
+/// How much longer the web UI reuses the report, per DataNode. An open page then takes only a small
+/// share of the NameNode's time in a cluster of any size.
+const UI_TTL_PER_NODE: Duration = Duration::from_millis(1);
+/// How often the charts' samples are saved. A restart loses the newer ones.
+const SAVE_INTERVAL: Duration = Duration::from_secs(120);
 /// The user for queries that need no privileges.
 const UNPRIVILEGED_USER: &str = "dr.who";
 
@@ -40,6 +49,11 @@ pub(crate) trait Source: Send + Sync + 'static {
 
     /// Returns a recent snapshot of the cluster.
     fn snapshot(&self) -> impl Future<Output = Snapshot> + Send;
+    /// Like [`Self::snapshot`], but accepts a slightly older DataNode report instead of waiting.
+    fn quick_snapshot(&self) -> impl Future<Output = Snapshot> + Send {
+        self.snapshot()
+    }
+
     /// Returns the NameNode's recent state. Health checks must not wait for a DataNode report.
     fn local_state(&self) -> impl Future<Output = Result<LocalState, Unavailable>> + Send {
         async { self.snapshot().await.local }
@@ -50,7 +64,9 @@ pub(crate) trait Source: Send + Sync + 'static {
     /// Queries the NameNode's current HA state.
     fn state(&self) -> impl Future<Output = Result<HaState, ClientError>> + Send;
     /// Returns the samples taken after `after_ms` (milliseconds since the Unix epoch).
-    fn samples(&self, after_ms: u64) -> Vec<Sample>;
+    fn samples(&self, period: Period, after_ms: u64) -> Vec<Sample>;
+    /// Queries the NameNode for its busiest users.
+    fn top_users(&self) -> impl Future<Output = Result<Vec<LoadWindow>, String>> + Send;
     /// Returns the activity of this NameNode's threads over the last few seconds.
     fn work(&self) -> ThreadActivity;
     /// Sends a query as the given user. Fails if that user lacks permission.
@@ -95,14 +111,17 @@ struct LastKnownState {
 pub(crate) struct Watch {
     identity: Identity,
     dfs: Dfs,
-    /// A separate client for the DataNode report, which would delay the polls on a shared stream.
+    /// A separate client for long responses, which would delay the polls on a shared stream.
     report_dfs: Dfs,
     member: Member,
+    profile: Profile,
     known: Mutex<LastKnownState>,
     peers: Vec<PolledNode<HaState>>,
     journalnodes: Vec<PolledNode<JournalStats>>,
     history: Mutex<History>,
-    report: AsyncMutex<Option<(Instant, Arc<Report>)>>,
+    report: Mutex<Option<(Instant, Arc<Report>)>>,
+    /// Held while the report is fetched, so that concurrent requests share the same response.
+    fetching: AsyncMutex<()>,
 }
 
 impl Watch {
@@ -144,9 +163,15 @@ impl Watch {
             peers,
             journalnodes: journalnodes.map(PolledNode::new).collect(),
             history: Mutex::default(),
-            report: AsyncMutex::default(),
+            report: Mutex::default(),
+            fetching: AsyncMutex::default(),
+            profile: cluster.profile,
         });
         tokio::spawn(poll_local_namenode(Arc::downgrade(&watch)));
+        tokio::spawn(keep_history(
+            Arc::downgrade(&watch),
+            cluster.history_file.into(),
+        ));
         // Poll each peer in its own task, since a query to a dead peer blocks for the full timeout.
         for at in 0..watch.peers.len() {
             let watch = Arc::downgrade(&watch);
@@ -280,10 +305,23 @@ impl Watch {
         is_active
     }
 
+    fn snapshot_with(&self, report: Arc<Report>) -> Snapshot {
+        let known = lock(&self.known);
+        Snapshot {
+            member: self.member.clone(),
+            profile: self.profile.clone(),
+            local: known.local.clone(),
+            active: known.active.clone(),
+            report,
+            peers: self.peers.iter().map(PolledNode::seen).collect(),
+            journalnodes: self.journalnodes.iter().map(PolledNode::seen).collect(),
+            changes: lock(&self.history).changes(),
+        }
+    }
+
     async fn report(&self) -> Arc<Report> {
-        // Hold the lock during the fetch, so that concurrent requests share the same response.
-        let mut known = self.report.lock().await;
-        if let Some((at, report)) = &*known
+        let _fetching = self.fetching.lock().await;
+        if let Some((at, report)) = &*lock(&self.report)
             && at.elapsed() < REPORT_TTL
         {
             return Arc::clone(report);
@@ -297,7 +335,9 @@ impl Watch {
         };
         let (address, request) = (&self.member.address, &Request::DatanodeReport);
         let expect = Expect::node(Role::Namenode, self.member.name.clone());
-        match dfs.admin(address, &expect, request).await {
+        let reply = dfs.admin(address, &expect, request).await;
+        let mut known = lock(&self.report);
+        match reply {
             Ok(Response::Datanodes { stats, nodes }) => {
                 let report = Arc::new(Report { stats, nodes });
                 *known = Some((Instant::now(), Arc::clone(&report)));
@@ -320,17 +360,23 @@ impl Source for Arc<Watch> {
     }
 
     async fn snapshot(&self) -> Snapshot {
-        let report = self.report().await;
-        let known = lock(&self.known);
-        Snapshot {
-            member: self.member.clone(),
-            local: known.local.clone(),
-            active: known.active.clone(),
-            report,
-            peers: self.peers.iter().map(PolledNode::seen).collect(),
-            journalnodes: self.journalnodes.iter().map(PolledNode::seen).collect(),
-            changes: lock(&self.history).changes(),
+        self.snapshot_with(self.report().await)
+    }
+
+    async fn quick_snapshot(&self) -> Snapshot {
+        let cached = lock(&self.report).clone();
+        let Some((at, report)) = cached else {
+            return self.snapshot().await;
+        };
+        let ttl = REPORT_TTL + UI_TTL_PER_NODE * report.nodes.len() as u32;
+        if at.elapsed() >= 2 * ttl {
+            return self.snapshot().await;
         }
+        if at.elapsed() >= ttl && self.fetching.try_lock().is_ok() {
+            let watch = Self::clone(self);
+            tokio::spawn(async move { watch.report().await });
+        }
+        self.snapshot_with(report)
     }
 
     async fn local_state(&self) -> Result<LocalState, Unavailable> {
@@ -345,8 +391,15 @@ impl Source for Arc<Watch> {
         Ok(self.dfs.service_state().await?.0)
     }
 
-    fn samples(&self, after_ms: u64) -> Vec<Sample> {
-        lock(&self.history).samples(after_ms)
+    async fn top_users(&self) -> Result<Vec<LoadWindow>, String> {
+        match self.local(&Request::TopUsers).await {
+            Ok(Response::TopUsers { windows }) => Ok(windows),
+            other => Err(unexpected(other)),
+        }
+    }
+
+    fn samples(&self, period: Period, after_ms: u64) -> Vec<Sample> {
+        lock(&self.history).samples(period, after_ms)
     }
 
     fn work(&self) -> ThreadActivity {
@@ -358,7 +411,7 @@ impl Source for Arc<Watch> {
         user: ProxiedUser,
         request: client::Request,
     ) -> Result<client::Response, ClientError> {
-        self.dfs.as_user(&user).call(request).await
+        self.report_dfs.as_user(&user).call(request).await
     }
 }
 
@@ -380,6 +433,30 @@ async fn poll_local_namenode(watch: Weak<Watch>) {
         };
         drop(known);
         tokio::time::sleep(pause).await;
+    }
+}
+
+/// Restores the charts' samples, and then saves them periodically.
+async fn keep_history(watch: Weak<Watch>, path: Arc<Path>) {
+    let mut is_first = true;
+    while let Some(known) = watch.upgrade() {
+        let (file, restores) = (Arc::clone(&path), std::mem::take(&mut is_first));
+        // The lock is not held during I/O, so that a hung disk cannot block the health checks.
+        let outcome = spawn_blocking(move || {
+            if restores {
+                return history_file::load(&file).map(|it| lock(&known.history).restore(it));
+            }
+            let samples = lock(&known.history).to_saved();
+            history_file::save(&file, &samples)
+        });
+        if let Ok(Err(error)) = outcome.await {
+            let action = if restores { "read" } else { "write" };
+            tracing::warn!(
+                "cannot {action} the web UI's history in {}: {error}",
+                path.display()
+            );
+        }
+        tokio::time::sleep(SAVE_INTERVAL).await;
     }
 }
 

@@ -93,6 +93,8 @@ fn web_ui_metrics_and_health_checks_follow_a_failover() {
     expect(&cluster, &active, "/metrics", 200, calls);
     let bean = "/jmx?qry=Hadoop:service=NameNode,name=FSNamesystemState";
     expect(&cluster, &active, bean, 200, "\"NumLiveDataNodes\": 1");
+    expect(&cluster, &active, bean, 200, r#"\"user\":\"ann\""#);
+    expect(&cluster, &active, "/api/space", 200, "\"smallFiles\":1");
     let journal = "/jmx?qry=Hadoop:service=JournalNode,name=Journal-*";
     expect(&cluster, "jn1", journal, 200, "\"LastWrittenTxId\"");
     let line = format!("{active} is listening on");
@@ -115,6 +117,8 @@ fn web_ui_metrics_and_health_checks_follow_a_failover() {
         }
     });
     assert_eq!(failover["before"], active.as_str());
+    let lost = format!("hadal_datanode_registered{{namenode=\"{active}\"}} 0");
+    expect(&cluster, "dn1", "/metrics", 200, &lost);
 }
 
 #[test]

@@ -18,6 +18,7 @@ use hadal_proto::client::{FsStats, OpenFile};
 use hadal_proto::datanode::{HttpAddress, StorageReport};
 use hadal_proto::erasure::GroupStats;
 use hadal_proto::transfer::DatanodeInfo;
+use hadal_proto::usage::{CallCount, Load, LoadBreakdown, LoadWindow};
 use hadal_trace::{LogMode, init_logging, recent_log};
 use hadal_types::{ClientId, DatanodeUuid, Epoch, HaState, NamespaceInfo, TxId};
 use std::collections::BTreeMap;
@@ -118,6 +119,7 @@ fn snapshot(state: HaState) -> Snapshot {
     Snapshot {
         member: member("nn1", 8020),
         local: Ok(local),
+        profile: crate::Profile::default(),
         report: Arc::new(report),
         active: "nn1".into(),
         peers: vec![PollResult {
@@ -167,7 +169,28 @@ impl Source for FakeSource {
         Ok(self.0.state())
     }
 
-    fn samples(&self, _after_ms: u64) -> Vec<Sample> {
+    async fn top_users(&self) -> Result<Vec<LoadWindow>, String> {
+        let total = Load {
+            calls: 3,
+            busy_ns: 1,
+        };
+        let breakdown = |name: &str, part: &str| LoadBreakdown {
+            name: name.into(),
+            total,
+            top: vec![CallCount {
+                name: part.into(),
+                calls: 3,
+            }],
+        };
+        Ok(vec![LoadWindow {
+            length_ms: 60_000,
+            total,
+            users: vec![breakdown("ann", "open")],
+            operations: vec![breakdown("open", "ann")],
+        }])
+    }
+
+    fn samples(&self, _period: Period, _after_ms: u64) -> Vec<Sample> {
         Vec::new()
     }
 
@@ -483,6 +506,48 @@ async fn beans_count_groups_and_replicated_blocks_separately() {
     let reply = fetch_json(query).await;
     assert_eq!(reply["beans"][0]["LowRedundancyECBlockGroups"], 2);
     assert_eq!(reply["beans"][0]["LowRedundancyReplicatedBlocks"], 3);
+}
+
+#[tokio::test]
+async fn top_users_use_the_nntop_format_and_are_hidden_from_anonymous_probes() {
+    let path = "/jmx?get=Hadoop:service=NameNode,name=FSNamesystemState::TopUserOpCounts";
+    let reply = fetch_json(path).await;
+    let counts: Value = reply["beans"][0]["TopUserOpCounts"]
+        .as_str()
+        .unwrap()
+        .parse()
+        .unwrap();
+    let users = serde_json::json!([{"user": "ann", "count": 3}]);
+    let ops = ["open", "*"]
+        .map(|op| serde_json::json!({"opType": op, "topUsers": users, "totalCount": 3}));
+    assert_eq!(
+        counts["windows"],
+        serde_json::json!([{"windowLenMs": 60_000, "ops": ops}])
+    );
+    let mut secure = snapshot(HaState::Active);
+    secure.profile.kerberos = true;
+    assert_eq!(fetch(secure, path).await.0, 404);
+}
+
+#[tokio::test]
+async fn superuser_is_offered_only_to_clients_that_may_use_it() {
+    let mut snapshot = snapshot(HaState::Active);
+    snapshot.profile.superuser = Some("hdfs".into());
+    let mut server = server(snapshot, Access::default());
+    for (address, is_offered) in [([127, 0, 0, 1], true), ([192, 0, 2, 7], false)] {
+        let origin = Origin::from_addresses(address.into(), [127, 0, 0, 1].into());
+        let request = Request::get("/api/overview").extension(Peer(origin));
+        let response = server.call(request.body(Body::empty()).unwrap()).await;
+        let body = to_bytes(response.unwrap().into_body(), usize::MAX).await;
+        let overview: Value = serde_json::from_slice(&body.unwrap()).unwrap();
+        assert_eq!(overview["profile"]["superuser"] == "hdfs", is_offered);
+    }
+}
+
+#[tokio::test]
+async fn overview_names_the_dead_datanodes() {
+    let dead = &fetch_json("/api/overview").await["datanodes"]["conditions"]["dead"];
+    assert_eq!(*dead, serde_json::json!({"count": 1, "names": ["dn2"]}));
 }
 
 #[tokio::test]

@@ -12,7 +12,7 @@ pub(super) const AS_ALICE: [&str; 3] = ["--negotiate", "--user", ":"];
 
 /// The routes of all three kinds of node. Authentication precedes routing, so each node must refuse
 /// them all, as well as a route that does not exist yet.
-const ROUTES: [&str; 23] = [
+const ROUTES: [&str; 25] = [
     "/",
     "/api/broken-files",
     "/api/calls",
@@ -25,7 +25,9 @@ const ROUTES: [&str; 23] = [
     "/api/samples",
     "/api/session",
     "/api/settings",
+    "/api/space",
     "/api/threads",
+    "/api/top-users",
     "/assets/any.js",
     "/healthz/../jmx",
     "/isActive",
