@@ -134,14 +134,24 @@ async fn run_events(settings: &Settings, results: &mut Results) -> Result<()> {
         bed.begin_event(&event.name());
         bed.progress("started");
         event.run(&mut bed).await.context(event.name())?;
-        let outcome = bed.finish_event().await.context(event.name())?;
-        for missed in outcome.missed_goals() {
-            eprintln!("MISSED {missed}");
-        }
-        results.outcomes.push(outcome);
+        finish_event(&bed, results).await.context(event.name())?;
+    }
+    if let Some(command) = &settings.inspect {
+        bed.begin_event("inspect");
+        events::inspect(&bed, command).await?;
+        finish_event(&bed, results).await?;
     }
     let recorder = bed.recorder.borrow();
     (results.samples, results.memory) = (recorder.samples.clone(), recorder.memory);
+    Ok(())
+}
+
+async fn finish_event(bed: &Testbed, results: &mut Results) -> Result<()> {
+    let outcome = bed.finish_event().await?;
+    for missed in outcome.missed_goals() {
+        eprintln!("MISSED {missed}");
+    }
+    results.outcomes.push(outcome);
     Ok(())
 }
 

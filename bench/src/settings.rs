@@ -70,6 +70,10 @@ pub struct Settings {
     /// Reuse the files left by an earlier run with `--keep-results`.
     #[arg(long, global = true)]
     pub use_existing: bool,
+    /// Run this shell command after the events of `large-cluster`, while the load continues.
+    /// `NAMENODE_URL` is set to the active NameNode's web UI.
+    #[arg(long, global = true, value_name = "COMMAND")]
+    pub inspect: Option<String>,
     /// Run the namespace benchmark as an unprivileged user, so that permissions are checked.
     #[arg(long, global = true)]
     pub non_super_user: bool,

@@ -16,8 +16,9 @@ use hadal_types::Random;
 use rustix::process::{Resource, getrlimit};
 use std::fs;
 use std::ops::Range;
+use std::process::Command;
 use std::time::Instant;
-use tokio::task::yield_now;
+use tokio::task::{spawn_blocking, yield_now};
 use tokio::time::sleep;
 
 const COLD_START_GOAL_SECONDS: f64 = 60.0;
@@ -134,6 +135,8 @@ async fn scrapes(bed: &Testbed) -> Result<()> {
         "/api/overview",
         "/api/datanodes",
         "/api/broken-files",
+        "/api/space",
+        "/api/top-users",
     ] {
         let started = Instant::now();
         let url = format!("{path}?user.name={}", bed.servers.config.cluster.superuser);
@@ -145,6 +148,20 @@ async fn scrapes(bed: &Testbed) -> Result<()> {
         );
     }
     bed.hadal(&["dfsadmin", "-report"]).await
+}
+
+/// Runs the command that `--inspect` names.
+pub(super) async fn inspect(bed: &Testbed, script: &str) -> Result<()> {
+    let address = bed.servers.http_address(bed.active().await?.0);
+    let mut command = Command::new("sh");
+    command
+        .args(["-c", script])
+        .env("NAMENODE_URL", format!("http://{address}/"));
+    let status = spawn_blocking(move || command.status()).await??;
+    if !status.success() {
+        bail!("`{script}` failed: {status}");
+    }
+    Ok(())
 }
 
 async fn planned_failover(bed: &Testbed) -> Result<()> {

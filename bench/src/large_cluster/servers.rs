@@ -255,10 +255,15 @@ impl Servers {
         }
     }
 
-    /// Fetches a page from a NameNode's HTTP port.
-    pub(super) async fn get(&self, namenode: usize, path: &str) -> Result<String> {
+    pub(super) fn http_address(&self, namenode: usize) -> SocketAddr {
         let mut address = self.rpc_addresses()[namenode];
         address.set_port(address.port() + HTTP_PORTS);
+        address
+    }
+
+    /// Fetches a page from a NameNode's HTTP port.
+    pub(super) async fn get(&self, namenode: usize, path: &str) -> Result<String> {
+        let address = self.http_address(namenode);
         let mut response = String::new();
         let fetch = async {
             let mut stream = TcpStream::connect(address).await?;

@@ -1,0 +1,73 @@
+// Drives Chromium for the web UI tests. Requires playwright-core in the working directory. Set CHROMIUM to the browser's path if it is not
+// installed as `chromium`. Set HADAL_ASSETS to a directory to test its scripts and styles instead of those in the binary.
+
+import assert from 'node:assert/strict';
+import { execFileSync } from 'node:child_process';
+import { createRequire } from 'node:module';
+import { basename } from 'node:path';
+
+const { chromium } = createRequire(`${process.cwd()}/`)('playwright-core');
+const program = process.env.CHROMIUM ?? execFileSync('which', ['chromium'], { encoding: 'utf8' }).trim();
+export const browser = await chromium.launch({ executablePath: program, args: ['--no-sandbox'] });
+
+/** Errors from all pages. A step that expects errors clears them. */
+export const errors = [];
+
+/** Opens a page as if the user had entered `name` in the User field. */
+export async function open(url, name, options = {}) {
+  const context = await browser.newContext({ viewport: { width: 1280, height: 900 }, ...options });
+  if (name) await context.addInitScript((user) => location.protocol === 'http:' && localStorage.setItem('hadal.user', user), name);
+  context.setDefaultTimeout(90_000);
+  const assets = process.env.HADAL_ASSETS;
+  if (assets) await context.route('**/assets/*', (route) => route.fulfill({ path: `${assets}/${basename(route.request().url())}` }));
+  const page = await context.newPage();
+  const record = (text) => errors.push(`${page.url()}: ${text}`);
+  page.on('pageerror', (error) => record(error.message));
+  page.on('console', (message) => message.type() === 'error' && record(`${message.text()} ${message.location().url}`));
+  page.on('dialog', (dialog) => {
+    record(`a script ran: ${dialog.message()}`);
+    dialog.dismiss();
+  });
+  await page.goto(url);
+  return page;
+}
+
+export const assertNoErrors = () => assert.deepEqual(errors.splice(0), []);
+
+/** Like `assertNoErrors`, but allows those that contain `expected`. The browser logs an error for each failed request. */
+export const assertOnlyErrors = (expected) => assert.deepEqual(errors.splice(0).filter((error) => !error.includes(expected)), []);
+
+export const step = (text) => console.log(text);
+
+/** Prints what the open pages show, to explain a failure. */
+export async function describePages() {
+  console.log(errors);
+  for (const page of browser.contexts().flatMap((context) => context.pages())) console.log(page.url(), JSON.stringify(await page.innerText('body')));
+}
+
+const LAYOUTS = {
+  light: {},
+  dark: { colorScheme: 'dark' },
+  tablet: { viewport: { width: 768, height: 1024 } },
+  phone: { viewport: { width: 390, height: 844 }, isMobile: true, hasTouch: true },
+};
+
+/** Checks that each `[title, url, selector]` shows an element that matches its selector and fits every layout. Saves screenshots in `directory`. */
+export async function checkLayouts(pages, user, directory) {
+  for (const [layout, options] of Object.entries(LAYOUTS)) {
+    const tab = await open('about:blank', user, options);
+    for (const [title, url, selector] of pages) {
+      // Force a full page load. Otherwise only the URL fragment would change.
+      await tab.goto('about:blank');
+      await tab.goto(url);
+      await tab.locator('#live', { hasText: 'Connected to' }).waitFor();
+      await tab.locator(selector).first().waitFor();
+      // A phone widens `innerWidth` to fit the page, so compare with the screen.
+      const overflow = await tab.evaluate(() => document.documentElement.scrollWidth) - tab.viewportSize().width;
+      await tab.screenshot({ path: `${directory}/${title}-${layout}.png`, animations: 'disabled' });
+      assert.ok(overflow <= 0, `${title} is ${overflow} pixels too wide in the ${layout} layout`);
+    }
+    await tab.context().close();
+  }
+  assertNoErrors();
+}
