@@ -19,21 +19,24 @@ const QUEUED_MAX: u32 = 32;
 
 type Job = Box<dyn FnOnce() -> LocalBoxFuture<'static, ()> + Send>;
 
-/// A handle to the tokio-uring thread.
-struct PathRing(mpsc::Sender<Job>);
+/// A place in the queue of the tokio-uring thread.
+struct RingSlot(mpsc::Permit<'static, Job>);
 
-impl PathRing {
+impl RingSlot {
     /// Returns `None` if the disk's threads must do the work.
-    fn of(backend: IoBackend) -> Option<&'static Self> {
-        static RING: LazyLock<Option<PathRing>> = LazyLock::new(|| {
-            PathRing::start()
+    fn reserve(backend: IoBackend) -> Option<Self> {
+        static QUEUE: LazyLock<Option<mpsc::Sender<Job>>> = LazyLock::new(|| {
+            RingSlot::start_thread()
                 .inspect_err(|error| tracing::info!("files are opened on threads, because {error}"))
                 .ok()
         });
-        (backend == IoBackend::IoUring).then(|| RING.as_ref())?
+        let queue = (backend == IoBackend::IoUring).then(|| QUEUE.as_ref())??;
+        // Never wait for room. The channel hands free slots to its waiters in order, so futures
+        // that are no longer being polled could hold them all, and block the whole process.
+        queue.try_reserve().ok().map(Self)
     }
 
-    fn start() -> Result<Self, ring::RingError> {
+    fn start_thread() -> Result<mpsc::Sender<Job>, ring::RingError> {
         let (jobs, mut queue) = mpsc::channel::<Job>(QUEUED_MAX as usize);
         let (started, outcome) = std::sync::mpsc::sync_channel(1);
         thread::Builder::new().name("paths".into()).spawn(move || {
@@ -45,7 +48,7 @@ impl PathRing {
             });
             match runtime {
                 Ok(runtime) => runtime.block_on(async {
-                    drop(started.send(Ok(Self(jobs))));
+                    drop(started.send(Ok(jobs)));
                     while let Some(job) = queue.recv().await {
                         tokio_uring::spawn(job());
                     }
@@ -58,12 +61,12 @@ impl PathRing {
 
     /// Runs `operation`, which completes even if the caller is canceled.
     async fn run<T: Send + 'static>(
-        &self,
+        self,
         operation: impl AsyncFnOnce() -> T + Send + 'static,
     ) -> T {
         let (done, output) = oneshot::channel();
         let job: Job = Box::new(|| Box::pin(async { drop(done.send(operation().await)) }));
-        drop(self.0.send(job).await);
+        self.0.send(job);
         output
             .await
             .expect("the thread runs as long as the process")
@@ -77,7 +80,7 @@ pub(crate) async fn open(
     write: bool,
     flags: i32,
 ) -> io::Result<fs::File> {
-    if let Some(ring) = PathRing::of(backend) {
+    if let Some(slot) = RingSlot::reserve(backend) {
         let path = path.to_owned();
         let open = async move || {
             let mut options = tokio_uring::fs::OpenOptions::new();
@@ -96,7 +99,7 @@ pub(crate) async fn open(
             });
             Ok(owned.into())
         };
-        return ring.run(open).await;
+        return slot.run(open).await;
     }
     let mut options = fs::OpenOptions::new();
     options.read(true).write(write).custom_flags(flags);
@@ -110,9 +113,9 @@ pub(crate) async fn open(
 
 pub(crate) async fn rename(backend: IoBackend, from: &Path, to: &Path) -> io::Result<()> {
     let (from, to) = (from.to_owned(), to.to_owned());
-    match PathRing::of(backend) {
-        Some(ring) => {
-            ring.run(async || tokio_uring::fs::rename(from, to).await)
+    match RingSlot::reserve(backend) {
+        Some(slot) => {
+            slot.run(async || tokio_uring::fs::rename(from, to).await)
                 .await
         }
         None => writing(&from, |from| fs::rename(from, to)).await,
@@ -121,9 +124,9 @@ pub(crate) async fn rename(backend: IoBackend, from: &Path, to: &Path) -> io::Re
 
 pub(crate) async fn remove_file(backend: IoBackend, path: &Path) -> io::Result<()> {
     let path = path.to_owned();
-    match PathRing::of(backend) {
-        Some(ring) => {
-            ring.run(async || tokio_uring::fs::remove_file(path).await)
+    match RingSlot::reserve(backend) {
+        Some(slot) => {
+            slot.run(async || tokio_uring::fs::remove_file(path).await)
                 .await
         }
         None => writing(&path, |path| fs::remove_file(path)).await,
