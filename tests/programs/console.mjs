@@ -37,6 +37,14 @@ try {
   const pageOf = (id) => page(nodes().find((node) => node.id === id));
   const user = userInfo().username;
 
+  step("bookmarks to HDFS's pages lead to their counterparts");
+  for (const [bookmark, counterpart] of [['dfshealth.html#tab-overview', ''], ['dfshealth.html#tab-datanode', '#/datanodes'], ['explorer.html#/', '#/files']]) {
+    const tab = await open('about:blank', user);
+    await tab.goto(page(active) + bookmark, { waitUntil: 'commit' });
+    await tab.waitForURL(page(active) + counterpart);
+    await tab.context().close();
+  }
+
   step('an uploaded file downloads unchanged, and the script in its name does not run');
   const name = '<img src=x onerror=alert(1)>.bin';
   const content = randomBytes(3_000_000);

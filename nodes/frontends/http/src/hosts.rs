@@ -136,6 +136,20 @@ mod tests {
     }
 
     #[test]
+    fn images_and_links_cannot_make_changes_with_a_get() {
+        let is_allowed =
+            |headers: &HeaderMap| hosts().check_mutating_get(headers, remote_client()).is_ok();
+        let mut headers = HeaderMap::new();
+        assert!(is_allowed(&headers));
+        headers.insert(ACCEPT_LANGUAGE, "en".parse().unwrap());
+        assert!(!is_allowed(&headers));
+        for site in ["cross-site", "same-site", "none"] {
+            headers.insert("sec-fetch-site", site.parse().unwrap());
+            assert_eq!(is_allowed(&headers), site == "none");
+        }
+    }
+
+    #[test]
     fn addresses_loopback_and_own_names_are_known() {
         for trusted in [
             "127.0.0.1:9870",

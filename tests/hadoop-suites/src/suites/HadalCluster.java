@@ -231,13 +231,6 @@ public final class HadalCluster {
     return Commands.capture(command);
   }
 
-  /** Runs {@code hadal fsck} against the newest cluster, and returns its exit status. */
-  public static int fsck(String[] args, PrintStream out) throws IOException {
-    Commands.Output output = latest().runTool("fsck", args);
-    out.print(output.text());
-    return output.status();
-  }
-
   /** Returns whether a file or a snapshot owns the block. */
   public boolean hasBlock(String name) throws IOException {
     String report = runTool("fsck", new String[] {"-blockId", name}).text();

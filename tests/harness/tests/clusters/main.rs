@@ -16,6 +16,7 @@ mod groups;
 mod ha;
 mod ha_write;
 mod hadoop;
+mod hadoop_tools;
 mod handbook;
 mod identity;
 mod import;

@@ -12,7 +12,7 @@ pub(super) const AS_ALICE: [&str; 3] = ["--negotiate", "--user", ":"];
 
 /// The routes of all three kinds of node. Authentication precedes routing, so each node must refuse
 /// them all, as well as a route that does not exist yet.
-const ROUTES: [&str; 25] = [
+const ROUTES: [&str; 29] = [
     "/",
     "/api/broken-files",
     "/api/calls",
@@ -29,11 +29,15 @@ const ROUTES: [&str; 25] = [
     "/api/threads",
     "/api/top-users",
     "/assets/any.js",
+    "/conf",
+    "/fsck?ugi=hdfs",
     "/healthz/../jmx",
     "/isActive",
     "/jmx",
+    "/logLevel",
     "/metrics",
     "/readyz/../jmx",
+    "/topology",
     "/unknown",
     "/webhdfs/v1?op=LISTSTATUS",
     "/webhdfs/v1/?op=GETDELEGATIONTOKEN&user.name=hdfs",
@@ -101,6 +105,9 @@ pub(super) fn anonymous_requests(target: &Target) {
         let refusals = output.lines().filter(|line| *line == "401").count();
         assert_eq!(refusals, ROUTES.len(), "{id}: {output}");
         curl(target, &format!("{base}/jmx"), &AS_ALICE).unwrap();
+        for route in ["conf", "logLevel?log=root&level=OFF&user.name=hdfs"] {
+            curl(target, &format!("{base}/{route}"), &AS_ALICE).unwrap_err();
+        }
         let health = format!("{base}/healthz");
         curl(target, &health, &[]).unwrap();
         harness::await_text(&["ready\n\n200"], || {
