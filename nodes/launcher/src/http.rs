@@ -107,7 +107,10 @@ pub(crate) fn start_for_datanode(
         });
     }
     if console {
-        server.control_routes(|| hadal_console::datanode(ui, local_member, namenodes, activity));
+        let host_name = host_names::for_datanode(section)?;
+        server.control_routes(|| {
+            hadal_console::datanode(ui, local_member, host_name, namenodes, activity)
+        });
     }
     server.start(id).map(drop).context(CANNOT_SERVE)
 }

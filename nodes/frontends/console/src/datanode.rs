@@ -35,11 +35,12 @@ async fn fetch_info(node: &Node) -> Result<DatanodeInfo, ClientError> {
 pub fn datanode(
     options: Options,
     local: Member,
+    host_name: String,
     namenodes: Vec<Member>,
     activity: ActivitySource,
 ) -> Result<Router, ClientError> {
     let node = Node::new(&options, local, namenodes)?;
-    let counters = Extension(Arc::clone(&activity));
+    let counters = Extension((host_name, Arc::clone(&activity)));
     let metrics = move |node: State<Arc<Node>>| serve_metrics(node, activity().1);
     let routes = Router::new()
         .route("/", get(assets::DATANODE))
@@ -124,12 +125,13 @@ async fn serve_metrics(
 async fn beans(
     State(node): State<Arc<Node>>,
     Query(params): Query<jmx::QueryParams>,
-    Extension(activity): Extension<ActivitySource>,
+    Extension((host_name, activity)): Extension<(String, ActivitySource)>,
     kerberos: Option<Extension<KerberosEnabled>>,
 ) -> Response {
     let info = fetch_info(&node).await.ok();
     params.reply(jmx::datanode::beans(
         &node.member,
+        &host_name,
         info.as_ref(),
         &activity(),
         kerberos.is_some(),

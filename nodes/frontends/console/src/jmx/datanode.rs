@@ -9,17 +9,17 @@ use serde_json::{Map, Value, json};
 
 pub(crate) fn beans(
     local: &Member,
+    host: &str,
     info: Option<&DatanodeInfo>,
     (counters, times): &(DatanodeActivity, Vec<(String, ReportTimes)>),
     kerberos: bool,
 ) -> Vec<Value> {
-    let host = local.address.host();
-    let mut beans = process("DataNode", &host);
+    let mut beans = process("DataNode", host);
     if let Some(info) = info {
         beans.extend([
-            dataset(info, &host),
-            node(local, info, &host, kerberos),
-            activity::datanode(&host, local.address.port(), info, counters, times),
+            dataset(info, host),
+            node(local, info, host, kerberos),
+            activity::datanode(host, local.address.port(), info, counters, times),
         ]);
     }
     beans

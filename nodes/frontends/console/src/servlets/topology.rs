@@ -23,7 +23,7 @@ pub(crate) fn reply(snapshot: &Snapshot, headers: &HeaderMap) -> Response {
         racks
             .entry(&node.rack)
             .or_default()
-            .insert((node.address, &node.name));
+            .insert((node.address, node.host()));
     }
     if accepts_json(headers) {
         let racks = racks.into_iter().map(|(rack, nodes)| {
