@@ -7,6 +7,7 @@ use crate::admin::ec::{self, EcArgs};
 use crate::admin::fsck;
 use crate::admin::fsck::FsckArgs;
 use crate::admin::haadmin::Haadmin;
+use crate::admin::init::{self, InitArgs};
 use crate::admin::mover::{self, MoverArgs};
 use crate::admin::snapshots::SnapshotTool;
 use crate::admin::storagepolicies::{self, Storagepolicies};
@@ -32,6 +33,7 @@ use crate::viewers::{oev, oiv};
 use crate::{admin, pages, shell};
 use anyhow::Result;
 use clap::{Args, CommandFactory, Parser, Subcommand, ValueEnum};
+use hadal_config::Duration;
 use hadal_config::dev_dir;
 use hadal_config::security::Protection;
 use hadal_launcher::FormatArgs;
@@ -93,6 +95,8 @@ pub(crate) enum Command {
     Dev(DevArgs),
     /// Start a cluster, kill its nodes during writes, and verify the data
     Demo(DemoCommand),
+    /// Request a new cluster, once. Changes nothing if the cluster exists
+    Init(InitArgs),
     /// Run or format a NameNode
     Namenode(NamenodeArgs),
     /// Run a JournalNode
@@ -181,6 +185,25 @@ impl NodeOptions {
 /// Startup options for a NameNode.
 #[derive(Args, Debug)]
 pub(crate) struct NamenodeArgs {
+    /// Prepare this NameNode's directory if it is empty: copy the namespace from another NameNode,
+    /// or create the one that `hadal init` has requested. Safe to run before every start
+    #[arg(
+        long = "firstStart",
+        alias = "first-start",
+        conflicts_with_all = [
+            "format", "bootstrap_standby", "initialize_shared_edits", "recover", "rolling_upgrade",
+            "cluster_id", "force"
+        ]
+    )]
+    first_start: bool,
+    /// How long -firstStart waits for other nodes
+    #[arg(
+        long,
+        value_name = "DURATION",
+        default_value = "10m",
+        requires = "first_start"
+    )]
+    timeout: Duration,
     /// Create a new namespace
     #[arg(long)]
     format: bool,
@@ -402,6 +425,7 @@ pub(crate) fn run(cli: Cli) -> Result<i32> {
         Command::Getconf(args) => getconf::run(&global, &console, &args),
         Command::Tls(verb) => tls::run(&console, &verb),
         Command::Doctor(args) => doctor::run(&global, console, &args),
+        Command::Init(args) => init::run(&global, &console, &args),
         Command::Import(verb) => import::run(&global, &console, verb),
         Command::Dev(args) => run_dev(&global, args),
         Command::Demo(args) => demo::run(&DemoArgs {
@@ -445,6 +469,9 @@ fn run_namenode(global: &Global, console: &Console, args: NamenodeArgs) -> Resul
         return Ok(code);
     }
     let daemon = global.daemon(args.node.id)?;
+    if args.first_start {
+        return hadal_launcher::first_start(&daemon, args.timeout.0);
+    }
     if args.bootstrap_standby {
         return hadal_launcher::bootstrap_standby(&daemon, args.force, args.non_interactive);
     }

@@ -27,7 +27,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
         ],
     ),
     ("Configuration", &["getconf", "client-config", "tls"]),
-    ("Daemons", &["namenode", "journalnode", "datanode"]),
+    ("Daemons", &["init", "namenode", "journalnode", "datanode"]),
     ("Debugging", &["debug", "oiv", "oev"]),
 ];
 

@@ -6,7 +6,10 @@ use crate::namenode::namenode_config;
 use crate::process::{endpoint, identity, load_for_namenode, member, transport};
 use anyhow::Result;
 use hadal_config::config::Member;
-use hadal_namenode::{BootstrapError, Damage, FormatOptions, NamenodeConfig, Recovered, RunError};
+use hadal_import::takeover;
+use hadal_namenode::{
+    BootstrapError, Damage, FirstStart, FormatOptions, NamenodeConfig, Recovered, RunError,
+};
 use hadal_quic::{Identity, QuicNet, TransportOptions, host};
 use hadal_shard::{ShardEnv, ShardOptions, run_on_this_thread};
 use hadal_types::Role;
@@ -75,6 +78,30 @@ pub fn format(args: &NodeArgs, format: &FormatArgs) -> Result<i32> {
     println!(
         "formatted {}: cluster {}, block pool {}",
         node.member.id, info.cluster_id, info.block_pool_id
+    );
+    Ok(0)
+}
+
+/// Runs `hadal namenode -firstStart`.
+pub fn first_start(args: &NodeArgs, timeout_ms: u64) -> Result<i32> {
+    let config = load_for_namenode(args)?;
+    let Some(_admission) = crate::import::admit(&config, takeover::Role::NameNode)? else {
+        return Ok(hadal_namenode::EXIT_REFUSED);
+    };
+    let (node, settings) = OfflineNamenode::load(args)?;
+    let id = &node.member.id;
+    let is_first = config.cluster.namenodes[0].id == *id;
+    let outcome = node.run("first start", async move |env| {
+        hadal_namenode::first_start(env, &settings, is_first, timeout_ms).await
+    })??;
+    let (action, info) = match outcome {
+        FirstStart::Complete(info) => (format!("already set up {id}"), info),
+        FirstStart::Formatted(info) => (format!("formatted {id}"), info),
+        FirstStart::Bootstrapped(it) => (format!("bootstrapped {id} from {}", it.from), it.info),
+    };
+    println!(
+        "{action}: cluster {}, block pool {}",
+        info.cluster_id, info.block_pool_id
     );
     Ok(0)
 }

@@ -9,6 +9,7 @@ mod cluster;
 mod demotion;
 mod election;
 mod feed;
+mod first_start;
 mod import;
 mod promotion;
 mod readiness;

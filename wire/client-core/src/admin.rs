@@ -10,7 +10,7 @@ use hadal_proto::qjournal::{JournalState, QjournalProtocol};
 use hadal_proto::transfer::DatanodeInfo;
 use hadal_proto::{Fault, FaultClass, qjournal, transfer};
 use hadal_quic::CallClient;
-use hadal_types::{Block, DatanodeUuid, Role};
+use hadal_types::{Block, DatanodeUuid, NamespaceInfo, Role};
 use std::pin::pin;
 use std::sync::OnceLock;
 
@@ -182,8 +182,8 @@ impl<R: Runtime> DistributedFileSystem<R> {
         })
     }
 
-    /// Returns the state of the JournalNode `name` at `address`. Only NameNodes and JournalNodes
-    /// may make this call.
+    /// Returns the state of the JournalNode `name` at `address`. Only NameNodes, JournalNodes and
+    /// operators may make this call.
     ///
     /// # Errors
     /// Returns [`ClientError::Unreachable`] if the JournalNode does not respond within the retry
@@ -193,14 +193,38 @@ impl<R: Runtime> DistributedFileSystem<R> {
         address: impl Into<Address>,
         name: &str,
     ) -> Result<JournalState, ClientError> {
-        let address = &address.into();
+        self.call_journalnode(&address.into(), name, qjournal::Call::GetState)
+            .await
+    }
+
+    /// Records the request for a new namespace on a JournalNode that is still empty, and returns
+    /// the node's state. Requires a certificate with the admin role.
+    ///
+    /// # Errors
+    /// Fails like [`Self::journal_state`].
+    pub async fn request_format(
+        &self,
+        address: impl Into<Address>,
+        name: &str,
+        info: NamespaceInfo,
+    ) -> Result<JournalState, ClientError> {
+        let call = qjournal::Call::RequestFormat { info };
+        self.call_journalnode(&address.into(), name, call).await
+    }
+
+    async fn call_journalnode(
+        &self,
+        address: &Address,
+        name: &str,
+        call: qjournal::Call,
+    ) -> Result<JournalState, ClientError> {
         let shared = &self.shared;
         let window_ms = shared.options.failover.window_ms;
         let deadline = shared.runtime.now().after_ms(window_ms);
         let expect = Expect::node(Role::Journalnode, name.to_owned());
         let request = qjournal::Request {
             namespace_id: 0,
-            call: qjournal::Call::GetState,
+            call,
         };
         let attempt = async {
             let conn = shared.peers.connect(address, &expect).await?;
@@ -210,7 +234,7 @@ impl<R: Runtime> DistributedFileSystem<R> {
         let reason = match until(&shared.runtime, deadline, attempt).await {
             Some(Ok(qjournal::Response::State { state })) => return Ok(state),
             Some(Ok(other)) => {
-                let message = format!("unexpected response to GetState: {}", other.name());
+                let message = format!("unexpected response from {name}: {}", other.name());
                 return Err(ClientError::Protocol(message));
             }
             Some(Err(AttemptError::Fault(fault))) => return Err(fault.into()),

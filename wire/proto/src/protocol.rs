@@ -13,7 +13,7 @@ pub enum ProtocolId {
     Client = 1,
     /// From DataNodes to NameNodes.
     Datanode = 2,
-    /// From NameNodes and peer JournalNodes to JournalNodes.
+    /// From NameNodes and peer JournalNodes to JournalNodes. Operators use it for `hadal init`.
     Qjournal = 3,
     /// From clients, DataNodes and NameNodes to DataNodes. Covers the control calls that are used
     /// alongside block streams.
@@ -55,7 +55,7 @@ impl ProtocolId {
         match self {
             Self::Client => caller != Role::Journalnode,
             Self::Datanode => caller == Role::Datanode,
-            Self::Qjournal => matches!(caller, Role::Namenode | Role::Journalnode),
+            Self::Qjournal => matches!(caller, Role::Namenode | Role::Journalnode | Role::Admin),
             Self::Transfer => matches!(
                 caller,
                 Role::Client | Role::Admin | Role::Datanode | Role::Namenode

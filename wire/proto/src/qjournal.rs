@@ -15,6 +15,7 @@
 use crate::codec::{DecodeError, Input, Output, Wire};
 use crate::protocol::{Protocol, ProtocolId};
 use crate::{wire_enum, wire_struct};
+use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -224,8 +225,8 @@ impl BatchHead {
 }
 
 wire_struct! {
-    /// A call and the namespace it applies to. [`Call::GetState`] and [`Call::Format`] also work on
-    /// an unformatted JournalNode.
+    /// A call and the namespace it applies to. [`Call::GetState`], [`Call::RequestFormat`] and
+    /// [`Call::Format`] also work on an unformatted JournalNode.
     #[derive(Hash)]
     pub struct Request {
         /// The value of `NamespaceInfo::namespace_id`. Calls between JournalNodes carry
@@ -294,6 +295,9 @@ wire_enum! {
         /// `Done` once that change is durable. A node that is already a voter also returns `Done`.
         /// Otherwise, the call fails with a `Learner` fault that describes what is missing.
         14 => EndLearning { epoch: Epoch, segment: TxId, upto: TxId },
+        /// Records an operator's request to create the namespace `info` (`hadal init`), unless the
+        /// node is formatted or already has a request. Responds like `GetState`.
+        @since(7) 190 => RequestFormat { info: NamespaceInfo },
     }
 }
 
@@ -352,6 +356,8 @@ wire_struct! {
         pub incarnation: Incarnation,
         /// The HDFS journals that this node took over. Set only in response to [`Call::GetState`].
         pub hdfs_journals: Vec<HdfsJournal>,
+        /// The namespace from [`Call::RequestFormat`], until the node makes its first promise.
+        @since(7, None) pub requested: Option<Box<NamespaceInfo>>,
     }
 }
 

@@ -1,5 +1,6 @@
 //! Identities of peers and namespaces.
 
+use alloc::format;
 use alloc::string::String;
 use core::fmt;
 
@@ -34,6 +35,22 @@ impl NamespaceInfo {
     /// The namespace ID of a volume that was imported from HDFS, until its DataNode first reaches a
     /// NameNode. Volumes are imported offline, possibly before the ID has been chosen.
     pub const UNBOUND: u64 = 0;
+
+    /// Generates the identity of a new namespace, in a new cluster unless `cluster_id` is given.
+    #[must_use]
+    pub fn generate(
+        cluster_id: Option<ClusterId>,
+        wall_ms: u64,
+        mut random: impl FnMut() -> u64,
+    ) -> Self {
+        Self {
+            namespace_id: random().max(1),
+            cluster_id: cluster_id
+                .unwrap_or_else(|| ClusterId(format!("CID-{:016x}{:016x}", random(), random()))),
+            block_pool_id: BlockPoolId(format!("BP-{:016x}-{wall_ms}", random())),
+            created_ms: wall_ms,
+        }
+    }
 
     /// Returns whether the two came from different imports of the same HDFS namespace. An import
     /// keeps HDFS's cluster ID and block pool ID, but gets its own namespace ID.

@@ -46,6 +46,8 @@ faults! {
     /// A NameNode that is claiming the journal counts promises from a JournalNode that has since
     /// been wiped.
     CountOldIncarnations,
+    /// A NameNode formats a new cluster although only some JournalNodes hold the request for it.
+    TrustLingeringRequest,
     /// A writer sends batches without limiting how many are in flight.
     SendAhead,
     /// A learner (a node that may have forgotten promises) votes.

@@ -6,6 +6,7 @@ pub(crate) mod dfsadmin;
 pub(crate) mod ec;
 pub(crate) mod fsck;
 pub(crate) mod haadmin;
+pub(crate) mod init;
 pub(crate) mod mover;
 pub(crate) mod snapshots;
 pub(crate) mod storagepolicies;

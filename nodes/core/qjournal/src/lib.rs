@@ -7,6 +7,7 @@
 //!   and purges it.
 //! * [`reader`]: chooses which records to read from which JournalNode.
 //! * [`tail`]: lets a standby follow committed edits.
+//! * [`first_start`]: decides whether a new namespace may be created.
 //! * [`purged`]: decides whether edits that no node serves were purged.
 //! * [`recovery`]: decides which content of an in-progress segment survives.
 //!
@@ -18,6 +19,7 @@
 extern crate alloc;
 
 pub mod acceptor;
+pub mod first_start;
 pub mod purged;
 pub mod reader;
 pub mod readiness;

@@ -256,7 +256,12 @@ impl<D: Disk> Directory<D> {
     }
 
     async fn store(&self, content: &AcceptorRecord) -> Result<(), String> {
-        store_record(&self.record, &encode_versioned(content, self.version())).await?;
+        let version = match content.requested {
+            // Version 6 has no place for the request.
+            Some(_) => self.version().max(FormatVersion::V7),
+            None => self.version(),
+        };
+        store_record(&self.record, &encode_versioned(content, version)).await?;
         if let Some(journal) = self.journal() {
             journal.note_committed(content.mark.txid);
         }

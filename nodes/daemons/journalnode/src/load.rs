@@ -128,7 +128,9 @@ pub async fn open_directory<D: Disk>(
 ) -> Result<Opened<D>, RunError> {
     let (record, contents) = Record::open(disk, &promises_path(dir)).await?;
     let promises = promises(dir, contents, readable)?;
-    let version = promises.as_ref().map(|promises| promises.version);
+    // The version of a request from `hadal init` says nothing about the namespace's version.
+    let settled = promises.as_ref().filter(|it| it.record.requested.is_none());
+    let version = settled.map(|promises| promises.version);
     // A new directory may join a namespace that can still be downgraded. Edits raise the version.
     let version = Version::new(version.unwrap_or(readable.oldest), readable);
     let promises = promises.map(|promises| promises.record);

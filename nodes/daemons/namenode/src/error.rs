@@ -21,7 +21,7 @@ pub enum RunError {
     },
     /// The directory does not contain a namespace.
     #[error(
-        "{dir} is not formatted: check that its disk is mounted. To join an existing cluster, run `hadal namenode -bootstrapStandby`; only a new cluster needs `hadal namenode -format`"
+        "{dir} is not formatted: check that its disk is mounted. If the disk is new, run `hadal namenode -firstStart`, which joins an existing cluster as -bootstrapStandby does, or creates the one that `hadal init` has requested"
     )]
     NotFormatted {
         /// The path of the NameNode's directory.

@@ -75,11 +75,25 @@ pub(crate) async fn read<D: Disk>(
     if !disk.exists(&path).await? {
         return Ok(None);
     }
+    let (_, contents) = Record::open(disk, &path).await?;
+    decode(dir, contents, readable)
+}
+
+/// Like [`read`], but repairs nothing, so the caller does not need the lock.
+pub(crate) async fn peek<E: Env>(env: &E, dir: &Path) -> Result<Option<Identity>, RunError> {
+    let contents = store_record::peek(env.disk(), &path(dir)).await?;
+    decode(dir, contents, env.net().formats())
+}
+
+fn decode(
+    dir: &Path,
+    contents: Contents,
+    readable: FormatRange,
+) -> Result<Option<Identity>, RunError> {
     let damaged = |description: String| RunError::Damaged {
-        path: path.display().to_string(),
+        path: path(dir).display().to_string(),
         description,
     };
-    let (_, contents) = Record::open(disk, &path).await?;
     let payload = match contents {
         Contents::Empty => return Ok(None),
         Contents::Present { payload, .. } => payload,

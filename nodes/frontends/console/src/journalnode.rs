@@ -145,6 +145,7 @@ pub(crate) mod tests {
             last: TxId(90),
             incarnation: Incarnation::default(),
             hdfs_journals: Vec::new(),
+            requested: None,
         }
     }
 

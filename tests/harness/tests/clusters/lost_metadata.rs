@@ -30,7 +30,7 @@ fn await_all_edits_at(cluster: &TestCluster, id: &str) {
 }
 
 /// Kills the nodes and deletes their data directories.
-fn wipe(cluster: &TestCluster, ids: &[&str]) {
+pub(crate) fn wipe(cluster: &TestCluster, ids: &[&str]) {
     for id in ids {
         cluster.kill_node(id);
         std::fs::remove_dir_all(cluster.data(id)).expect("the data directory is removed");

@@ -11,6 +11,7 @@ mod datanode;
 mod dev;
 mod directories;
 mod federation;
+mod first_start;
 mod full_disk;
 mod groups;
 mod ha;

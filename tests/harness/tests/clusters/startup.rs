@@ -63,7 +63,7 @@ fn daemons_reject_resources_in_use_and_invalid_configuration() {
         .replace(&address, &format!("127.0.0.1:{spare}"));
     let dir = empty.display().to_string();
     let unformatted = start_with("namenode", "nn1", &config);
-    unformatted.fails(1, &[&dir, "is not formatted", "hadal namenode -format"]);
+    unformatted.fails(1, &[&dir, "is not formatted", "hadal namenode -firstStart"]);
     // The running cluster must be unaffected.
     cluster.dfs(&["-mkdir", "/still"]).ok();
 }

@@ -38,20 +38,24 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     pub(crate) fn start(seed: u64, setup: &ClusterBuilder) -> Self {
+        let cluster = Self::launch(seed, setup);
+        let up = |it: &Self| (0..it.namenodes.len()).all(|nn| it.state(nn).is_some());
+        cluster.until("all NameNodes have loaded their namespace", up);
+        cluster
+    }
+
+    /// Like [`Self::start`], but does not wait for the NameNodes.
+    pub(crate) fn launch(seed: u64, setup: &ClusterBuilder) -> Self {
         let world = World::new(seed);
         let nodes = setup.start(&world);
-        let all: Vec<usize> = (0..nodes.namenodes.len()).collect();
-        let options = daemons::client_options(all.clone());
-        let cluster = Self {
+        let options = daemons::client_options(0..nodes.namenodes.len());
+        Self {
             dfs: daemons::connect(&world.env_of(nodes.admin), options),
             world,
             journalnodes: nodes.journalnodes,
             namenodes: nodes.namenodes,
             admin: nodes.admin,
-        };
-        let up = |cluster: &Self| all.iter().all(|nn| cluster.state(*nn).is_some());
-        cluster.until("all NameNodes have loaded their namespace", up);
-        cluster
+        }
     }
 
     #[track_caller]

@@ -47,7 +47,8 @@ const ALLOWED: [(Role, ProtocolId, &[StreamKind], &[Role]); 10] = [
         Role::Journalnode,
         ProtocolId::Qjournal,
         &[StreamKind::Call, StreamKind::Append],
-        &[Role::Namenode, Role::Journalnode],
+        // The acceptor lets operators make only the calls of `hadal init`.
+        &[Role::Namenode, Role::Journalnode, Role::Admin],
     ),
     (Role::Journalnode, ProtocolId::Admin, CALLS, NON_CLIENTS),
     (Role::Journalnode, ProtocolId::Election, CALLS, CALLERS),

@@ -24,7 +24,7 @@ use hadal_proto::feed::EventBatch;
 use hadal_proto::import::{ImportStatus, RollbackLoss};
 use hadal_proto::qjournal::JournalState;
 use hadal_proto::transfer::DatanodeInfo;
-use hadal_types::{Block, DatanodeUuid, HaState, TxId};
+use hadal_types::{Block, DatanodeUuid, HaState, NamespaceInfo, TxId};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
@@ -119,6 +119,7 @@ impl Dfs {
         fn certificate_expiry(expect: &'a Expect) -> Option<i64>;
         fn datanode_info(name: Option<&'a str>) -> DatanodeInfo;
         fn journal_state(name: &'a str) -> JournalState;
+        fn request_format(name: &'a str, info: NamespaceInfo) -> JournalState;
     }
 
     /// See [`DistributedFileSystem::open`].

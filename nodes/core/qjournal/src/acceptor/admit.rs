@@ -32,7 +32,11 @@ impl Acceptor {
                 | Call::ExchangeCounts { .. }
         );
         let allowed = match from.role {
-            Role::Namenode => !matches!(call, Call::ExchangeCounts { .. }),
+            Role::Namenode => !matches!(
+                call,
+                Call::ExchangeCounts { .. } | Call::RequestFormat { .. }
+            ),
+            Role::Admin => matches!(call, Call::GetState | Call::RequestFormat { .. }),
             Role::Journalnode => is_peer_call,
             _ => false,
         };
@@ -42,7 +46,7 @@ impl Acceptor {
         match call {
             // These calls do not need a namespace. GetState tells the caller which namespace the
             // journal belongs to.
-            Call::GetState | Call::Format { .. } => return Ok(()),
+            Call::GetState | Call::RequestFormat { .. } | Call::Format { .. } => return Ok(()),
             Call::ExchangeCounts { .. } if self.record.info.is_none() => return Ok(()),
             // NewEpoch compares the full identity itself and reports every mismatch.
             Call::NewEpoch { .. } => {}

@@ -49,6 +49,7 @@ impl Acceptor {
             return;
         }
         self.record.learner = true;
+        self.record.requested = None;
         self.record.count = self.record.count.max(known.count) + COUNT_GAP;
         self.start_learning();
         self.persist();

@@ -194,6 +194,14 @@ impl Acceptor {
                 let state = self.state();
                 self.reply(ticket, Ok(Response::State { state }));
             }
+            Call::RequestFormat { info } => {
+                if self.record.info.is_none() && self.record.requested.is_none() {
+                    self.record.requested = Some(info.into());
+                    self.persist();
+                }
+                let state = self.state();
+                self.reply(ticket, Ok(Response::State { state }));
+            }
             Call::Format {
                 info,
                 initial,
@@ -366,6 +374,7 @@ impl Acceptor {
             last: self.segments.last(),
             incarnation: self.record.incarnation(),
             hdfs_journals: Vec::new(),
+            requested: self.record.requested.clone(),
         }
     }
 
@@ -464,12 +473,16 @@ impl Acceptor {
         let namespace_id = info.namespace_id;
         let count = self.record.count + 1;
         let known = core::mem::take(&mut self.record.known);
+        // The request outlives the format that it asked for, so that the NameNode can repeat that
+        // format after a crash.
+        let requested = self.record.requested.take_if(|it| initial && **it == info);
         // Mark the record as unformatted until the old segments are gone. That way, a crash during
         // the format leaves an unformatted node, rather than a formatted node that has old segments
         // but no promises.
         self.record = AcceptorRecord {
             count,
             known,
+            requested,
             ..AcceptorRecord::default()
         };
         self.segments.clear();

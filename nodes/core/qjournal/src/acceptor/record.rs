@@ -1,5 +1,6 @@
 //! The promise record, which holds all of a JournalNode's durable state other than its segments.
 
+use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 use hadal_proto::qjournal::{CommitMark, Incarnation, LogDigest, PeerCount};
@@ -47,6 +48,8 @@ wire_struct! {
         /// Segments entirely below this txid have been purged. They are not copied back, even if a
         /// peer missed the purge and still has them.
         pub purged_below: TxId,
+        /// The namespace that `hadal init` has requested. The first promise consumes the request.
+        @since(7, None) pub requested: Option<Box<NamespaceInfo>>,
     }
 }
 
@@ -168,6 +171,7 @@ mod tests {
                 },
             }],
             purged_below: TxId(10),
+            requested: None,
         };
         let bytes = hadal_proto::encode_versioned(&record, FormatVersion::V6);
         let hex: String = bytes
@@ -214,6 +218,7 @@ mod tests {
                 incarnation: Incarnation { count: 4, uuid: 6 },
             }],
             purged_below: TxId(1),
+            requested: None,
         };
         let encoded = encode(&record, VERSION);
         assert_eq!(

@@ -34,6 +34,7 @@ impl Acceptor {
         }
         self.record.promised = epoch;
         self.record.promised_to = claim;
+        self.record.requested = None;
         self.increment_count();
         if !Planted::ForgetPromise.is_on() {
             self.persist();

@@ -6,6 +6,7 @@
 
 mod explore;
 mod faults;
+mod first_start;
 mod journal;
 mod learner;
 mod model;

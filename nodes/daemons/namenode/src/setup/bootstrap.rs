@@ -59,6 +59,18 @@ pub async fn bootstrap_standby<E: Env>(
         });
     }
     let (peer, description) = find_peer(&env, config).await?;
+    copy_namespace(env, config, peer, &description, force).await
+}
+
+/// Does the work of [`bootstrap_standby`]. The caller must hold the directory's lock.
+pub(super) async fn copy_namespace<E: Env>(
+    env: E,
+    config: &NamenodeConfig,
+    peer: &NamenodePeer,
+    description: &Description,
+    force: bool,
+) -> Result<Bootstrapped, BootstrapError> {
+    let disk = env.disk().clone();
     identity::remove(&disk, &config.dir).await?;
     let images = images_dir(&config.dir);
     if disk.exists(&images).await.map_err(RunError::from)? {

@@ -7,7 +7,7 @@ use crate::identity;
 use hadal_env::{Disk, Env, Expect, Net, until};
 use hadal_proto::qjournal::{Call, QjournalProtocol, Request, Response};
 use hadal_quic::CallClient;
-use hadal_types::{BlockPoolId, ClusterId, NamespaceInfo, Role, TxId};
+use hadal_types::{ClusterId, NamespaceInfo, Role, TxId};
 use std::path::Path;
 
 /// Options for `-format`.
@@ -50,17 +50,8 @@ pub async fn format<E: Env>(
             return Err(FormatError::HoldsImages { dir });
         }
     }
-    let random = env.random_u64();
-    let cluster_id = match options.cluster_id.as_str() {
-        "" => format!("CID-{:016x}{:016x}", env.random_u64(), env.random_u64()),
-        given => given.to_owned(),
-    };
-    let info = NamespaceInfo {
-        namespace_id: random.max(1),
-        cluster_id: ClusterId(cluster_id),
-        block_pool_id: BlockPoolId(format!("BP-{:016x}-{}", env.random_u64(), env.wall_ms())),
-        created_ms: env.wall_ms(),
-    };
+    let cluster_id = Some(ClusterId(options.cluster_id.clone())).filter(|it| !it.0.is_empty());
+    let info = NamespaceInfo::generate(cluster_id, env.wall_ms(), || env.random_u64());
     if !options.force {
         check_journal(&env, config, &info).await?;
     }
@@ -218,7 +209,7 @@ pub(crate) async fn call_journalnode<E: Env>(
 }
 
 /// Makes one attempt. On failure, returns the reason and whether to retry.
-async fn try_call<E: Env>(
+pub(super) async fn try_call<E: Env>(
     env: &E,
     peer: &JournalnodePeer,
     request: &Request,

@@ -191,6 +191,7 @@ impl<E: Env> SharedDirectory<E> {
             incarnation: record.incarnation(),
             info: record.info,
             hdfs_journals: Vec::new(),
+            requested: None,
         })
     }
 
