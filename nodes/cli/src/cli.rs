@@ -9,6 +9,7 @@ use crate::admin::fsck::FsckArgs;
 use crate::admin::haadmin::Haadmin;
 use crate::admin::init::{self, InitArgs};
 use crate::admin::mover::{self, MoverArgs};
+use crate::admin::nodes::{self, Nodes};
 use crate::admin::snapshots::SnapshotTool;
 use crate::admin::storagepolicies::{self, Storagepolicies};
 use crate::common::console::Console;
@@ -74,6 +75,9 @@ pub(crate) enum Command {
     /// Administer high availability
     #[command(subcommand)]
     Haadmin(Haadmin),
+    /// List DataNodes, and take them out of service or put them back
+    #[command(subcommand)]
+    Nodes(Nodes),
     /// Check files for missing or corrupt blocks
     Fsck(FsckArgs),
     #[command(flatten)]
@@ -419,6 +423,7 @@ pub(crate) fn run(cli: Cli) -> Result<i32> {
         Command::Status(wait) => status::run(&global, &console, wait),
         Command::OkToStop(args) => ok_to_stop::run(&global, &console, &args),
         Command::Haadmin(verb) => admin::haadmin::run(&global, console, verb),
+        Command::Nodes(verb) => nodes::run(&global, console, verb),
         Command::Debug(verb) => admin::debug::run(&global, console, verb),
         Command::Fsck(args) => fsck::run(&global, console, args),
         Command::Snapshots(tool) => admin::snapshots::run(&global, console, &tool),

@@ -19,6 +19,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
             "ok-to-stop",
             "dfsadmin",
             "haadmin",
+            "nodes",
             "fsck",
             "balancer",
             "mover",

@@ -11,6 +11,7 @@ mod election;
 mod feed;
 mod first_start;
 mod import;
+mod nodes;
 mod promotion;
 mod readiness;
 mod roles;

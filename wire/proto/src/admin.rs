@@ -2,9 +2,9 @@
 
 use crate::activity::NamenodeActivity;
 use crate::client::{Audit, FsStats, ReplicaTarget};
-use crate::codec::{DecodeError, Input, Output, Wire, get_string, put_str};
 use crate::datanode::{HttpAddress, Impairment, StorageReport};
 use crate::erasure::GroupStats;
+use crate::nodes::{NodeAction, NodeEntry};
 use crate::protocol::{Protocol, ProtocolId};
 use crate::upgrade::{OpenUpgrade, UpgradeAction, UpgradeStatus};
 use crate::usage::{Capacity, LoadWindow, Traffic};
@@ -13,12 +13,13 @@ use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
-use core::fmt;
 use core::net::SocketAddr;
 use hadal_types::{
     Block, BlockId, BlockPoolId, DatanodeUuid, Epoch, FormatVersion, HaState, NamespaceInfo,
     Principal, ReplicaState, Role, StorageUuid, TxId,
 };
+
+pub use crate::nodes::DatanodeState;
 
 /// The protocol between operators and nodes.
 pub struct AdminProtocol;
@@ -56,6 +57,11 @@ wire_enum! {
         4 => DatanodeReport,
         /// NameNode: reload the include and exclude files.
         5 => RefreshNodes,
+        /// Active NameNode: list the administrative state of each DataNode.
+        @since(7) 200 => ListNodes,
+        /// Active NameNode: apply `action` to all of these DataNodes, or to none. With `dry_run`,
+        /// only check that it is possible.
+        @since(7) 201 => ChangeNodes { names: Vec<String>, action: NodeAction, dry_run: bool },
         /// NameNode: report statistics for tests.
         6 => NamenodeStats,
         /// NameNode: report the users who have made the most calls recently.
@@ -156,6 +162,7 @@ impl Request {
                     | Self::NamenodeStats
                     | Self::JournalStats
                     | Self::DatanodeReport
+                    | Self::ListNodes
                     | Self::CheckStop { .. }
                     | Self::SafeMode {
                         action: SafeModeAction::Get
@@ -186,6 +193,16 @@ impl Request {
                 UpgradeAction::Query => "queryRollingUpgrade",
                 UpgradeAction::Prepare => "startRollingUpgrade",
                 UpgradeAction::Finalize => "finalizeRollingUpgrade",
+            },
+            Self::ChangeNodes {
+                action,
+                dry_run: false,
+                ..
+            } => match action {
+                NodeAction::Decommission { .. } => "decommissionNodes",
+                NodeAction::Maintenance { .. } => "startMaintenance",
+                NodeAction::Recommission => "recommissionNodes",
+                NodeAction::Forget => "forgetNodes",
             },
             Self::RollEdits => "rollEditLog",
             Self::SaveNamespace => "saveNamespace",
@@ -227,6 +244,10 @@ wire_enum! {
         3 => AtTxid { txid: TxId },
         /// Response to `DatanodeReport`.
         4 => Datanodes { stats: FsStats, nodes: Vec<DatanodeStatus> },
+        /// Response to `ListNodes`, sorted by name. `under_replicated` counts blocks on all nodes.
+        @since(7) 200 => Nodes { nodes: Vec<NodeEntry>, under_replicated: u64 },
+        /// Response to `ChangeNodes`: the DataNodes for which the action was not a repetition.
+        @since(7) 201 => ChangedNodes { names: Vec<String> },
         /// Response to `NamenodeStats`.
         5 => NamenodeStats { stats: Box<NamenodeStats> },
         /// Response to `TopUsers`, with the shortest window first.
@@ -396,104 +417,6 @@ wire_struct! {
         pub holders: Vec<u32>,
         /// If the block is a member of an erasure coding group, the holders of the other members.
         pub siblings: Vec<u32>,
-    }
-}
-
-/// The state of a DataNode, as seen by a NameNode.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum DatanodeState {
-    /// Sending heartbeats.
-    Live,
-    /// Has missed a few heartbeats.
-    Stale,
-    /// Has stopped sending heartbeats.
-    Dead,
-    /// Being taken out of service while its replicas are copied to other nodes.
-    Decommissioning,
-    /// Out of service and no longer needed.
-    Decommissioned,
-    /// Waiting to enter maintenance until enough replicas exist on other nodes.
-    EnteringMaintenance,
-    /// In maintenance and safe to stop.
-    InMaintenance,
-    /// Stopped for maintenance.
-    DeadInMaintenance,
-    /// Not allowed to register.
-    Refused,
-}
-
-impl DatanodeState {
-    /// Every DataNode state.
-    pub const ALL: [Self; 9] = [
-        Self::Live,
-        Self::Stale,
-        Self::Dead,
-        Self::Decommissioning,
-        Self::Decommissioned,
-        Self::EnteringMaintenance,
-        Self::InMaintenance,
-        Self::DeadInMaintenance,
-        Self::Refused,
-    ];
-
-    /// Returns the name used both on the wire and in human-readable output.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Live => "live",
-            Self::Stale => "stale",
-            Self::Dead => "dead",
-            Self::Decommissioning => "decommissioning",
-            Self::Decommissioned => "decommissioned",
-            Self::EnteringMaintenance => "entering maintenance",
-            Self::InMaintenance => "in maintenance",
-            Self::DeadInMaintenance => "dead in maintenance",
-            Self::Refused => "refused",
-        }
-    }
-
-    /// Looks up a state by name.
-    #[must_use]
-    pub fn from_name(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|state| state.name() == name)
-    }
-
-    /// Whether the DataNode has stopped sending heartbeats.
-    #[must_use]
-    pub const fn is_dead(self) -> bool {
-        matches!(self, Self::Dead | Self::DeadInMaintenance)
-    }
-
-    /// Whether the DataNode is registered and is either sending heartbeats or has been silent only
-    /// briefly.
-    #[must_use]
-    pub const fn is_alive(self) -> bool {
-        !self.is_dead() && !matches!(self, Self::Refused)
-    }
-
-    /// Whether the DataNode is in maintenance, regardless of whether it is running.
-    #[must_use]
-    pub const fn is_in_maintenance(self) -> bool {
-        matches!(self, Self::InMaintenance | Self::DeadInMaintenance)
-    }
-}
-
-impl fmt::Display for DatanodeState {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
-    }
-}
-
-impl Wire for DatanodeState {
-    const MIN_LEN: usize = 4;
-
-    fn encode(&self, out: &mut Output<'_>) {
-        put_str(out, self.name());
-    }
-
-    fn decode(input: &mut Input) -> Result<Self, DecodeError> {
-        let what = "DataNode state";
-        Self::from_name(&get_string(input, what)?).ok_or(DecodeError::Invalid { what })
     }
 }
 

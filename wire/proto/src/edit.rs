@@ -11,6 +11,7 @@ use crate::delegation::{TokenHolder, TokenIdentifier, TokenKey};
 use crate::erasure::{BlockGroup, ConversionRule, EcPolicy, FileLayout, PolicyInfo, Verification};
 use crate::feed::Subject;
 use crate::import::ImportPhase;
+use crate::nodes::NodeRecord;
 use crate::quota::{Amount, Quota};
 use crate::storage::StoragePolicy;
 use crate::{wire_enum, wire_struct};
@@ -241,6 +242,8 @@ wire_enum! {
         /// Lowers what a directory is charged for an inode that has moved away. `holder` is the ID of
         /// the newest snapshot that shows the inode there.
         @since(7) 160 => LowerCharge { inode: InodeId, holder: u32, charge: Amount },
+        /// Replaces the record for each of these DataNode IDs.
+        @since(7) 190 => SetNodeState { names: Vec<String>, record: NodeRecord },
         /// Attaches a note to the namespace. This edit exists only in the next format version, for
         /// use in upgrade tests.
         @since(FormatVersion::NEXT.0, cfg(debug_assertions))

@@ -28,6 +28,7 @@ pub mod frame;
 pub mod ha;
 pub mod image;
 pub mod import;
+pub mod nodes;
 mod path;
 mod primitives;
 pub mod protocol;

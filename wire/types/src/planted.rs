@@ -108,6 +108,8 @@ faults! {
     ForgetAttributesOnReplay,
     /// Replay skips edits that cancel delegation tokens.
     ForgetCancellationsOnReplay,
+    /// Replay skips edits that take DataNodes out of service.
+    ForgetNodeStatesOnReplay,
     /// A replaced key is dropped even though delegation tokens still use it.
     DropTokenKeysEarly,
     /// An inode changes without its old state being saved for the snapshots that contain it.

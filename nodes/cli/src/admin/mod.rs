@@ -8,5 +8,6 @@ pub(crate) mod fsck;
 pub(crate) mod haadmin;
 pub(crate) mod init;
 pub(crate) mod mover;
+pub(crate) mod nodes;
 pub(crate) mod snapshots;
 pub(crate) mod storagepolicies;

@@ -146,8 +146,12 @@ impl Operator {
     /// Returns the first NameNode that reports being active, without waiting for the others. If
     /// only one NameNode is configured, it is returned without a status check.
     pub(crate) async fn active(&self) -> Result<&Member> {
-        let members = &self.config.cluster.namenodes;
-        if let [only] = &members[..] {
+        self.active_among(&self.config.cluster.namenodes).await
+    }
+
+    /// Like [`Self::active`], for the NameNodes of any nameservice.
+    pub(crate) async fn active_among<'a>(&self, members: &'a [Member]) -> Result<&'a Member> {
+        if let [only] = members {
             return Ok(only);
         }
         let mut responses: FuturesUnordered<_> =

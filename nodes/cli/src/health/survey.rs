@@ -12,6 +12,7 @@ use hadal_proto::admin::{
     DatanodeStatus, Diagnosis, NamenodeStats, NodeStatus, Request, Response, SafeModeAction,
 };
 use hadal_proto::client::FsStats;
+use hadal_proto::nodes::{DatanodeState, ServiceState};
 use hadal_types::{HaState, Role};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -179,7 +180,22 @@ pub(super) struct Report {
 
 impl Report {
     async fn fetch(dfs: &Dfs, active: &Node) -> Result<Self, Failure> {
-        let (stats, datanodes) = fetch!(active, dfs, Request::DatanodeReport, Response::Datanodes { stats, nodes } => (stats, nodes))?;
+        let (stats, mut datanodes) = fetch!(active, dfs, Request::DatanodeReport, Response::Datanodes { stats, nodes } => (stats, nodes))?;
+        // The report does not tell whether a dead node was decommissioned. If the NameNode cannot
+        // say either, as in 0.3.0, the node remains a problem.
+        let is_dead = |node: &DatanodeStatus| node.state == DatanodeState::Dead;
+        if datanodes.iter().any(is_dead) {
+            let entries = async {
+                fetch!(active, dfs, Request::ListNodes, Response::Nodes { nodes, .. } => nodes)
+            };
+            let entries = entries.await.unwrap_or_default();
+            for node in datanodes.iter_mut().filter(|it| is_dead(it)) {
+                let found = entries.binary_search_by(|it| it.name.cmp(&node.name));
+                if found.is_ok_and(|at| entries[at].state == ServiceState::Decommissioned) {
+                    node.state = DatanodeState::Decommissioned;
+                }
+            }
+        }
         let request = Request::SafeMode {
             action: SafeModeAction::Get,
         };

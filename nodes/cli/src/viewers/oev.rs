@@ -18,6 +18,7 @@ use hadal_proto::acl::access_symbols;
 use hadal_proto::client::{AclEntry, XAttr};
 use hadal_proto::edit::{Edit, EditOp, PipelineMember};
 use hadal_proto::import::ImportPhase;
+use hadal_proto::nodes::NodeRecord;
 use hadal_proto::quota::{Amount, Quota, TypeQuota};
 use hadal_proto::storage::StoragePolicy;
 use hadal_proto::{DecodeError, decode_versioned};
@@ -190,6 +191,12 @@ impl Render for PipelineMember {
     }
 }
 
+impl Render for NodeRecord {
+    fn render(&self) -> Value {
+        json!({ "NAME": self.name(), "EXPIRY_TIME": self.until_ms() })
+    }
+}
+
 impl Render for bool {
     fn render(&self) -> Value {
         json!(self)
@@ -344,6 +351,7 @@ fn fields(record: &Record, edit: &Edit) -> (&'static str, Fields) {
         FinishConversion "OP_FINISH_CONVERSION" { group "BLOCK_ID" }
         BeginRestore "OP_BEGIN_RESTORE" { group "BLOCK_ID" }
         DissolveGroup "OP_DISSOLVE_GROUP" { group "BLOCK_ID" }
+        SetNodeState "OP_SET_NODE_STATE" { names "DATANODE", record "STATE" }
         WriteOff "OP_WRITE_OFF" { block "BLOCK_ID" }
         LowerCharge "OP_LOWER_CHARGE" { inode "INODEID", holder "SNAPSHOTID", charge "CHARGE" }
         AddTokenKey "OP_UPDATE_MASTER_KEY" { key "DELEGATION_KEY" }

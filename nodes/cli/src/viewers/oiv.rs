@@ -169,6 +169,12 @@ fn xml(out: &mut dyn Write, image: &ImageContents, include: Include) -> IoResult
     }
     writeln!(out, "</FileUnderConstructionSection>")?;
     xml_snapshots(out, view, include)?;
+    let datanodes = view.node_records().iter().map(|(name, record)| {
+        let mut fields = element("id", escaped(name)) + &element("state", record.name());
+        fields.extend(record.until_ms().map(|it| element("expiryTime", it)));
+        element("datanode", fields) + "\n"
+    });
+    write!(out, "{}", list("DatanodeSection", datanodes))?;
     writeln!(out, "</fsimage>")
 }
 

@@ -34,6 +34,7 @@ use core::net::{IpAddr, SocketAddr};
 use hadal_proto::client::ReplicaTarget;
 use hadal_proto::datanode::{HttpAddress, Impairment, Registration, StorageReport};
 use hadal_proto::import::AdoptedReplicas;
+use hadal_proto::nodes::NodeRecord;
 use hadal_proto::storage::StorageType;
 use hadal_proto::usage::Traffic;
 use hadal_types::{
@@ -230,6 +231,8 @@ pub(crate) struct Registry {
     hosts: HostLists,
     /// When `hosts` was last set.
     hosts_loaded_at: Tick,
+    /// The journaled records that are in effect, by node ID.
+    records: BTreeMap<String, NodeRecord>,
     by_uuid: BTreeMap<DatanodeUuid, u32>,
     by_name: BTreeMap<String, u32>,
     by_host: BTreeMap<IpAddr, Vec<u32>>,

@@ -11,7 +11,7 @@
 //! present whether the node is dead or alive, so no further copies are made.
 
 use crate::api::{BlockEvent, StoredBlock};
-use crate::datanodes::{AdminState, Registry, WantedState};
+use crate::datanodes::{AdminState, Datanode, Registry, Standing, WantedState};
 use crate::departures::{DepartureKind, Departures};
 use crate::editor::Editor;
 use crate::groups::{awaits_spare, is_group_served};
@@ -19,12 +19,15 @@ use crate::map::partition_at;
 use crate::reader::Reader;
 use crate::reports::Reports;
 use crate::schedule::Budget;
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::string::String;
 use alloc::vec::Vec;
-use hadal_types::{BlockId, mix, unmix};
+use hadal_types::{BlockId, InodeId, mix, unmix};
 
 /// Maximum number of example blocks recorded for a DataNode that cannot leave service yet.
 const BLOCKERS_MAX: usize = 5;
+/// Maximum number of DataNodes whose blocks are sampled before a decommissioning starts.
+const SAMPLED_NODES_MAX: usize = 8;
 
 /// A block that prevents a DataNode from finishing decommissioning or entering maintenance.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -35,6 +38,27 @@ pub struct BlockingBlock {
     pub in_service: usize,
     /// The number of replicas required on in-service DataNodes.
     pub needed: usize,
+}
+
+/// The reason why some DataNodes could never finish decommissioning.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Shortage {
+    /// Too few DataNodes would be left in service.
+    Nodes {
+        /// A file that needs more, or `None` if no DataNode would be left at all.
+        file: Option<InodeId>,
+        /// The file's replication factor, or the width of its group.
+        needed: usize,
+        /// The number of live DataNodes that would be left.
+        left: usize,
+    },
+    /// The other DataNodes have too little space.
+    Space {
+        /// The bytes to copy.
+        needed: u64,
+        /// The bytes available.
+        left: u64,
+    },
 }
 
 #[derive(Debug, Default)]
@@ -252,4 +276,101 @@ pub(crate) fn is_entry_blocking_decommission(reader: Reader<'_>, block: BlockId)
         let admin_state = reader.nodes.owner(storage).admin_state;
         matches!(admin_state, AdminState::Decommissioning { .. })
     }) && partition.shortfall(key, false, &view).is_some()
+}
+
+/// See [`crate::BlockManager::decommission_shortage`].
+pub(crate) fn shortage(reader: Reader<'_>, leaving: &BTreeSet<u32>) -> Option<Shortage> {
+    let nodes = reader.nodes;
+    // Nodes in maintenance count, because they are expected back.
+    let stays = |(at, node): &(u32, &Datanode)| {
+        let standing = node.admin_state.standing();
+        !leaving.contains(at)
+            && (standing == Standing::Maintenance || node.alive && standing == Standing::InService)
+    };
+    let staying: Vec<u32> = nodes.known().filter(stays).map(|(at, _)| at).collect();
+    let left = staying.len();
+    if left == 0 {
+        return Some(Shortage::Nodes {
+            file: None,
+            needed: 1,
+            left,
+        });
+    }
+    let sampled = leaving.len().min(SAMPLED_NODES_MAX);
+    for node in leaving.iter().take(sampled) {
+        let budget = &mut Budget::for_step().share(sampled);
+        let mut next = Some(0);
+        while let Some(from) = next
+            && !budget.is_spent()
+        {
+            let keys;
+            (keys, next) = reader.map.scan_node(nodes, *node, from, budget);
+            for stored in keys.into_iter().filter_map(|key| reader.stored(unmix(key))) {
+                let needed = match reader.groups.containing(stored.block.id) {
+                    Some(group) => group.layout.members().count(),
+                    None => stored.replication.into(),
+                };
+                if needed > left {
+                    return Some(Shortage::Nodes {
+                        file: Some(stored.inode),
+                        needed,
+                        left,
+                    });
+                }
+            }
+        }
+    }
+    let storages = |node: &u32| {
+        let all = nodes
+            .node(*node)
+            .storages
+            .iter()
+            .map(|it| nodes.storage(*it));
+        all.filter(|it| !it.lost)
+    };
+    let needed = leaving
+        .iter()
+        .flat_map(storages)
+        .map(|it| it.report.used)
+        .fold(0, u64::saturating_add);
+    let left = staying
+        .iter()
+        .flat_map(storages)
+        .map(|it| it.report.remaining)
+        .fold(0, u64::saturating_add);
+    (needed > left).then_some(Shortage::Space { needed, left })
+}
+
+/// See [`crate::BlockManager::stranded_files`].
+pub(crate) fn stranded_files(
+    reader: Reader<'_>,
+    mut down: BTreeSet<&String>,
+) -> BTreeMap<String, InodeId> {
+    let is_stranded = |id: &BlockId| {
+        let mut members = reader
+            .map
+            .open(*id)
+            .into_iter()
+            .flat_map(|it| it.pipeline.iter());
+        !members.any(|it| reader.nodes.is_member_alive(it))
+    };
+    let mut files = BTreeMap::new();
+    for (key, open) in reader.map.open_blocks() {
+        if down.is_empty() {
+            break;
+        }
+        let id = unmix(*key);
+        let block = id.split().map_or(id, |(group, _)| group);
+        for member in open.pipeline.iter() {
+            if down.contains(&member.name)
+                && reader.groups.entries_of(block).filter(is_stranded).count()
+                    > reader.groups.parity_of(block)
+                && let Some(stored) = reader.stored(id)
+            {
+                down.remove(&member.name);
+                files.insert(member.name.clone(), stored.inode);
+            }
+        }
+    }
+    files
 }

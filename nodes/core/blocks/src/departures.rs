@@ -16,7 +16,7 @@ use hadal_types::Planted;
 pub(crate) enum DepartureKind {
     /// A DataNode that died or is no longer allowed in the cluster.
     Datanode,
-    /// A DataNode whose name or identity was taken over by another node.
+    /// A DataNode whose name or identity was taken over by another node, or that was forgotten.
     Replaced,
     /// Some of a DataNode's storages.
     Storages,

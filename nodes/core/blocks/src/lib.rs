@@ -84,7 +84,7 @@ mod transfers;
 pub use api::{BlockEvent, BlockStats, PlacementRequest, RecoveryError, StoredBlock};
 pub use config::BlockConfig;
 pub use datanodes::{HostLists, PIPELINE_MAX, Pipeline, Topology};
-pub use decommission::BlockingBlock;
+pub use decommission::{BlockingBlock, Shortage};
 pub use group_table::ConversionPhase;
 pub use manager::BlockManager;
 pub use map::{Helpers, Piece, REPLICAS_MAX, Sorted, Sorting, Staged};

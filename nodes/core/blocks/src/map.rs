@@ -172,6 +172,11 @@ impl BlockMap {
         self.partition_of(block).open.get(&mix(block))
     }
 
+    /// Iterates over all blocks that are not COMPLETE, by key.
+    pub(crate) fn open_blocks(&self) -> impl Iterator<Item = (&u64, &Open)> {
+        self.partitions.iter().flat_map(|it| &it.open)
+    }
+
     pub(crate) fn pending(&self, block: BlockId) -> Option<&Pending> {
         self.partition_of(block).pending.get(&mix(block))
     }

@@ -10,6 +10,7 @@ pub(crate) mod verify;
 
 use crate::lease::{Leases, OpenFiles};
 use crate::tree::Tree;
+use crate::tree::node_records::NodeRecords;
 #[cfg(debug_assertions)]
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -167,6 +168,12 @@ impl View {
     #[must_use]
     pub fn ec_policies(&self) -> Vec<PolicyInfo> {
         self.tree.ec_policies.sorted()
+    }
+
+    /// Returns what `hadal nodes` has recorded about DataNodes.
+    #[must_use]
+    pub fn node_records(&self) -> &NodeRecords {
+        &self.tree.node_records
     }
 
     /// Iterates over the converted groups, oldest first, along with their files and phases.

@@ -4,6 +4,7 @@ pub mod ancestors;
 pub mod ec_policies;
 pub mod effect;
 pub mod groups;
+pub mod node_records;
 mod owners;
 mod path_hints;
 mod removal;
@@ -24,6 +25,7 @@ use groups::Groups;
 use hadal_proto::erasure::EcPolicy;
 use hadal_proto::import::ImportInfo;
 use hadal_types::{InodeId, Planted};
+use node_records::NodeRecords;
 use owners::Owners;
 use path_hints::PathHints;
 use rpds::RedBlackTreeSetSync;
@@ -85,6 +87,7 @@ pub struct Tree {
     pub(crate) counts: Counts,
     pub(crate) ec_policies: EcPolicies,
     pub(crate) tokens: TokenTable,
+    pub(crate) node_records: NodeRecords,
     pub(crate) import: Option<ImportInfo>,
     pub(crate) features: FeatureCounts,
     pub(crate) snapshots: Snapshots,
@@ -106,6 +109,11 @@ impl Tree {
     /// Returns the built-in and user-defined erasure coding policies.
     pub fn ec_policies(&self) -> &EcPolicies {
         &self.ec_policies
+    }
+
+    /// Returns what `hadal nodes` has recorded about DataNodes.
+    pub fn node_records(&self) -> &NodeRecords {
+        &self.node_records
     }
 
     /// Returns the delegation tokens and their keys.

@@ -3,6 +3,7 @@
 
 pub(crate) mod groups;
 mod leases;
+mod nodes;
 mod recount;
 mod rules;
 mod tokens;
@@ -12,6 +13,7 @@ use crate::transaction::reader::Reader;
 use groups::GroupEdits;
 use hadal_types::Tick;
 use leases::LeaseCheck;
+use nodes::NodeCheck;
 use recount::Recounter;
 use rules::RuleSweep;
 use tokens::TokenSweep;
@@ -25,6 +27,7 @@ pub(crate) struct Jobs {
     pub(crate) group_edits: GroupEdits,
     pub(crate) rules: RuleSweep,
     pub(crate) tokens: TokenSweep,
+    pub(crate) nodes: NodeCheck,
     pub(crate) leases: LeaseCheck,
 }
 

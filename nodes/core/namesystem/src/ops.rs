@@ -21,6 +21,7 @@ mod kept_stamp;
 mod listing;
 pub(crate) mod locations;
 pub(crate) mod namespace;
+pub(crate) mod nodes;
 pub(crate) mod quota;
 pub(crate) mod read;
 pub(crate) mod reclaim;

@@ -311,6 +311,7 @@ fn planted_replay(edit: &Edit) -> Cow<'_, Edit> {
         | EditOp::SetOwner { .. }
         | EditOp::SetTimes { .. }
         | EditOp::SetReplication { .. } => Planted::ForgetAttributesOnReplay.is_on(),
+        EditOp::SetNodeState { .. } => Planted::ForgetNodeStatesOnReplay.is_on(),
         EditOp::RemoveTokens { .. } => Planted::ForgetCancellationsOnReplay.is_on(),
         _ => false,
     };

@@ -31,6 +31,7 @@ mod many_streams;
 mod missing_disk;
 mod misuse;
 mod namenode;
+mod nodes;
 mod object_store;
 mod observer;
 mod operators;

@@ -57,4 +57,8 @@ fn groups_and_hosts_files_are_reloaded_when_they_change() {
     await_success("eve is in the group", || list("eve"));
     cluster.write_local("exclude", "dn2\n");
     cluster.await_report(&["Decommission Status : Decommission"]);
+    // A command cannot override the file.
+    cluster
+        .hadal("nodes recommission dn2")
+        .fails(1, &["namenode.hosts_exclude"]);
 }

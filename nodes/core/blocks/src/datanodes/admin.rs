@@ -1,10 +1,11 @@
-//! The operator's host lists, and the states that a DataNode passes through as it leaves service.
+//! The operator's host lists and commands, and the states of a DataNode that is leaving service.
 
 use super::Registry;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::net::SocketAddr;
+use hadal_proto::nodes::{NodeEntry, NodeRecord, ServiceState};
 use hadal_types::{BlockId, Tick};
 
 /// The operator's DataNode lists (`dfs.hosts`, `dfs.hosts.exclude`). Each entry is a node ID, an
@@ -170,7 +171,82 @@ impl Registry {
         self.hosts_loaded_at = now;
     }
 
+    pub(crate) fn records(&self) -> &BTreeMap<String, NodeRecord> {
+        &self.records
+    }
+
+    pub(crate) fn set_record(&mut self, name: &str, record: NodeRecord) {
+        if record.is_in_effect() {
+            self.records.insert(name.into(), record);
+        } else {
+            self.records.remove(name);
+        }
+        let Some(node) = self.find_name(name) else {
+            return;
+        };
+        // No check ever changes the state of a dead node. Neither step needs a recount.
+        let entry = self.node_mut(node);
+        if !entry.alive && entry.admin_state.standing() == Standing::Leaving {
+            match record {
+                NodeRecord::Decommissioned => entry.admin_state = AdminState::Decommissioned,
+                NodeRecord::InService => entry.admin_state = AdminState::TO_DECOMMISSION,
+                _ => {}
+            }
+        }
+    }
+
+    /// Describes a DataNode that has registered or has a record. `held_up` is left empty.
+    pub(crate) fn entry(&self, name: &str) -> Option<NodeEntry> {
+        let record = self.records.get(name).copied();
+        let node = self.find_name(name).map(|node| self.node(node));
+        let is_live = node.is_some_and(|it| {
+            it.alive && !it.stale && !it.disconnected && !it.restart.is_announced
+        });
+        // Only the journal can say that a decommissioning by command has finished, because this
+        // NameNode may not have seen the node. A node that is still running is also checked again.
+        let state = match (record, node.map(|it| it.admin_state)) {
+            (None, None) => return None,
+            (Some(NodeRecord::Decommissioning), _) => ServiceState::Decommissioning,
+            (Some(NodeRecord::Decommissioned), _) if !is_live => ServiceState::Decommissioned,
+            (_, Some(AdminState::Decommissioned)) => ServiceState::Decommissioned,
+            (Some(NodeRecord::Decommissioned), _)
+            | (_, Some(AdminState::Decommissioning { .. })) => ServiceState::Decommissioning,
+            (_, None | Some(AdminState::InMaintenance { .. })) => ServiceState::InMaintenance,
+            (None, Some(AdminState::Normal)) => ServiceState::InService,
+            (_, Some(AdminState::Normal | AdminState::EnteringMaintenance { .. })) => {
+                ServiceState::EnteringMaintenance
+            }
+        };
+        Some(NodeEntry {
+            name: name.into(),
+            rack: node.map(|it| self.racks()[it.rack as usize].clone()),
+            is_live,
+            state,
+            until_ms: record.and_then(NodeRecord::until_ms),
+            held_up: Vec::new(),
+        })
+    }
+
+    /// Combines the lists with the node's record. Either can take the node out of service, and
+    /// decommissioning takes precedence over maintenance.
     pub(crate) fn wanted_state(&self, now: Tick, node: u32) -> WantedState {
+        match (
+            self.listed_state(now, node),
+            self.records.get(&self.node(node).name),
+        ) {
+            (WantedState::Decommission, _)
+            | (_, Some(NodeRecord::Decommissioning | NodeRecord::Decommissioned)) => {
+                WantedState::Decommission
+            }
+            // The active NameNode ends this with an edit, so that only one clock matters.
+            (_, Some(NodeRecord::Maintenance { .. })) => {
+                WantedState::Maintenance { until: Tick::NEVER }
+            }
+            (listed, _) => listed,
+        }
+    }
+
+    pub(crate) fn listed_state(&self, now: Tick, node: u32) -> WantedState {
         let entry = self.node(node);
         let wanted = self.hosts.wanted(self.hosts_loaded_at, &entry.aliases);
         // The list may still name a DataNode whose maintenance has ended.
@@ -184,12 +260,15 @@ impl Registry {
 
     /// Moves a DataNode toward the requested state. Returns whether that starts a recount.
     pub(crate) fn change_admin_state(&mut self, node: u32, wanted: WantedState) -> bool {
+        let record = self.records.get(&self.node(node).name).copied();
         let entry = self.node_mut(node);
         if entry.recount.is_some() {
             // The lists are applied again when the recount finishes.
             return false;
         }
-        let (before, alive) = (entry.admin_state, entry.alive);
+        // If the node was running when the command arrived, nobody has declared it lost.
+        let is_expected = record == Some(NodeRecord::Decommissioning);
+        let (before, alive) = (entry.admin_state, entry.alive || is_expected);
         let Some(admin_state) = before.next_state(wanted, alive) else {
             return false;
         };

@@ -11,6 +11,7 @@ use alloc::sync::Arc;
 use hadal_proto::client::{NAME_LEN_MAX, ReplicaTarget};
 use hadal_proto::edit::PipelineMember;
 use hadal_proto::erasure::LocatedMember;
+use hadal_proto::nodes::NodeRecord;
 
 /// Maximum number of members in a pipeline (`dfs.replication.max`).
 pub const PIPELINE_MAX: usize = 512;
@@ -69,6 +70,7 @@ impl Registry {
     pub(crate) fn is_permanently_lost(&self, member: &PipelineMember) -> bool {
         let Some(node) = self.find(member.datanode) else {
             return self.hosts.exclude.contains(&member.name)
+                || self.records.get(&member.name) == Some(&NodeRecord::Decommissioned)
                 || self.find_name(&member.name).is_some();
         };
         let node = self.node(node);

@@ -1,11 +1,16 @@
-//! Host lists, and the progress of DataNodes that are leaving service.
+//! Host lists, node records, and the progress of DataNodes that are leaving service.
 
 use super::BlockManager;
-use crate::datanodes::HostLists;
-use crate::decommission::{BlockingBlock, is_entry_blocking_decommission};
+use crate::datanodes::{AdminState, HostLists, WantedState};
+use crate::decommission::{
+    BlockingBlock, Shortage, is_entry_blocking_decommission, shortage, stranded_files,
+};
 use crate::departures::DepartureKind;
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::String;
 use alloc::vec::Vec;
-use hadal_types::{BlockId, DatanodeUuid, Tick};
+use hadal_proto::nodes::{NodeEntry, NodeRecord, ServiceState};
+use hadal_types::{BlockId, DatanodeUuid, InodeId, Tick};
 
 impl BlockManager {
     /// Applies the operator's host lists. DataNodes that are no longer included are dropped and
@@ -32,6 +37,101 @@ impl BlockManager {
             }
         });
         self.editor().check_safe_mode();
+    }
+
+    /// Applies records from an edit or an image. They also hold for DataNodes that register later.
+    pub fn set_node_records<'a>(
+        &mut self,
+        records: impl Iterator<Item = (&'a String, NodeRecord)>,
+    ) {
+        for (name, record) in records {
+            self.nodes.set_record(name, record);
+            let Some(node) = self.nodes.find_name(name) else {
+                continue;
+            };
+            if record == NodeRecord::Forgotten {
+                self.depart(node, DepartureKind::Replaced);
+                self.nodes.forget(node);
+            } else {
+                let editor = &mut editor!(self);
+                self.decommission.apply_exclusion(
+                    editor,
+                    &mut self.reports,
+                    &mut self.departures,
+                    node,
+                );
+            }
+        }
+    }
+
+    /// Returns the number of node records that are in effect.
+    #[must_use]
+    pub fn node_record_count(&self) -> usize {
+        self.nodes.records().len()
+    }
+
+    /// Describes a DataNode that has registered or is recorded as out of service. The caller fills
+    /// in `held_up`.
+    #[must_use]
+    pub fn node_entry(&self, name: &str) -> Option<NodeEntry> {
+        self.nodes.entry(name)
+    }
+
+    /// Returns every [`Self::node_entry`], sorted by name.
+    #[must_use]
+    pub fn node_entries(&self) -> Vec<NodeEntry> {
+        let registered = self.nodes.known().map(|(_, node)| &node.name);
+        let names: BTreeSet<_> = registered.chain(self.nodes.records().keys()).collect();
+        names.iter().filter_map(|it| self.nodes.entry(it)).collect()
+    }
+
+    /// Returns the UUID of the DataNode with this ID, unless it is dead or has not registered.
+    #[must_use]
+    pub fn alive_datanode(&self, name: &str) -> Option<DatanodeUuid> {
+        let node = self.nodes.node(self.nodes.find_name(name)?);
+        node.alive.then_some(node.uuid)
+    }
+
+    /// Returns whether the block map still has replicas on a DataNode, which may be dead.
+    #[must_use]
+    pub fn has_replicas_on(&self, name: &str) -> bool {
+        let node = self.nodes.find_name(name);
+        node.is_some_and(|it| self.nodes.node(it).has_replicas)
+    }
+
+    /// Returns whether this NameNode has found that no block needs a DataNode anymore.
+    #[must_use]
+    pub fn is_decommissioned(&self, name: &str) -> bool {
+        let node = self.nodes.find_name(name);
+        node.is_some_and(|it| self.nodes.node(it).admin_state == AdminState::Decommissioned)
+    }
+
+    /// Returns the state that the host lists alone request for a registered DataNode.
+    #[must_use]
+    pub fn listed_state(&self, now: Tick, name: &str) -> Option<ServiceState> {
+        Some(
+            match self.nodes.listed_state(now, self.nodes.find_name(name)?) {
+                WantedState::InService => ServiceState::InService,
+                WantedState::Decommission => ServiceState::Decommissioned,
+                WantedState::Maintenance { .. } => ServiceState::InMaintenance,
+            },
+        )
+    }
+
+    /// Looks for an obvious reason why these DataNodes could not finish decommissioning. It takes
+    /// one step's time, and so examines only a sample of their blocks.
+    #[must_use]
+    pub fn decommission_shortage(&self, names: &[String]) -> Option<Shortage> {
+        let nodes = names.iter().filter_map(|it| self.nodes.find_name(it));
+        shortage(self.reader(), &nodes.collect())
+    }
+
+    /// For each of these DataNodes that is down, returns an open file that cannot be recovered from
+    /// the live DataNodes, if it has one. Such blocks do not count as missing.
+    #[must_use]
+    pub fn stranded_files(&self, names: &[String]) -> BTreeMap<String, InodeId> {
+        let down = names.iter().filter(|it| self.alive_datanode(it).is_none());
+        stranded_files(self.reader(), down.collect())
     }
 
     /// Returns examples of blocks that prevent a DataNode from leaving service, as of the last

@@ -8,12 +8,14 @@ use crate::tree::Tree;
 use crate::tree::groups::ConvertedGroup;
 use crate::tree::snapshot::{FormerEntry, RetainedBlock, Snapshot, SnapshotId, Sweep, Version};
 use crate::tree::tokens::StoredToken;
+use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use hadal_proto::delegation::TokenKey;
 use hadal_proto::erasure::{PolicyInfo, Verification};
 use hadal_proto::import::ImportInfo;
+use hadal_proto::nodes::NodeRecord;
 use hadal_proto::{Input, Output, Wire, wire_enum};
 use hadal_types::{Block, FormatVersion, InodeId, U48};
 
@@ -45,6 +47,8 @@ wire_enum! {
         19 => Token { token: StoredToken },
         /// Stored for the root, if the namespace was imported from HDFS.
         20 => Import { info: ImportInfo },
+        /// Stored for the root, for each DataNode that `hadal nodes` has named.
+        @since(7) 21 => Node { name: String, record: NodeRecord },
     }
 }
 
@@ -57,6 +61,7 @@ pub(super) fn is_used(tree: &Tree) -> bool {
         || !tree.groups.is_empty()
         || tree.tokens.newest_key().is_some()
         || tree.import.is_some()
+        || tree.node_records.iter().next().is_some()
 }
 
 /// Encodes records, and starts a new chunk whenever the current one is full.
@@ -160,6 +165,10 @@ impl<'a> FeatureWriter<'a> {
                 self.put(id, &Fact::Policy { info });
             }
             self.put_tokens();
+            for (name, record) in self.tree.node_records.iter() {
+                let name = name.clone();
+                self.put(id, &Fact::Node { name, record });
+            }
             if let Some(info) = self.tree.import {
                 self.put(id, &Fact::Import { info });
             }
@@ -237,6 +246,7 @@ pub(super) fn load(
             Fact::SameExtras if last_extras.is_some() => tree.set_extras(id, last_extras.clone()),
             Fact::Policy { info } => tree.ec_policies.put(info),
             Fact::Import { info } => tree.import = Some(info),
+            Fact::Node { name, record } => tree.node_records.put(&[name], record),
             Fact::LastToken { sequence } => tree.tokens.last_sequence = sequence,
             Fact::TokenKey { key } => tree.tokens.insert_key(key),
             Fact::Token { token } if tree.tokens.can_insert(&token) => tree.tokens.insert(token),

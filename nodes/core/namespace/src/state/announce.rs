@@ -15,10 +15,11 @@ impl State {
         self.announce_import(blocks);
     }
 
-    /// Passes on the counters and the history of a namespace that has just been loaded.
+    /// Passes on the counters, history and node records of a namespace that has just been loaded.
     pub fn announce_loaded(&self, blocks: &mut BlockManager) {
         self.announce_counters(blocks);
         self.announce_history(blocks);
+        blocks.set_node_records(self.tree.node_records.iter());
     }
 
     /// Passes on what an edit has just changed.
@@ -26,6 +27,9 @@ impl State {
         self.announce_counters(blocks);
         match op {
             EditOp::EndImport { .. } => self.announce_import(blocks),
+            EditOp::SetNodeState { names, record } => {
+                blocks.set_node_records(names.iter().map(|name| (name, *record)));
+            }
             EditOp::StartUpgrade => blocks.set_format(self.format.version, self.format.upgrade),
             EditOp::RollBack { .. } | EditOp::FinishUpgrade { .. } => {
                 self.announce_history(blocks);

@@ -51,6 +51,7 @@ impl State {
             | EditOp::StaleMetadata { .. }
             | EditOp::KeepOlder { .. }
             | EditOp::RollBack { .. } => self.apply_to_history(op, time_ms),
+            EditOp::SetNodeState { names, record } => self.tree.node_records.put(names, *record),
             EditOp::WriteOff { block } => self.history.write_off(*block),
             EditOp::EndImport { phase } => {
                 let import = self.tree.import.as_mut();

@@ -214,6 +214,7 @@ pub fn outcome_of(edit: &Edit) -> Option<Outcome> {
         | EditOp::DissolveGroup { .. } => return None,
         // These edits never result from a client call.
         EditOp::StartSegment { .. }
+        | EditOp::SetNodeState { .. }
         | EditOp::WriteOff { .. }
         | EditOp::LowerCharge { .. }
         | EditOp::EndSegment

@@ -5,6 +5,7 @@ use crate::ops::admin::{
     check_stop, current_fs_stats, datanode_report, find_block, get_blocks, set_balancer_bandwidth,
 };
 use crate::ops::history::{discard_newer_history, force_exit, roll_back};
+use crate::ops::nodes::{change_nodes, list_nodes};
 use crate::ops::unsupported;
 use crate::ops::upgrade::{rolling_upgrade, upgrade_status};
 use alloc::boxed::Box;
@@ -77,6 +78,12 @@ impl Namesystem {
                 stats: current_fs_stats(self.reader()),
                 nodes: datanode_report(self.reader(), now),
             }),
+            Request::ListNodes => list_nodes(self.reader()),
+            Request::ChangeNodes {
+                names,
+                action,
+                dry_run,
+            } => change_nodes(&mut self.transaction(now, wall_ms), names, action, dry_run),
             Request::NamenodeStats => Ok(Response::NamenodeStats {
                 stats: Box::new(self.namenode_stats()),
             }),

@@ -18,6 +18,7 @@ enum Timer {
     Restores,
     Rules,
     Tokens,
+    Nodes,
     Leases,
     StandbyReads,
 }
@@ -25,7 +26,7 @@ enum Timer {
 impl Timer {
     /// Every timer, in the order in which they fire. The policy walk comes first, because it may
     /// have to pause the block manager's moves.
-    const ALL: [Self; 13] = [
+    const ALL: [Self; 14] = [
         Self::PolicyWalk,
         Self::Blocks,
         Self::UnconfirmedBlocks,
@@ -37,6 +38,7 @@ impl Timer {
         Self::Restores,
         Self::Rules,
         Self::Tokens,
+        Self::Nodes,
         Self::Leases,
         Self::StandbyReads,
     ];
@@ -54,6 +56,7 @@ impl Timer {
             Self::Restores => "restored groups",
             Self::Rules => "conversion rules",
             Self::Tokens => "token expiry",
+            Self::Nodes => "node records",
             Self::Leases => "lease expiry",
             Self::StandbyReads => "standby reads",
         }
@@ -112,6 +115,7 @@ impl Namesystem {
             Timer::Restores => self.parked.restores.poll_timeout(),
             Timer::Rules => jobs.rules.next(ns, &backlog.rules).map(|(due, _)| due),
             Timer::Tokens => jobs.tokens.deadline(ns),
+            Timer::Nodes => jobs.nodes.deadline(ns),
             Timer::Leases => jobs.leases.deadline(ns),
             Timer::StandbyReads => self.parked.reads.poll_timeout(self.applied()),
         }
@@ -143,6 +147,7 @@ impl Namesystem {
             Timer::Restores => self.resume_held_calls(now, wall_ms),
             Timer::Rules => jobs.rules.step(&mut tx),
             Timer::Tokens => jobs.tokens.step(&mut tx),
+            Timer::Nodes => jobs.nodes.step(&mut tx),
             Timer::Leases => jobs.leases.step(&mut tx),
             Timer::StandbyReads => {
                 self.serve_ready_standby_reads(now);

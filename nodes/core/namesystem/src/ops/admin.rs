@@ -91,20 +91,25 @@ pub(crate) fn check_stop(
 pub(crate) fn datanode_report(ns: Reader<'_>, now: Tick) -> Vec<DatanodeStatus> {
     let mut nodes = ns.blocks.datanode_report(now);
     for node in &mut nodes {
-        for blocker in ns.blocks.held_up(node.uuid) {
-            let stored = blocker.stored;
-            let path = ns.tree().path_of(stored.inode);
-            let open = match stored.state {
-                BlockState::Complete => "",
-                _ => ", open for write",
-            };
-            node.held_up.push(format!(
-                "{path} ({}: {} of {} replicas on remaining DataNodes{open})",
-                stored.block, blocker.in_service, blocker.needed
-            ));
-        }
+        node.held_up.extend(held_up(ns, node.uuid));
     }
     nodes
+}
+
+/// Describes some of the blocks that keep a DataNode from leaving service.
+pub(super) fn held_up(ns: Reader<'_>, datanode: DatanodeUuid) -> impl Iterator<Item = String> {
+    ns.blocks.held_up(datanode).into_iter().map(move |blocker| {
+        let stored = blocker.stored;
+        let path = ns.tree().path_of(stored.inode);
+        let open = match stored.state {
+            BlockState::Complete => "",
+            _ => ", open for write",
+        };
+        format!(
+            "{path} ({}: {} of {} replicas on remaining DataNodes{open})",
+            stored.block, blocker.in_service, blocker.needed
+        )
+    })
 }
 
 pub(crate) fn current_fs_stats(ns: Reader<'_>) -> FsStats {

@@ -141,10 +141,6 @@ impl<'a> Reader<'a> {
 
     /// Rejects an operation whose edit type does not exist in the namespace's format version. Older
     /// software could not read the edit, and an operator may still want to downgrade.
-    #[cfg_attr(
-        not(debug_assertions),
-        expect(dead_code, reason = "no call needs version 7 yet")
-    )]
     pub(crate) fn require_format(
         self,
         min_version: FormatVersion,

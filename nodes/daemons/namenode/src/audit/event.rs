@@ -146,7 +146,11 @@ impl AuditEvent {
         }
         let audit_user = AuditUser::new(user, origin);
         let mut event = Self::begin(&audit_user, command, "");
-        event.put_paths(Paths::None, Paths::None);
+        let source = match request {
+            admin::Request::ChangeNodes { names, .. } => Paths::Many(names),
+            _ => Paths::None,
+        };
+        event.put_paths(source, Paths::None);
         event.at_ms = at_ms;
         Some(event)
     }

@@ -477,9 +477,10 @@ fn admin_call<E: Env>(
             let answered = async move { responder.answer(saved.await) };
             node.env.spawn("namenode metasave", answered);
         }
-        Request::DatanodeReport | Request::GetBlocks { .. } | Request::CheckStop { .. } => {
-            node.queue_admin_call(shard, request, responder)
-        }
+        Request::DatanodeReport
+        | Request::ListNodes
+        | Request::GetBlocks { .. }
+        | Request::CheckStop { .. } => node.queue_admin_call(shard, request, responder),
         other => node.admin_call(shard, other, responder),
     }
 }

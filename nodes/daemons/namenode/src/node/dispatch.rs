@@ -237,6 +237,7 @@ impl<E: Env> Node<E> {
         let edits = matches!(
             request,
             admin::Request::RollEdits
+                | admin::Request::ChangeNodes { .. }
                 | admin::Request::RollingUpgrade { .. }
                 | admin::Request::SafeMode {
                     action: admin::SafeModeAction::ForceExit
