@@ -24,6 +24,7 @@ import org.apache.hadoop.hbase.util.Bytes;
  * acknowledged rows as it goes, so that the caller can kill servers during the load.
  *
  * <p>The property `existing` is the number of rows that earlier runs must have left, and `rows` is the new total.
+ * The property `local` says that the region servers run on the DataNodes' host.
  */
 public class HBaseRows {
   private static final TableName TABLE = TableName.valueOf("rows");
@@ -48,7 +49,22 @@ public class HBaseRows {
       check(connection, ROWS);
       admin.flush(TABLE);
       check(connection, ROWS);
+      if (Boolean.getBoolean("local")) {
+        checkLocality(admin);
+      }
     }
+  }
+
+  private static void checkLocality(Admin admin) throws Exception {
+    List<Float> localities = new ArrayList<>();
+    for (var server : admin.getRegionServers()) {
+      admin.getRegionMetrics(server, TABLE).forEach(region -> localities.add(region.getDataLocality()));
+    }
+    // HBase counts a block once for each DataNode on the host, so the index can exceed 1.
+    if (localities.size() != 2 || localities.stream().anyMatch(locality -> locality < 0.99)) {
+      throw new AssertionError("the locality of the two regions is " + localities);
+    }
+    System.out.println("both regions are local");
   }
 
   private static byte[] key(int row) {

@@ -14,6 +14,7 @@ import org.apache.hadoop.fs.Path;
 import org.apache.hadoop.io.IntWritable;
 import org.apache.hadoop.io.Text;
 import org.apache.hadoop.mapreduce.Job;
+import org.apache.hadoop.mapreduce.JobCounter;
 import org.apache.hadoop.mapreduce.TaskAttemptContext;
 import org.apache.hadoop.mapreduce.lib.input.FileInputFormat;
 import org.apache.hadoop.mapreduce.lib.map.TokenCounterMapper;
@@ -91,6 +92,8 @@ public final class Jobs extends Case {
     Future<Boolean> succeeded = inBackground(() -> job.waitForCompletion(true));
     for (String phase : List.of("map", "reduce")) {
       await("the " + phase + " task", () -> new File(signals, phase + ".reached").exists() || ended(succeeded));
+      // Without a history server, the counters exist only while the job runs.
+      checkEquals(1L, job.getCounters().findCounter(JobCounter.DATA_LOCAL_MAPS).getValue(), "data-local maps");
       String killed = shell("kill_active");
       new File(signals, phase + ".resume").createNewFile();
       shell("active && dev start " + killed);
