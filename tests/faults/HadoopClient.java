@@ -76,6 +76,7 @@ public final class HadoopClient {
     switch (operation) {
       case "create" -> out = fs.create(path, false);
       case "append" -> out = fs.append(path);
+      case "write" -> write(argument);
       case "hflush" -> write(argument).hflush();
       case "hsync" -> write(argument).hsync();
       case "close" -> write(argument).close();

@@ -3,7 +3,7 @@
 import argparse
 import sys
 
-from . import faults, report, sandbox
+from . import faults, report, rollouts, sandbox
 from .cluster import Cluster
 from .experiment import Experiment
 from .faults import KINDS, Case, Target
@@ -62,6 +62,12 @@ def _parse_arguments() -> argparse.Namespace:
         action="store_true",
         help="restart every node with a new IP address, one at a time, and allow no failed call",
     )
+    add(
+        "--rollouts",
+        type=int,
+        metavar="N",
+        help="restart all roles at once N times, as Kubernetes does, with only three DataNodes",
+    )
     return parser.parse_args()
 
 
@@ -79,6 +85,9 @@ def _plan(options: argparse.Namespace) -> tuple[str, list[Case]]:
 def main() -> int:
     options = _parse_arguments()
     sandbox.enter()
+    if options.rollouts:
+        rollouts.run(options.rollouts)
+        return 0
     commit = report.current_commit()
     title, cases = _plan(options)
     kinds = {kind.name for kind, _ in cases}

@@ -121,7 +121,7 @@ class HadoopClient:
         self._call("append" if append else "create", path)
 
     def send(self, path: str, data: bytes, then: str) -> None:
-        """Writes to the open file, and then calls `hflush`, `hsync` or `close`."""
+        """Writes to the open file. `then` is `hflush`, `hsync`, `close`, or `write` for none."""
         self._call(then, path, base64.b64encode(data).decode())
 
     def _call(self, *words: str) -> str:

@@ -7,11 +7,9 @@ from .network import Network
 from .node import DATANODE, JOURNALNODE, NAMENODE, Node, Role, libfaketime
 from .system import CONFIG, HADAL, HarnessError, run, spawn
 
-# The fourth DataNode lets writers replace a failed one.
 _ROLES = {
     **{f"jn{n}": JOURNALNODE for n in (1, 2, 3)},
     **{f"nn{n}": NAMENODE for n in (1, 2)},
-    **{f"dn{n}": DATANODE for n in (1, 2, 3, 4)},
 }
 _SETTINGS = [
     "cluster.nameservice=faults",
@@ -34,12 +32,14 @@ RECOVERY_LIMIT = 300
 class Cluster:
     """Every node has its own host, and the clients share another. All timers are the defaults."""
 
-    def __init__(self, host_names: bool, fake_clocks: bool):
-        self.network = Network([*_ROLES, "client"])
+    def __init__(self, host_names: bool, fake_clocks: bool, datanodes: int = 4):
+        # The fourth DataNode lets writers replace a failed one.
+        roles = _ROLES | {f"dn{n + 1}": DATANODE for n in range(datanodes)}
+        self.network = Network([*roles, "client"])
         self.client_host = self.network.hosts["client"]
         self.nodes = [
             Node(role, self.network.hosts[name], host_names, fake_clocks)
-            for name, role in _ROLES.items()
+            for name, role in roles.items()
         ]
         self._prepare(backdate=fake_clocks)
 

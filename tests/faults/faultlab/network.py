@@ -82,6 +82,11 @@ class Network:
         _assign_address(host)
         self._publish_names()
 
+    def retire_address(self, host: Host) -> None:
+        """Like `move`, but a sender gets no hint that the old address is gone."""
+        _ip([f"route add blackhole {host.address}"])
+        self.move(host)
+
     def cut(self, links: Iterable[Link]):
         """Drops every packet on these links."""
         return _diverted(links, "blackhole")
