@@ -26,7 +26,7 @@ pub use topology::Topology;
 use crate::config::BlockConfig;
 use crate::status::Status;
 use admin::Recount;
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::string::String;
 use alloc::vec::Vec;
 use commands::{Deletions, Outbox};
@@ -227,6 +227,8 @@ pub(crate) struct Registry {
     remembered: BTreeMap<(DatanodeUuid, StorageUuid), u32>,
     /// See [`Self::expect_nodes`].
     expected: BTreeSet<DatanodeUuid>,
+    /// The `awaited` blocks for each node's next heartbeat response, even if it has yet to register.
+    awaited: BTreeMap<DatanodeUuid, VecDeque<Block>>,
     /// The include, exclude and maintenance lists.
     hosts: HostLists,
     /// When `hosts` was last set.

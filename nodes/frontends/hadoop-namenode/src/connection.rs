@@ -26,9 +26,10 @@ use std::rc::Rc;
 use thiserror::Error;
 
 /// No new calls start once the total weight of a client's running calls reaches this limit.
-const WEIGHT_MAX: u32 = 64;
+const WEIGHT_MAX: u32 = 64 * CALL_WEIGHT;
+const CALL_WEIGHT: u32 = 16;
 /// The weight of a call that can have a large response (up to several hundred KiB).
-const LARGE_RESPONSE_WEIGHT: u32 = 16;
+const LARGE_RESPONSE_WEIGHT: u32 = 16 * CALL_WEIGHT;
 /// How long a client has to identify itself.
 pub(crate) const HANDSHAKE_MS: u64 = 30_000;
 /// Maximum number of bytes a client may send before identifying itself.
@@ -354,11 +355,16 @@ fn weight(call: &Call) -> u32 {
             | "listOpenFiles"
     );
     // Weight calls by request size too, since large requests also use memory.
-    let by_length = u32::try_from(call.body.len() >> 13).unwrap_or(WEIGHT_MAX);
+    let by_length =
+        u32::try_from((call.body.len() >> 13) * CALL_WEIGHT as usize).unwrap_or(WEIGHT_MAX);
     let by_method = if has_large_response {
         LARGE_RESPONSE_WEIGHT
-    } else {
+    } else if call.method.method_name == "getAdditionalDatanode" {
+        // All of a client's writers may be waiting for a DataNode, and must not block its other
+        // calls, such as lease renewals.
         1
+    } else {
+        CALL_WEIGHT
     };
     by_length.clamp(by_method, WEIGHT_MAX)
 }

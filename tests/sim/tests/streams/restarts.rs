@@ -596,8 +596,7 @@ fn reads_and_checksums_find_resharded_datanode() {
     });
 }
 
-/// The restarted node's replica cannot be resumed, so it must be replaced although its generation
-/// stamp is current.
+/// The first restart is too slow for the node to keep its replica open.
 #[test]
 fn writer_without_a_spare_datanode_waits_until_the_restart_timeout() {
     Cluster::start(55, 3).run(|scene| async move {

@@ -101,7 +101,14 @@ impl<R: Runtime> Pipeline<R> {
         // so trust the NameNode first.
         let is_announced = failure.kind == FailureKind::Restarting && !has_moved;
         let announced = failure.bad_node.filter(|_| is_announced);
-        let restarting = self.state.restarting_node().or(announced);
+        // A node that is still draining must not take the blame for one that has crashed.
+        let is_to_blame =
+            |node: &usize| is_announced || has_moved || *node == failure.bad_node.unwrap_or(0);
+        let restarting = self
+            .state
+            .restarting_node()
+            .filter(is_to_blame)
+            .or(announced);
         let shared = &self.dfs.shared;
         let next = self
             .state

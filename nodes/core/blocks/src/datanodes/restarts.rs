@@ -7,7 +7,6 @@
 use super::{Datanode, Flag, Registry};
 use crate::api::PlacementRequest;
 use crate::status::Status;
-use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use hadal_proto::datanode::Registration;
 use hadal_types::{Block, DatanodeUuid, FormatVersion, Tick};
@@ -31,8 +30,6 @@ pub(crate) struct Restart {
     returned_at: Option<Tick>,
     /// Whether a writer has abandoned a block on this node since its last heartbeat.
     pub(crate) is_doubted: bool,
-    /// The blocks for the next heartbeat response's `awaited`.
-    awaited: VecDeque<Block>,
 }
 
 impl Restart {
@@ -74,7 +71,9 @@ impl Registry {
     /// Returns whether a registration may be the end of a graceful restart.
     pub(super) fn may_end_restart(&self, registration: &Registration) -> bool {
         let Some(known) = self.find(registration.uuid).map(|it| self.node(it)) else {
-            return self.expected.contains(&registration.uuid);
+            // The edits that mention the node may not have been replayed yet.
+            return self.expected.contains(&registration.uuid)
+                || registration.newest.generation_stamp.0 > 0;
         };
         known.restart.is_announced
             || !known.announces_restarts()
@@ -112,7 +111,12 @@ impl Registry {
             is_recent(node.last_heartbeat)
                 && !node.is_leaving()
                 && !request.existing.contains(&node.uuid)
-        }) || (!self.expected.is_empty() && is_recent(status.active_since()))
+        }) || (!self.expected.is_empty() && is_recent(self.last_joined_at))
+    }
+
+    pub(crate) fn is_restarting(&self, uuid: DatanodeUuid) -> bool {
+        self.find(uuid)
+            .is_some_and(|it| self.node(it).restart.is_announced)
     }
 
     pub(crate) fn doubt(&mut self, uuid: DatanodeUuid) {
@@ -122,14 +126,13 @@ impl Registry {
     }
 
     pub(crate) fn note_awaited(&mut self, uuid: DatanodeUuid, block: Block) {
-        let Some(node) = self.find(uuid) else { return };
-        let awaited = &mut self.node_mut(node).restart.awaited;
+        let awaited = self.awaited.entry(uuid).or_default();
         awaited.retain(|it| it.id != block.id);
         awaited.truncate(AWAITED_MAX - 1);
         awaited.push_front(block);
     }
 
-    pub(crate) fn take_awaited(&mut self, node: u32) -> Vec<Block> {
-        core::mem::take(&mut self.node_mut(node).restart.awaited).into()
+    pub(crate) fn take_awaited(&mut self, uuid: DatanodeUuid) -> Vec<Block> {
+        self.awaited.remove(&uuid).unwrap_or_default().into()
     }
 }

@@ -80,6 +80,15 @@ impl BlockManager {
         }
     }
 
+    /// Like [`Self::note_awaited`], for an appender. It is not sent to nodes that are restarting.
+    pub fn note_appender(&mut self, block: Block, pipeline: &[PipelineMember]) {
+        for member in pipeline {
+            if pipeline.len() == 1 || !self.nodes.is_restarting(member.datanode) {
+                self.nodes.note_awaited(member.datanode, block);
+            }
+        }
+    }
+
     /// Records that a writer has abandoned a block, probably because one of these nodes is down.
     pub fn note_abandoned(&mut self, pipeline: &[PipelineMember]) {
         for member in pipeline {

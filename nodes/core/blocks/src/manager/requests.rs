@@ -254,7 +254,7 @@ impl BlockManager {
             format: self.status.upgrades().format_at(committed),
             peers: self.nodes.peers_for(&self.status, node),
             early_gap_ms: self.nodes.early_gap_ms(),
-            awaited: self.nodes.take_awaited(node),
+            awaited: self.nodes.take_awaited(heartbeat.uuid),
         })
     }
 

@@ -462,6 +462,10 @@ impl State {
                 self.leases.set_appender(*inode, user.clone());
                 if let Some(block) = block {
                     self.set_pipeline(*inode, block.id, pipeline, effects);
+                    effects.push(Effect::Awaited {
+                        block: *block,
+                        pipeline: self.leases.pipeline(*inode),
+                    });
                 }
             }
             EditOp::BeginAppend {

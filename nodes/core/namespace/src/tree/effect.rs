@@ -37,6 +37,9 @@ pub enum Effect {
     Pipeline { block: BlockId, pipeline: Pipeline },
     /// The last block of a closed file was reopened.
     Reopened { block: Block },
+    /// An appender is about to set up its pipeline. Standbys pass this on to the DataNodes too,
+    /// because the active may stop before their next heartbeat.
+    Awaited { block: Block, pipeline: Pipeline },
     /// A block was removed from its file. Its replicas can be deleted.
     Removed { block: BlockId },
     /// The replication factor of a block's file changed.
@@ -113,6 +116,7 @@ pub fn forward(effects: &mut Vec<Effect>, txid: TxId, blocks: &mut BlockManager)
             Effect::Completed { block } => blocks.completed(txid, block),
             Effect::Updated { block } => blocks.updated(txid, block),
             Effect::Pipeline { block, pipeline } => blocks.set_pipeline(block, pipeline),
+            Effect::Awaited { block, pipeline } => blocks.note_appender(block, &pipeline),
             Effect::Reopened { block } => blocks.reopened(txid, block),
             // These only queue background work in the namespace.
             Effect::LeaseRevoked { .. } | Effect::Reparented { .. } | Effect::Recount { .. } => {}

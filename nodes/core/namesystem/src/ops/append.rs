@@ -74,11 +74,6 @@ pub(super) fn append(
     // Otherwise, the block would lose replicas every time an append arrived before the reports.
     if let Some(block) = reopened {
         replicas.extend(tx.blocks.unreported_replicas(block.id));
-        // The writer could spend a minute on an address that no longer exists.
-        if replicas.iter().any(|it| !it.is_restarting) {
-            replicas.retain(|it| !it.is_restarting);
-        }
-        tx.blocks.note_awaited(block, &replicas);
     }
 
     let user = &context.caller.user;
@@ -173,6 +168,10 @@ fn append_response(
         .map(|last| {
             let found = ns.blocks.locate(last.id, writer_host);
             let mut found = found.unwrap_or_else(|| super::locations::unlocated(last));
+            // The writer could spend a minute on an address that no longer exists.
+            if found.locations.iter().any(|it| !it.is_restarting) {
+                found.locations.retain(|it| !it.is_restarting);
+            }
             found.block = last;
             found.offset = file.blocks.length() - last.length;
             found.under_construction = true;

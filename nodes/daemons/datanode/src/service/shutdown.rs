@@ -191,12 +191,15 @@ async fn drain<E: Env>(service: &BlockPoolService<E>) {
     service.wait_until(ANNOUNCE_WAIT_MS, is_announced).await;
     // Writers could get this node from a NameNode until now.
     let mut is_in_use = true;
-    // Without a NameNode, the whole cluster is probably stopping, and no writer can recover.
-    while slots().any(|it| it.client.borrow().is_some()) && !drain.poll(env.now(), is_in_use) {
+    while !drain.poll(env.now(), is_in_use) {
         service.sleep(POLL_MS).await;
         is_in_use = join_all(all.iter().map(|it| is_needed(it)))
             .await
             .contains(&true);
+        // The whole cluster is probably stopping, so no new writer is on its way.
+        if !is_in_use && slots().all(|it| it.client.borrow().is_none()) {
+            return;
+        }
     }
 }
 

@@ -99,6 +99,10 @@ async fn open_writer<E: Env>(
             created
         }
         WriteStage::TransferRbw => {
+            shard.common.awaited().insert(shard.env.now(), header.block);
+            // A replica that has all acknowledged bytes needs no transfer, and block recovery may
+            // still need it.
+            store.resume(id, stamp, header.expected_length);
             remove_outdated(shard, id, stamp).await;
             store.create_temporary(id, stamp, spec()).await
         }
@@ -204,8 +208,8 @@ pub(crate) async fn keep_for_recovery<E: Env>(
 async fn remove_outdated<E: Env>(shard: &Rc<Shard<E>>, id: BlockId, stamp: GenerationStamp) {
     let Ok(store) = shard.store() else { return };
     let outdated = store.get(id).filter(|info| match info.state {
-        // The stamp is unchanged if the writer has waited for this node, but no writer can resume
-        // a replica in this state.
+        // The stamp is unchanged if the writer has waited for this node, but the replica was too
+        // short to resume.
         ReplicaState::Rwr => info.block.generation_stamp <= stamp,
         ReplicaState::Finalized => info.block.generation_stamp < stamp,
         _ => false,
