@@ -1,0 +1,271 @@
+"""Validates the inventory, and turns it into each host's configuration."""
+
+import difflib
+import json
+import os
+import re
+from collections import Counter
+from collections.abc import Mapping
+from pathlib import Path
+
+import yaml
+
+DEFAULTS = yaml.safe_load((Path(__file__).parent.parent / "defaults/main.yml").read_text())
+ROLES = ("journalnode", "namenode", "datanode")
+CLUSTER_WIDE = ("nameservice", "state_dir", "admin_host", "kerberos_realm", "settings")
+NAME = re.compile(r"(?!(ca|crl|.*-key)$)[A-Za-z0-9][A-Za-z0-9_.-]{0,63}$")
+#: Settings that the role derives from other variables, or does not support.
+RESERVED = re.compile(
+    r"cluster\.(nameservices?|namenodes|journalnodes|shared_edits_dir)$|datanode\.dirs$"
+    r"|tls\.(dir|name|.*_file)$"
+)
+#: The units' sandbox hides these directories, or makes them read-only or temporary.
+SANDBOXED = re.compile(r"/(boot|dev|etc|home|root|tmp|usr|var/tmp)(/|$)")
+
+
+class Host:
+    """A host's variables, without the prefix `hadal_`."""
+
+    def __init__(self, name, hostvars):
+        self.name, self.variables = name, hostvars[name]
+
+    def __getitem__(self, key):
+        return self.variables.get(f"hadal_{key}", DEFAULTS[f"hadal_{key}"])
+
+    @property
+    def address(self):
+        return self["address"] or self.variables.get("ansible_host") or self.name
+
+    @property
+    def ports(self):
+        return {**DEFAULTS["hadal_ports"], **self["ports"]}
+
+    def endpoint(self, service):
+        address = self.address
+        if service.startswith("datanode") and not self["address"]:
+            # The DataNode registers the address from which it reaches the NameNodes.
+            address = "::" if ":" in address else "0.0.0.0"
+        return ("[{}]:{}" if ":" in address else "{}:{}").format(address, self.ports[service])
+
+    @property
+    def nodes(self):
+        return [
+            {
+                "id": self[role],
+                "role": role,
+                "host": self.name,
+                "unit": f"hadal-{role}@{self[role]}",
+                "address": self.endpoint(role),
+                "http": self.endpoint(f"{role}_http"),
+            }
+            for role in ROLES
+            if self[role]
+        ]
+
+    @property
+    def overrides(self):
+        return {
+            f"{section}.{key}": value
+            for sections in (self["settings"], self["host_settings"])
+            for section, values in sections.items()
+            for key, value in values.items()
+        }
+
+    @property
+    def superuser(self):
+        return self.overrides.get("cluster.superuser", "hdfs")
+
+    @property
+    def directories(self):
+        """The directories of each of the host's roles."""
+        return {
+            role: [re.sub(r"^\[\w+\]", "", it) for it in self["data_dirs"]]
+            if role == "datanode"
+            else [str(self.overrides.get(f"{role}.dir", f"/var/lib/hadal/{role}"))]
+            for role in ROLES
+            if self[role]
+        }
+
+
+def duplicates(values):
+    return [value for value, count in Counter(values).items() if count > 1]
+
+
+def type_problems(host):
+    for key in (it for it in host.variables if it.startswith("hadal_")):
+        value, default = host.variables[key], DEFAULTS.get(key)
+        if default is None:
+            nearest = difflib.get_close_matches(key, DEFAULTS, 1, 0)[0]
+            yield f"{key} is not a variable of this role. Did you mean {nearest}?"
+            continue
+        # With -e KEY=VALUE, every value is a string.
+        if isinstance(default, bool):
+            expected, is_valid = "true or false", str(value).lower() in ("true", "false")
+        elif isinstance(default, int):
+            expected, is_valid = "a positive number", str(value).isdigit() and int(value) > 0
+        elif isinstance(default, str):
+            expected, is_valid = "a string", isinstance(value, str)
+        elif isinstance(default, list):
+            expected = "a list of strings"
+            is_valid = isinstance(value, list) and all(isinstance(it, str) for it in value)
+        elif key == "hadal_ports":
+            expected = f"a mapping with keys from {', '.join(default)}"
+            is_valid = isinstance(value, Mapping) and set(value) <= set(default)
+        else:
+            expected = "a mapping of sections, such as { namenode: { replication: 2 } }"
+            is_valid = isinstance(value, Mapping) and all(
+                isinstance(it, Mapping) for it in value.values()
+            )
+        if not is_valid:
+            yield f"{key} must be {expected}, not {value!r}."
+
+
+def value_problems(host):
+    for key in ("nameservice", "package", *(["data_dirs"] if host["datanode"] else [])):
+        if not host[key]:
+            yield f"hadal_{key} is required."
+    for key in ("nameservice", *ROLES):
+        if host[key] and not NAME.match(host[key]):
+            yield f"hadal_{key} cannot be {host[key]!r}. Use up to 64 letters, digits and dashes."
+    for key in ("package", "keytab", "local_binary"):
+        if host[key] and not (os.path.isabs(host[key]) and os.path.isfile(host[key])):
+            yield f"hadal_{key} must be the absolute path of an existing file, not {host[key]}."
+    if not os.path.isabs(host.variables.get("hadal_state_dir", "/")):
+        yield f"hadal_state_dir must be an absolute path, not {host['state_dir']}."
+    if host["package"] and not host["package"].endswith((".deb", ".rpm")):
+        yield f"hadal_package must be a .deb or an .rpm, not {host['package']}."
+    if host["rack"] and not host["rack"].startswith("/"):
+        yield f"hadal_rack must start with a slash, as in /{host['rack']}."
+    for key in filter(RESERVED.match, host.overrides):
+        yield f"The role does not let you set {key}. See roles/hadal/defaults/main.yml."
+    directories = [os.path.normpath(it) for it in sum(host.directories.values(), [])]
+    for path in directories:
+        if not os.path.isabs(path) or SANDBOXED.match(path):
+            yield f"A node cannot keep its data in {path}. Use a path such as /data/1/hadal."
+    for value in duplicates([*directories, *map(str, host.ports.values())]):
+        yield f"{value} is used twice. Each directory and each port needs its own value."
+
+
+def on_each(hosts, check):
+    """Runs a check on all hosts, and reports each problem once."""
+    found = {}
+    for host in hosts:
+        for problem in check(host):
+            found.setdefault(problem, []).append(host.name)
+    return [
+        problem if len(names) == len(hosts) else f"{', '.join(names)}: {problem}"
+        for problem, names in found.items()
+    ]
+
+
+def cluster_problems(hosts):
+    first, nodes = hosts[0], [node for host in hosts for node in host.nodes]
+    for key in CLUSTER_WIDE:
+        other = next((it for it in hosts if it[key] != first[key]), None)
+        if other:
+            yield f"hadal_{key} must be the same on {first.name} and {other.name}."
+    counts = Counter(node["role"] for node in nodes)
+    for role in ROLES:
+        if not counts[role]:
+            yield f"No host has hadal_{role}. A cluster needs at least one."
+    if counts["journalnode"] and counts["journalnode"] % 2 == 0:
+        yield f"Use an odd number of JournalNodes, usually 3, not {counts['journalnode']}."
+    for name in duplicates([first.superuser, *(node["id"] for node in nodes)]):
+        yield f"The ID {name} is used twice. Each node, and the superuser, needs its own."
+    for address in duplicates(host.address for host in hosts):
+        yield f"Several hosts have the address {address}. Correct hadal_address or ansible_host."
+    if first["admin_host"] not in ("", *(host.name for host in hosts)):
+        yield f"hadal_admin_host is {first['admin_host']}, which is not in the group hadal."
+
+
+def hadal_cluster(names, hostvars):
+    """Returns the inventory's `problems` and, if it has none, what all hosts need to know."""
+    hosts = [Host(name, hostvars) for name in sorted(names)]
+    problems = on_each(hosts, type_problems)
+    problems = problems or [*on_each(hosts, value_problems), *cluster_problems(hosts)]
+    if problems:
+        return {"problems": problems}
+    members = [node for host in hosts for node in host.nodes if node["role"] != "datanode"]
+    members.sort(key=lambda node: node["id"])
+    namenode = next(node for node in members if node["role"] == "namenode")
+    return {
+        "problems": [],
+        "members": members,
+        "admin": hosts[0]["admin_host"] or namenode["host"],
+        "packages": sorted({host["package"] for host in hosts}),
+        "selected": hosts[0]["nodes"].replace(",", " ").split(),
+    }
+
+
+def settings_of(host, cluster):
+    settings = {"cluster.nameservice": host["nameservice"]}
+    for node in cluster["members"]:
+        member = {key: node[key] for key in ("id", "address", "http")}
+        settings.setdefault(f"cluster.{node['role']}s", []).append(member)
+    settings["namenode.hosts_exclude"] = "/etc/hadal/exclude"
+    settings["namenode.hosts_maintenance"] = "/etc/hadal/maintenance"
+    settings["datanode.address"] = host.endpoint("datanode")
+    settings["datanode.http"] = host.endpoint("datanode_http")
+    if host["data_dirs"]:
+        settings["datanode.dirs"] = host["data_dirs"]
+    if host["rack"]:
+        settings["datanode.rack"] = host["rack"]
+    if host["client_networks"] or host["kerberos_realm"]:
+        settings["hadoop.listen"] = "::" if ":" in host.address else "0.0.0.0"
+        settings["hadoop.networks"] = host["client_networks"]
+    if host["kerberos_realm"]:
+        settings["security.namenode_principal"] = f"nn/_HOST@{host['kerberos_realm']}"
+        for key in ("kerberos", "https", "require_aes"):
+            settings[f"security.{key}"] = True
+        for key in ("rpc_protection", "data_transfer_protection"):
+            settings[f"security.{key}"] = ["privacy"]
+    if host.name == cluster["admin"]:
+        settings["tls.name"] = host.superuser
+    elif host.nodes:
+        # This is enough for `hadal status` and `hadal doctor`.
+        settings["tls.name"] = host.nodes[0]["id"]
+    return {**settings, **host.overrides}
+
+
+def toml_value(value):
+    if isinstance(value, Mapping):
+        return "{ " + ", ".join(f"{key} = {toml_value(value[key])}" for key in sorted(value)) + " }"
+    if isinstance(value, list):
+        return "[" + ", ".join(map(toml_value, value)) + "]"
+    return json.dumps(value, ensure_ascii=False, default=str)
+
+
+def toml(settings):
+    lines = ["# Managed by Ansible. Change the inventory, and run deploy.yml."]
+    for name in sorted(settings):
+        section, key = name.split(".", 1)
+        if f"[{section}]" not in lines:
+            lines += ["", f"[{section}]"]
+        lines.append(f"{key} = {toml_value(settings[name])}")
+    return "\n".join(lines) + "\n"
+
+
+def hadal_host(name, hostvars, cluster):
+    """Returns the state that the inventory describes for one host."""
+    host = Host(name, hostvars)
+    settings = settings_of(host, cluster)
+    certificates = {node["id"]: node["role"] for node in host.nodes}
+    if name == cluster["admin"]:
+        certificates[host.superuser] = "admin"
+    return {
+        "address": host.address,
+        "nodes": host.nodes,
+        "directories": host.directories,
+        "certificates": certificates,
+        "superuser": host.superuser,
+        "keytab": settings.get("security.keytab", "/etc/hadal/hadal.keytab"),
+        "copies_keytab": bool(host["keytab"]),
+        "package": host["package"],
+        "settings": settings,
+        "toml": toml(settings),
+    }
+
+
+class FilterModule:
+    def filters(self):
+        return {"hadal_cluster": hadal_cluster, "hadal_host": hadal_host}

@@ -1,0 +1,60 @@
+# Applies the staged files, and starts the nodes that are not running.
+
+- name: Apply the staged files
+  ansible.builtin.shell: sync {{ item | quote }}.new && mv {{ item | quote }}.new {{ item | quote }}
+  changed_when: true
+  loop: >-
+    {{ ([_hadal.keytab] if _hadal_keytab is changed else [])
+       + ([] if _hadal_info.is_configured else ['/etc/hadal/hadal.toml']) }}
+
+- name: Remove the superuser's key from all but the admin host
+  ansible.builtin.command:
+    cmd: rm {{ _hadal.superuser }}-key.pem {{ _hadal.superuser }}.pem
+    chdir: /etc/hadal/tls
+  changed_when: true
+  when: not _hadal_is_admin and _hadal.superuser in _hadal_info.certificates
+
+- name: Inspect the configured hosts
+  ansible.builtin.import_tasks: inspect.yml
+
+- name: Start the JournalNodes
+  ansible.builtin.import_tasks: start-units.yml
+  vars: { _hadal_roles: [journalnode] }
+
+- name: Request a new cluster
+  ansible.builtin.command: "{{ _hadal_cli }} init --wait {{ hadal_timeout }}s"
+  register: _hadal_init
+  changed_when: not _hadal_init.stdout.startswith('already')
+  when: _hadal_is_admin and _hadal_plan.is_new
+
+# An empty NameNode copies from a running one, so those with metadata go first. In a new cluster,
+# the one with the lowest ID formats.
+- name: Start the NameNodes that need no peer
+  ansible.builtin.include_tasks: start-namenode.yml
+  when: hadal_namenode != '' and _hadal_needs_no_peer
+
+- name: Start the other NameNodes
+  ansible.builtin.include_tasks: start-namenode.yml
+  when: hadal_namenode != '' and not _hadal_needs_no_peer
+
+# No file can have data before the DataNodes start.
+- name: Record on the hosts that the cluster exists
+  ansible.builtin.copy:
+    content: &note "A cluster was formatted. While this file exists, deploy.yml creates no other.\n"
+    dest: /etc/hadal/formatted
+    mode: "0644"
+  when: not _hadal_info.was_formatted
+
+- name: Record on the control machine that the cluster exists
+  ansible.builtin.copy:
+    content: *note
+    dest: "{{ hadal_state_dir }}/formatted"
+    mode: "0644"
+  when: (hadal_state_dir ~ '/formatted') is not exists
+  run_once: true
+  delegate_to: localhost
+  vars: { ansible_become: false }
+
+- name: Start the DataNodes
+  ansible.builtin.import_tasks: start-units.yml
+  vars: { _hadal_roles: [datanode] }

@@ -1,0 +1,23 @@
+# Evaluated at each use, so they follow the latest result of the task that they read.
+
+_hadal_info: "{{ _hadal_inspection.stdout | from_json }}"
+_hadal_is_admin: "{{ inventory_hostname == _hadal_cluster.admin }}"
+_hadal_local_binary: "{{ hadal_local_binary or _hadal_unpacked.results[0].stdout_lines[0] }}"
+# Naming the certificate keeps a Kerberos ticket of root's from taking precedence.
+_hadal_cli: "/usr/bin/hadal --config /etc/hadal/hadal.toml -D tls.name={{ _hadal_caller | default(_hadal.superuser) }}"
+_hadal_as_node: "runuser -u {{ _hadal_info.user }} -- /usr/bin/hadal"
+_hadal_host_nodes: "{{ _hadal.nodes | hadal_node_states(_hadal_info) }}"
+# Use this on one host only, because it reads all of them.
+_hadal_all_nodes: "{{ ansible_play_hosts_all | hadal_all_nodes(hostvars) }}"
+_hadal_nameservice_status: "{{ (_hadal_status.stdout | from_json).nameservices[0] }}"
+_hadal_datanodes: "{{ (_hadal_report.stdout | from_json).datanodes if _hadal_report is not skipped else [] }}"
+_hadal_needs_no_peer: >-
+  {{ hadal_namenode == _hadal.settings['cluster.namenodes'][0].id if _hadal_plan.is_new
+     else _hadal_info.data.namenode | length > 0 }}
+# The nodes that serve with an outdated configuration. start-units.yml restarts any others.
+_hadal_reconfigured: >-
+  {{ _hadal_all_nodes | selectattr('is_active') | selectattr('has_old_config') | list
+     if _hadal_plan.is_running else [] }}
+# Whether this host has a NameNode that is not being replaced.
+_hadal_knows_old_nodes: >-
+  {{ hadal_namenode not in [''] + _hadal_cluster.selected and _hadal_info.config is not none }}
