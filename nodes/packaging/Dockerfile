@@ -4,7 +4,7 @@
 # (nodes/handbook/platforms.md#disk-io). The handbook's containers page shows how to allow io_uring.
 
 # BUILD_IMAGE needs Rust and a C compiler. RUNTIME_IMAGE needs useradd, and a glibc that is at least as new as BUILD_IMAGE's.
-# It also needs either apt-get or MIT's libgssapi_krb5.so.2.
+# It also needs either apt-get, or MIT's libgssapi_krb5.so.2 along with bash, curl and jq.
 ARG BUILD_IMAGE=docker.io/library/rust:1.95-slim-trixie
 ARG RUNTIME_IMAGE=docker.io/library/debian:trixie-slim
 
@@ -17,8 +17,9 @@ FROM ${RUNTIME_IMAGE}
 COPY --from=build /source/target/dist/hadal /usr/bin/hadal
 COPY --from=build /source/LICENSE /source/nodes/packaging/NOTICE /usr/share/doc/hadal/
 # Hadal loads the Kerberos library at run time, and only if security.kerberos is on.
-RUN ldconfig -p | grep -q libgssapi_krb5.so.2 \
- || { apt-get update && apt-get install --yes --no-install-recommends libgssapi-krb5-2 && rm -rf /var/lib/apt/lists/*; }
+# The Helm chart's Jobs call the Kubernetes API with curl and jq.
+RUN ldconfig -p | grep -q libgssapi_krb5.so.2 && command -v curl && command -v jq \
+ || { apt-get update && apt-get install --yes --no-install-recommends libgssapi-krb5-2 curl jq && rm -rf /var/lib/apt/lists/*; }
 RUN useradd --uid 10001 --no-create-home --home-dir /var/lib/hadal hadal \
  && install -d -o hadal -g hadal -m 750 /var/lib/hadal /var/log/hadal
 # Use a numeric UID so that Kubernetes can verify that the user is not root.

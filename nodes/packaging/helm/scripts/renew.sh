@@ -1,0 +1,10 @@
+# shellcheck shell=bash
+# Replaces all certificates and their keys. Running nodes reload them.
+. /etc/hadal/common.sh
+
+load secrets ca
+for role in "${roles[@]}" admin; do
+  load secrets "$role-tls"
+  hadal tls renew --days "$VALIDITY_DAYS" --out "$role-tls" ca
+  save_certificates "$role"
+done

@@ -1,0 +1,97 @@
+# The handbook's page on Kubernetes explains how to use these values.
+
+# An image built from nodes/packaging/Dockerfile. Changing it starts a rolling upgrade, so give each
+# build its own tag.
+image: ""
+imagePullPolicy: IfNotPresent
+imagePullSecrets: []
+
+# The NAME in hdfs://NAME/path. The default is the release's name. It cannot be changed later.
+nameservice: ""
+clusterDomain: cluster.local
+
+# Whether the first installation creates a file system. If this is false, the chart never does.
+initialize: true
+
+# Hadal's settings, by section, as in {namenode: {block_size: 256MiB}}.
+settings: {}
+# More files for /etc/hadal, by name, such as krb5.conf. Changing one does not restart any pod.
+files: {}
+
+namenode:
+  replicas: 2
+  # Also holds the audit log, which takes up to 5.3 GiB. An empty class selects the default one.
+  storage: {size: 20Gi, storageClass: ""}
+  # The remaining values exist for all three roles.
+  resources:
+    requests: {cpu: 100m, memory: 256Mi}
+  nodeSelector: {}
+  tolerations: []
+  topologySpreadConstraints: []
+  priorityClassName: ""
+  podLabels: {}
+  podAnnotations: {}
+  # Values can refer to $(POD_NAME), $(POD_IP), $(NODE_NAME) and $(NODE_IP).
+  env: []
+  # A Secret whose `keytab` entry holds the Kerberos keys of all pods of this role.
+  keytabSecret: ""
+  # Runs the pods without their nodes, so that you can work on the volumes.
+  idle: false
+
+journalnode:
+  # Cannot be changed later.
+  replicas: 3
+  storage: {size: 10Gi, storageClass: ""}
+  resources:
+    requests: {cpu: 100m, memory: 128Mi}
+
+datanode:
+  replicas: 3
+  # Each DataNode gets one volume per entry. The type is DISK, SSD or ARCHIVE.
+  disks:
+    - {name: data, size: 100Gi, storageClass: "", type: DISK}
+  # The host name in block locations, with the same variables as in `env`. The default is the pod's
+  # DNS name, or $(NODE_NAME) with `hostNetwork`.
+  hostname: ""
+  resources:
+    requests: {cpu: 100m, memory: 256Mi}
+
+# The pod for `kubectl exec`, which has the superuser's certificate. The Jobs share these resources
+# and scheduling values, even if the pod is disabled.
+admin:
+  enabled: true
+  resources:
+    requests: {cpu: 10m, memory: 64Mi}
+  nodeSelector: {}
+  tolerations: []
+
+# Whether pods of one role must run on different machines (`required`) or merely should
+# (`preferred`). Use `required` in production: DataNodes that share a machine fail together.
+antiAffinity: preferred
+
+# Puts NameNodes and DataNodes on their machines' network. The `restricted` policy forbids this.
+hostNetwork: false
+
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 10001
+  runAsGroup: 10001
+  fsGroup: 10001
+  # Otherwise, the kubelet would visit every replica at every start.
+  fsGroupChangePolicy: OnRootMismatch
+  # For io_uring: {type: Localhost, localhostProfile: hadal-seccomp.json}
+  seccompProfile: {type: RuntimeDefault}
+
+tls:
+  # At least 21, so that the cluster survives two missed renewals.
+  validityDays: 90
+  renewalSchedule: "17 3 * * 1"
+  # To use your own CA, give a volume source for each of namenode, journalnode, datanode and admin.
+  volumes: {}
+
+# How long a deleted pod keeps serving while `hadal ok-to-stop` objects.
+safeStopSeconds: 120
+
+# The checks to skip: decommission, layout, ok-to-stop or prepare. An entry counts only for the
+# upgrade that adds it. To skip a check twice in a row, append a number, as in prepare-2.
+skipChecks: []
