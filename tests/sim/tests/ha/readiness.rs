@@ -71,6 +71,23 @@ fn journalnode_is_ready_once_the_quorum_can_rely_on_it() {
 }
 
 #[test]
+fn journalnode_with_a_new_disk_becomes_ready_in_an_idle_cluster() {
+    let cluster = Cluster::start(6, &automatic());
+    let (world, first) = (&cluster.world, cluster.journalnodes[0]);
+    cluster.mkdirs("/before");
+    cluster.await_ready(Journalnode, 0);
+    world.crash(first, Crash::Process);
+    world.disk_of(first).wipe();
+    world.restart(first);
+    assert_ne!(cluster.obstacle(Journalnode, 0), "");
+    cluster.await_ready(Journalnode, 0);
+    assert_eq!(
+        cluster.stats(cluster.elected()).journal_lag[0].behind,
+        Some(0)
+    );
+}
+
+#[test]
 fn journalnodes_are_ready_before_any_namenode_starts() {
     let cluster = Cluster::start(3, &automatic());
     cluster.mkdirs("/before");

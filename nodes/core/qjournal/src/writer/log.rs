@@ -77,6 +77,14 @@ impl Log {
             .get(usize::try_from(number.checked_sub(self.oldest)?).ok()?)
     }
 
+    /// Returns the last txid that a node does not need from this writer. A voter that has skipped
+    /// to a segment copies the earlier ones from its peers.
+    pub(super) fn position_of(&self, link: &Link) -> TxId {
+        let has_joined = link.stage == Stage::Open && !link.learner;
+        let segment = self.segment(link.segment).filter(|_| has_joined);
+        segment.map_or(link.acked, |it| link.acked.max(it.before.txid))
+    }
+
     pub(super) fn newest(&self) -> u64 {
         self.oldest + self.segments.len() as u64 - 1
     }
@@ -567,6 +575,10 @@ impl Writer {
             (CallKind::StartSegment(number), Response::Done) => {
                 if link.segment == number {
                     link.stage = Stage::Open;
+                    // A node that joins at an empty segment gets no batch to carry the mark.
+                    if number > 0 && link.stream.is_none() && !link.learner {
+                        self.resend_mark(now);
+                    }
                 }
             }
             (CallKind::FinalizeSegment(number), Response::Done) => {
@@ -578,6 +590,9 @@ impl Writer {
             }
             (CallKind::EndLearning, Response::Done) => {
                 (link.learner, link.goal, link.announced) = (false, None, false);
+                if link.stream.is_none() {
+                    self.resend_mark(now);
+                }
             }
             (pending_call, _) if pending_call.is_part_of_claim() => {}
             (pending_call, response) => {

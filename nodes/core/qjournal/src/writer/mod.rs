@@ -433,12 +433,18 @@ impl Writer {
     #[must_use]
     pub fn lags(&self) -> Vec<Lag> {
         let appended = self.appended().unwrap_or_default().txid;
+        let position = |link: &Link| match &self.phase {
+            Phase::Writing(log) => log.position_of(link),
+            _ => link.acked,
+        };
         let names = self.config.journalnodes.iter();
         names
             .zip(&self.links)
             .map(|(name, link)| Lag {
                 journalnode: name.clone(),
-                behind: (link.acked > TxId(0)).then(|| appended.0.saturating_sub(link.acked.0)),
+                behind: Some(position(link))
+                    .filter(|it| *it > TxId(0))
+                    .map(|it| appended.0.saturating_sub(it.0)),
                 trouble: link.describe(),
             })
             .collect()
