@@ -94,9 +94,9 @@ pub(crate) struct Datanode {
     pub(crate) last_heartbeat: Tick,
     /// Whether the node's connection has ended since its last heartbeat.
     pub(crate) disconnected: bool,
-    /// The newest generation stamp when the node last registered again, as it does after a restart.
-    /// Streams that were opened with this stamp or an older one may be broken.
-    pub(crate) restart_stamp: Option<GenerationStamp>,
+    /// The newest generation stamp when the node last registered. It may have restarted then, which
+    /// breaks the streams that were opened with this stamp or an older one.
+    pub(crate) registered_stamp: GenerationStamp,
     pub(crate) restart: Restart,
     pub(crate) streams: u32,
     /// The counters in the last heartbeat, if there has been one since the node registered.
@@ -377,7 +377,7 @@ impl Registry {
                     last_heartbeat: now,
                     disconnected: false,
                     restart: Restart::default(),
-                    restart_stamp: None,
+                    registered_stamp: GenerationStamp(0),
                     streams: 0,
                     traffic: None,
                     failed_volumes: 0,

@@ -184,7 +184,8 @@ impl<'a> StopCheck<'a> {
             .collect();
         let needed = match has_final_length {
             true => layout.needed(),
-            false => layout.policy.data().into(),
+            // A writer fails unless its group could survive one more loss.
+            false => usize::from(layout.policy.data()) + 1,
         };
         (remaining.len() >= needed && group.contradicting.is_none())
             || (!layout.is_striped() && group.owned().is_within(remaining))
@@ -218,13 +219,13 @@ impl<'a> StopCheck<'a> {
             let reported = reported.find(|it| nodes.node_of(it.storage) == node);
             // An idle writer has not noticed a restart, so its pipeline still lists the node.
             let stamp = entry.block().generation_stamp;
-            let has_restarted = nodes.node(node).restart_stamp >= Some(stamp);
+            let may_have_restarted = nodes.node(node).registered_stamp >= stamp;
             match reported {
                 // A striped writer never resumes a broken stream.
-                _ if has_restarted && entry.is_member() => false,
+                _ if may_have_restarted && entry.is_member() => false,
                 Some(replica) => replica.state != ReplicaState::Rwr && is_kept(replica.storage),
                 // The first report of a new replica may still be on its way.
-                None => !has_restarted && is_kept(expected),
+                None => !may_have_restarted && is_kept(expected),
             }
         })
     }

@@ -39,7 +39,7 @@ impl Registry {
         let max_forgotten_sequence = self.max_forgotten_sequence;
         let entry = self.node_mut(node);
         entry.must_reregister = false;
-        entry.restart_stamp = again.then(|| status.stamp());
+        entry.registered_stamp = status.stamp();
         entry.report_requested = false;
         entry.deletions.resend_all();
         if !was_alive && entry.admin_state == AdminState::Decommissioned {

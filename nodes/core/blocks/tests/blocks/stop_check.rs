@@ -69,7 +69,7 @@ fn add_data(w: &mut World, rng: &mut Rng) -> (Vec<usize>, usize) {
         }
         2 => {
             w.open_on(&dns[..many], true);
-            (many, 3)
+            (many, 4)
         }
         3 => {
             w.striped_on(10 << 20, &dns[..many]);
@@ -145,11 +145,8 @@ fn only_replicas_that_a_writer_can_continue_count() {
 
     let mut w = World::active(config(), &[RACK; 5]);
     let group = w.open_on(&[0, 1, 2, 3, 4], true);
-    for index in [0, 1] {
-        assert_eq!(w.may_stop(&[index.into()]), Ok(true));
-        let id = group.id.internal(index);
-        w.restart_with_open(index.into(), Block { id, ..group }, ReplicaState::Rbw);
-    }
+    assert_eq!(w.may_stop(&[2]), Ok(true));
+    w.restart_with_open(0, group, ReplicaState::Rbw);
     assert_eq!(w.may_stop(&[2]), Ok(false));
 }
 

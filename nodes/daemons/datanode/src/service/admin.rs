@@ -102,7 +102,7 @@ fn all_slots<E: Env>(service: &BlockPoolService<E>) -> Vec<Rc<ActorSlot>> {
 
 /// Returns why this DataNode is not ready, or `None` if it is.
 fn readiness_obstacle<E: Env>(service: &BlockPoolService<E>) -> Option<String> {
-    if service.common.shutdown.get().is_some() || service.common.is_restarting() {
+    if service.common.shutdown.get().is_some() {
         return Some("it is shutting down".into());
     }
     let (all, now) = (service.all(), service.env.now());
