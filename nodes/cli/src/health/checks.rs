@@ -52,6 +52,7 @@ pub(crate) fn all(survey: &Survey, config: &Config) -> Vec<Finding> {
                 own.extend(report.safe_mode.as_deref().map(safe_mode));
                 own.extend(blocks(&report.stats));
                 own.push(liveness(&report.datanodes, silence_max_ms));
+                own.extend(shortage(report, config.namenode.replication));
                 own.extend(datanode_conditions(&report.datanodes));
                 own.extend(capacity(&report.stats));
                 own.extend(import(report));
@@ -87,9 +88,7 @@ fn node(node: &Node, is_up: bool) -> Finding {
         // If no node responds at all, the cluster may simply not have been started yet.
         Err(Failure::Unreachable(_)) => (
             if is_up { Bad } else { Degraded },
-            format!(
-                "start it (`systemctl start {unit}'); if it is running, check its address and that the firewall allows UDP"
-            ),
+            format!("start it (`systemctl start {unit}'), or run `hadal doctor' on its host"),
         ),
         Err(Failure::Forbidden) => (Skipped, USE_ANOTHER_CERTIFICATE.into()),
         Ok(reply) if !reply.diagnosis.problems.is_empty() => (
@@ -209,6 +208,28 @@ fn liveness(nodes: &[DatanodeStatus], silence_max_ms: u64) -> Finding {
         detail,
         remedy,
     )
+}
+
+/// Reports a lack of DataNodes that [`liveness`] cannot attribute to particular nodes.
+fn shortage(report: &Report, replication: u16) -> Option<Finding> {
+    use DatanodeState::{Dead, Live, Refused, Stale};
+    let (nodes, count) = (&report.datanodes, report.datanodes.len());
+    let is_in_service = |it: &DatanodeStatus| matches!(it.state, Live | Stale | Dead | Refused);
+    let (detail, remedy) = if count > 0 && !nodes.iter().any(is_in_service) {
+        (
+            "all are out of service".into(),
+            "run `hadal nodes recommission ID'",
+        )
+    } else if (1..usize::from(replication)).contains(&count) && report.stats.under_replicated > 0 {
+        // A NameNode does not know the DataNodes that have been down since before it started.
+        (
+            format!("{count} registered, for a replication of {replication}"),
+            "start the other DataNodes, or lower namenode.replication and run `hadal dfs -setrep'",
+        )
+    } else {
+        return None;
+    };
+    Some(Finding::new("too few DataNodes", Degraded, detail, remedy))
 }
 
 fn datanode_conditions(nodes: &[DatanodeStatus]) -> impl Iterator<Item = Finding> {

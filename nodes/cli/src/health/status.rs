@@ -142,11 +142,7 @@ fn unreachable(survey: &Survey) -> Option<Finding> {
         return None;
     } else if let Some(first) = survey.nodes().next() {
         (
-            format!(
-                "no node can be reached; {} is {}",
-                first.id,
-                first.obstacle()?
-            ),
+            format!("no node responds; {}: {}", first.id, first.obstacle()?),
             "start the nodes (`systemctl start hadal-ROLE@ID', or `hadal dev'); if they are running, run `hadal doctor'",
         )
     } else {

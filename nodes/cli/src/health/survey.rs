@@ -63,8 +63,9 @@ impl From<ClientError> for Failure {
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Unreachable(reason) => write!(f, "not responding ({reason})"),
-            Self::NotYet(reason) | Self::Rejected(reason) => f.write_str(reason),
+            Self::Unreachable(reason) | Self::NotYet(reason) | Self::Rejected(reason) => {
+                f.write_str(reason)
+            }
             Self::Forbidden => f.write_str("it does not show its status to this user"),
             Self::Unsupported => {
                 f.write_str("UnsupportedOperation: its version of Hadal is too old for this check")
@@ -181,20 +182,24 @@ pub(super) struct Report {
 impl Report {
     async fn fetch(dfs: &Dfs, active: &Node) -> Result<Self, Failure> {
         let (stats, mut datanodes) = fetch!(active, dfs, Request::DatanodeReport, Response::Datanodes { stats, nodes } => (stats, nodes))?;
-        // The report does not tell whether a dead node was decommissioned. If the NameNode cannot
-        // say either, as in 0.3.0, the node remains a problem.
-        let is_dead = |node: &DatanodeStatus| node.state == DatanodeState::Dead;
-        if datanodes.iter().any(is_dead) {
-            let entries = async {
-                fetch!(active, dfs, Request::ListNodes, Response::Nodes { nodes, .. } => nodes)
+        // The report does not show that a dead node was decommissioned, or that a live one has just
+        // stopped.
+        let entries = match fetch!(active, dfs, Request::ListNodes, Response::Nodes { nodes, .. } => nodes)
+        {
+            Err(Failure::Unsupported) => Vec::new(),
+            outcome => outcome?,
+        };
+        for node in &mut datanodes {
+            let Ok(at) = entries.binary_search_by(|it| it.name.cmp(&node.name)) else {
+                continue;
             };
-            let entries = entries.await.unwrap_or_default();
-            for node in datanodes.iter_mut().filter(|it| is_dead(it)) {
-                let found = entries.binary_search_by(|it| it.name.cmp(&node.name));
-                if found.is_ok_and(|at| entries[at].state == ServiceState::Decommissioned) {
-                    node.state = DatanodeState::Decommissioned;
+            node.state = match (node.state, entries[at].state) {
+                (DatanodeState::Dead, ServiceState::Decommissioned) => {
+                    DatanodeState::Decommissioned
                 }
-            }
+                (DatanodeState::Live, _) if !entries[at].is_live => DatanodeState::Stale,
+                (state, _) => state,
+            };
         }
         let request = Request::SafeMode {
             action: SafeModeAction::Get,

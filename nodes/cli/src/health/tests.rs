@@ -69,7 +69,7 @@ fn survey(change: impl FnOnce(&mut Nameservice)) -> Survey {
             .map(|id| node(id, Role::Journalnode, HaState::Initializing))
             .into(),
         report: Some(Ok(Report {
-            datanodes: vec![datanode(1, DatanodeState::Live)],
+            datanodes: [1, 2].map(|it| datanode(it, DatanodeState::Live)).into(),
             ..Report::default()
         })),
     };
@@ -120,6 +120,16 @@ fn datanodes_that_are_unexpectedly_down_are_reported() {
     }
     expect("DataNodes", Degraded, |it| {
         report(it).datanodes[0].last_contact_ms = 10_000
+    });
+}
+
+#[test]
+fn cluster_without_enough_datanodes_is_unhealthy() {
+    expect("too few", Degraded, |it| {
+        report(it).stats.under_replicated = 1
+    });
+    expect("too few", Degraded, |it| {
+        report(it).datanodes = vec![datanode(1, DatanodeState::InMaintenance)]
     });
 }
 

@@ -46,7 +46,7 @@ fn nodes_may_stop_only_while_the_rest_can_serve() {
         let refusals = [
             ("status".into(), "systemctl start hadal-journalnode@jn1"),
             (format!("ok-to-stop {active}"), "no NameNode"),
-            ("ok-to-stop jn2".into(), "jn1: not responding"),
+            ("ok-to-stop jn2".into(), "would lose its quorum"),
             ("ok-to-stop dn2".into(), "not safe to stop dn2"),
         ];
         let already_down = begin(format!("ok-to-stop {standby} jn1 --wait 1m"));
