@@ -61,11 +61,13 @@ impl Placement {
         nodes[self.below(nodes.len())]
     }
 
-    /// See [`crate::BlockManager::choose_targets`].
+    /// See [`crate::BlockManager::choose_targets`]. `is_settling` means that this NameNode has only
+    /// just become active, so running DataNodes may still be connecting to it.
     pub(crate) fn choose_targets(
         &self,
         nodes: &mut Registry,
         request: &PlacementRequest<'_>,
+        is_settling: bool,
     ) -> Result<Vec<ReplicaTarget>, NotEnoughTargets> {
         nodes.refresh_skew();
         // Deduplicate, because this list comes from a client and could repeat a node many times.
@@ -97,9 +99,11 @@ impl Placement {
                 storages.truncate(request.count - count);
                 storages.extend(self.place(nodes, count, demand, writers, &taken, &excluded));
             }
+            let may_grow = (is_settling && request.exclude.is_empty())
+                || restarted(nodes, &excluded.nodes, true).len() > 0;
             if storages.len() < safe_count
                 && nodes.with_flag(Flag::Restarting).len() > 0
-                && restarted(nodes, &excluded.nodes, true).len() > 0
+                && may_grow
             {
                 return Err(NotEnoughTargets {
                     needed: safe_count,

@@ -18,6 +18,10 @@ use hadal_types::{
     mix,
 };
 
+/// How long DataNodes may need to connect to a NameNode that became active right after it started.
+/// This must be shorter than the time for which clients retry.
+const SETTLING_MS: u64 = 10_000;
+
 /// Placement and pipelines.
 impl BlockManager {
     /// Chooses DataNodes for a new block, a pipeline replacement or a transfer. The targets are
@@ -38,7 +42,9 @@ impl BlockManager {
         &mut self,
         request: &PlacementRequest<'_>,
     ) -> Result<Vec<ReplicaTarget>, NotEnoughTargets> {
-        self.placement.choose_targets(&mut self.nodes, request)
+        let is_settling = self.status.now().ms_since(self.status.active_since()) < SETTLING_MS;
+        self.placement
+            .choose_targets(&mut self.nodes, request, is_settling)
     }
 
     /// Chooses DataNodes to add to a pipeline, which may be none. Returns `None` if the writer

@@ -79,3 +79,17 @@ fn new_block_avoids_restarting_nodes_and_falls_back_on_restarted_ones() {
     w.heartbeat(0);
     assert_eq!(w.m.choose_targets(&request).unwrap().len(), 2);
 }
+
+#[test]
+fn new_active_briefly_waits_for_a_second_node_during_a_rollout() {
+    let mut w = World::active(config(), &["/a"; 2]);
+    let request = PlacementRequest {
+        count: 3,
+        ..Default::default()
+    };
+    announce(&mut w, 0);
+    assert!(w.m.choose_targets(&request).unwrap_err().is_transient());
+    w.advance(10_000);
+    w.heartbeat(1);
+    assert_eq!(w.m.choose_targets(&request).unwrap().len(), 1);
+}
