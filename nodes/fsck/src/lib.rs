@@ -19,7 +19,7 @@ mod walk;
 pub use args::FsckArgs;
 pub use session::{Event, Fsck, Outcome};
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use hadal_proto::admin::{Request, Response, STALE_METADATA, SafeModeAction};
 
 /// Runs a check.
@@ -60,6 +60,10 @@ async fn warn_of_safe_mode(fsck: &Fsck) -> Result<bool> {
     let Ok(Response::SafeMode { on: true, message }) = response else {
         return Ok(false);
     };
+    ensure!(
+        !fsck.args.move_corrupt && !fsck.args.delete,
+        "cannot use -move or -delete in safe mode, when blocks may be missing only because they have not been reported yet. {message}"
+    );
     let is_stale = message.contains(STALE_METADATA);
     let event = if is_stale {
         Event::Error

@@ -1,6 +1,6 @@
 //! The default mode: checks every file under a path, and sums up.
 
-use crate::check::{FileCheck, Tally};
+use crate::check::{ClusterState, FileCheck, Tally};
 use crate::session::{Event, Fsck, Outcome};
 use crate::walk::{Entry, LocatedFile, Walk};
 use crate::{remains, report};
@@ -69,7 +69,7 @@ pub(crate) async fn check(fsck: &Fsck) -> Result<Outcome> {
         }
         if file.has_lost_blocks()
             && !file.open
-            && let Err(error) = handle_corrupt_file(fsck, &file, &status).await
+            && let Err(error) = handle_corrupt_file(fsck, &file.path, &status).await
         {
             has_failed = true;
             fsck.emit(Event::Error(format!("fsck: {}: {error:#}", file.path)))
@@ -121,8 +121,8 @@ fn now() -> String {
 
 /// Applies `-move` and `-delete` to a file that has lost blocks. If both are given, the file is
 /// deleted only after all of its readable data has been copied.
-async fn handle_corrupt_file(fsck: &Fsck, file: &FileCheck, status: &FileStatus) -> Result<()> {
-    let (args, path) = (&fsck.args, &file.path);
+async fn handle_corrupt_file(fsck: &Fsck, path: &str, status: &FileStatus) -> Result<()> {
+    let args = &fsck.args;
     // Both actions address the file by inode, which would select the live file instead.
     let has_action = args.move_corrupt || args.delete;
     ensure!(
@@ -130,14 +130,33 @@ async fn handle_corrupt_file(fsck: &Fsck, file: &FileCheck, status: &FileStatus)
         "a file in a snapshot cannot be moved or deleted; it remains for as long as the snapshot does"
     );
     if args.move_corrupt {
-        let remains = remains::save(&fsck.dfs, file, status).await?;
+        let file = confirm_loss(fsck, path, status).await?;
+        let remains = remains::save(&fsck.dfs, &file, status).await?;
         let (directory, files) = (remains.directory, remains.files);
         let text = format!("{path}: saved the readable data to {directory} in {files} file(s)");
         fsck.emit(Event::Remark(text)).await?;
     }
     if args.delete {
+        confirm_loss(fsck, path, status).await?;
         fsck.dfs.delete(&inode_path(status.inode), false).await?;
         fsck.emit(Event::Remark(format!("{path}: deleted"))).await?;
     }
     Ok(())
+}
+
+/// Checks a file again, because DataNodes may have reported its blocks since the walk saw it.
+async fn confirm_loss(fsck: &Fsck, path: &str, status: &FileStatus) -> Result<FileCheck> {
+    // This changes nothing, but succeeds only outside safe mode, which ordinary users cannot query.
+    // Otherwise the deletion would wait for safe mode to end, and then remove a healthy file.
+    fsck.dfs.mkdirs("/", 0o755, true).await?;
+    let located = fsck
+        .dfs
+        .locations(&inode_path(status.inode), 0, u64::MAX)
+        .await?;
+    let file = FileCheck::new(path.into(), status, located, &ClusterState::default());
+    ensure!(
+        file.has_lost_blocks() && !file.open,
+        "the file has recovered or been opened during the check, so it was kept; run fsck again"
+    );
+    Ok(file)
 }
