@@ -25,6 +25,8 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::sync::Arc;
+use tokio::sync::Mutex;
+use tokio::time::{Instant, sleep_until};
 
 struct Console<S> {
     source: S,
@@ -275,20 +277,35 @@ async fn beans<S: Source>(
     Query(params): Query<jmx::QueryParams>,
     session: Session,
 ) -> Response {
+    if session.is_none() && console.source.snapshot().await.profile.kerberos {
+        return beans_for_probe(&console.source, &params).await;
+    }
     // Refresh first, because HDFS's beans are live and scripts read them right after making a
     // change.
     console.source.refresh().await;
     let snapshot = console.source.snapshot().await;
     let mut beans = jmx::namenode::beans(&snapshot, snapshot.profile.kerberos, &params);
-    // A probe that is exempt from logging in must not learn the users' names.
-    if (session.is_some() || !snapshot.profile.kerberos)
-        && snapshot.local.is_ok()
+    if snapshot.local.is_ok()
         && jmx::top_users::is_wanted(&params)
         && let Ok(windows) = console.source.top_users().await
     {
         jmx::top_users::add(&mut beans, &windows, wall_ms());
     }
     params.reply(beans)
+}
+
+/// Serves a client that is exempt from logging in. It must not learn the users' names, and all such
+/// clients together get at most half of the thread that also answers health checks.
+async fn beans_for_probe(source: &impl Source, params: &jmx::QueryParams) -> Response {
+    static NEXT_TURN: Mutex<Option<Instant>> = Mutex::const_new(None);
+    let mut next_turn = NEXT_TURN.lock().await;
+    if let Some(at) = *next_turn {
+        sleep_until(at).await;
+    }
+    let (snapshot, started) = (source.snapshot().await, Instant::now());
+    let response = params.reply(jmx::namenode::beans(&snapshot, true, params));
+    *next_turn = Some(Instant::now() + started.elapsed());
+    response
 }
 
 async fn topology<S: Source>(State(console): ConsoleState<S>, headers: HeaderMap) -> Response {

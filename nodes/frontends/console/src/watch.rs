@@ -355,8 +355,10 @@ impl Watch {
 
 impl Source for Arc<Watch> {
     async fn refresh(&self) {
-        let local = self.query_local().await;
-        lock(&self.known).local = local;
+        // Only the poll decides that the NameNode is unresponsive, so scrapes cannot fail probes.
+        if let Ok(local) = self.query_local().await {
+            lock(&self.known).local = Ok(local);
+        }
     }
 
     async fn snapshot(&self) -> Snapshot {
