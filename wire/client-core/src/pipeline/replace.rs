@@ -8,7 +8,8 @@ use hadal_datastream::{PipelineError, REPLACEMENT_TRIES_MAX};
 use hadal_env::{Expect, Runtime, until};
 use hadal_proto::client::{BlockToken, LocatedBlock, ReplicaTarget, Request, Response};
 use hadal_proto::transfer;
-use hadal_types::{DatanodeUuid, Role};
+use hadal_types::{DatanodeUuid, Role, Tick};
+use std::sync::Arc;
 
 impl<R: Runtime> Pipeline<R> {
     /// Adds a replacement node if the policy requires one. If no node is available, the write fails
@@ -43,7 +44,10 @@ impl<R: Runtime> Pipeline<R> {
         let mut tried = Vec::new();
         let mut reason = String::new();
         let mut attempt = 0;
-        while attempt < REPLACEMENT_TRIES_MAX {
+        let shared = Arc::clone(&self.dfs.shared);
+        let (runtime, options) = (&shared.runtime, &shared.options);
+        let mut source_deadline = None;
+        while tried.len() < REPLACEMENT_TRIES_MAX as usize {
             let exclude = [self.state.bad_nodes(), &self.avoid, &tried].concat();
             let located = self.request_replacement(&exclude).await?;
             self.state.handle_locations(&located.locations);
@@ -64,8 +68,19 @@ impl<R: Runtime> Pipeline<R> {
                     format!("{summary}; previous error: {reason}")
                 }));
             };
-            let source = existing[attempt as usize % existing.len()].clone();
+            let source = existing[attempt % existing.len()].clone();
             attempt += 1;
+            // The source may be restarting, or back at an address that the NameNode has yet to
+            // learn. Neither is the candidate's fault.
+            if !options.replacement.best_effort
+                && source_deadline.is_none_or(|at: Tick| runtime.now() < at)
+                && !self.is_reachable(&source).await
+            {
+                let now = runtime.now();
+                source_deadline.get_or_insert(now.after_ms(options.datanode_restart_timeout_ms));
+                runtime.sleep_until(now.after_ms(RESTART_PAUSE_MS)).await;
+                continue;
+            }
             match self.transfer(&source, &candidate, located.token).await {
                 Ok(()) => {
                     self.state.handle_replacement(candidate);
@@ -116,6 +131,15 @@ impl<R: Runtime> Pipeline<R> {
                 .sleep_until(runtime.now().after_ms(RESTART_PAUSE_MS))
                 .await;
         }
+    }
+
+    async fn is_reachable(&self, node: &ReplicaTarget) -> bool {
+        let shared = &self.dfs.shared;
+        let Some(address) = shared.options.address_of(node, self.state.block().id) else {
+            return false;
+        };
+        let expect = Expect::node(Role::Datanode, node.name.clone());
+        shared.peers.connect(address, &expect).await.is_ok()
     }
 
     /// Tells `source` to transfer its replica of the block to `target`. Even an empty replica can
