@@ -143,17 +143,20 @@ impl Cluster {
         }
     }
 
-    async fn roll_namenodes(&self, nodes: &[NodeId]) {
+    async fn roll_namenodes(&self, nodes: &[NodeId], datanodes: &[NodeId]) {
+        let running = || datanodes.iter().filter(|it| self.world.is_up(**it)).count() as u64;
         for nn in (0..NAMENODES).cycle().take_while(|_| self.is_running()) {
             self.terminate(nodes[nn]).await;
             self.restart(nodes[nn]).await;
             while !matches!(
                 self.ask(nn, Request::NamenodeStats).await,
-                Some(Response::NamenodeStats { stats }) if !stats.safe_mode && stats.live_datanodes >= 2
+                Some(Response::NamenodeStats { stats }) if !stats.safe_mode && stats.live_datanodes >= running()
             ) {
                 pause(&self.env, 500).await;
             }
             self.world.count("NameNodes restarted", 1);
+            // Like a readiness probe's period, this lets each NameNode serve for a few seconds.
+            self.world.sleep(Duration::from_secs(3)).await;
         }
     }
 
@@ -276,7 +279,7 @@ impl Scenario for Rollout {
             join4(
                 join_all(writers),
                 cluster.roll_journalnodes(&nodes.journalnodes),
-                cluster.roll_namenodes(&nodes.namenodes),
+                cluster.roll_namenodes(&nodes.namenodes, &nodes.datanodes),
                 cluster.roll_datanodes(&nodes.datanodes),
             )
             .await;

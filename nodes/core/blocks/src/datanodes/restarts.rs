@@ -88,9 +88,14 @@ impl Registry {
         };
         let node = self.node(index);
         let silent_ms = now.ms_since(node.last_heartbeat);
+        // A failover restarts the writer's wait, so do not always insist on another heartbeat.
+        let is_fresh = node
+            .restart
+            .returned_at
+            .is_some_and(|at| now.ms_since(at) < self.config.heartbeat_interval_ms);
         self.has_reported(index)
             && if node.announces_restarts() {
-                node.is_back() && silent_ms < waited_ms
+                node.is_back() && (silent_ms < waited_ms || is_fresh)
             } else {
                 silent_ms + UNANNOUNCED_SHUTDOWN_MS < waited_ms
             }

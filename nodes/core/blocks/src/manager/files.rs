@@ -42,9 +42,13 @@ impl BlockManager {
         &mut self,
         request: &PlacementRequest<'_>,
     ) -> Result<Vec<ReplicaTarget>, NotEnoughTargets> {
-        let is_settling = self.status.now().ms_since(self.status.active_since()) < SETTLING_MS;
+        let is_settling = self.is_settling();
         self.placement
             .choose_targets(&mut self.nodes, request, is_settling)
+    }
+
+    fn is_settling(&self) -> bool {
+        self.status.now().ms_since(self.status.active_since()) < SETTLING_MS
     }
 
     /// Chooses DataNodes to add to a pipeline, which may be none. Returns `None` if the writer
@@ -57,6 +61,11 @@ impl BlockManager {
         waited_ms: Option<u64>,
     ) -> Option<Vec<ReplicaTarget>> {
         self.status.advance(now);
+        // A DataNode that has not registered here lacks the key for the writer's token.
+        let is_unknown = |node: &DatanodeUuid| self.nodes.find(*node).is_none();
+        if waited_ms.is_some() && self.is_settling() && request.existing.iter().any(is_unknown) {
+            return None;
+        }
         if let Ok(targets) = self.choose_targets(request) {
             return Some(targets);
         }

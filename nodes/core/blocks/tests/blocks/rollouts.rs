@@ -38,6 +38,7 @@ fn writer_waits_for_a_restart_but_not_for_a_crash() {
     come_back(&mut w, 0);
     assert_eq!(replace(&mut w, Some(100)), Some(1));
     // The node crashes soon after its restart.
+    w.advance(config().heartbeat_interval_ms);
     assert_eq!(replace(&mut w, Some(0)), None);
     w.advance(7_000);
     assert_eq!(replace(&mut w, Some(7_000)), Some(0));
