@@ -23,6 +23,10 @@ namenode:
   # Also holds the audit log, which takes up to 5.3 GiB. An empty class selects the default one.
   storage: {size: 20Gi, storageClass: ""}
   # The remaining values exist for all three roles.
+  #
+  # How long a rollout pauses after each pod. Java caches an address for 30 seconds, so without this
+  # pause, Hadoop's clients could lose one NameNode before they can find the other one.
+  minReadySeconds: 30
   resources:
     requests: {cpu: 100m, memory: 256Mi}
   nodeSelector: {}

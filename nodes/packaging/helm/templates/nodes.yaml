@@ -28,6 +28,9 @@ spec:
   replicas: {{ index $.Values $role "replicas" }}
   # No node becomes ready alone. Rollouts still replace one pod at a time.
   podManagementPolicy: Parallel
+  {{- with index $.Values $role "minReadySeconds" }}
+  minReadySeconds: {{ . }}
+  {{- end }}
   persistentVolumeClaimRetentionPolicy: {whenDeleted: Retain, whenScaled: Retain}
   selector:
     matchLabels: {{- include "hadal.labels" $component | nindent 6 }}
