@@ -119,7 +119,7 @@ pub fn journalnode(args: &NodeArgs) -> Result<i32> {
     let journal = journals
         .next()
         .context("this JournalNode has no journal to serve")?;
-    let (_probe_thread, probes) = probes::start(id, journal.endpoints.clone())?;
+    let (_probe_thread, probes) = probes::start(id, args.clone(), journal.endpoints.clone())?;
     let side_shards: Result<Vec<SideShard>> = journals
         .map(|it| it.spawn_side_shard(probes.clone()))
         .collect();

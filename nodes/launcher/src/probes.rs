@@ -1,5 +1,6 @@
 //! How a JournalNode probes the NameNodes' client ports.
 
+use crate::NodeArgs;
 use crate::process::{DISKLESS_POOL_BYTES, Endpoints, SideShard, spawn_side_shard};
 use anyhow::Result;
 use futures_util::StreamExt;
@@ -13,12 +14,16 @@ use hadal_shard::ShardOptions;
 use hadal_types::Role;
 use std::future::ready;
 use std::net::SocketAddr;
+use std::pin::pin;
+use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 
 /// Maximum number of probes that wait for the thread.
 const QUEUED_MAX: usize = 64;
+/// How long a port may be silent before the probe checks whether its NameNode has moved.
+const RELOAD_AFTER: Duration = Duration::from_secs(1);
 
 /// Returns the client ports of the NameNodes in one nameservice's view of the configuration.
 pub(crate) fn targets(view: &Config) -> Vec<ProbeTarget> {
@@ -39,7 +44,11 @@ pub(crate) fn targets(view: &Config) -> Vec<ProbeTarget> {
 }
 
 /// Starts a thread for probes, so that their handshakes delay neither edits nor lease renewals.
-pub(crate) fn start(id: &str, endpoints: Endpoints) -> Result<(SideShard, ProbeQueue)> {
+pub(crate) fn start(
+    id: &str,
+    args: NodeArgs,
+    endpoints: Endpoints,
+) -> Result<(SideShard, ProbeQueue)> {
     let (tx, rx) = async_channel::bounded::<(ProbeTarget, oneshot::Sender<bool>)>(QUEUED_MAX);
     let options = ShardOptions::new(format!("{id} probes")).buffer_pool_bytes(DISKLESS_POOL_BYTES);
     let dialer = endpoints.clone();
@@ -49,7 +58,7 @@ pub(crate) fn start(id: &str, endpoints: Endpoints) -> Result<(SideShard, ProbeQ
         move |env| async move {
             let serving = rx.for_each_concurrent(None, async |(target, mut reply)| {
                 tokio::select! {
-                    answered = probe(env.net(), &endpoints, &target) => {
+                    answered = probe_or_follow(env.net(), &endpoints, &args, &target) => {
                         // The caller may have just timed out.
                         let _ = reply.send(answered);
                     }
@@ -76,6 +85,39 @@ impl ProbeQueue {
             )
         })
     }
+}
+
+/// Probes `target`, or its new address if the configuration has changed. Requiring a restart would
+/// deadlock the replacement of a host with both roles: this node cannot stop until the new
+/// JournalNode votes, which takes a failover to the new NameNode.
+async fn probe_or_follow(
+    net: &QuicNet,
+    endpoints: &Endpoints,
+    args: &NodeArgs,
+    target: &ProbeTarget,
+) -> bool {
+    let mut attempt = pin!(probe(net, endpoints, target));
+    let early = tokio::time::timeout(RELOAD_AFTER, &mut attempt).await;
+    if early != Ok(true)
+        && let Some(moved) = moved_target(args, target)
+    {
+        return probe(net, endpoints, &moved).await;
+    }
+    match early {
+        Ok(answered) => answered,
+        Err(_) => attempt.await,
+    }
+}
+
+/// Returns the same port of the same NameNode, if the configuration now gives it another address.
+fn moved_target(args: &NodeArgs, old: &ProbeTarget) -> Option<ProbeTarget> {
+    let loaded = hadal_config::load(args.config.as_deref(), std::env::vars(), &args.set)
+        .inspect_err(|error| tracing::debug!("cannot look for a new address: {error}"))
+        .ok()?;
+    let views = loaded.config.nameservice_views();
+    let mut current = views.iter().flat_map(targets);
+    current
+        .find(|it| it.namenode == old.namenode && it.port == old.port && it.address != old.address)
 }
 
 async fn probe(net: &QuicNet, endpoints: &Endpoints, target: &ProbeTarget) -> bool {
