@@ -21,6 +21,7 @@ pub(crate) use index::{COPY_PARTS, Flag, Total};
 pub use pipeline::{PIPELINE_MAX, Pipeline};
 pub(crate) use refusals::Refusals;
 pub(crate) use sets::{NodeSet, word_and_bit};
+pub(crate) use slow_nodes::slow_nodes;
 pub use topology::Topology;
 
 use crate::config::BlockConfig;

@@ -1,6 +1,7 @@
 //! What heartbeats say about a DataNode, and the commands that the responses carry.
 
 use super::commands::{Deletion, Deletions};
+use super::slow_nodes::links_of;
 use super::storages::Incoming;
 use super::{Flag, Registry};
 use crate::schedule::Garbage;
@@ -64,7 +65,7 @@ impl Registry {
 
     /// Records a heartbeat. Call [`Self::reindex`] once its storages have been refreshed too.
     pub(crate) fn note_heartbeat(&mut self, now: Tick, node: u32, heartbeat: &Heartbeat) {
-        let round_trips = self.links_of(&heartbeat.round_trips);
+        let round_trips = links_of(self, &heartbeat.round_trips);
         let entry = self.node_mut(node);
         entry.round_trips = round_trips;
         entry.last_heartbeat = now;

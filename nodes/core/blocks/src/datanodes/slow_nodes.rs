@@ -29,81 +29,85 @@ struct Links {
     has_multiple_peers: bool,
 }
 
-impl Registry {
-    /// Converts a DataNode's round-trip measurements to pairs of peer index and microseconds.
-    pub(super) fn links_of(&self, round_trips: &[RoundTrip]) -> Vec<(u32, u32)> {
-        let measured = round_trips.iter().take(ROUND_TRIPS_MAX);
-        measured
-            .filter_map(|link| Some((self.find_name(&link.to)?, link.us)))
-            .collect()
-    }
+/// Converts a DataNode's round-trip measurements to pairs of peer index and microseconds.
+pub(super) fn links_of(registry: &Registry, round_trips: &[RoundTrip]) -> Vec<(u32, u32)> {
+    let measured = round_trips.iter().take(ROUND_TRIPS_MAX);
+    measured
+        .filter_map(|link| Some((registry.find_name(&link.to)?, link.us)))
+        .collect()
+}
 
-    /// Returns each live DataNode's fastest round trip to any peer, in microseconds. DataNodes with
-    /// only one peer are omitted, because a single slow connection does not show which end is at
-    /// fault.
-    fn fastest_round_trips(&self) -> BTreeMap<u32, u32> {
-        let mut all: Vec<Option<Links>> = alloc::vec![None; self.nodes.len()];
-        let mut note = |source: u32, to: u32, us: u32| {
-            let links = all[source as usize].get_or_insert(Links {
-                best_us: us,
-                to,
-                has_multiple_peers: false,
-            });
-            links.best_us = links.best_us.min(us);
-            links.has_multiple_peers |= links.to != to;
-        };
-        for node in &self.alive {
-            for (peer, us) in &self.node(*node).round_trips {
-                if self.with_flag(Flag::Alive).contains(*peer) {
-                    note(*node, *peer, *us);
-                    note(*peer, *node, *us);
-                }
+/// Returns each live DataNode's fastest round trip to any peer, in microseconds. DataNodes with
+/// only one peer are omitted, because a single slow connection does not show which end is at
+/// fault.
+fn fastest_round_trips(registry: &Registry) -> BTreeMap<u32, u32> {
+    let mut all: Vec<Option<Links>> = alloc::vec![None; registry.nodes.len()];
+    let mut note = |source: u32, to: u32, us: u32| {
+        let links = all[source as usize].get_or_insert(Links {
+            best_us: us,
+            to,
+            has_multiple_peers: false,
+        });
+        links.best_us = links.best_us.min(us);
+        links.has_multiple_peers |= links.to != to;
+    };
+    for node in &registry.alive {
+        for (peer, us) in &registry.node(*node).round_trips {
+            if registry.with_flag(Flag::Alive).contains(*peer) {
+                note(*node, *peer, *us);
+                note(*peer, *node, *us);
             }
         }
-        let comparable = (0..)
-            .zip(all)
-            .filter_map(|(node, links)| Some((node, links.filter(|it| it.has_multiple_peers)?)));
-        comparable
-            .map(|(node, links)| (node, links.best_us))
-            .collect()
     }
+    let comparable = (0..)
+        .zip(all)
+        .filter_map(|(node, links)| Some((node, links.filter(|it| it.has_multiple_peers)?)));
+    comparable
+        .map(|(node, links)| (node, links.best_us))
+        .collect()
+}
 
-    /// Returns the indices of the live DataNodes that are much slower than the others, along with
-    /// the reasons why each is considered slow.
-    pub(crate) fn slow_nodes(&self) -> BTreeMap<u32, Vec<String>> {
-        let mut slow: BTreeMap<u32, Vec<String>> = BTreeMap::new();
-        let round_trips = self.fastest_round_trips();
-        if let Some((median, threshold)) =
-            median_and_threshold(round_trips.values().copied().collect(), NETWORK_FLOOR_US)
-        {
-            for (node, us) in round_trips.into_iter().filter(|(_, us)| *us > threshold) {
-                let (us, median) = (ms(us), ms(median));
-                let reason = format!(
-                    "network: the fastest round trip to another datanode is {us} ms, compared with a median of {median} ms"
-                );
-                slow.entry(node).or_default().push(reason);
-            }
+/// Returns the indices of the live DataNodes that are much slower than the others, along with
+/// the reasons why each is considered slow.
+pub(crate) fn slow_nodes(registry: &Registry) -> BTreeMap<u32, Vec<String>> {
+    let mut slow: BTreeMap<u32, Vec<String>> = BTreeMap::new();
+    let round_trips = fastest_round_trips(registry);
+    if let Some((median, threshold)) =
+        median_and_threshold(round_trips.values().copied().collect(), NETWORK_FLOOR_US)
+    {
+        for (node, us) in round_trips.into_iter().filter(|(_, us)| *us > threshold) {
+            let (us, median) = (ms(us), ms(median));
+            let reason = format!(
+                "network: the fastest round trip to another datanode is {us} ms, compared with a median of {median} ms"
+            );
+            slow.entry(node).or_default().push(reason);
         }
-        let alive = self.alive.iter();
-        let disks: Vec<(u32, u32)> = alive
-            .flat_map(|node| self.node(*node).storages.iter().map(move |at| (*node, *at)))
-            .filter(|(_, at)| !self.storage(*at).lost)
-            .filter(|(_, at)| self.storage(*at).report.sync_us > 0)
-            .collect();
-        let sync_us = |storage: u32| self.storage(storage).report.sync_us;
-        let all = disks.iter().map(|(_, at)| sync_us(*at)).collect();
-        if let Some((median, threshold)) = median_and_threshold(all, DISK_FLOOR_US) {
-            for (node, at) in disks.into_iter().filter(|(_, at)| sync_us(*at) > threshold) {
-                let (us, median) = (ms(sync_us(at)), ms(median));
-                let uuid = self.storage(at).uuid;
-                let reason = format!(
-                    "disk: {uuid} takes {us} ms to close a replica, compared with a median of {median} ms"
-                );
-                slow.entry(node).or_default().push(reason);
-            }
-        }
-        slow
     }
+    let alive = registry.alive.iter();
+    let disks: Vec<(u32, u32)> = alive
+        .flat_map(|node| {
+            registry
+                .node(*node)
+                .storages
+                .iter()
+                .map(move |at| (*node, *at))
+        })
+        .filter(|(_, at)| !registry.storage(*at).lost)
+        .filter(|(_, at)| registry.storage(*at).report.sync_us > 0)
+        .collect();
+    let sync_us = |storage: u32| registry.storage(storage).report.sync_us;
+    let all = disks.iter().map(|(_, at)| sync_us(*at)).collect();
+    if let Some((median, threshold)) = median_and_threshold(all, DISK_FLOOR_US) {
+        for (node, at) in disks.into_iter().filter(|(_, at)| sync_us(*at) > threshold) {
+            let (us, median) = (ms(sync_us(at)), ms(median));
+            let uuid = registry.storage(at).uuid;
+            let reason = format!(
+                "disk: {uuid} takes {us} ms to close a replica, compared with a median of {median} ms"
+            );
+            slow.entry(node).or_default().push(reason);
+        }
+    }
+    slow
 }
 
 /// Returns the median and the outlier threshold, or `None` if there are too few values.

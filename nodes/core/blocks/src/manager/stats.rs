@@ -2,7 +2,7 @@
 
 use super::BlockManager;
 use crate::api::{BlockStats, StoredBlock};
-use crate::datanodes::{AdminState, Flag, Total};
+use crate::datanodes::{AdminState, Flag, Total, slow_nodes};
 use crate::map::{
     ALL_KEYS, BADLY_DISTRIBUTED, Entry, HIGHEST, LEVELS, MISPLACED, Partition, UPKEEP,
 };
@@ -167,7 +167,7 @@ impl BlockManager {
     /// name.
     #[must_use]
     pub fn datanode_report(&self, now: Tick) -> Vec<DatanodeStatus> {
-        let mut slow = self.nodes.slow_nodes();
+        let mut slow = slow_nodes(&self.nodes);
         let known = self.nodes.known();
         let mut report: Vec<DatanodeStatus> = known
             .map(|(at, node)| {
