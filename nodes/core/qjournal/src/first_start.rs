@@ -111,7 +111,7 @@ pub enum InitStep {
     Request {
         /// The JournalNode's index in the list that was passed to [`init_step`].
         journalnode: usize,
-        /// The identity that other JournalNodes already hold, or `None` to generate one.
+        /// The identity that the first JournalNode holds, or `None` to generate one.
         info: Option<NamespaceInfo>,
     },
 }
@@ -127,9 +127,12 @@ pub fn init_step(journals: &[(String, Journal)]) -> Result<InitStep, Obstacle> {
     if let Some(info) = journals.iter().find_map(|(_, it)| it.namespace()) {
         return Ok(InitStep::Done(info.clone()));
     }
-    let info = only_request(journals)?.cloned();
+    only_request(journals)?;
     // A JournalNode keeps the first request that it receives. Concurrent commands all begin with
-    // the same node, so they agree on one identity.
+    // the same node, so they agree on one identity. Never copy an identity back to that node: if it
+    // lost its disk during the format, the copy would never be consumed.
+    let first = journals.iter().min_by_key(|(name, _)| name);
+    let info = first.and_then(|(_, it)| it.request()).cloned();
     let empty = (0..journals.len()).filter(|it| journals[*it].1 == Journal::Empty);
     Ok(match empty.min_by_key(|it| &journals[*it].0) {
         Some(journalnode) => InitStep::Request { journalnode, info },
