@@ -28,7 +28,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
         ],
     ),
     ("Configuration", &["getconf", "client-config", "tls"]),
-    ("Daemons", &["init", "namenode", "journalnode", "datanode"]),
+    ("Daemons", &["namenode", "journalnode", "datanode", "init"]),
     ("Debugging", &["debug", "oiv", "oev"]),
 ];
 

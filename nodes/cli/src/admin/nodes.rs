@@ -288,7 +288,7 @@ fn describe(node: &NodeEntry) -> String {
     let mut text = label(node.state).replace('_', " ");
     text.extend(
         node.until_ms
-            .map(|it| format!(" until {}", humanize::listing_time(it))),
+            .map(|it| format!(" until {}", humanize::report_time(it))),
     );
     text.extend(node.held_up.first().map(|it| format!(", held up by {it}")));
     text
