@@ -1,17 +1,20 @@
 //! Connections to the other NameNodes for `HaProtocol` calls.
 //!
 //! If the configuration mistakenly lists a NameNode from another cluster, the active role could be
-//! handed to it. To prevent that, no calls are made to such a peer. The mismatch is logged, and
-//! commands that target the peer fail with an explanation.
+//! handed to it. To prevent that, no calls are made to such a peer once it has identified itself.
+//! The mismatch is logged, and commands that target the peer fail with an explanation.
 
 use crate::config::NamenodePeer;
 use crate::images::fetch::describe;
+use futures_util::future::{Either, select};
 use hadal_env::{Env, Expect, pause};
 use hadal_proto::Fault;
 use hadal_proto::ha::{HaProtocol, Request, Response};
 use hadal_quic::{CallClient, CallError};
 use hadal_types::{NamespaceInfo, Role};
 use std::cell::RefCell;
+use std::future::pending;
+use std::pin::pin;
 
 /// The average delay between attempts to connect to a NameNode.
 const REDIAL_MS: u64 = 300;
@@ -39,14 +42,25 @@ pub(crate) async fn run<E: Env>(env: &E, local_info: &NamespaceInfo, peer: &Peer
     let member = &peer.member;
     let expect = Expect::node(Role::Namenode, member.name.clone());
     loop {
-        check_identity(env, local_info, peer).await;
+        let mut is_checked = check_identity(env, local_info, peer).await;
         match CallClient::dial(env.net(), &member.address, &expect).await {
             Ok(_) if peer.cluster_mismatch.borrow().is_some() => {}
             Ok((_conn, client, driver)) => {
                 tracing::debug!("connected to NameNode {}", member.name);
                 *peer.client.borrow_mut() = Some(client);
-                let error = driver.await;
-                tracing::info!("lost the connection to NameNode {}: {error}", member.name);
+                // A starting peer accepts connections before it can describe itself.
+                let mismatch = pin!(async {
+                    while !is_checked {
+                        pause(env, REDIAL_MS).await;
+                        is_checked = check_identity(env, local_info, peer).await;
+                    }
+                    if peer.cluster_mismatch.borrow().is_none() {
+                        pending::<()>().await;
+                    }
+                });
+                if let Either::Left((error, _)) = select(pin!(driver), mismatch).await {
+                    tracing::info!("lost the connection to NameNode {}: {error}", member.name);
+                }
                 *peer.client.borrow_mut() = None;
             }
             Err(error) => tracing::debug!("NameNode {}: {error}", member.name),
@@ -56,11 +70,11 @@ pub(crate) async fn run<E: Env>(env: &E, local_info: &NamespaceInfo, peer: &Peer
 }
 
 /// Checks that the peer serves the same namespace. If the peer does not respond because it is
-/// starting or down, the previous result is kept.
-async fn check_identity<E: Env>(env: &E, local_info: &NamespaceInfo, peer: &Peer) {
+/// starting or down, keeps the previous result and returns `false`.
+async fn check_identity<E: Env>(env: &E, local_info: &NamespaceInfo, peer: &Peer) -> bool {
     let member = &peer.member;
     let Ok(description) = describe(env, member).await else {
-        return;
+        return false;
     };
     let peer_info = &description.info;
     let same = (local_info.namespace_id, &local_info.cluster_id)
@@ -80,6 +94,7 @@ async fn check_identity<E: Env>(env: &E, local_info: &NamespaceInfo, peer: &Peer
     if let Some(reason) = reason.filter(|reason| previous.as_ref() != Some(reason)) {
         tracing::error!("{reason}");
     }
+    true
 }
 
 /// Calls another NameNode. Returns its response, or the reason there was none.
