@@ -141,14 +141,15 @@ fn wiped_journalnode_rejoins_the_quorum(cluster: &TestCluster, load: &Load<'_>) 
     cluster.start_node("jn1");
 }
 
-/// Checks that every NameNode has images, and that the active has an exact copy of a standby's.
+/// Checks that every NameNode has a spare image, and that the active has an exact copy of a
+/// standby's.
 fn images_reach_all_namenodes(cluster: &TestCluster, active: &str) {
     eventually("the active NameNode has a standby's image", || {
         // The load has stopped, so generate an edit to trigger the next checkpoint.
         cluster.dfs(&["-touchz", "/touched"]).ok();
         let all = NAMENODES.map(|id| (id, images(cluster, id)));
         let at_active = images(cluster, active);
-        let all_have_images = all.iter().all(|(_, images)| !images.is_empty());
+        let all_have_images = all.iter().all(|(_, images)| images.len() > 1);
         // NameNodes that save at the same txid may know different block locations, so an image
         // with the same name is not necessarily the original.
         let is_shared = at_active.iter().any(|(name, path)| {
@@ -225,17 +226,15 @@ fn corrupt_images_are_not_installed(cluster: &TestCluster, roles: &Roles<'_>) {
     cluster.hadal("dfsadmin -safemode leave").ok();
 
     // A standby whose latest image is corrupt logs the problem and starts from the previous image.
+    cluster.kill_node(&standby[0]);
     let original = images(cluster, &standby[0]);
     let (name, path) = original.last_key_value().expect("the standby has an image");
-    cluster.kill_node(&standby[0]);
     flip_bit(path);
     cluster.start_node(&standby[0]);
     roles.settled();
     roles.await_equal_digests(&NAMENODES);
-    if original.len() > 1 {
-        let txid = name.trim_start_matches("fsimage_").trim_start_matches('0');
-        cluster.await_log(&standby[0], &format!("skipping image {txid}:"));
-    }
+    let txid = name.trim_start_matches("fsimage_").trim_start_matches('0');
+    cluster.await_log(&standby[0], &format!("skipping image {txid}:"));
 }
 
 /// Replaces a configured NameNode with one from another cluster. A failover to the foreign NameNode
