@@ -2,6 +2,7 @@
 //! distribution, recovery of a wiped JournalNode, and rejection of corrupt images and foreign
 //! NameNodes. All cases share one cluster.
 
+use crate::console::expect;
 use harness::{
     Load, Roles, TestClient, TestCluster, WARMUP_CHANGES, await_text, daemon, eventually,
     find_files, hadal, processes, run, take_turn,
@@ -136,6 +137,8 @@ fn wiped_journalnode_rejoins_the_quorum(cluster: &TestCluster, load: &Load<'_>) 
             .then_some(())
             .ok_or_else(|| format!("{wiped} {other}"))
     });
+    // A JournalNode votes before it grants leases, and the active needs two that do.
+    expect(cluster, "jn3", "/readyz", 200, "ready");
     cluster.kill_node("jn1");
     load.await_change_after(Instant::now());
     cluster.start_node("jn1");
