@@ -223,6 +223,8 @@ impl<'a> StopCheck<'a> {
             match reported {
                 // A striped writer never resumes a broken stream.
                 _ if may_have_restarted && entry.is_member() => false,
+                // This counts a restarted node too. A writer that is cut off from the NameNode
+                // looks like an idle one, which must not hold up a rollout.
                 Some(replica) => replica.state != ReplicaState::Rwr && is_kept(replica.storage),
                 // The first report of a new replica may still be on its way.
                 None => !may_have_restarted && is_kept(expected),

@@ -151,6 +151,16 @@ fn only_replicas_that_a_writer_can_continue_count() {
 }
 
 #[test]
+fn idle_writer_does_not_hold_up_a_rollout() {
+    let mut w = World::active(config(), &[RACK; 3]);
+    let block = w.open_on(&[0, 1, 2], false);
+    for dn in 0..3 {
+        assert_eq!(w.may_stop(&[dn]), Ok(true));
+        w.restart_with_open(dn, block, ReplicaState::Rbw);
+    }
+}
+
+#[test]
 fn unknown_is_never_safe() {
     let mut w = World::active(config(), &[RACK; 2]);
     let block = w.stored_on(2, &[0, 1]);
