@@ -433,8 +433,18 @@ fn manual_pages_are_written_for_every_command() {
 #[test]
 fn missing_configuration_error_lists_search_paths() {
     let shell = Shell::new();
-    let result = shell.run("dfs -ls /");
-    result.fails(1, &["no NameNode is configured", "hadal-dev/client.toml"]);
+    for line in ["dfs -ls /", "status", "ok-to-stop dn1"] {
+        let result = shell.run(line);
+        result.fails(1, &["no NameNode is configured", "hadal-dev/client.toml"]);
+    }
+}
+
+#[test]
+fn id_after_wait_is_explained() {
+    let shell = Shell::new();
+    for line in ["ok-to-stop --wait dn1", "nodes decommission --wait dn1"] {
+        shell.run(line).fails(255, &["dn1", "put it before --wait"]);
+    }
 }
 
 #[test]

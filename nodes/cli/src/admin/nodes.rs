@@ -262,8 +262,8 @@ impl Session {
                 return Ok(listing);
             }
             let progress = format!(
-                "{} blocks left to copy\n{}",
-                listing.under_replicated,
+                "{} left to copy\n{}",
+                humanize::plural(listing.under_replicated, "block"),
                 lines.join("\n")
             );
             if !wait.retry(&self.operator.console, &progress).await {

@@ -61,6 +61,13 @@ pub(crate) fn report_size(bytes: u64) -> String {
     format!("{bytes} ({})", binary(bytes, "B", 2))
 }
 
+/// Formats a count with a noun that has a regular plural: `1 block`, `2 blocks`.
+pub(crate) fn plural(count: impl ToString, noun: &str) -> String {
+    let count = count.to_string();
+    let suffix = if count == "1" { "" } else { "s" };
+    format!("{count} {noun}{suffix}")
+}
+
 /// Formats `part` as a percentage of `total` with two decimal places. The result is 0 if `total` is
 /// 0.
 pub(crate) fn percent(part: u64, total: u64) -> String {

@@ -15,7 +15,14 @@ const REMARK_INTERVAL: Duration = Duration::from_secs(10);
 pub(crate) struct WaitArg {
     /// Keep checking until the command succeeds, for up to this long (10m if no duration is given)
     #[arg(long, value_name = "DURATION", num_args = 0..=1, default_missing_value = "10m")]
+    #[arg(value_parser = parse_timeout)]
     pub(crate) wait: Option<hadal_config::Duration>,
+}
+
+/// The duration is optional, so an ID that follows `--wait` ends up here.
+fn parse_timeout(text: &str) -> Result<hadal_config::Duration, String> {
+    text.parse::<hadal_config::Duration>()
+        .map_err(|error| format!("{error}. If it is a node ID, put it before --wait"))
 }
 
 impl WaitArg {

@@ -4,7 +4,7 @@ use super::abridge;
 use super::finding::Finding;
 use super::finding::Verdict::{Bad, Degraded, Poor, Skipped};
 use super::survey::{Failure, Nameservice, Node, Report, Survey};
-use crate::common::humanize::{percent, report_time};
+use crate::common::humanize::{percent, plural, report_time};
 use hadal_config::Config;
 use hadal_failover::stop_check::check_journalnodes;
 use hadal_proto::admin::{DatanodeState, DatanodeStatus, MANUAL_SAFE_MODE, STALE_METADATA};
@@ -183,6 +183,14 @@ fn blocks(stats: &FsStats) -> impl Iterator<Item = Finding> {
         })
 }
 
+/// Names a DataNode's state for the operator. In a [`Report`], `Stale` includes stopped nodes.
+pub(super) fn label(state: DatanodeState) -> &'static str {
+    match state {
+        DatanodeState::Stale => "down",
+        other => other.name(),
+    }
+}
+
 /// Reports the DataNodes that are out of service, unless an operator took them out.
 fn liveness(nodes: &[DatanodeStatus], silence_max_ms: u64) -> Finding {
     use DatanodeState::{Dead, DeadInMaintenance, Decommissioned, InMaintenance, Refused, Stale};
@@ -192,7 +200,7 @@ fn liveness(nodes: &[DatanodeStatus], silence_max_ms: u64) -> Finding {
         return Finding::new(check, Degraded, "none has registered", remedy);
     }
     let describe = |node: &DatanodeStatus| match node.state {
-        Dead | Refused | Stale => Some(format!("{} is {}", node.name, node.state)),
+        Dead | Refused | Stale => Some(format!("{} is {}", node.name, label(node.state))),
         DeadInMaintenance | InMaintenance | Decommissioned => None,
         _ => (node.last_contact_ms > silence_max_ms).then(|| format!("{} is silent", node.name)),
     };
@@ -318,8 +326,8 @@ fn clocks(survey: &Survey) -> Option<Finding> {
         .map(|it| it.ahead_ms.unsigned_abs())
         .max()?;
     if worst_ms <= SKEW_WARNING_MS {
-        let count = survey.replies().count();
-        let detail = format!("within one second of the clocks of all {count} nodes checked");
+        let count = plural(survey.replies().count(), "node");
+        let detail = format!("within one second of the {count} checked");
         return Some(Finding::good("clock", detail));
     }
     let skewed = survey
@@ -356,7 +364,7 @@ fn certificates(survey: &Survey) -> Option<Finding> {
 }
 
 pub(crate) fn certificate_expiry(check: String, holders: &str, days: i64) -> Finding {
-    let detail = format!("{holders}, valid for {days} more days");
+    let detail = format!("{holders}, valid for {}", plural(days, "more day"));
     let verdict = match days {
         RENEW_DAYS.. => return Finding::good(check, detail),
         URGENT_DAYS.. => Poor,

@@ -45,6 +45,13 @@ pub(crate) fn with_client<T>(
     outcome
 }
 
+/// Like [`with_client`], as the configured user.
+fn with_login<T>(config: &Config, work: impl AsyncFnOnce(&Dfs) -> Result<T>) -> Result<T> {
+    // A host without a configuration has no certificate either, so report the cause first.
+    ClientOptions::from_config(config)?;
+    with_client(config, &identity(config)?, work)
+}
+
 /// Lists the first few items, and counts the rest.
 fn abridge(items: impl IntoIterator<Item = impl ToString>) -> String {
     let mut items = items.into_iter();

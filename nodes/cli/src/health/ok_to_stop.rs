@@ -35,7 +35,7 @@ pub(crate) struct OkToStopArgs {
 pub(crate) fn run(global: &Global, console: &Console, args: &OkToStopArgs) -> Result<i32> {
     let config = &global.load(console)?.config;
     let mut wait = args.wait.start();
-    let reasons = super::with_client(config, &super::identity(config)?, async |dfs| {
+    let reasons = super::with_login(config, async |dfs| {
         loop {
             let reasons = obstacles(dfs, config, &args.ids).await?;
             if reasons.is_empty() || !wait.retry(console, &reasons.join("; ")).await {

@@ -5,7 +5,7 @@ use super::survey::{Failure, Nameservice, Node, Report, Survey};
 use super::{abridge, checks};
 use crate::common::console::Console;
 use crate::common::global::Global;
-use crate::common::humanize::binary;
+use crate::common::humanize::{binary, plural};
 use crate::common::wait::WaitArg;
 use anyhow::Result;
 use hadal_config::Config;
@@ -22,7 +22,7 @@ const DETAIL_MAX: usize = 300;
 pub(crate) fn run(global: &Global, console: &Console, wait: WaitArg) -> Result<i32> {
     let config = &global.load(console)?.config;
     let mut wait = wait.start();
-    let status = super::with_client(config, &super::identity(config)?, async |dfs| {
+    let status = super::with_login(config, async |dfs| {
         loop {
             let status = Status::new(Survey::take(dfs, config).await, config);
             match status
@@ -142,7 +142,12 @@ fn unreachable(survey: &Survey) -> Option<Finding> {
         return None;
     } else if let Some(first) = survey.nodes().next() {
         (
-            format!("no node responds; {}: {}", first.id, first.obstacle()?),
+            format!(
+                "no node responds; {} at {}: {}",
+                first.id,
+                first.address,
+                first.obstacle()?
+            ),
             "start the nodes (`systemctl start hadal-ROLE@ID', or `hadal dev'); if they are running, run `hadal doctor'",
         )
     } else {
@@ -203,19 +208,21 @@ fn summary(nameservice: &Nameservice) -> Vec<(&'static str, String)> {
     };
     let counts = datanode_counts(report).filter(|it| it.1 > 0 || it.0 == DatanodeState::Live);
     let counts: Vec<_> = counts
-        .map(|(state, count)| format!("{count} {state}"))
+        .map(|(state, count)| format!("{count} {}", checks::label(state)))
         .collect();
     let [used, free, total] =
         [stats.used, stats.remaining, stats.capacity].map(|it| binary(it, "B", 1));
+    let inodes = match stats.inodes {
+        // Only the root exists.
+        1 => "1 directory".into(),
+        count => format!("{count} files and directories"),
+    };
     rows.extend([
         ("DataNodes", counts.join(", ")),
         ("Capacity", format!("{used} used, {free} free of {total}")),
         (
             "Namespace",
-            format!(
-                "{} files and directories, {} blocks",
-                stats.inodes, stats.blocks
-            ),
+            format!("{inodes}, {}", plural(stats.blocks, "block")),
         ),
     ]);
     rows

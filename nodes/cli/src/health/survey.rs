@@ -165,8 +165,18 @@ impl Node {
                 let not_ready = Some(diagnosis.not_ready.clone()).filter(|it| !it.is_empty());
                 diagnosis.summary().or(not_ready)
             }
-            Err(failure) => Some(failure.to_string()),
+            Err(failure) => Some(self.without_name(&failure.to_string())),
         }
+    }
+
+    /// Removes `ROLE/ID at ADDRESS: ` from a transport error, because callers name the node.
+    fn without_name(&self, error: &str) -> String {
+        if let Some((kind, rest)) = error.split_once(&format!("{}/{} at ", self.role, self.id))
+            && let Some((_address, detail)) = rest.split_once(": ")
+        {
+            return format!("{kind}{detail}");
+        }
+        error.into()
     }
 }
 

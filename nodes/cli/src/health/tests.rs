@@ -211,6 +211,26 @@ fn status_of_a_large_broken_cluster_fits_on_a_screen() {
 }
 
 #[test]
+fn status_describes_stopped_nodes_and_small_counts_plainly() {
+    let degraded = survey(|it| {
+        let error = "unreachable: namenode/nn2 at [::1]:8020: no response";
+        it.namenodes[1].reply = Err(Failure::Unreachable(error.into()));
+        report(it).datanodes[0].state = DatanodeState::Stale;
+        let stats = &mut report(it).stats;
+        (stats.inodes, stats.blocks) = (2, 1);
+    });
+    let text = Status::new(degraded, &Config::default()).lines().join("\n");
+    for part in [
+        "namenode/nn2 at 127.0.0.1:8020: unreachable: no response\n",
+        "1 live, 1 down\n",
+        "dn1 is down\n",
+        "2 files and directories, 1 block\n",
+    ] {
+        assert!(text.contains(part), "{part:?} not found in: {text}");
+    }
+}
+
+#[test]
 fn stopped_cluster_has_one_problem_and_no_figures() {
     let status = Status::new(survey(stop_all), &Config::default());
     assert_eq!(status.problems.len(), 1);

@@ -165,7 +165,12 @@ fn only_the_operator_declares_a_node_lost() {
 fn giving_up_the_last_replica_needs_force() {
     let cluster = start(1, 1);
     stop(&cluster, "dn1");
-    assert_refused(&cluster, "dn1", DECOMMISSION, "blocks are missing");
+    assert_refused(
+        &cluster,
+        "dn1",
+        DECOMMISSION,
+        "missing: start the DataNodes",
+    );
     change(&cluster, "dn1", FORCE).unwrap();
     assert_eq!(state(&cluster, "dn1"), Some(Decommissioned));
     change(&cluster, "dn1", Recommission).unwrap();

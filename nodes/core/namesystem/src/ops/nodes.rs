@@ -204,6 +204,7 @@ fn check_nothing_is_lost(ns: Reader<'_>, names: &[String]) -> Result<(), Fault> 
             "the cluster still counts on the replicas there".into()
         }
         0 => return Ok(()),
+        1 => "1 block is missing".into(),
         missing => format!("{missing} blocks are missing"),
     };
     Err(invalid(format!(
