@@ -36,10 +36,8 @@ pub(crate) fn overview(snapshot: &Snapshot, now_ms: u64, has_webhdfs: bool) -> V
     let status = local.map(|local| &local.status);
     let fs = &snapshot.report.stats;
     let nodes = &snapshot.report.nodes;
-    let failed: u64 = nodes
-        .iter()
-        .map(|node| u64::from(node.failed_volumes))
-        .sum();
+    let watched = || nodes.iter().filter(|it| !snapshot.report.is_retired(it));
+    let failed: u64 = watched().map(|node| u64::from(node.failed_volumes)).sum();
     json!({
         "nowMs": now_ms,
         "name": snapshot.member.name,
@@ -106,7 +104,7 @@ pub(crate) fn overview(snapshot: &Snapshot, now_ms: u64, has_webhdfs: bool) -> V
                 DatanodeState::InMaintenance,
             ]),
             "failedVolumes": failed,
-            "conditions": by_condition(nodes),
+            "conditions": by_condition(watched()),
         },
         "namenodes": namenodes(snapshot),
         "journalnodes": snapshot.journalnodes.iter().map(|seen| journalnode(snapshot, seen)).collect::<Vec<_>>(),
@@ -121,7 +119,9 @@ struct Affected<'a> {
     names: Vec<&'a str>,
 }
 
-fn by_condition(nodes: &[DatanodeStatus]) -> BTreeMap<&'static str, Affected<'_>> {
+fn by_condition<'a>(
+    nodes: impl Iterator<Item = &'a DatanodeStatus>,
+) -> BTreeMap<&'static str, Affected<'a>> {
     let mut all: BTreeMap<_, Affected<'_>> = BTreeMap::new();
     for node in nodes {
         for condition in conditions(node) {

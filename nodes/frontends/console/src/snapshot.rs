@@ -8,6 +8,7 @@ use hadal_proto::admin::{
 };
 use hadal_proto::client::FsStats;
 use hadal_types::HaState;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The state that a NameNode reports about itself.
@@ -25,6 +26,16 @@ pub(crate) struct LocalState {
 pub(crate) struct Report {
     pub(crate) stats: FsStats,
     pub(crate) nodes: Vec<DatanodeStatus>,
+    /// The IDs of the decommissioned DataNodes, because the state of a dead node does not show
+    /// that. Filled in only on the active NameNode, and only if a node is dead.
+    pub(crate) decommissioned: BTreeSet<String>,
+}
+
+impl Report {
+    /// Returns whether a DataNode is both decommissioned and dead, which needs no attention.
+    pub(crate) fn is_retired(&self, node: &DatanodeStatus) -> bool {
+        node.state == DatanodeState::Dead && self.decommissioned.contains(&node.name)
+    }
 }
 
 /// The reason the NameNode's own state is unavailable.

@@ -10,10 +10,12 @@ use hadal_client_core::{
     ClientError, ClientOptions, Dfs, FaultClass, Identity, ProxiedUser, connect,
 };
 use hadal_env::Expect;
-use hadal_proto::admin::{JournalStats, Request, Response, SafeModeAction};
+use hadal_proto::admin::{DatanodeState, JournalStats, Request, Response, SafeModeAction};
 use hadal_proto::client;
+use hadal_proto::nodes::ServiceState;
 use hadal_proto::usage::LoadWindow;
 use hadal_types::{HaState, Role};
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
@@ -336,10 +338,30 @@ impl Watch {
         let (address, request) = (&self.member.address, &Request::DatanodeReport);
         let expect = Expect::node(Role::Namenode, self.member.name.clone());
         let reply = dfs.admin(address, &expect, request).await;
+        let has_dead = matches!(
+            &reply,
+            Ok(Response::Datanodes { nodes, .. })
+                if nodes.iter().any(|it| it.state == DatanodeState::Dead)
+        );
+        let mut decommissioned = BTreeSet::new();
+        // If this call fails, as it does on a standby, the UI warns about every dead node.
+        if has_dead
+            && let Ok(Response::Nodes { nodes, .. }) =
+                dfs.admin(address, &expect, &Request::ListNodes).await
+        {
+            let done = nodes
+                .into_iter()
+                .filter(|it| it.state == ServiceState::Decommissioned);
+            decommissioned.extend(done.map(|it| it.name));
+        }
         let mut known = lock(&self.report);
         match reply {
             Ok(Response::Datanodes { stats, nodes }) => {
-                let report = Arc::new(Report { stats, nodes });
+                let report = Arc::new(Report {
+                    stats,
+                    nodes,
+                    decommissioned,
+                });
                 *known = Some((Instant::now(), Arc::clone(&report)));
                 report
             }

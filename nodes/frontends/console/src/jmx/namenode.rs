@@ -83,7 +83,7 @@ fn counts(snapshot: &Snapshot, stats: &NamenodeStats) -> Map<String, Value> {
         "NumLiveDataNodes": in_service.count(),
         "NumDeadDataNodes": count_dead(nodes),
         "NumDecomLiveDataNodes": count_in(nodes, &[DatanodeState::Decommissioned]),
-        "NumDecomDeadDataNodes": 0,
+        "NumDecomDeadDataNodes": nodes.iter().filter(|it| snapshot.report.is_retired(it)).count(),
         "NumDecommissioningDataNodes": count_in(nodes, &[DatanodeState::Decommissioning]),
         "NumInMaintenanceLiveDataNodes": count_in(nodes, &[DatanodeState::InMaintenance]),
         "NumInMaintenanceDeadDataNodes": count_in(nodes, &[DatanodeState::DeadInMaintenance]),

@@ -115,6 +115,7 @@ fn snapshot(state: HaState) -> Snapshot {
             ..FsStats::default()
         },
         nodes: vec![datanode("dn1", "live"), datanode("dn2", "dead")],
+        ..Report::default()
     };
     Snapshot {
         member: member("nn1", 8020),
@@ -548,6 +549,20 @@ async fn superuser_is_offered_only_to_clients_that_may_use_it() {
 async fn overview_names_the_dead_datanodes() {
     let dead = &fetch_json("/api/overview").await["datanodes"]["conditions"]["dead"];
     assert_eq!(*dead, serde_json::json!({"count": 1, "names": ["dn2"]}));
+}
+
+#[tokio::test]
+async fn decommissioned_datanode_causes_no_warning_once_it_is_dead() {
+    let mut retired = snapshot(HaState::Active);
+    Arc::make_mut(&mut retired.report)
+        .decommissioned
+        .insert("dn2".into());
+    let (_, text) = fetch(retired, "/api/overview").await;
+    let overview: Value = serde_json::from_str(&text).unwrap();
+    assert_eq!(
+        overview["datanodes"]["conditions"],
+        serde_json::json!({"live": {"count": 1, "names": ["dn1"]}})
+    );
 }
 
 #[tokio::test]
