@@ -128,6 +128,9 @@ impl BlockManager {
 
     /// For each of these DataNodes that is down, returns an open file that cannot be recovered from
     /// the live DataNodes, if it has one. Such blocks do not count as missing.
+    ///
+    /// If any of the nodes is down, this visits every open block in one step, because pipelines are
+    /// not indexed by node.
     #[must_use]
     pub fn stranded_files(&self, names: &[String]) -> BTreeMap<String, InodeId> {
         let down = names.iter().filter(|it| self.alive_datanode(it).is_none());

@@ -3,6 +3,7 @@
 use super::admin::held_up;
 use crate::transaction::Transaction;
 use crate::transaction::reader::Reader;
+use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -51,7 +52,11 @@ pub(crate) fn change_nodes(
             names.len()
         )));
     }
-    let stranded = ns.blocks.stranded_files(&names);
+    let stranded = match action {
+        NodeAction::Decommission { .. } | NodeAction::Forget => ns.blocks.stranded_files(&names),
+        // These give up no data, so they do not need the scan.
+        NodeAction::Maintenance { .. } | NodeAction::Recommission => BTreeMap::new(),
+    };
     let mut edits: Vec<(NodeRecord, Vec<String>)> = Vec::new();
     for name in names {
         if let Some(record) = next_record(tx, &name, action, stranded.get(&name).copied())? {
