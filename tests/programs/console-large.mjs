@@ -41,8 +41,8 @@ try {
   await check('filter by rack', () => page.getByLabel('Filter by rack').selectOption('/rack1'), '.pager:text-matches("^20 DataNodes")');
   await check('reload with the filter', () => page.reload(), '.pager:text-matches("^20 DataNodes")');
   await check('space by directory', click('link', 'Space'), first('warehouse'));
-  await check('drill down', click('link', 'warehouse/'), 'text=quota');
-  await check('drill down to the files', () => page.locator('tbody a').first().click(), 'tbody:not(:has(a)) .remark');
+  await check('drill down', click('link', 'warehouse/'), 'tbody .remark');
+  await check('drill down to the files', () => page.locator('tbody a').first().click(), 'tbody tr[data-key^="part-"]');
   await check('the busiest users', click('link', 'Activity'), '.top-users tbody tr');
   await page.close();
 
