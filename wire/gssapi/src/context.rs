@@ -2,7 +2,7 @@
 
 use crate::Error;
 use crate::ffi::{self, Api, Handle, Input, api};
-use crate::handles::{Buffer, Credential, Name, ServiceName, call};
+use crate::handles::{Buffer, Credential, Name, ServiceName, c_path, call};
 use crate::krb5::has_cache;
 use std::path::Path;
 use std::ptr::null_mut;
@@ -146,10 +146,10 @@ impl ServiceKeys {
     /// # Errors
     /// Fails if the keytab is unreadable or has no key for `service`.
     pub fn open(keytab: &Path, service: ServiceName<'_>) -> Result<Self, Error> {
-        let (api, file) = (api()?, Some((c"keytab", keytab)));
+        let (api, file) = (api()?, [(c"keytab", c_path("FILE:", keytab)?)]);
         let open = |name: Name| {
             let acquire = |mechanisms| {
-                Credential::acquire("use the keytab", &name, ffi::ACCEPT, mechanisms, file)
+                Credential::acquire("use the keytab", &name, ffi::ACCEPT, mechanisms, &file)
             };
             // If SPNEGO is in the list, its vague error can replace the real one.
             acquire(&[ffi::KERBEROS])?;
@@ -223,13 +223,13 @@ fn user_credential(cache: Option<&Path>) -> Result<Credential, Error> {
         // MIT Kerberos 1.20 crashes if it searches a cache that it cannot read, so fail first.
         has_cache()?;
     }
-    let file = cache.map(|cache| (c"ccache", cache));
+    let location = cache.map(|cache| c_path("FILE:", cache)).transpose()?;
     Credential::acquire(
         FIND_TICKET,
         &Name::none(api()?),
         ffi::INITIATE,
         &[ffi::KERBEROS],
-        file,
+        location.map(|it| (c"ccache", it)).as_slice(),
     )
 }
 
@@ -277,6 +277,32 @@ impl Initiator {
     /// Fails for the same reasons as [`Self::start`].
     pub fn start_with(cache: &Path, service: &str) -> Result<(Self, Vec<u8>), Error> {
         Self::new(user_credential(Some(cache))?, service)
+    }
+
+    /// Like [`Self::start`], but logs in as `principal` with its key in `keytab`. The tickets stay
+    /// in this process's memory, and the library replaces them before they expire.
+    ///
+    /// # Errors
+    /// Fails if the keytab has no valid key for `principal`, or if the KDC issues no ticket.
+    pub fn start_with_keytab(
+        keytab: &Path,
+        principal: &str,
+        service: &str,
+    ) -> Result<(Self, Vec<u8>), Error> {
+        let name = Name::import(api()?, ServiceName::Principal(principal))?;
+        let stores = [
+            (c"client_keytab", c_path("FILE:", keytab)?),
+            // Otherwise, the library would overwrite the default cache of the daemon's account.
+            (c"ccache", c_path("MEMORY:hadal-", principal.as_ref())?),
+        ];
+        let credential = Credential::acquire(
+            "use the keytab",
+            &name,
+            ffi::INITIATE,
+            &[ffi::KERBEROS],
+            &stores,
+        )?;
+        Self::new(credential, service)
     }
 
     fn new(credential: Credential, service: &str) -> Result<(Self, Vec<u8>), Error> {

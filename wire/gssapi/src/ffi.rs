@@ -165,6 +165,8 @@ functions! {
     krb5_free_error_message(context: Handle, message: *mut c_char);
     krb5_get_default_realm(context: Handle, realm: &mut *mut c_char) -> i32;
     krb5_free_default_realm(context: Handle, realm: *mut c_char);
+    krb5_get_host_realm(context: Handle, host: *const c_char, realms: &mut *mut *mut c_char) -> i32;
+    krb5_free_host_realm(context: Handle, realms: *mut *mut c_char) -> i32;
     krb5_get_profile(context: Handle, profile: &mut Handle) -> i32;
     profile_get_string(profile: Handle, section: *const c_char, name: *const c_char,
         inner_name: *const c_char, default: *const c_char, value: &mut *mut c_char) -> c_long;

@@ -141,25 +141,24 @@ pub(crate) struct Credential {
 unsafe impl Send for Credential {}
 
 impl Credential {
-    /// Acquires a credential. `file` is the kind and path of the file to use instead of the default.
+    /// Acquires a credential. `stores` has the kind and location of each keytab or cache to use
+    /// instead of the default.
     pub(crate) fn acquire(
         action: &'static str,
         name: &Name,
         usage: c_int,
         mechanisms: &[Oid],
-        file: Option<(&CStr, &Path)>,
+        stores: &[(&CStr, CString)],
     ) -> Result<Self, Error> {
         let api = name.api;
-        let (location, element);
-        let mut store = None;
-        if let Some((kind, path)) = file {
-            location = c_path("FILE:", path)?;
-            element = [kind.as_ptr(), location.as_ptr()];
-            store = Some(Store {
-                count: 1,
-                elements: &raw const element,
-            });
-        }
+        let elements: Vec<_> = stores
+            .iter()
+            .map(|(kind, location)| [kind.as_ptr(), location.as_ptr()])
+            .collect();
+        let store = (!elements.is_empty()).then_some(Store {
+            count: elements.len() as u32,
+            elements: elements.as_ptr(),
+        });
         let mechanisms = OidSet {
             count: mechanisms.len(),
             elements: mechanisms.as_ptr(),

@@ -107,6 +107,31 @@ pub fn default_realm() -> Result<String, Error> {
     }
 }
 
+/// Returns the realm that `domain_realm` in `krb5.conf` gives for a host, or else the default realm.
+///
+/// # Errors
+/// Fails for the same reasons as [`default_realm`].
+pub fn host_realm(host: &str) -> Result<String, Error> {
+    let session = Session::open("find the host's realm")?;
+    let host = CString::new(host).map_err(|it| Error::failed(session.action, it.to_string()))?;
+    let (api, mut realms) = (session.api, null_mut());
+    // SAFETY: On success, `realms` is a list of strings that ends with null. It is freed once.
+    let first = unsafe {
+        session.check((api.krb5_get_host_realm)(
+            session.raw,
+            host.as_ptr(),
+            &mut realms,
+        ))?;
+        let first =
+            (!(*realms).is_null()).then(|| CStr::from_ptr(*realms).to_string_lossy().into_owned());
+        (api.krb5_free_host_realm)(session.raw, realms);
+        first
+    };
+    first
+        .filter(|it| !it.is_empty())
+        .map_or_else(default_realm, Ok)
+}
+
 /// Returns a setting from the `libdefaults` section of `krb5.conf`.
 pub(crate) fn library_default(name: &CStr) -> Result<Option<String>, Error> {
     let session = Session::open("read krb5.conf")?;

@@ -17,5 +17,7 @@ mod replay_cache;
 pub use context::{Context, Initiator, Login, ServiceKeys, Ticket, ticket};
 pub use error::Error;
 pub use handles::{Buffer, ServiceName};
-pub use krb5::{default_realm, has_cache, is_key_current, keytab_principals, use_config};
+pub use krb5::{
+    default_realm, has_cache, host_realm, is_key_current, keytab_principals, use_config,
+};
 pub use replay_cache::check_replay_cache;
