@@ -2,6 +2,7 @@
 
 use crate::declare::{Form, SectionText, SettingText, choice, section, sections};
 use crate::import::Import;
+use crate::kms::Kms;
 use crate::security::Security;
 use crate::units::{AutoDuration, BindHost, Duration, Network, Period, Size, Umask};
 use hadal_env::Address;
@@ -39,6 +40,8 @@ sections! {
         pub audit: Audit,
         /// TLS certificates.
         pub tls: Tls,
+        /// The Key Management Server for encryption zones.
+        pub kms: Kms,
         /// High availability.
         pub ha: Ha,
         /// Fencing of a NameNode that may still be active.

@@ -9,6 +9,7 @@ mod federation;
 pub mod hadoop_clients;
 pub mod hadoop_site;
 pub mod import;
+pub mod kms;
 mod load;
 pub mod search;
 pub mod security;

@@ -157,6 +157,7 @@ pub fn load(
             .map_err(|error| describe(&section, &values, &origins, &error))?;
     }
     config.cluster.check().map_err(ConfigError::Value)?;
+    config.kms.check().map_err(ConfigError::Value)?;
     config
         .security
         .check(config.cluster.block_tokens, config.hadoop.enabled)

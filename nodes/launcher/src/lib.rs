@@ -39,7 +39,9 @@ pub use journalnode::journalnode;
 pub use namenode::namenode;
 pub use process::{apply_disk_backend, endpoint, transport};
 pub use rack::datanode_rack;
-pub use security::{datanode_principal, http_principal, name_rules, namenode_principal, reachable};
+pub use security::{
+    datanode_principal, http_principal, name_rules, namenode_login, namenode_principal, reachable,
+};
 pub use startup_options::{
     FormatArgs, bootstrap_standby, first_start, format, initialize_shared_edits, prompt, recover,
     roll_back,

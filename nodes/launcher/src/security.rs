@@ -6,6 +6,7 @@ use hadal_auth::{LoginLog, NameRules, Principal, Protection, WeakCipher};
 use hadal_client_core::principal::{self, default_realm};
 use hadal_config::config::Member;
 use hadal_config::{Address, Config, security};
+use hadal_kms::Login;
 use hadal_namenode::AuditLog;
 use std::path::Path;
 
@@ -165,6 +166,39 @@ pub fn datanode_principal(config: &Config) -> Result<Principal> {
         &config.datanode.address,
     )
     .context("security.datanode_principal")
+}
+
+/// Returns how a NameNode logs in to other services, such as the KMS. May block on DNS.
+///
+/// # Errors
+/// Fails for the same reasons as [`namenode_principal`].
+pub fn namenode_login(config: &Config, member: &Member) -> Result<Login> {
+    login(config, &config.security.keytab, || {
+        namenode_principal(config, member)
+    })
+}
+
+/// Like [`namenode_login`], for this host's DataNode. The keytab is not read until it is needed.
+pub(crate) fn datanode_login(config: &Config) -> Result<Login> {
+    login(config, &config.security.datanode_keytab, || {
+        datanode_principal(config)
+    })
+}
+
+fn login(
+    config: &Config,
+    keytab: &Path,
+    principal: impl FnOnce() -> Result<Principal>,
+) -> Result<Login> {
+    if !config.security.kerberos {
+        return Ok(Login::User(config.cluster.superuser.clone()));
+    }
+    // This applies `security.krb5_conf`, which resolving a full principal does not.
+    default_realm(&config.security)?;
+    Ok(Login::Keytab {
+        keytab: config.security.keytab_or_default(keytab).into(),
+        principal: principal()?.to_string(),
+    })
 }
 
 /// Returns the principals of the HTTP server at `address`. May block on DNS.
