@@ -1,0 +1,43 @@
+//! Why a policy set is refused.
+
+use alloc::string::{String, ToString};
+use thiserror::Error;
+
+/// The first part of a policy set that Hadal does not understand.
+#[derive(Clone, PartialEq, Eq, Debug, Error)]
+#[error("{subject}: {reason}")]
+pub struct PolicyError {
+    /// A policy, such as `policy 7 ("name")`, or a section of the JSON.
+    pub subject: String,
+    /// What is wrong with the subject.
+    pub reason: Reason,
+}
+
+/// What is wrong with a part of a policy set.
+#[derive(Clone, PartialEq, Eq, Debug, Error)]
+pub enum Reason {
+    /// The JSON is malformed, incomplete or inconsistent.
+    #[error("{0}")]
+    Invalid(String),
+    /// The named feature or field could affect verdicts.
+    #[error("Hadal does not support {0}; remove or disable it in Ranger")]
+    Unsupported(String),
+    /// The JSON does not say who has the named role.
+    #[error("the role {0:?} is not defined; supply the service's roles (rangerRoles) too")]
+    UnknownRole(String),
+}
+
+impl Reason {
+    pub(super) fn at(self, subject: &str) -> PolicyError {
+        PolicyError {
+            subject: subject.into(),
+            reason: self,
+        }
+    }
+}
+
+impl From<serde_json::Error> for Reason {
+    fn from(error: serde_json::Error) -> Self {
+        Self::Invalid(["invalid JSON: ", &error.to_string()].concat())
+    }
+}

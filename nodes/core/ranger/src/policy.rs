@@ -1,0 +1,172 @@
+//! Whom one policy allows and denies on the paths that it covers.
+
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::fmt;
+
+/// One of the access types that Ranger defines for HDFS.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[expect(missing_docs, reason = "the names say everything")]
+pub enum Access {
+    Read,
+    Write,
+    Execute,
+}
+
+impl Access {
+    /// Every access type.
+    pub const ALL: [Self; 3] = [Self::Read, Self::Write, Self::Execute];
+
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Read => "read",
+            Self::Write => "write",
+            Self::Execute => "execute",
+        }
+    }
+}
+
+impl fmt::Display for Access {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(self.name())
+    }
+}
+
+/// A question for a [`PolicySet`](crate::PolicySet).
+#[derive(Clone, Copy, Debug)]
+pub struct Request<'a> {
+    /// The short user name, which also replaces `{USER}`.
+    pub user: &'a str,
+    /// The user's groups, in any order. `public` is implied.
+    pub groups: &'a [String],
+    /// An absolute path without repeated or trailing slashes.
+    pub path: &'a str,
+    /// The inode's owner, which replaces `{OWNER}`.
+    pub owner: Option<&'a str>,
+    /// What the user wants to do.
+    pub access: Access,
+}
+
+/// A set of users, given by their names and groups.
+#[derive(Default, Debug)]
+pub(crate) struct Members {
+    pub(crate) has_everyone: bool,
+    /// Sorted, as is `groups`.
+    pub(crate) users: Vec<String>,
+    pub(crate) groups: Vec<String>,
+}
+
+impl Members {
+    pub(crate) fn new(mut users: Vec<String>, mut groups: Vec<String>) -> Self {
+        users.sort_unstable();
+        groups.sort_unstable();
+        Self {
+            has_everyone: groups.iter().any(|it| it == "public"),
+            users,
+            groups,
+        }
+    }
+
+    pub(crate) fn lists_user(&self, name: &str) -> bool {
+        self.users
+            .binary_search_by(|it| it.as_str().cmp(name))
+            .is_ok()
+    }
+
+    fn include(&self, request: &Request<'_>) -> bool {
+        let is_listed = |group| self.groups.binary_search(group).is_ok();
+        self.has_everyone || self.lists_user(request.user) || request.groups.iter().any(is_listed)
+    }
+}
+
+/// One row of a policy's allow, deny or exception list.
+#[derive(Default, Debug)]
+pub(crate) struct Item {
+    /// Indexed by [`Access`].
+    pub(crate) accesses: [bool; 3],
+    pub(crate) members: Members,
+    pub(crate) has_owner: bool,
+    pub(crate) roles: Vec<Arc<Members>>,
+}
+
+impl Item {
+    fn matches(&self, request: &Request<'_>) -> bool {
+        self.accesses[request.access as usize]
+            && (self.members.include(request)
+                || self.has_owner && request.owner == Some(request.user)
+                || self.roles.iter().any(|role| role.include(request)))
+    }
+}
+
+/// The allowing or the denying half of a policy.
+#[derive(Default, Debug)]
+pub(crate) struct Clause {
+    pub(crate) items: Vec<Item>,
+    pub(crate) exceptions: Vec<Item>,
+}
+
+impl Clause {
+    fn matches(&self, request: &Request<'_>) -> bool {
+        let any = |items: &[Item]| items.iter().any(|item| item.matches(request));
+        any(&self.items) && !any(&self.exceptions)
+    }
+}
+
+/// Ordered by precedence within a priority.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum Effect {
+    Deny,
+    Allow,
+}
+
+/// An enabled policy. `Display` prints `policy 7 ("name")`.
+#[derive(Debug)]
+pub struct Policy {
+    pub(crate) id: i64,
+    pub(crate) name: String,
+    pub(crate) priority: i64,
+    pub(crate) allow: Clause,
+    pub(crate) deny: Clause,
+    pub(crate) denies_all_else: bool,
+}
+
+impl Policy {
+    /// Returns the ID that Ranger Admin shows, or -1 for the service's list of superusers.
+    #[must_use]
+    pub fn id(&self) -> i64 {
+        self.id
+    }
+
+    /// Returns the name, which may be empty and may contain any character.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// Decides a request for a path that the policy covers.
+    pub(crate) fn effect(&self, request: &Request<'_>) -> Option<Effect> {
+        if self.deny.matches(request) {
+            Some(Effect::Deny)
+        } else if self.allow.matches(request) {
+            Some(Effect::Allow)
+        } else {
+            self.denies_all_else.then_some(Effect::Deny)
+        }
+    }
+
+    /// Returns the items of which one must match for `effect`, or `None` if none has to.
+    pub(crate) fn required_items(&self, effect: Effect) -> Option<&[Item]> {
+        match effect {
+            Effect::Deny if self.denies_all_else => None,
+            Effect::Deny => Some(&self.deny.items),
+            Effect::Allow => Some(&self.allow.items),
+        }
+    }
+}
+
+impl fmt::Display for Policy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "policy {} ({:?})", self.id, self.name)
+    }
+}

@@ -1,0 +1,241 @@
+//! Splits policies into rules that either allow or deny, and ranks them: by priority, then denials
+//! first, then by ID. The first rule that applies decides.
+
+use crate::candidates::Candidates;
+use crate::pattern::{ANY, OWNER};
+use crate::policy::{Access, Effect, Policy, Request};
+use crate::trie::Trie;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::cmp::Reverse;
+
+/// The answer to a [`Request`]. If several policies agree, it names the one with the lowest ID.
+#[derive(Clone, Copy, Debug)]
+pub enum Verdict<'a> {
+    /// This policy allows the access, and none of the same or a higher priority denies it.
+    Allow(&'a Policy),
+    /// This policy denies the access, and none of a higher priority allows it.
+    Deny(&'a Policy),
+    /// No policy applies.
+    Undecided,
+}
+
+/// The paths that a policy covers.
+pub(crate) struct Resource {
+    pub(crate) patterns: Vec<Vec<u8>>,
+    pub(crate) is_recursive: bool,
+    /// Whether the policy covers the paths that match none of the patterns.
+    pub(crate) is_excludes: bool,
+}
+
+#[derive(Debug)]
+struct Rule {
+    /// An index into [`PolicySet::policies`].
+    policy: usize,
+    effect: Effect,
+    /// The patterns to exclude, and whether each also excludes everything below a match.
+    excluded: Option<Trie<bool>>,
+}
+
+impl Rule {
+    fn excludes(&self, request: &Request<'_>, whole_subtree: bool) -> bool {
+        let mut is_excluded = false;
+        if let Some(excluded) = &self.excluded {
+            excluded.for_each_match(request, |it| is_excluded |= *it || !whole_subtree);
+        }
+        is_excluded
+    }
+}
+
+/// What a download says about itself.
+#[derive(Debug)]
+pub(crate) struct Header {
+    pub(crate) service: Option<String>,
+    pub(crate) version: Option<i64>,
+    pub(crate) role_version: Option<i64>,
+}
+
+/// The compiled policies of one Ranger service.
+#[derive(Debug)]
+pub struct PolicySet {
+    header: Header,
+    policies: Vec<Policy>,
+    /// A rule's index is its rank.
+    rules: Vec<Rule>,
+    /// Kept apart from `allows`, because traversal asks only about denials.
+    denials: Trie<Candidates>,
+    allows: Trie<Candidates>,
+}
+
+impl PolicySet {
+    pub(crate) fn new(header: Header, policies: Vec<(Policy, Vec<Resource>)>) -> Self {
+        let (policies, resources): (Vec<_>, Vec<_>) = policies.into_iter().unzip();
+        let mut ranked = Vec::new();
+        for (index, policy) in policies.iter().enumerate() {
+            for effect in [Effect::Deny, Effect::Allow] {
+                if policy
+                    .required_items(effect)
+                    .is_none_or(|it| !it.is_empty())
+                {
+                    ranked.push((Reverse(policy.priority), effect, policy.id, index));
+                }
+            }
+        }
+        ranked.sort_unstable();
+
+        let mut rules = Vec::new();
+        let (mut denials, mut allows) = (Trie::<Candidates>::new(), Trie::new());
+        for (_, effect, _, policy) in ranked {
+            let trie = match effect {
+                Effect::Deny => &mut denials,
+                Effect::Allow => &mut allows,
+            };
+            for resource in &resources[policy] {
+                let is_recursive = resource.is_recursive;
+                let mut excluded = resource.is_excludes.then(Trie::new);
+                for pattern in &resource.patterns {
+                    let candidates = if let Some(excluded) = &mut excluded {
+                        *excluded.entry(pattern, is_recursive) = (is_recursive
+                            || pattern.ends_with(&[ANY]))
+                            && !pattern.contains(&OWNER);
+                        trie.entry(&[ANY], false)
+                    } else {
+                        trie.entry(pattern, is_recursive)
+                    };
+                    candidates.ranks.push(rules.len());
+                }
+                rules.push(Rule {
+                    policy,
+                    effect,
+                    excluded,
+                });
+            }
+        }
+        for candidates in denials.values_mut().chain(allows.values_mut()) {
+            candidates
+                .index(|rank| policies[rules[rank].policy].required_items(rules[rank].effect));
+        }
+        Self {
+            header,
+            policies,
+            rules,
+            denials,
+            allows,
+        }
+    }
+
+    /// Returns the name of the Ranger service, if the JSON states it.
+    #[must_use]
+    pub fn service(&self) -> Option<&str> {
+        self.header.service.as_deref()
+    }
+
+    /// Returns `policyVersion`, which downloads have and exports lack.
+    #[must_use]
+    pub fn version(&self) -> Option<i64> {
+        self.header.version
+    }
+
+    /// Returns `roleVersion`, if the JSON includes a download of the roles.
+    #[must_use]
+    pub fn role_version(&self) -> Option<i64> {
+        self.header.role_version
+    }
+
+    /// Returns the number of enabled policies. The service's list of superusers counts as one.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.policies.len()
+    }
+
+    /// Returns whether no policy is enabled.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.policies.is_empty()
+    }
+
+    /// Decides a request, without allocating.
+    #[must_use]
+    pub fn decide(&self, request: &Request<'_>) -> Verdict<'_> {
+        let denial = self.first(&self.denials, request, None);
+        match (self.first(&self.allows, request, denial), denial) {
+            (Some(rank), _) => Verdict::Allow(self.policy(rank)),
+            (None, Some(rank)) => Verdict::Deny(self.policy(rank)),
+            (None, None) => Verdict::Undecided,
+        }
+    }
+
+    /// Returns the policy of [`Verdict::Deny`]. This is cheaper than [`Self::decide`].
+    #[must_use]
+    pub fn denial(&self, request: &Request<'_>) -> Option<&Policy> {
+        let rank = self.first(&self.denials, request, None)?;
+        let is_overridden = self.first(&self.allows, request, Some(rank)).is_some();
+        (!is_overridden).then(|| self.policy(rank))
+    }
+
+    /// Iterates over every policy that might deny the user some access to a path below `path`,
+    /// whoever owns it. It may repeat a policy, and includes those that are overridden.
+    pub fn denials_below<'a>(
+        &'a self,
+        user: &'a str,
+        groups: &'a [String],
+        path: &'a str,
+    ) -> impl Iterator<Item = &'a Policy> {
+        let request = Request {
+            user,
+            groups,
+            path,
+            owner: None,
+            access: Access::Read,
+        };
+        let ranks = self.denials.below(&request).flat_map(|it| &it.ranks);
+        ranks.filter_map(move |&rank| {
+            let policy = self.policy(rank);
+            let denies = |access, owner| {
+                policy.effect(&Request {
+                    access,
+                    owner,
+                    ..request
+                }) == Some(Effect::Deny)
+            };
+            let applies = Access::ALL
+                .into_iter()
+                .any(|it| denies(it, None) || denies(it, Some(user)));
+            // Ranger does not count the root as an ancestor when it matches recursive wildcards.
+            (applies && (path == "/" || !self.rules[rank].excludes(&request, true)))
+                .then_some(policy)
+        })
+    }
+
+    /// Returns whether [`Self::denials_below`] finds any policy.
+    #[must_use]
+    pub fn may_deny_below(&self, user: &str, groups: &[String], path: &str) -> bool {
+        self.denials_below(user, groups, path).next().is_some()
+    }
+
+    fn policy(&self, rank: usize) -> &Policy {
+        &self.policies[self.rules[rank].policy]
+    }
+
+    /// Returns the rank of the first rule in `trie` that applies and outranks `rival`.
+    fn first(
+        &self,
+        trie: &Trie<Candidates>,
+        request: &Request<'_>,
+        rival: Option<usize>,
+    ) -> Option<usize> {
+        let applies = |&rank: &usize| {
+            let rule = &self.rules[rank];
+            self.policy(rank).effect(request) == Some(rule.effect) && !rule.excludes(request, false)
+        };
+        let mut first: Option<usize> = None;
+        trie.for_each_match(request, |candidates| {
+            candidates.for_each_list(request, |ranks| {
+                let limit = first.or(rival).unwrap_or(usize::MAX);
+                let mut better = ranks.iter().copied().take_while(|rank| *rank < limit);
+                first = better.find(applies).or(first);
+            });
+        });
+        first
+    }
+}
