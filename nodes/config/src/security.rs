@@ -66,6 +66,9 @@ section! {
         /// Reject clients that would encrypt block data with a weak cipher instead of AES
         /// (`dfs.encrypt.data.transfer.cipher.suites`).
         pub require_aes: bool = false,
+        /// The length of the AES keys that DataNodes choose for block transfers: 128, 192 or 256.
+        #[hadoop("dfs.encrypt.data.transfer.cipher.key.bitlength", Number)]
+        pub transfer_key_bits: u16 = 128,
         /// A delegation token expires unless it is renewed this often.
         #[hadoop("dfs.namenode.delegation.token.renew-interval", Milliseconds)]
         pub token_renew_interval: Duration = Duration(DAY_MS),
@@ -133,6 +136,8 @@ impl Security {
             "security.rpc_protection is empty: list at least one of authentication, integrity and privacy"
         } else if offers_privacy && self.weak_ciphers.is_empty() {
             "security.weak_ciphers is empty, but Hadoop clients need one to negotiate privacy, even with AES: allow 3des, and set security.require_aes"
+        } else if ![128, 192, 256].contains(&self.transfer_key_bits) {
+            "security.transfer_key_bits must be 128, 192 or 256"
         } else if intervals.contains(&Duration(0)) {
             "security.token_renew_interval, token_max_lifetime and token_key_interval must be greater than 0"
         } else if self.https_certificate.as_os_str().is_empty()

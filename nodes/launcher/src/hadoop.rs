@@ -140,6 +140,7 @@ pub(crate) fn datanode_front_ends(
         transfer_sasl: transfer_sasl(config, port),
         weak_ciphers: ciphers(&config.security.weak_ciphers),
         require_aes: config.security.require_aes,
+        transfer_key_bits: config.security.transfer_key_bits,
         login_log: security.log.clone(),
         audit_token_errors: config.security.kerberos,
         rpc_policy: rpc_policy(config),

@@ -26,7 +26,11 @@ fn check(data: &[u8]) {
         let start = || Handshake::start(&policy, &[cipher], || 0);
         let refuse = |message| {
             if let Ok(claim) = start().0.read(message) {
-                assert!(claim.verify(Ok(KeySecret([7; 32])), false, || 0).is_err());
+                assert!(
+                    claim
+                        .verify(Ok(KeySecret([7; 32])), false, 128, || 0)
+                        .is_err()
+                );
             }
         };
         if let Ok(Some(message)) = take_sasl_message(&mut data.into()) {

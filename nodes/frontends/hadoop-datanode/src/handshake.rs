@@ -56,7 +56,12 @@ async fn negotiate<E: Sockets>(
         .unless_evicted(password)
         .await
         .ok_or(SaslError::Unfinished)?;
-    Ok(claim.verify(password, options.require_aes, random)?)
+    Ok(claim.verify(
+        password,
+        options.require_aes,
+        options.transfer_key_bits,
+        random,
+    )?)
 }
 
 impl<E: Sockets> FrontEnd<E> {

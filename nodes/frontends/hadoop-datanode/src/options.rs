@@ -34,6 +34,8 @@ pub struct Options {
     pub weak_ciphers: Vec<WeakCipher>,
     /// Whether to refuse clients that would encrypt block data with one of `weak_ciphers`.
     pub require_aes: bool,
+    /// The length of the AES keys for block data: 128, 192 or 256.
+    pub transfer_key_bits: u16,
     /// Records refused logins and the use of weak ciphers.
     pub login_log: LoginLog,
     /// Whether an operation with an invalid block token counts as a refused login.
@@ -76,6 +78,7 @@ impl Default for Options {
             transfer_sasl: None,
             weak_ciphers: vec![WeakCipher::TripleDes, WeakCipher::Rc4],
             require_aes: false,
+            transfer_key_bits: 128,
             login_log: LoginLog::default(),
             audit_token_errors: false,
             sync_on_close: true,

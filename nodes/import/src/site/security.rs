@@ -30,8 +30,6 @@ const UNSUPPORTED: &[(&str, &[&str], &str)] = &[
      "Hadal exempts no client from security.data_transfer_protection"),
     ("hadoop.security.auth_to_local.mechanism", &["hadoop"],
      "Hadal rejects a principal that no rule maps to a user. Add rules for such principals to security.auth_to_local"),
-    ("dfs.encrypt.data.transfer.cipher.key.bitlength", &["128"],
-     "Hadal encrypts block transfers with 128-bit AES keys"),
 ];
 
 /// Returns whether nodes serve HTTPS instead of HTTP.

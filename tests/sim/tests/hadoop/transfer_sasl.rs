@@ -28,10 +28,12 @@ use std::sync::mpsc;
 
 /// Long enough for a plain connection to be served from the page cache.
 const LENGTH: u64 = 300_000;
+const KEY_BITS: u16 = 256;
 
 fn options(policy: SaslPolicy) -> Options {
     Options {
         transfer_sasl: Some(policy),
+        transfer_key_bits: KEY_BITS,
         ..Options::default()
     }
 }
@@ -106,7 +108,8 @@ impl Login {
             let mut cipher = |wrapped: &[u8], iv: &[u8]| {
                 let mut key = BytesMut::new();
                 layer.unwrap(wrapped, &mut key).unwrap();
-                AesCtr::new(key.first_chunk().unwrap(), iv.first_chunk().unwrap())
+                assert_eq!(key.len() * 8, usize::from(KEY_BITS));
+                AesCtr::new(&key, iv.first_chunk().unwrap()).unwrap()
             };
             let outgoing = cipher(&option.in_key, &option.in_iv);
             Channel::aes(cipher(&option.out_key, &option.out_iv), outgoing)

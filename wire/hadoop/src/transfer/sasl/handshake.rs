@@ -129,10 +129,14 @@ impl Claim {
     /// # Errors
     /// Fails if the credential is invalid, if the client does not know the password, or if it wants
     /// privacy without AES despite `require_aes`. No error reveals anything about the password.
+    ///
+    /// # Panics
+    /// Panics if the client chose AES and `key_bits` is not 128, 192 or 256.
     pub fn verify(
         self,
         password: Result<KeySecret, Refusal>,
         require_aes: bool,
+        key_bits: u16,
         mut random: impl FnMut() -> u64,
     ) -> Result<Established, SaslError> {
         let password = password.map_err(|refusal| match &self.credential {
@@ -150,8 +154,8 @@ impl Claim {
         let (channel, purpose) = match (layer, cipher) {
             (Some(mut layer), Some(_)) if self.offers_aes => {
                 // Wrapped messages are numbered, and clients unwrap the keys in this order.
-                let (incoming, in_key, in_iv) = new_stream(&mut layer, &mut random)?;
-                let (outgoing, out_key, out_iv) = new_stream(&mut layer, &mut random)?;
+                let (incoming, in_key, in_iv) = new_stream(&mut layer, key_bits, &mut random)?;
+                let (outgoing, out_key, out_iv) = new_stream(&mut layer, key_bits, &mut random)?;
                 reply.cipher_options.push(CipherOptionProto {
                     suite: AES_CTR,
                     in_key,
@@ -178,13 +182,15 @@ impl Claim {
 /// Creates the cipher for one direction, and returns it with its wrapped key and its IV.
 fn new_stream(
     layer: &mut Layer,
+    key_bits: u16,
     random: &mut impl FnMut() -> u64,
 ) -> Result<(AesCtr, Bytes, Bytes), SaslError> {
-    let (key, iv) = (random_bytes::<16>(random), random_bytes::<16>(random));
+    let (key, iv) = (random_bytes::<32>(random), random_bytes::<16>(random));
+    let key = &key[..usize::from(key_bits / 8)];
     let mut wrapped = BytesMut::new();
-    layer.wrap(&key, &mut wrapped)?;
+    layer.wrap(key, &mut wrapped)?;
     Ok((
-        AesCtr::new(&key, &iv),
+        AesCtr::new(key, &iv).expect("the key length is one of AES's"),
         wrapped.freeze(),
         Bytes::copy_from_slice(&iv),
     ))
