@@ -143,6 +143,7 @@ impl Rpc {
             call_id,
             client_id: Bytes::copy_from_slice(&u128::from(self.id).to_be_bytes()),
             retry_count: Some(retries),
+            caller_context: None,
             state_id: None,
         };
         let header = header.encode_length_delimited_to_vec();

@@ -1,5 +1,6 @@
 //! Every configuration key and its default. Defaults match HDFS unless the comment says otherwise.
 
+pub use crate::audit::{Audit, OnFull};
 use crate::declare::{Form, SectionText, SettingText, choice, section, sections};
 use crate::import::Import;
 use crate::kms::Kms;
@@ -658,6 +659,8 @@ section! {
         /// Permission bits to clear on new files and directories, in octal.
         #[hadoop("fs.permissions.umask-mode", Umask)]
         pub umask: Umask = Umask(0o022),
+        /// A label for this client's calls in the audit log and in traces, such as a job ID.
+        pub caller_context: String = String::new(),
     }
 }
 
@@ -702,37 +705,6 @@ section! {
         /// No new moves are started once an iteration has run for this long
         /// (`dfs.balancer.max-iteration-time`).
         pub max_iteration_time: Duration = Duration(20 * 60_000),
-    }
-}
-
-section! {
-    /// The NameNode audit log, which records one line per user operation and uses the same format
-    /// as HDFS.
-    pub struct Audit {
-        /// Whether to write an audit log.
-        pub enabled: bool = true,
-        /// Directory for the audit log. A NameNode named `nn1` writes to `nn1-audit.log`. Other
-        /// programs can safely rename or remove the file at any time.
-        pub dir: PathBuf = "/var/log/hadal".into(),
-        /// The log is rotated when it exceeds this size (`hdfs.audit.log.maxfilesize`).
-        pub max_size: Size = Size(256 * MIB),
-        /// Number of rotated files to keep. Must be at least 1 (`hdfs.audit.log.maxbackupindex`).
-        pub old_files: u32 = 20,
-        /// What to do when the audit log cannot keep up with incoming calls. With `wait`, new calls
-        /// block, as in HDFS. If the log makes no progress at all, the NameNode hands over to a
-        /// healthy standby, or starts dropping lines after 10 seconds if there is none. With
-        /// `drop`, lines are dropped at once. The next line written reports how many were lost.
-        pub on_full: OnFull = OnFull::Wait,
-    }
-}
-
-choice! {
-    /// What to do when the audit log cannot keep up with incoming calls.
-    pub enum OnFull {
-        /// Block new calls.
-        Wait = "wait",
-        /// Drop log lines.
-        Drop = "drop",
     }
 }
 

@@ -2,6 +2,7 @@
 //! file, the environment and the command line.
 #![forbid(unsafe_code)]
 
+mod audit;
 pub mod config;
 mod declare;
 pub mod dev_dir;

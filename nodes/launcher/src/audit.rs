@@ -291,13 +291,14 @@ mod tests {
             proxied: None,
             request: Request::GetFileInfo { path: "/a".into() },
             trace: None,
+            context: None,
         };
         let mut notes = CallNotes::new(&clock, &ClientPeer::new(ann, address), &call).unwrap();
         let outcome = Ok(Reply {
             txid: TxId(1),
             response: Response::Flag { value: true },
         });
-        CallLog::new(0, Some(log.clone())).answered(&clock, &mut notes, &outcome);
+        CallLog::new(0, Some(log.clone()), None).answered(&clock, &mut notes, &outcome);
     }
 
     #[test]

@@ -15,8 +15,8 @@ use hadal_config::config::{Config, Member};
 use hadal_env::{LookupPool, Net};
 use hadal_import::takeover;
 use hadal_namenode::{
-    Arrival, HaSettings, JournalKeeper, JournalnodePeer, LeaseKeeper, MemoryUse, NamenodeConfig,
-    Refreshes, Start, StartFrontEnd, Threads,
+    Arrival, ContextLimits, HaSettings, JournalKeeper, JournalnodePeer, LeaseKeeper, MemoryUse,
+    NamenodeConfig, Refreshes, Start, StartFrontEnd, Threads,
 };
 use hadal_namesystem::{CheckpointConfig, NamesystemConfig, TokenConfig};
 use hadal_proto::xattr::{XATTR_SIZE_MAX, XATTRS_MAX};
@@ -248,6 +248,7 @@ pub(crate) fn namenode_config(config: &Config, id: &str) -> Result<NamenodeConfi
         log_dir: config.audit.dir.clone(),
         audit: None,
         helpers: None,
+        caller_contexts: ContextLimits::new(&config.audit),
         slow_call_ms: section.slow_call.0,
     })
 }

@@ -146,6 +146,7 @@ pub fn namenode_config(index: usize, namenodes: usize, journalnodes: usize) -> N
         log_dir: "/logs".into(),
         audit: None,
         helpers: None,
+        caller_contexts: None,
         slow_call_ms: 1_000,
     }
 }

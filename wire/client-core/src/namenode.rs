@@ -299,6 +299,7 @@ impl<R: Runtime> Namenodes<R> {
             proxied: self.options.proxied.clone(),
             request,
             trace: hadal_trace::current(),
+            context: self.options.caller_context.clone(),
         }
     }
 

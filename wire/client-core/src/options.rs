@@ -6,7 +6,7 @@ use hadal_config::search::search_paths;
 use hadal_config::{Config, Period};
 use hadal_datastream::{FailoverOptions, ReadFrom, ReplaceOptions, ReplacePolicy};
 use hadal_env::Address;
-use hadal_proto::client::{ProxiedUser, REPLICATION_POLICY, ReplicaTarget};
+use hadal_proto::client::{CallerContext, ProxiedUser, REPLICATION_POLICY, ReplicaTarget};
 use hadal_quic::host;
 use hadal_types::BlockId;
 use std::net::IpAddr;
@@ -80,6 +80,8 @@ pub struct ClientOptions {
     pub local_reads: bool,
     /// Whether to connect to DataNodes by host name instead of by IP address.
     pub use_datanode_hostname: bool,
+    /// The label for this client's calls in the audit log and in traces.
+    pub caller_context: Option<Box<CallerContext>>,
     /// The size in bytes of the file range that each block location request covers.
     pub locations_span: u64,
     /// The user on whose behalf the client acts. Needed when the client runs inside a node, because
@@ -189,6 +191,7 @@ impl ClientOptions {
             mtu: (cluster.mtu > 0).then_some(cluster.mtu),
             local_reads: client.local_reads,
             use_datanode_hostname: client.use_datanode_hostname,
+            caller_context: CallerContext::new(client.caller_context.as_bytes(), &[]),
             locations_span: 10 << 30,
             proxied: None,
             memory_budget: usize::try_from(client.memory_budget.0).unwrap_or(usize::MAX),

@@ -99,6 +99,12 @@ impl ClientBuilder {
         self.set("client.sockets", count)
     }
 
+    /// Labels the client's calls in the audit log and in traces, for example with a job ID
+    /// (`client.caller_context`).
+    pub fn caller_context(self, context: &str) -> Self {
+        self.set("client.caller_context", context)
+    }
+
     /// Overrides any setting, like `hadal -D KEY=VALUE`.
     pub fn set(mut self, key: &str, value: impl ToString) -> Self {
         self.settings.push((key.into(), value.to_string()));

@@ -14,13 +14,14 @@ mod messages;
 pub mod sasl;
 
 pub use messages::{
-    IpcConnectionContextProto, RequestHeaderProto, RpcErrorCode, RpcRequestHeaderProto,
-    RpcResponseHeaderProto, RpcSaslProto, RpcStatus, SaslAuthProto, SaslOfferProto, SaslState,
-    UserInformationProto,
+    CallerContextProto, IpcConnectionContextProto, RequestHeaderProto, RpcErrorCode,
+    RpcRequestHeaderProto, RpcResponseHeaderProto, RpcSaslProto, RpcStatus, SaslAuthProto,
+    SaslOfferProto, SaslState, UserInformationProto,
 };
 
 use crate::exception;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use hadal_proto::client::CallerContext;
 use prost::Message;
 use thiserror::Error;
 
@@ -202,6 +203,13 @@ pub struct Call {
 }
 
 impl Call {
+    /// Returns the label that the client gave the call, if any.
+    #[must_use]
+    pub fn caller_context(&self) -> Option<Box<CallerContext>> {
+        let sent = self.header.caller_context.as_ref()?;
+        CallerContext::new(&sent.context, &sent.signature)
+    }
+
     /// Decodes the request.
     ///
     /// # Errors

@@ -7,6 +7,7 @@ pub use request::Request;
 pub use table::{Audit, Cost, Kind, Paths, Retry};
 
 pub use crate::block_token::{BlockToken, DataEncryptionKey};
+pub use crate::caller_context::CallerContext;
 use crate::delegation::{DelegationToken, KeySecret, TokenHolder};
 pub use crate::erasure::REPLICATION_POLICY;
 use crate::erasure::{
@@ -77,6 +78,8 @@ wire_struct! {
         pub trace: Option<TraceContext>,
         /// The operation and its arguments.
         pub request: Request,
+        /// The job or query that the call belongs to, according to the client.
+        @since(7, None) pub context: Option<Box<CallerContext>>,
     }
 }
 

@@ -15,6 +15,7 @@ pub mod acl;
 pub mod activity;
 pub mod admin;
 mod block_token;
+mod caller_context;
 pub mod client;
 pub mod codec;
 pub mod datanode;

@@ -1,6 +1,6 @@
 //! NameNode settings.
 
-use crate::audit::AuditLog;
+use crate::audit::{AuditLog, ContextLimits};
 use hadal_blocks::{BlockConfig, Helpers, HostLists};
 use hadal_env::{Address, LookupPool};
 use hadal_namesystem::{CheckpointConfig, NamesystemConfig};
@@ -139,6 +139,8 @@ pub struct NamenodeConfig {
     pub log_dir: PathBuf,
     /// The audit log, or `None` if auditing is disabled.
     pub audit: Option<AuditLog>,
+    /// `None` keeps caller contexts out of the audit log and traces.
+    pub caller_contexts: Option<ContextLimits>,
     /// Helper threads for processing large block reports, if any.
     pub helpers: Option<Arc<dyn Helpers>>,
     /// Client calls that take at least this many milliseconds are logged. 0 disables slow call

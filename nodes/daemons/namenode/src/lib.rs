@@ -43,7 +43,7 @@ mod role;
 mod setup;
 mod start;
 
-pub use audit::{AuditLog, AuditText};
+pub use audit::{AuditLog, AuditText, ContextLimits};
 pub use calls::log::CallLog;
 pub use calls::log::CallNotes;
 pub use calls::log::ClientPeer;

@@ -72,6 +72,7 @@ pub(crate) fn unnumbered_call(user: ProxiedUser, request: Request) -> ClientCall
         proxied: Some(user),
         request,
         trace: None,
+        context: None,
     }
 }
 
@@ -205,6 +206,7 @@ impl<'a, E: Sockets> RpcCall<'a, E> {
             proxied: Some(self.session.user.clone()),
             request,
             trace: None,
+            context: self.call.caller_context(),
         };
         let reply = self.send(&call).await?;
         self.txid.set(self.txid.get().max(reply.txid.0));
@@ -296,6 +298,7 @@ impl<'a, E: Sockets> RpcCall<'a, E> {
         };
         let check = ClientCall {
             client: ClientId(self.client),
+            context: self.call.caller_context(),
             ..unnumbered_call(self.session.user.clone(), check)
         };
         self.send(&check).await?;

@@ -59,6 +59,8 @@ impl Nameservice {
             tracing::info!("WebHDFS is enabled: {}", options.access);
         }
         let mut client = options.client;
+        // This host's label does not describe its users' calls.
+        client.caller_context = None;
         // The names may resolve only outside the cluster.
         client.use_datanode_hostname = false;
         Ok(Self {

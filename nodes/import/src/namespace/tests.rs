@@ -101,6 +101,7 @@ fn call(ns: &mut Namesystem, request: Request) -> Response {
         proxied: None,
         request,
         trace: None,
+        context: None,
     };
     ns.handle_client(
         Tick::from_ms(1),

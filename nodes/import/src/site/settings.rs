@@ -25,6 +25,8 @@ const DEFAULT_SOMAXCONN: u32 = 4096;
 pub(super) fn translate(site: &Properties, output: &mut Output) -> Result<()> {
     // The trash is off by default in HDFS, and clients obey the NameNode if it is on there.
     output.set("namenode.trash_interval", Duration(0));
+    // Caller contexts are off by default too, and a new field could break the log's parsers.
+    output.set("audit.caller_context", false);
     for (key, setting, notation) in Config::imported_properties() {
         match convert(site, key, notation, output) {
             Ok(Some(value)) => output.set(&setting, value),

@@ -170,6 +170,7 @@ fn delete(conn: SimConn, user: Option<&str>) -> CallFuture {
             recursive: true,
         },
         trace: None,
+        context: None,
     };
     call::<ClientProtocol>(conn, body)
 }

@@ -18,9 +18,19 @@ protobuf! {
         required bytes client_id = 4;
         /// The attempt number, starting at 0. Defaults to -1 if the client omits it.
         optional sint32 retry_count = 5;
+        /// The job or query that the call belongs to.
+        optional Box<CallerContextProto> caller_context = 7;
         /// The latest state ID that the client has seen. Set only by clients that read from
         /// standbys.
         optional int64 state_id = 8;
+    }
+
+    /// A label for the audit log (HDFS: `RPCCallerContextProto`).
+    pub message CallerContextProto {
+        /// Hadoop declares a string, but accepts invalid UTF-8.
+        required bytes context = 1;
+        /// Logged, but not verified.
+        implicit bytes signature = 2;
     }
 
     /// The outcome of a call.

@@ -1,7 +1,7 @@
 //! Checks that released encodings never change and that they omit additions from later versions.
 
 use bytes::Bytes;
-use hadal_proto::client::{ClientCall, Request};
+use hadal_proto::client::{CallerContext, ClientCall, Request};
 use hadal_proto::edit::{Edit, EditOp};
 use hadal_proto::{Fault, FaultClass, Wire, decode, decode_versioned, encode, encode_versioned};
 use hadal_types::{
@@ -91,6 +91,7 @@ fn version_6_encoding_is_stable() {
             proxied: None,
             request: Request::GetFileInfo { path: "/a".into() },
             trace: None,
+            context: None,
         },
         "ab0000000000000000000000000000000400000000000000090000000000000001000000020000002f61",
     );
@@ -147,4 +148,14 @@ fn newer_version_is_rejected_with_clear_error() {
             && error.contains("run a release that supports it"),
         "{error}"
     );
+}
+
+#[test]
+fn oversized_caller_context_is_truncated_by_senders_and_refused_by_receivers() {
+    let (newest, too_long) = (FormatVersion::NEWEST, CallerContext::LEN_MAX + 1);
+    let invalid = vec![0xff; too_long];
+    let context = CallerContext::new(&invalid, &invalid).unwrap();
+    assert_eq!(decode(encode(&context, newest), newest), Ok(context));
+    let field = encode(&"a".repeat(too_long), newest);
+    assert!(decode::<CallerContext>(field.repeat(2).into(), newest).is_err());
 }

@@ -365,6 +365,7 @@ pub(crate) fn client_call(client: u128, call: u64, request: Request) -> ClientCa
         proxied: None,
         request,
         trace: None,
+        context: None,
     }
 }
 

@@ -103,6 +103,8 @@ pub(crate) struct AuditEvent {
     /// Whether the client logged in with Kerberos.
     has_ticket: bool,
     protocol: &'static str,
+    /// The escaped caller context, or empty if there is none.
+    pub(crate) context: String,
     /// The event's text, which consists of four consecutive parts:
     ///
     /// 1. The path of the file whose owner and permissions the line shows, if any.
@@ -174,6 +176,7 @@ impl AuditEvent {
             is_from_node: audit_user.is_node,
             has_ticket: audit_user.has_ticket,
             protocol: audit_user.protocol,
+            context: String::new(),
             user_at: file.len(),
             line_at: file.len() + audit_user.line_at,
             ownership_at: text.len(),
@@ -250,7 +253,7 @@ impl AuditEvent {
     }
 
     /// Returns the pieces that make up the displayed line.
-    pub(crate) fn parts(&self) -> [&str; 5] {
+    pub(crate) fn parts(&self) -> [&str; 7] {
         let ownership = &self.text[self.ownership_at..];
         let is_shown = self.allowed && !ownership.is_empty();
         [
@@ -263,6 +266,12 @@ impl AuditEvent {
             if is_shown { ownership } else { "null" },
             "\tproto=",
             self.protocol,
+            if self.context.is_empty() {
+                ""
+            } else {
+                "\tcallerContext="
+            },
+            &self.context,
         ]
     }
 }
@@ -332,7 +341,7 @@ fn put_address(line: &mut String, address: IpAddr) {
 
 /// Appends text using Java string escapes, as HDFS does, so that a name cannot terminate a field or
 /// a line.
-fn put_escaped(line: &mut String, text: &str) {
+pub(super) fn put_escaped(line: &mut String, text: &str) {
     // Check every byte instead of short-circuiting, so that the compiler can vectorize the loop.
     let is_plain = text.bytes().fold(true, |is_plain, byte| {
         is_plain & (b' '..=0x7f).contains(&byte) & (byte != b'"') & (byte != b'\\')

@@ -99,6 +99,7 @@ mod tests {
                 to_trash: false,
             },
             trace: None,
+            context: None,
         }
     }
 

@@ -1,10 +1,10 @@
 //! Metrics and logging for client calls.
 
 use super::latency::CallTimes;
-use crate::audit::{AuditEvent, AuditLog, AuditUser, Origin};
+use crate::audit::{AuditEvent, AuditLog, AuditUser, ContextLimits, Origin};
 use hadal_env::Clock;
 use hadal_namesystem::Namesystem;
-use hadal_proto::client::{ClientCall, ProxiedUser, Reply, Request};
+use hadal_proto::client::{CallerContext, ClientCall, ProxiedUser, Reply, Request};
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{CallId, ClientId, InodeId, LogLimit, Principal, Role, Tick};
 use std::borrow::Cow;
@@ -109,6 +109,7 @@ pub struct CallNotes {
     event: AuditEvent,
     client: ClientId,
     number: CallId,
+    context: Option<Box<CallerContext>>,
     /// The address of the peer, which may be a node that relays the call.
     pub(crate) address: Option<IpAddr>,
     /// The request's tag on the wire.
@@ -137,6 +138,7 @@ impl CallNotes {
                 "call",
                 otel.name = call.request.name(),
                 call = Empty,
+                caller_context = Empty,
                 txid = Empty,
                 otel.status_description = Empty
             ),
@@ -145,6 +147,7 @@ impl CallNotes {
             event: AuditEvent::new(&audit_user, &call.request),
             client: call.client,
             number: call.call,
+            context: call.context.clone(),
             address: peer.address,
             tag: call.request.tag(),
             arrived: clock.now(),
@@ -205,18 +208,24 @@ pub struct CallLog {
     /// Rate-limits the slow call log, because every call is slow when the journal hangs.
     slow_call_limit: LogLimit,
     audit: Option<AuditLog>,
+    contexts: Option<ContextLimits>,
 }
 
 impl CallLog {
     /// Creates a log that reports calls taking at least `slow_call_ms`. A value of 0 disables slow
-    /// call logging.
+    /// call logging. Without `contexts`, caller contexts are ignored.
     #[must_use]
-    pub fn new(slow_call_ms: u64, audit: Option<AuditLog>) -> Self {
+    pub fn new(
+        slow_call_ms: u64,
+        audit: Option<AuditLog>,
+        contexts: Option<ContextLimits>,
+    ) -> Self {
         Self {
             times: CallTimes::default(),
             slow_call_ms,
             slow_call_limit: LogLimit::default(),
             audit,
+            contexts,
         }
     }
 
@@ -232,6 +241,7 @@ impl CallLog {
             ref mut event,
             client,
             number,
+            ref context,
             tag,
             arrived,
             evaluated,
@@ -246,6 +256,10 @@ impl CallLog {
             None => event.at_ms = clock.wall_ms(),
         }
         let is_audited = event.end(outcome);
+        if let (Some(context), Some(limits)) = (context, self.contexts) {
+            event.context = limits.format(context);
+            span.record("caller_context", &event.context);
+        }
         if !span.is_disabled() {
             span.record("call", tracing::field::display(&*event));
             match outcome {

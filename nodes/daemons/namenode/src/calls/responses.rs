@@ -47,7 +47,11 @@ impl ResponseSender {
     pub(crate) fn new<E: Clock + Random>(env: &E, config: &NamenodeConfig) -> Self {
         Self {
             tokens: Tokens::new(env, config),
-            log: CallLog::new(config.slow_call_ms, config.audit.clone()),
+            log: CallLog::new(
+                config.slow_call_ms,
+                config.audit.clone(),
+                config.caller_contexts,
+            ),
         }
     }
 

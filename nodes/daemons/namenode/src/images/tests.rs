@@ -84,6 +84,7 @@ fn config(number: u8, bytes_per_second: u64) -> NamenodeConfig {
         log_dir: "/logs".into(),
         audit: None,
         helpers: None,
+        caller_contexts: None,
         slow_call_ms: 0,
         hosts: Arc::new(|| Ok(Default::default())),
         refreshes: Default::default(),

@@ -109,6 +109,7 @@ impl Caller {
             proxied: None,
             request,
             trace: None,
+            context: None,
         };
         let timeout = self
             .env
