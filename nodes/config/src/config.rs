@@ -93,6 +93,16 @@ pub struct AdminPorts {
     pub zkfc: Option<u16>,
 }
 
+/// A user whose groups are never looked up.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct StaticGroups {
+    /// The name after `security.auth_to_local` has been applied.
+    pub user: String,
+    /// All of the user's groups. May be empty.
+    pub groups: Vec<String>,
+}
+
 /// A service that may impersonate other users. In each list, `"*"` allows everything.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -137,6 +147,15 @@ section! {
         /// A file that maps groups to users, with lines of the form `group: user, user`. The file
         /// is reloaded when it changes. If no file is set, the operating system's groups are used.
         pub groups: PathBuf = PathBuf::new(),
+        /// Users whose groups are fixed, whatever `groups` or the operating system says
+        /// (`hadoop.user.group.static.mapping.overrides`). For example:
+        /// `[{ user = "hive", groups = ["hadoop"] }]`. If a user is listed twice, the last entry
+        /// applies. Nodes read this setting at startup.
+        pub static_groups: Vec<StaticGroups> = Vec::new(),
+        /// Treat a lookup that finds no groups as failed, because a directory service can report
+        /// an outage as "no such user". Turn this on if any rule denies access to a group. Users
+        /// who have no groups must then be listed in `static_groups`.
+        pub require_groups: bool = false,
         /// Whether clients need a token signed by a NameNode to read or write a block on a
         /// DataNode. Must be the same on all hosts (`dfs.block.access.token.enable`; off by default
         /// in HDFS).

@@ -1,8 +1,12 @@
-//! Looks up users' groups in the `cluster.groups` file or through the operating system.
+//! Looks up users' groups in `cluster.static_groups`, and then in the `cluster.groups` file or
+//! through the operating system.
 
 use crate::watch::Watch;
 use anyhow::{Context, Result, bail};
-use hadal_namenode::GroupLookup;
+use hadal_config::config::Cluster;
+use hadal_hadoop_namenode::TOKEN_LOGIN_USER;
+use hadal_http::STATIC_USER;
+use hadal_namenode::{GroupLookup, PROBE_USER_PREFIX};
 use nix::errno::Errno;
 use nix::unistd::{Gid, Group, User, getgrouplist};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -40,10 +44,41 @@ pub type GroupRefresh = Arc<dyn Fn() -> Result<(), String> + Send + Sync>;
 /// Returns a group lookup and a function that refreshes its cached data. The lookup uses the
 /// `cluster.groups` file and reloads it when it changes. If the path is empty, the lookup queries
 /// the operating system instead.
-pub fn lookup(file: &Path) -> Result<(GroupLookup, GroupRefresh)> {
-    if file.as_os_str().is_empty() {
-        return Ok(from_os());
+pub fn lookup(cluster: &Cluster) -> Result<(GroupLookup, GroupRefresh)> {
+    let (source, refresh) = if cluster.groups.as_os_str().is_empty() {
+        from_os()
+    } else {
+        from_file(&cluster.groups)?
+    };
+    let cluster = cluster.clone();
+    Ok((
+        Arc::new(move |user| resolve(&cluster, user, || source(user))),
+        refresh,
+    ))
+}
+
+/// Applies `cluster.static_groups` and `cluster.require_groups` to a lookup.
+fn resolve(
+    cluster: &Cluster,
+    user: &str,
+    source: impl FnOnce() -> Result<Vec<String>, String>,
+) -> Result<Vec<String>, String> {
+    if let Some(entry) = cluster.static_groups.iter().rfind(|it| it.user == user) {
+        return Ok(entry.groups.clone());
     }
+    let groups = source()?;
+    // The nodes' own calls use these names, which no directory knows.
+    let is_placeholder =
+        [STATIC_USER, TOKEN_LOGIN_USER].contains(&user) || user.starts_with(PROBE_USER_PREFIX);
+    if groups.is_empty() && cluster.require_groups && !is_placeholder {
+        return Err(format!(
+            "found no groups for {user}, and cluster.require_groups is on; check the directory service, or add the user to cluster.static_groups"
+        ));
+    }
+    Ok(groups)
+}
+
+fn from_file(file: &Path) -> Result<(GroupLookup, GroupRefresh)> {
     let watch = Watch::new(vec![file.to_owned()]);
     let groups = Arc::new(GroupsFile {
         path: file.to_owned(),
@@ -69,12 +104,14 @@ pub fn lookup(file: &Path) -> Result<(GroupLookup, GroupRefresh)> {
 
 /// Looks up one user's groups without caching. DataNodes use this because they rarely need groups
 /// and must start even if their host has no `cluster.groups` file.
-pub(crate) fn read_now(file: &Path, user: &str) -> Result<Vec<String>, String> {
-    if file.as_os_str().is_empty() {
-        return os_groups(user);
-    }
-    let mut users = read(file).map_err(|error| format!("{error:#}"))?;
-    Ok(users.remove(user).unwrap_or_default())
+pub(crate) fn read_now(cluster: &Cluster, user: &str) -> Result<Vec<String>, String> {
+    resolve(cluster, user, || {
+        if cluster.groups.as_os_str().is_empty() {
+            return os_groups(user);
+        }
+        let mut users = read(&cluster.groups).map_err(|error| format!("{error:#}"))?;
+        Ok(users.remove(user).unwrap_or_default())
+    })
 }
 
 /// A `cluster.groups` file, parsed into a list of groups for each user.
@@ -182,8 +219,11 @@ fn from_os() -> (GroupLookup, GroupRefresh) {
 }
 
 fn os_groups(name: &str) -> Result<Vec<String>, String> {
-    let failed = |error: Errno| {
-        format!("cannot look up the groups of {name}: {error}; check the directory service")
+    let failed = |error: Errno| match error {
+        Errno::ENOENT | Errno::ESRCH => format!(
+            "cannot look up the groups of {name}: the user or one of the groups has disappeared; check the directory service or, if it was deleted, run `hadal dfsadmin -refreshUserToGroupsMappings' for a NameNode, or restart any other node"
+        ),
+        _ => format!("cannot look up the groups of {name}: {error}; check the directory service"),
     };
     let Ok(c_name) = CString::new(name) else {
         return Ok(Vec::new());
@@ -219,8 +259,9 @@ fn name_from_getent(id: Gid) -> Option<String> {
     entry.split_once(':').map(|(name, _)| name.to_owned())
 }
 
-/// Looks up a user or a group. `ENOENT` and `ESRCH` can mean either a missing entry or an
-/// unavailable source (see getpwnam(3)), so they count as failures if the entry was found before.
+/// Looks up a user or a group. An unavailable source can look like a missing entry: it may report
+/// `ENOENT` or `ESRCH` (see getpwnam(3)), or the next source in nsswitch.conf may answer in its
+/// place. A missing entry therefore counts as a failure if it was found before.
 fn find_entry<T>(
     key: Key,
     lookup: impl FnOnce() -> nix::Result<Option<T>>,
@@ -231,6 +272,7 @@ fn find_entry<T>(
     let mut resolved = RESOLVED.lock().unwrap_or_else(PoisonError::into_inner);
     match &outcome {
         Err(Errno::ENOENT | Errno::ESRCH) if !resolved.contains(&key) => return Ok(None),
+        Ok(None) if resolved.contains(&key) => return Err(Errno::ENOENT),
         Ok(Some(_)) if resolved.len() < RESOLVED_MAX => {
             resolved.insert(key);
         }
@@ -242,6 +284,7 @@ fn find_entry<T>(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use hadal_config::config::StaticGroups;
 
     #[test]
     fn groups_file_is_parsed() {
@@ -261,7 +304,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("groups");
         std::fs::write(&file, "staff: ada\n").unwrap();
-        let (groups, refresh) = lookup(&file).unwrap();
+        let (groups, refresh) = from_file(&file).unwrap();
         assert_eq!(groups("ada").unwrap(), ["staff"]);
         assert!(groups("bob").unwrap().is_empty());
         std::fs::write(&file, "staff: ada, bob\n").unwrap();
@@ -285,9 +328,10 @@ mod tests {
         let find =
             |outcome: nix::Result<Option<()>>| find_entry(Key::User("ada".into()), || outcome);
         assert_eq!(find(Err(Errno::ENOENT)), Ok(None));
+        assert_eq!(find(Ok(None)), Ok(None));
         assert_eq!(find(Ok(Some(()))), Ok(Some(())));
         assert_eq!(find(Err(Errno::ENOENT)), Err(Errno::ENOENT));
-        assert_eq!(find(Ok(None)), Ok(None));
+        assert_eq!(find(Ok(None)), Err(Errno::ENOENT));
     }
 
     #[test]
@@ -295,5 +339,28 @@ mod tests {
         assert_eq!(name_from_getent(Gid::from_raw(0)).unwrap(), "root");
         assert!(os_groups("root").unwrap().contains(&"root".to_owned()));
         assert!(os_groups("no such user").unwrap().is_empty());
+    }
+
+    #[test]
+    fn static_groups_replace_the_lookup_and_other_users_may_need_groups() {
+        let cluster = Cluster {
+            static_groups: vec![StaticGroups {
+                user: "root".into(),
+                groups: Vec::new(),
+            }],
+            require_groups: true,
+            ..Cluster::default()
+        };
+        let (groups, _) = lookup(&cluster).unwrap();
+        for (user, is_served) in [
+            ("root", true),
+            (STATIC_USER, true),
+            (TOKEN_LOGIN_USER, true),
+            (PROBE_USER_PREFIX, true),
+            ("no such user", false),
+        ] {
+            assert_eq!(groups(user).ok(), is_served.then(Vec::new), "{user}");
+            assert_eq!(read_now(&cluster, user), groups(user));
+        }
     }
 }

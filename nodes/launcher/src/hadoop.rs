@@ -238,7 +238,7 @@ pub(crate) fn superuser_check(config: &Config) -> Option<SuperuserCheck> {
     let cluster = config.cluster.clone();
     let check = move |user: &str| {
         Ok(user == cluster.superuser
-            || groups::read_now(&cluster.groups, user)?.contains(&cluster.supergroup))
+            || groups::read_now(&cluster, user)?.contains(&cluster.supergroup))
     };
     config
         .namenode

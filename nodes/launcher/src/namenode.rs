@@ -194,7 +194,7 @@ pub(crate) fn namenode_config(config: &Config, id: &str) -> Result<NamenodeConfi
             "cluster.journalnodes is empty: list the cluster's JournalNodes in the configuration"
         );
     }
-    let (groups, refresh_groups) = groups::lookup(&config.cluster.groups)?;
+    let (groups, refresh_groups) = groups::lookup(&config.cluster)?;
     // Start watching the files before reading them, so that no change is missed.
     let hosts_changed = hosts::changes([
         &section.hosts,

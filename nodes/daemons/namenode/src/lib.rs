@@ -44,6 +44,7 @@ mod setup;
 mod start;
 
 pub use audit::{AuditLog, AuditText, ContextLimits};
+pub use calls::groups::PROBE_USER_PREFIX;
 pub use calls::log::CallLog;
 pub use calls::log::CallNotes;
 pub use calls::log::ClientPeer;

@@ -27,6 +27,7 @@ mod ticket_login;
 mod writing;
 
 pub use front_end::FrontEnd;
+pub use login::TOKEN_LOGIN_USER;
 pub use options::{Kerberos, Options};
 pub use server::Server;
 pub use ticket_login::LoginIssuer;

@@ -20,7 +20,7 @@ use std::net::IpAddr;
 
 /// The user that token lookups are charged to during a login. Charging the owner in the unverified
 /// identifier would let anyone use up that user's share of the NameNode.
-const LOOKUP_USER: &str = "token-login";
+pub const TOKEN_LOGIN_USER: &str = "token-login";
 
 /// Authenticates and authorizes a client, then counts it against the connection limits. Returns
 /// `None` if the connection was a native client's ticket login, which makes no calls.
@@ -125,7 +125,7 @@ impl<E: Sockets> Attempt<'_, E> {
                 }
                 Step::Token(identifier) => {
                     self.user = owner_of(&identifier);
-                    let found = ValidToken::look_up(front_end, LOOKUP_USER, identifier).await;
+                    let found = ValidToken::look_up(front_end, TOKEN_LOGIN_USER, identifier).await;
                     let (token, password) = found.map_err(SaslError::from)?;
                     handshake.token_found(token, &password.0, channel, output)?;
                 }

@@ -28,6 +28,8 @@ const PROBE_MS: u64 = 10_000;
 /// The number of user names that probes rotate through. A name must have expired from all negative
 /// caches before it is used again.
 const PROBE_NAMES: u32 = 16;
+/// The start of the made-up user names with which a NameNode probes the directory service.
+pub const PROBE_USER_PREFIX: &str = "hadal-probe-";
 
 /// A user with known groups.
 struct User {
@@ -332,7 +334,7 @@ pub(crate) async fn probe<E: Env>(env: E, groups: Rc<Groups>) {
     for number in (0..PROBE_NAMES).cycle() {
         // Use a made-up name. A real user could be found in a cache or in `/etc/passwd` without
         // contacting the directory service.
-        let name = format!("hadal-probe-{number}");
+        let name = format!("{PROBE_USER_PREFIX}{number}");
         let (lookup, started) = (Arc::clone(&groups.lookup), env.now());
         groups.start_probe(started);
         // No user has the empty name, so the probe has its own share of the threads.
