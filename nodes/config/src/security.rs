@@ -39,9 +39,14 @@ section! {
         #[hadoop("dfs.web.authentication.kerberos.keytab")]
         pub http_keytab: PathBuf = PathBuf::new(),
         /// Rules that map principals to user names. The first rule that matches wins, and a
-        /// principal that matches none is rejected.
+        /// principal that matches none is rejected, unless `qualified_names` is on.
         #[hadoop("hadoop.security.auth_to_local")]
         pub auth_to_local: Vec<String> = vec!["DEFAULT".into()],
+        /// Allow user names of the form `user@domain` (`hadoop.security.auth_to_local.mechanism` =
+        /// `MIT`). Rules can then produce such names, and a `user@REALM` that matches no rule
+        /// keeps its name. Without Kerberos, the domain is no longer stripped. Must be the same on
+        /// all hosts.
+        pub qualified_names: bool = false,
         /// The protection levels that Hadoop RPC clients can choose from: `authentication`,
         /// `integrity` and `privacy`.
         #[hadoop("hadoop.rpc.protection")]

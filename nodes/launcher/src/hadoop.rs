@@ -5,7 +5,7 @@ use crate::descriptors::DescriptorBudget;
 use crate::security::{NodeSecurity, ciphers, protections};
 use crate::{groups, host_names};
 use anyhow::{Context, Result};
-use hadal_config::config::{Config, Hadoop, Member};
+use hadal_config::config::{Config, Member};
 use hadal_datanode::LocalShard;
 use hadal_env::LookupPool;
 use hadal_hadoop::access::Access;
@@ -59,7 +59,7 @@ pub(crate) fn namenode_front_ends(
         }),
         https: config.security.https,
         automatic_failover: config.ha.automatic,
-        access: access(&config.hadoop),
+        access: access(config),
         groups,
         group_threads: LookupPool::new("group queries"),
         dns_threads: LookupPool::new("favored nodes"),
@@ -133,7 +133,7 @@ pub(crate) fn datanode_front_ends(
         connections_max,
         waiting_max: connections_max.div_ceil(8),
         descriptors: budget.clients.clone(),
-        access: access(&config.hadoop),
+        access: access(config),
         is_stopping: crate::process::is_stopping,
         is_superuser: superuser_check(config),
         group_threads: LookupPool::new("groups"),
@@ -220,7 +220,7 @@ fn listen(config: &Config, port: u16) -> Result<ShardListener> {
         .context("cannot serve Hadoop clients (set hadoop.enabled = false to run without them)")?;
     let policy = match config.security.kerberos {
         true => "clients need a Kerberos ticket or a token".to_owned(),
-        false => access(settings).to_string(),
+        false => access(config).to_string(),
     };
     tracing::info!("serving hdfs:// for Hadoop clients on TCP {address}: {policy}");
     Ok(listener)
@@ -271,10 +271,12 @@ fn namenode_kerberos(
 }
 
 /// Builds the access rules for Hadoop clients.
-pub(crate) fn access(settings: &Hadoop) -> Access {
+pub(crate) fn access(config: &Config) -> Access {
+    let settings = &config.hadoop;
     Access {
         networks: settings.networks.iter().map(|network| network.0).collect(),
         users: (!settings.users.is_empty()).then(|| settings.users.iter().cloned().collect()),
         remote_superuser: settings.remote_superuser,
+        qualified_names: config.security.qualified_names,
     }
 }

@@ -28,7 +28,7 @@ pub(crate) fn start_for_namenode(
     let Some(http) = member.http.as_ref().filter(|_| hadoop || console) else {
         return Ok(());
     };
-    let access = access(&config.hadoop);
+    let access = access(config);
     let ui = console_options(config, identity, &access)?;
     let cluster = hadal_console::Cluster {
         namenodes: members(config, &config.cluster.namenodes),
@@ -78,7 +78,7 @@ pub(crate) fn start_for_datanode(
         return Ok(());
     }
     let section = &config.datanode;
-    let access = access(&config.hadoop);
+    let access = access(config);
     let ui = console_options(config, identity, &access)?;
     let namenodes = config
         .cluster
@@ -126,7 +126,7 @@ pub(crate) fn start_for_journalnode(
     let Some(http) = member.http.as_ref().filter(|_| config.console.enabled) else {
         return Ok(());
     };
-    let ui = console_options(config, identity, &access(&config.hadoop))?;
+    let ui = console_options(config, identity, &access(config))?;
     let (local_member, namenodes) = (
         console_member(config, member),
         members(config, &config.cluster.namenodes),
@@ -214,7 +214,7 @@ fn bind(
         acceptor: security.http.clone(),
         log: security.log.clone(),
         identity: identity.in_process(),
-        access: access(&config.hadoop),
+        access: access(config),
         nameservices: nameservices
             .iter()
             .map(|it| (it.authority.clone(), it.client.clone()))

@@ -136,10 +136,9 @@ fn acceptor(config: &Config, keytab: &Path, service: Service) -> Result<Acceptor
 /// # Errors
 /// Fails if a rule is invalid, or if the default realm is unknown.
 pub fn name_rules(config: &Config) -> Result<NameRules> {
-    Ok(NameRules::parse(
-        &config.security.auth_to_local,
-        &default_realm(&config.security)?,
-    )?)
+    let security = &config.security;
+    let rules = NameRules::parse(&security.auth_to_local, &default_realm(security)?)?;
+    Ok(rules.with_qualified_names(security.qualified_names))
 }
 
 /// Returns a NameNode's principal, including its realm. May block on DNS.

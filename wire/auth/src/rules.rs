@@ -23,6 +23,7 @@ static RULE: LazyLock<Regex> = LazyLock::new(|| {
 pub struct NameRules {
     rules: Vec<Rule>,
     default_realm: String,
+    qualified_names: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -65,7 +66,22 @@ impl NameRules {
         Ok(Self {
             rules,
             default_realm: default_realm.to_owned(),
+            qualified_names: false,
         })
+    }
+
+    /// Sets whether `user@domain` is a user name, be it a rule's result or a principal that matches
+    /// no rule. Unlike Hadoop's `MIT` mechanism, this never allows a slash, which would put one
+    /// user's home directory inside another's.
+    #[must_use]
+    pub fn with_qualified_names(mut self, allowed: bool) -> Self {
+        self.qualified_names = allowed;
+        self
+    }
+
+    fn is_user_name(&self, name: &str) -> bool {
+        let parts = if self.qualified_names { 2 } else { 1 };
+        name.splitn(parts, '@').all(is_plain)
     }
 
     /// Returns the realm that `DEFAULT` applies to.
@@ -91,11 +107,12 @@ impl NameRules {
             Rule::Rewrite(rewrite) => rewrite.apply(&principal),
         });
         match result {
-            Some(user) if is_plain(&user) => Ok(user),
+            Some(user) if self.is_user_name(&user) => Ok(user),
             Some(result) => Err(NameError::NotAUser {
                 principal: name.to_owned(),
                 result,
             }),
+            None if self.is_user_name(name) => Ok(name.to_owned()),
             None => Err(NameError::NoRule(name.to_owned())),
         }
     }
@@ -263,6 +280,27 @@ mod tests {
             "RULE:[1:$1]s/a/b",
         ] {
             assert!(matches!(parse(rule), Err(NameError::Rule { .. })), "{rule}");
+        }
+    }
+
+    #[test]
+    fn qualified_names_keep_realms_apart() {
+        let rules = parse("RULE:[1:$1@$0](.*@AD.CORP)/L DEFAULT")
+            .unwrap()
+            .with_qualified_names(true);
+        for (principal, user) in [
+            ("Ann@AD.CORP", Some("ann@ad.corp")),
+            ("ann@ad.corp", Some("ann@ad.corp")),
+            ("1001@HOME.ORG", Some("1001")),
+            ("hdfs@OTHER", Some("hdfs@OTHER")),
+            ("hdfs/x@OTHER", None),
+            (r"ann\@ad.corp@HOME.ORG", None),
+        ] {
+            assert_eq!(
+                rules.user_name(principal).ok().as_deref(),
+                user,
+                "{principal}"
+            );
         }
     }
 }

@@ -19,23 +19,6 @@ pub fn may_connect(networks: &[IpNet], address: IpAddr) -> bool {
     networks.is_empty() || networks.iter().any(|network| network.contains(&address))
 }
 
-/// Returns the user that a name stands for when Kerberos is off. As in HDFS, a principal of any
-/// realm maps to its first part, which is harmless because the client could have sent that name
-/// itself. An authenticated principal must go through the `auth_to_local` rules instead.
-///
-/// # Errors
-/// Returns [`Refusal::MalformedName`] if the name contains `@` but is not a principal.
-pub fn unauthenticated_user(name: &str) -> Result<&str, Refusal> {
-    let (parts, realm) = name.split_once('@').unzip();
-    let parts = parts.unwrap_or(name);
-    let is_part = |part: &str| !part.is_empty() && !part.contains(['/', '@']);
-    match (parts.splitn(2, '/').chain(realm).all(is_part), realm) {
-        (true, _) => Ok(parts.split('/').next().unwrap_or_default()),
-        (false, None) => Ok(name),
-        (false, Some(_)) => Err(Refusal::MalformedName),
-    }
-}
-
 /// Where a client connects from.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Origin {
@@ -95,9 +78,30 @@ pub struct Access {
     pub users: Option<BTreeSet<String>>,
     /// Whether clients on other hosts may act as the superuser.
     pub remote_superuser: bool,
+    /// Whether `user@domain` is a user of its own, rather than a principal of `user`.
+    pub qualified_names: bool,
 }
 
 impl Access {
+    /// Returns the user that a name stands for when Kerberos is off. Unless it is a qualified name,
+    /// a principal of any realm maps to its first part, as in HDFS. That is harmless because the
+    /// client could have sent that name itself. An authenticated principal must go through the
+    /// `auth_to_local` rules instead.
+    ///
+    /// # Errors
+    /// Returns [`Refusal::MalformedName`] if the name contains `@` but is not a principal.
+    pub fn unauthenticated_user<'a>(&self, name: &'a str) -> Result<&'a str, Refusal> {
+        let (parts, realm) = name.split_once('@').unzip();
+        let parts = parts.unwrap_or(name);
+        let is_part = |part: &str| !part.is_empty() && !part.contains(['/', '@']);
+        match (parts.splitn(2, '/').chain(realm).all(is_part), realm) {
+            (true, _) if self.qualified_names && !parts.contains('/') => Ok(name),
+            (true, _) => Ok(parts.split('/').next().unwrap_or_default()),
+            (false, None) => Ok(name),
+            (false, Some(_)) => Err(Refusal::MalformedName),
+        }
+    }
+
     /// Like [`Self::admit`], but for the unverified names in an RPC connection context.
     ///
     /// # Errors
@@ -107,8 +111,11 @@ impl Access {
         client: Origin,
         names: &crate::rpc::UserInformationProto,
     ) -> Result<ProxiedUser, Refusal> {
-        let user = unauthenticated_user(names.effective_user())?;
-        let real_user = names.real_user.as_deref().map(unauthenticated_user);
+        let user = self.unauthenticated_user(names.effective_user())?;
+        let real_user = names
+            .real_user
+            .as_deref()
+            .map(|name| self.unauthenticated_user(name));
         self.admit(client, HadoopProtocol::Rpc, user, real_user.transpose()?)
     }
 
@@ -203,14 +210,18 @@ mod tests {
 
     #[test]
     fn unauthenticated_names_are_shortened_as_in_hdfs() {
+        let access = Access::default();
         for name in ["hdfs", "hdfs/x", "hdfs@ANY.REALM", "hdfs/x@ANY.REALM"] {
-            assert_eq!(unauthenticated_user(name), Ok("hdfs"));
+            assert_eq!(access.unauthenticated_user(name), Ok("hdfs"));
         }
         for name in ["hdfs/", "hdfs/x/y"] {
-            assert_eq!(unauthenticated_user(name), Ok(name));
+            assert_eq!(access.unauthenticated_user(name), Ok(name));
         }
         for name in ["hdfs@", "hdfs@A@B", "hdfs/x/y@A"] {
-            assert_eq!(unauthenticated_user(name), Err(Refusal::MalformedName));
+            assert_eq!(
+                access.unauthenticated_user(name),
+                Err(Refusal::MalformedName)
+            );
         }
     }
 
@@ -255,7 +266,7 @@ mod tests {
         let access = Access {
             networks: vec!["10.0.0.0/8".parse().unwrap()],
             users: Some(BTreeSet::from(["ann".to_owned()])),
-            remote_superuser: false,
+            ..Access::default()
         };
         assert!(admit(&access, "10.0.0.1", "ann").is_ok());
         assert!(matches!(

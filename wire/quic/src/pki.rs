@@ -86,7 +86,7 @@ pub enum PkiError {
     },
     /// The name is not usable as a file name or common name.
     #[error(
-        "{name:?} is not a valid certificate name; use 1 to 64 letters, digits, '-', '_' or '.', starting with a letter or digit (`ca`, `ca-key` and `crl` are reserved)"
+        "{name:?} is not a valid certificate name; use 1 to 64 letters, digits, '-', '_', '.' or, for a user, '@', starting with a letter or digit (`ca`, `ca-key` and `crl` are reserved)"
     )]
     Name {
         /// The invalid name.
@@ -296,7 +296,8 @@ impl ClusterCa {
         sans: &[String],
         validity: Validity,
     ) -> Result<IssuedCertificate, PkiError> {
-        check_name(name)?;
+        let is_user = matches!(role, Role::Client | Role::Admin);
+        check_name(name, is_user)?;
         let mut params = params_for(role, name)?;
         for san in sans {
             let name = match san.parse::<IpAddr>() {
@@ -312,7 +313,7 @@ impl ClusterCa {
         ];
         // HTTPS clients ignore roles, and Hadoop's even take the common name for a host name. A
         // user's certificate must not pass as a server's.
-        if matches!(role, Role::Client | Role::Admin) {
+        if is_user {
             params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
         }
         params.use_authority_key_identifier_extension = true;
@@ -374,12 +375,12 @@ pub(crate) fn params_for(role: Role, name: &str) -> Result<CertificateParams, Pk
     Ok(params)
 }
 
-fn check_name(name: &str) -> Result<(), PkiError> {
+fn check_name(name: &str, is_user: bool) -> Result<(), PkiError> {
     let is_valid = (1..=NAME_CAP).contains(&name.len())
         && name.starts_with(|first: char| first.is_ascii_alphanumeric())
-        && name
-            .chars()
-            .all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.'))
+        && name.chars().all(|c| {
+            c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.') || (is_user && c == '@')
+        })
         && !["ca", "ca-key", "crl"].contains(&name);
     if is_valid {
         Ok(())

@@ -46,6 +46,17 @@ pub(super) fn for_clients(security: &Security) -> Result<Vec<(String, String)>> 
             "AES/CTR/NoPadding".into(),
         ));
     }
+    if security.qualified_names {
+        let mut set = |name: &str, value: &str| selected.push((name.into(), value.into()));
+        set("hadoop.security.auth_to_local.mechanism", "MIT");
+        // Java checks these patterns before it sends a request.
+        set("dfs.webhdfs.user.provider.user.pattern", ".+");
+        set("dfs.webhdfs.acl.provider.permission.pattern", ".*");
+        if !security.kerberos {
+            // Hadoop's default rules would strip every domain, and so find the wrong home.
+            set("hadoop.security.auth_to_local", "DEFAULT");
+        }
+    }
     Ok(selected)
 }
 

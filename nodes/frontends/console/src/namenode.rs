@@ -197,7 +197,9 @@ async fn send_query<S: Source, P: DeserializeOwned>(
     let access = &console.access_control.access;
     let user = match request.extensions().get::<Authenticated>() {
         Some(login) => Ok(login.user.clone()),
-        None => access.admit(client, HadoopProtocol::WebHdfs, &name, None),
+        None => access
+            .unauthenticated_user(&name)
+            .and_then(|name| access.admit(client, HadoopProtocol::WebHdfs, name, None)),
     };
     let user = user.map_err(|refusal| error_response(StatusCode::FORBIDDEN, &refusal))?;
     let reply = console.source.send_query(user, build_request(page)).await;

@@ -5,7 +5,7 @@ use crate::credentials::ValidToken;
 use crate::front_end::FrontEnd;
 use crate::methods;
 use hadal_env::Sockets;
-use hadal_hadoop::access::{Origin, unauthenticated_user};
+use hadal_hadoop::access::Origin;
 use hadal_hadoop::client::{EmptyProto, FlagProto, TextProto};
 use hadal_hadoop::rpc::sasl::KerberosUser;
 use hadal_hadoop::rpc::{Call, RpcError};
@@ -258,14 +258,17 @@ impl<'a, E: Sockets> RpcCall<'a, E> {
     pub(crate) fn user_name(&self, name: &str) -> Result<String, Failure> {
         let invalid =
             |error: &dyn Display| Failure::new(exception::ILLEGAL_ARGUMENT, error.to_string());
-        match &self.front_end.options().kerberos {
+        let options = self.front_end.options();
+        match &options.kerberos {
             _ if name.is_empty() => Ok(String::new()),
             Some(kerberos) => kerberos
                 .acceptor
                 .rules()
                 .user_name(name)
                 .map_err(|error| invalid(&error)),
-            None => unauthenticated_user(name)
+            None => options
+                .access
+                .unauthenticated_user(name)
                 .map(str::to_owned)
                 .map_err(|error| invalid(&error)),
         }

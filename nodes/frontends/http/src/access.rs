@@ -8,6 +8,8 @@ use hadal_hadoop::access::{Access, HadoopProtocol, Origin};
 
 /// The default user for clients that do not specify one (HDFS: `hadoop.http.staticuser.user`).
 pub const STATIC_USER: &str = "dr.who";
+/// The punctuation that directory services put in user names.
+const PUNCTUATION: &str = ".-+'$@";
 
 /// The origin of a request. The server adds it to each request's extensions. If it is missing, the
 /// client is treated as external.
@@ -25,40 +27,49 @@ pub fn admit(
         return Err(RemoteException::new(UNSUPPORTED, message));
     }
     let name = parameters.text("user.name").unwrap_or(STATIC_USER);
-    check_user_name("user.name", name)?;
-    let (user, real_user) = effective_user(name, parameters)?;
-    let admitted = access.admit(client, HadoopProtocol::WebHdfs, user, real_user);
+    let map = |name: &str| {
+        let user = access.unauthenticated_user(name);
+        user.map(str::to_owned).map_err(|error| error.to_string())
+    };
+    let user = parse_user("user.name", name, map)?;
+    let protocol = HadoopProtocol::WebHdfs;
+    let admitted = match impersonated_user(&user, parameters, map)? {
+        Some(other) => access.admit(client, protocol, &other, Some(&user)),
+        None => access.admit(client, protocol, &user, None),
+    };
     admitted.map_err(|refusal| RemoteException::new(AUTHORIZATION, refusal.to_string()))
 }
 
-/// Applies `doas` to the client's own name. Returns the effective user and, if that is someone
-/// else, the real user. The NameNode decides whether to allow the impersonation.
-pub(crate) fn effective_user<'a>(
-    name: &'a str,
-    parameters: &'a Parameters,
-) -> Result<(&'a str, Option<&'a str>), RemoteException> {
-    match parameters.text("doas").filter(|proxied| *proxied != name) {
-        Some(proxied) => check_user_name("doas", proxied).map(|()| (proxied, Some(name))),
-        None => Ok((name, None)),
-    }
+/// Returns the user in `doas`, if that is someone other than `user`. The NameNode decides whether
+/// to allow the impersonation.
+pub(crate) fn impersonated_user(
+    user: &str,
+    parameters: &Parameters,
+    map: impl FnOnce(&str) -> Result<String, String>,
+) -> Result<Option<String>, RemoteException> {
+    let name = parameters.text("doas").filter(|name| *name != user);
+    let other = name.map(|name| parse_user("doas", name, map)).transpose()?;
+    Ok(other.filter(|other| other != user))
 }
 
-fn check_user_name(parameter: &str, name: &str) -> Result<(), RemoteException> {
-    if is_user_name(name) {
-        return Ok(());
+/// Passes a name with a domain through `map`, so that it means the same user as over RPC. Otherwise,
+/// adding a domain would get a user past the rules that deny them by name.
+fn parse_user(
+    parameter: &str,
+    name: &str,
+    map: impl FnOnce(&str) -> Result<String, String>,
+) -> Result<String, RemoteException> {
+    let invalid = |reason: String| RemoteException::parameter(parameter, reason);
+    let is_word = |c: char| c.is_alphanumeric() || c == '_';
+    if !name.starts_with(is_word) || !name.chars().all(|c| is_word(c) || PUNCTUATION.contains(c)) {
+        return Err(invalid(format!(
+            "{name:?} is not a valid user name: use letters, digits, underscores and, after the first character, any of {PUNCTUATION}"
+        )));
     }
-    let reason = format!("\"{name}\" does not belong to the domain {USER_NAMES}");
-    Err(RemoteException::parameter(parameter, reason))
-}
-
-/// The pattern that HDFS requires user names to match (`dfs.webhdfs.user.provider.user.pattern`).
-const USER_NAMES: &str = "^[A-Za-z_][A-Za-z0-9._-]*[$]?$";
-
-fn is_user_name(name: &str) -> bool {
-    let name = name.strip_suffix('$').unwrap_or(name);
-    let is_first_char = |c: char| c.is_ascii_alphabetic() || c == '_';
-    let is_name_char = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
-    name.starts_with(is_first_char) && name.chars().all(is_name_char)
+    if name.contains('@') {
+        return map(name).map_err(invalid);
+    }
+    Ok(name.to_owned())
 }
 
 #[cfg(test)]
@@ -96,6 +107,9 @@ mod tests {
             "user.name=a/b",
             "user.name=a%20b",
             "user.name=$",
+            "user.name=..",
+            "user.name=a@b@c",
+            "doas=a@",
         ] {
             assert!(admit(&access, "10.0.0.1", query).is_err(), "{query}");
         }
@@ -121,7 +135,7 @@ mod tests {
         let access = Access {
             networks: vec!["10.0.0.0/8".parse().unwrap()],
             users: Some(BTreeSet::from(["ann".to_owned()])),
-            remote_superuser: false,
+            ..Access::default()
         };
         assert!(admit(&access, "10.0.0.1", "user.name=ann").is_ok());
         for (peer, query) in [
@@ -132,6 +146,21 @@ mod tests {
         ] {
             let error = admit(&access, peer, query).unwrap_err();
             assert_eq!(error.class, AUTHORIZATION, "{peer} {query}");
+        }
+    }
+
+    #[test]
+    fn domains_are_stripped_unless_names_are_qualified() {
+        for (qualified_names, ann, proxy) in
+            [(false, "ann", "1001"), (true, "ann@corp", "1001@corp")]
+        {
+            let access = Access {
+                qualified_names,
+                ..Access::default()
+            };
+            let user = admit(&access, "10.0.0.1", "user.name=1001@corp&doas=ann%40corp").unwrap();
+            assert_eq!(user.name, ann);
+            assert_eq!(user.client.unwrap().real_user.unwrap(), proxy);
         }
     }
 }

@@ -7,7 +7,7 @@
 //! 3. a Kerberos ticket (SPNEGO)
 //! 4. the cookie from an earlier SPNEGO login
 
-use crate::access::{STATIC_USER, effective_user};
+use crate::access::{STATIC_USER, impersonated_user};
 use crate::cookie::{Cookies, Session};
 use crate::exception::{AUTHORIZATION, IO, RemoteException, STANDBY};
 use crate::grant::{self, GRANT, Grant};
@@ -197,8 +197,9 @@ impl Authenticator {
             ));
         }
         let parameters = webhdfs_parameters(request)?;
+        let doas = |user: &str| impersonated_user(user, &parameters, |name| self.user_name(name));
         let admit = |user: &str, real_user: Option<&str>, login: Login, credential: Credential| {
-            if parameters.text("doas").is_some_and(|other| other != user) {
+            if !matches!(doas(user), Ok(None)) {
                 let cause = format!(
                     "a token or grant of {user} cannot be used to impersonate another user"
                 );
@@ -259,13 +260,11 @@ impl Authenticator {
         let Session { user, principal } = self
             .session(&request.headers, origin.address, reply)
             .await?;
-        let (user, real_user) = effective_user(&user, &parameters)?;
-        admit(
-            user,
-            real_user,
-            Login::Kerberos,
-            Credential::Ticket { principal },
-        )
+        let ticket = Credential::Ticket { principal };
+        match doas(&user)? {
+            Some(other) => admit(&other, Some(&user), Login::Kerberos, ticket),
+            None => admit(&user, None, Login::Kerberos, ticket),
+        }
     }
 
     /// Checks the request's ticket or, if there is none, its cookie.

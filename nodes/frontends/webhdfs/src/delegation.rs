@@ -54,8 +54,9 @@ async fn issue(
     // Java clients send `null` for a missing value.
     let text = |name: &str| admitted.parameters.text(name).filter(|it| *it != "null");
     let user = admitted.user.name.as_str();
-    let renewer = authenticator
-        .user_name(text("renewer").unwrap_or(user))
+    // The user's own name has been mapped already, although it may look like a principal.
+    let renewer = text("renewer")
+        .map_or_else(|| Ok(user.to_owned()), |name| authenticator.user_name(name))
         .map_err(|reason| RemoteException::parameter("renewer", reason))?;
     let (owner, real_user) = match admitted.real_user() {
         Some(_) => (user, principal.as_str()),
