@@ -6,6 +6,7 @@ use crate::import::Import;
 use crate::kms::Kms;
 use crate::security::Security;
 use crate::units::{AutoDuration, BindHost, Duration, Network, Period, Size, Umask};
+use crate::web_origin::WebOrigin;
 use hadal_env::Address;
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
@@ -545,6 +546,10 @@ section! {
         /// points its own domain at this host. IP addresses, `localhost` and the system's host name
         /// are always accepted.
         pub host_names: Vec<String> = Vec::new(),
+        /// Websites whose pages can use WebHDFS and the web UI's API with their visitor's login,
+        /// such as `https://knox.example.org:8443` or `https://*.example.org`
+        /// (`hadoop.http.cross-origin.allowed-origins`). All other sites are refused.
+        pub allowed_origins: Vec<WebOrigin> = Vec::new(),
         /// Users that clients can act as. If empty, all users are allowed.
         pub users: Vec<String> = Vec::new(),
         /// Whether unauthenticated clients on other hosts can act as the superuser. Has no effect

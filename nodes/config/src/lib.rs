@@ -16,6 +16,7 @@ pub mod search;
 pub mod security;
 mod settings;
 mod units;
+mod web_origin;
 
 pub use config::Config;
 pub use declare::Notation;
@@ -23,3 +24,4 @@ pub use hadal_env::Address;
 pub use load::{ConfigError, Loaded, Origin, load, nearest};
 pub use settings::{SectionInfo, Setting, SettingInfo};
 pub use units::{AutoDuration, BindHost, Duration, Network, Period, Size, Umask};
+pub use web_origin::WebOrigin;

@@ -1,6 +1,7 @@
 //! Parsing and formatting for durations, sizes and other human-readable configuration values.
 
 use crate::declare::Form;
+use crate::web_origin::WebOrigin;
 use ipnet::IpNet;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -293,7 +294,8 @@ as_text!(
     Size,
     Period,
     Umask,
-    Network
+    Network,
+    WebOrigin
 );
 
 #[cfg(test)]

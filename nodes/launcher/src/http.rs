@@ -236,6 +236,7 @@ fn bind(
         kerberos,
         limits,
     )
+    .map(|server| server.with_origins(&config.hadoop.allowed_origins))
     .with_context(|| cannot_listen(address))
     .context(CANNOT_SERVE)
 }

@@ -9,6 +9,7 @@
 
 use crate::access::{STATIC_USER, impersonated_user};
 use crate::cookie::{Cookies, Session};
+use crate::cors::FromAllowedOrigin;
 use crate::exception::{AUTHORIZATION, IO, RemoteException, STANDBY};
 use crate::grant::{self, GRANT, Grant};
 use crate::parameters::{NAMESERVICE, PREFIX, Parameters, file_path, select_nameservice};
@@ -251,6 +252,7 @@ impl Authenticator {
         let site = request.headers.get("sec-fetch-site");
         if site.is_some_and(|site| site != "same-origin" && site != "none")
             && parameters.op() == "GETDELEGATIONTOKEN"
+            && request.extensions.get::<FromAllowedOrigin>().is_none()
         {
             return Err(Refusal::new(
                 AUTHORIZATION,

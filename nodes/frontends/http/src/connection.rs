@@ -2,6 +2,7 @@
 
 use crate::access::Peer;
 use crate::authentication::{Authenticator, KerberosEnabled, Refusal};
+use crate::cors::{self, AllowedOrigins, FromAllowedOrigin};
 use crate::data_threads::{Placement, Socket};
 use crate::interim::{Interim, InterimStream};
 use crate::probes::Probe;
@@ -39,6 +40,7 @@ pub(crate) const HEAD_TIMEOUT: Duration = Duration::from_secs(60);
 #[derive(Clone)]
 pub(crate) struct Site {
     pub(crate) routes: Router,
+    pub(crate) origins: AllowedOrigins,
     pub(crate) https: Option<Https>,
     pub(crate) authenticator: Option<Arc<Authenticator>>,
 }
@@ -139,7 +141,23 @@ impl Connection {
         Ok(Box::new(stream))
     }
 
-    async fn respond(&self, request: Request) -> Response {
+    async fn respond(&self, mut request: Request) -> Response {
+        let origins = &self.site.origins;
+        let page = origins.find(request.headers()).cloned();
+        if page.is_some() {
+            request.extensions_mut().insert(FromAllowedOrigin);
+        }
+        // Browsers send no credentials with a preflight request.
+        let preflight = page.as_ref().and_then(|_| cors::preflight(&request));
+        let mut response = match preflight {
+            Some(response) => response,
+            None => self.authenticate_and_route(request).await,
+        };
+        origins.share(page, response.headers_mut());
+        response
+    }
+
+    async fn authenticate_and_route(&self, request: Request) -> Response {
         let Some(authenticator) = &self.site.authenticator else {
             self.accepted.notify_one();
             return self.route(request).await;

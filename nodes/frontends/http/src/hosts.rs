@@ -5,23 +5,38 @@
 //! with the visitor's privileges. To prevent this, browsers must use a name that no outside website
 //! can control.
 
+use crate::cors::AllowedOrigins;
 use axum::http::header::{ACCEPT_LANGUAGE, HOST, ORIGIN};
 use axum::http::uri::Authority;
 use axum::http::{HeaderMap, HeaderName, Method};
+use hadal_config::WebOrigin;
 use hadal_hadoop::access::Origin;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 /// This server's host names. IP addresses and `localhost` are always included.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Hosts(BTreeSet<String>);
+pub struct Hosts {
+    names: BTreeSet<String>,
+    origins: AllowedOrigins,
+}
 
 impl Hosts {
     /// Creates the set from host names, which must not include ports.
     #[must_use]
     pub fn new(names: impl IntoIterator<Item = String>) -> Self {
         let names = names.into_iter();
-        Self(names.map(|name| normalize(&name)).collect())
+        Self {
+            names: names.map(|name| normalize(&name)).collect(),
+            origins: AllowedOrigins::default(),
+        }
+    }
+
+    /// Exempts pages from `origins` from [`Self::check`].
+    #[must_use]
+    pub fn with_origins(mut self, origins: &[WebOrigin]) -> Self {
+        self.origins = AllowedOrigins(origins.into());
+        self
     }
 
     /// Returns whether `site` (a host with an optional port) is a trusted name for this server,
@@ -36,13 +51,13 @@ impl Hosts {
         address.parse::<IpAddr>().is_ok()
             || host == "localhost"
             || host.ends_with(".localhost")
-            || self.0.contains(&host)
+            || self.names.contains(&host)
     }
 
     /// Returns whether `host` is one of the names that this set was created from.
     #[must_use]
     pub fn lists(&self, host: &str) -> bool {
-        self.0.contains(&normalize(host))
+        self.names.contains(&normalize(host))
     }
 
     /// Rejects requests that may have come from a page on another website. Non-browser clients on
@@ -56,13 +71,17 @@ impl Hosts {
         headers: &HeaderMap,
         client: Origin,
     ) -> Result<(), String> {
+        // A page cannot forge its origin, so a gateway may use any name for this server.
+        if self.origins.find(headers).is_some() {
+            return Ok(());
+        }
         let (host, origin) = (text(headers, &HOST), text(headers, &ORIGIN));
         let is_mutation = !method.is_safe();
         if is_mutation && let Some(origin) = origin {
             let site = origin.split_once("://").map(|(_, site)| site);
             if site.is_none() || site != host {
                 return Err(format!(
-                    "cross-origin requests from {origin} are not allowed to make changes"
+                    "cross-origin requests from {origin} are not allowed to make changes; if you trust the site, add it to hadoop.allowed_origins"
                 ));
             }
         }
@@ -119,6 +138,7 @@ mod tests {
 
     fn hosts() -> Hosts {
         Hosts::new(["NN1".to_owned(), "files.example.org".to_owned()])
+            .with_origins(&["https://knox:8443".parse().unwrap()])
     }
 
     fn local_client() -> Origin {
@@ -180,6 +200,7 @@ mod tests {
         for origin in [
             "http://example.org",
             "null",
+            "http://knox:8443",
             "http://nn1",
             "http://nn1:9864",
         ] {
@@ -214,5 +235,11 @@ mod tests {
         assert!(is_allowed(&Method::GET, &named, local_client()));
         assert!(!is_allowed(&Method::PUT, &named, local_client()));
         assert!(is_allowed(&Method::PUT, &[], local_client()), "HTTP 1.0");
+    }
+
+    #[test]
+    fn gateway_can_forward_changes_from_its_own_pages() {
+        let forwarded = [(HOST, "backend:9870"), (ORIGIN, "https://knox:8443")];
+        assert!(is_allowed(&Method::PUT, &forwarded, remote_client()));
     }
 }

@@ -16,6 +16,7 @@
 //! * `url_token`: delegation tokens in URLs
 //! * `access`: user names without Kerberos
 //! * `hosts`: the defense against other websites
+//! * `cors`: the exceptions to that defense
 //! * `interim`: keepalives during slow requests
 //! * `probes`: the endpoints that need no login
 //! * `tls`: certificates
@@ -29,6 +30,7 @@ mod access;
 mod authentication;
 mod connection;
 mod cookie;
+mod cors;
 mod data_threads;
 pub mod exception;
 mod grant;

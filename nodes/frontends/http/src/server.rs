@@ -2,11 +2,13 @@
 
 use crate::authentication::{Authenticator, Kerberos};
 use crate::connection::{Connection, HEAD_TIMEOUT, Site};
+use crate::cors::AllowedOrigins;
 use crate::data_threads::{DataThreads, Placement, on_data_threads};
 use crate::tls::Https;
 use axum::{Router, middleware};
 use hadal_auth::PendingConnections;
 use hadal_client_core::ClientError;
+use hadal_config::WebOrigin;
 use hadal_env::Compute;
 use hadal_hadoop::access::Origin;
 use hadal_quic::Limit;
@@ -55,6 +57,7 @@ pub struct Server {
     https: Option<Https>,
     kerberos: Option<Kerberos>,
     limits: ConnectionLimits,
+    origins: AllowedOrigins,
     control: Box<dyn FnOnce() -> Routes + Send>,
     data: Option<Box<DataRoutes>>,
 }
@@ -80,6 +83,7 @@ impl Server {
             https,
             kerberos,
             limits,
+            origins: AllowedOrigins::default(),
             control: Box::new(|| Ok(Router::new())),
             data: None,
         })
@@ -91,6 +95,13 @@ impl Server {
     pub fn is_crowded() -> bool {
         let usage = Limit::all_published().remove(CONNECTIONS_LIMIT);
         usage.is_some_and(|it| it.used > Some(it.max / 2))
+    }
+
+    /// Lets pages from `origins` read responses. To let them make changes too, give the routes
+    /// [`Hosts::with_origins`](crate::Hosts::with_origins).
+    pub fn with_origins(mut self, origins: &[WebOrigin]) -> Self {
+        self.origins = AllowedOrigins(origins.into());
+        self
     }
 
     /// Sets the routes that data must not delay: health checks, metrics and the web UI.
@@ -151,6 +162,7 @@ impl Server {
             let site = Site {
                 routes: data_routes.merge((self.control)().map_err(io::Error::other)?),
                 https: self.https,
+                origins: self.origins,
                 authenticator,
             };
             let listener = TcpListener::from_std(self.listener)?;

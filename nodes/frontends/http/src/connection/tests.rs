@@ -98,8 +98,9 @@ impl Server {
             data: DATA_CONNECTIONS_MAX,
             descriptors: Limit::descriptors(usize::MAX),
         };
-        let mut server =
-            server::Server::bind(any_port, Some(https), Some(kerberos), limits).unwrap();
+        let mut server = server::Server::bind(any_port, Some(https), Some(kerberos), limits)
+            .unwrap()
+            .with_origins(&["https://hue".parse().unwrap()]);
         let (tx, mut rx) = mpsc::channel(1);
         server.control_routes(|| Ok(routes));
         server.data_routes(move |authenticator| {
@@ -360,4 +361,27 @@ async fn a_refused_upload_leaves_the_control_thread() {
         rest.contains("ThreadId") && !rest.contains(&control),
         "{rest}"
     );
+}
+
+#[tokio::test]
+async fn only_allowed_origins_can_read_responses_and_they_still_need_a_login() {
+    let server = Server::start(Role::Namenode, false);
+    let (preflight, cookie) = ("Access-Control-Request-Method: PUT\r\n", server.cookie());
+    for (site, method, extra, status) in [
+        ("hue", "OPTIONS", preflight, "200"),
+        ("hue", "GET", preflight, "401"),
+        ("hue", "GET", cookie.as_str(), "200"),
+        ("evil", "OPTIONS", preflight, "403"),
+        ("evil", "GET", cookie.as_str(), "403"),
+    ] {
+        let request = format!("{method} /webhdfs/v1/?op=GETDELEGATIONTOKEN");
+        let headers = format!("Origin: https://{site}\r\nSec-Fetch-Site: cross-site\r\n{extra}");
+        let (mut stream, mut response) = (server.begin(&request, &headers).await, String::new());
+        stream.read_to_string(&mut response).await.unwrap();
+        assert_eq!(&response[9..12], status, "{site} {method}");
+        assert_eq!(
+            response.contains("access-control-allow-origin"),
+            site == "hue"
+        );
+    }
 }
