@@ -2,6 +2,7 @@
 //! and ports are kept, so that clients and stored URIs need no change.
 
 mod hosts;
+mod identity;
 mod nodes;
 mod properties;
 mod restrictions;
@@ -123,6 +124,7 @@ pub fn translate(conf_dir: &Path, options: &Options) -> Result<Translation> {
     nodes::addresses(&site, &nameservices, is_hadoop_2, https, &mut output)?;
     let user = options.user.clone().or_else(|| owner(&name_dirs));
     security::translate(&site, user, &mut output)?;
+    identity::translate(&site, &mut output)?;
     settings::translate(&site, &mut output)?;
     let files_dir = options
         .files_dir

@@ -20,16 +20,10 @@ const CREDENTIALS: &[(&str, Option<&str>)] = &[
 /// Features that Hadal lacks: the property, the endings of its harmless values, and the warning.
 #[rustfmt::skip]
 const UNSUPPORTED: &[(&str, &[&str], &str)] = &[
-    ("hadoop.security.group.mapping", &["UnixGroupsMapping", "UnixGroupsMappingWithFallback"],
-     "Hadal gets groups from the NameNode's operating system. Provide the same groups there, for example with SSSD, or list them in cluster.groups"),
-    ("hadoop.user.group.static.mapping.overrides", &[],
-     "these group memberships will not apply. Add them to the NameNode's operating system or to cluster.groups"),
     ("hadoop.security.key.provider.path", &[],
      "Hadal does not use a KMS. Copy files out of encryption zones before you import"),
     ("dfs.trustedchannel.resolver.class", &[],
      "Hadal exempts no client from security.data_transfer_protection"),
-    ("hadoop.security.auth_to_local.mechanism", &["hadoop"],
-     "Hadal rejects a principal that no rule maps to a user. Add rules for such principals to security.auth_to_local"),
 ];
 
 /// Returns whether nodes serve HTTPS instead of HTTP.

@@ -177,6 +177,46 @@ fn security_is_kept_or_warned_about() {
 }
 
 #[test]
+fn directory_users_and_gateways_are_kept() {
+    let site = "fs.defaultFS=hdfs://192.0.2.1
+        hadoop.security.authentication=kerberos
+        dfs.namenode.kerberos.principal=nn/_HOST@R
+        hadoop.security.auth_to_local.mechanism=MIT
+        hadoop.user.group.static.mapping.overrides=dr.who=;1001=etl,domain users; bob=supergroup;
+        hadoop.security.group.mapping=org.CompositeGroupsMapping
+        hadoop.security.group.mapping.providers=ad
+        hadoop.security.group.mapping.provider.ad=org.LdapGroupsMapping
+        hadoop.http.filter.initializers=org.HttpCrossOriginFilterInitializer
+        hadoop.http.cross-origin.enabled=true
+        hadoop.http.cross-origin.allowed-origins=https://hue:8888,*,regex:.*
+        hadoop.caller.context.enabled=true
+        dfs.encrypt.data.transfer.cipher.key.bitlength=256";
+    let Translation {
+        config, warnings, ..
+    } = run(-67, site, "").unwrap();
+    let entries = config.cluster.static_groups.iter();
+    let entries: Vec<_> = entries
+        .map(|it| format!("{}={}", it.user, it.groups.join("+")))
+        .collect();
+    assert_eq!(
+        entries,
+        ["dr.who=", "1001=etl+domain users", " bob=supergroup"]
+    );
+    assert_eq!(
+        config.hadoop.allowed_origins,
+        ["https://hue:8888".parse().unwrap()]
+    );
+    assert!(config.security.qualified_names && config.audit.caller_context);
+    assert_eq!(config.security.transfer_key_bits, 256);
+    for part in ["LDAP come through SSSD", "`*'", "`regex:.*'", "whitespace"] {
+        assert!(
+            warnings.iter().any(|it| it.message.contains(part)),
+            "{part}"
+        );
+    }
+}
+
+#[test]
 fn json_hosts_file_becomes_three_lists() {
     let site = "fs.defaultFS=hdfs://127.0.0.1
         dfs.namenode.hosts.provider.classname=org.CombinedHostFileManager
