@@ -1,6 +1,7 @@
 //! Tests the audit log of a real NameNode.
 
 use crate::console::http_request;
+use hadal_proto::client::CallerContext;
 use harness::{TestClient, TestCluster, eventually, take_turn};
 
 #[test]
@@ -12,7 +13,7 @@ fn audit_log_records_user_operation_address_and_outcome() {
     cluster.dfs(&["-mkdir", "/private"]).ok();
     cluster.dfs(&["-chmod", "700", "/private"]).ok();
     let ann = TestClient::for_user(&cluster, "ann");
-    let dfs = ann.dfs();
+    let dfs = ann.dfs_quick(|it| it.caller_context = CallerContext::new(b"job\n7", b"sig"));
     let created = ann.block_on(dfs.mkdirs("/private/a", 0o755, true));
     assert!(created.is_err(), "only the superuser may write to /private");
     for (user, status) in [("bob", 403), (superuser, 200)] {
@@ -36,7 +37,13 @@ fn audit_log_records_user_operation_address_and_outcome() {
     let expected = [
         line(true, superuser, certificate, &created, "hadal"),
         line(true, superuser, certificate, &closed, "hadal"),
-        line(false, "ann", certificate, denied, "hadal"),
+        line(
+            false,
+            "ann",
+            certificate,
+            denied,
+            "hadal\tcallerContext=job\\n7:sig",
+        ),
         line(false, "bob", simple, listed, "webhdfs"),
         line(true, superuser, simple, listed, "webhdfs"),
     ];

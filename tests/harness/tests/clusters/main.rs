@@ -57,3 +57,4 @@ mod tail;
 mod terminal;
 mod three;
 mod traces;
+mod users;

@@ -69,6 +69,7 @@ fn trace_of_a_write_covers_all_node_types() {
     let exporting = [
         ("OTEL_EXPORTER_OTLP_ENDPOINT", &*url),
         ("OTEL_BSP_SCHEDULE_DELAY", "50"),
+        ("HADAL_CLIENT__CALLER_CONTEXT", "job-7"),
     ];
     let cluster = TestCluster::start_with_environment(3, &exporting);
     cluster.write_local("f", "content");
@@ -77,6 +78,10 @@ fn trace_of_a_write_covers_all_node_types() {
         let spans = spans.lock().unwrap();
         let root = spans.iter().find(|span| span.name == "hadal dfs");
         let outline = outline(root.ok_or("the command's span is missing")?, &spans);
+        let mut attributes = spans.iter().flat_map(|span| &span.attributes);
+        attributes
+            .find(|it| it.key == "caller_context")
+            .ok_or("no span has the caller context")?;
         let parts = [
             "Create (write edits, write edits",
             "write block (write block (write block))",

@@ -139,3 +139,18 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn caller_context_with_invalid_utf8_does_not_fail_the_call() {
+    let field = b"\x3a\x07\x0a\x02q\xff\x12\x01s";
+    let call = Call {
+        header: RpcRequestHeaderProto::decode(&field[..]).unwrap(),
+        method: RequestHeaderProto::default(),
+        body: Bytes::new(),
+    };
+    let context = call.caller_context().unwrap();
+    assert_eq!(
+        (context.text(), context.signature()),
+        ("q\u{fffd}", &b"s"[..])
+    );
+}
