@@ -8,6 +8,7 @@ mod cluster;
 mod daemon;
 mod disk;
 mod frozen_thread;
+pub mod kms;
 mod load;
 mod output;
 mod pattern;
