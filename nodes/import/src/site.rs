@@ -3,6 +3,7 @@
 
 mod hosts;
 mod identity;
+mod kms;
 mod nodes;
 mod properties;
 mod restrictions;
@@ -126,6 +127,7 @@ pub fn translate(conf_dir: &Path, options: &Options) -> Result<Translation> {
     security::translate(&site, user, &mut output)?;
     identity::translate(&site, &mut output)?;
     settings::translate(&site, &mut output)?;
+    kms::translate(&site, &mut output)?;
     let files_dir = options
         .files_dir
         .as_deref()

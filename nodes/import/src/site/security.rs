@@ -20,8 +20,6 @@ const CREDENTIALS: &[(&str, Option<&str>)] = &[
 /// Features that Hadal lacks: the property, the endings of its harmless values, and the warning.
 #[rustfmt::skip]
 const UNSUPPORTED: &[(&str, &[&str], &str)] = &[
-    ("hadoop.security.key.provider.path", &[],
-     "Hadal does not use a KMS. Copy files out of encryption zones before you import"),
     ("dfs.trustedchannel.resolver.class", &[],
      "Hadal exempts no client from security.data_transfer_protection"),
 ];

@@ -41,6 +41,27 @@ fn names<'a>(members: impl Iterator<Item = &'a Member>) -> Vec<String> {
 }
 
 #[test]
+fn kms_is_kept_and_a_keystore_is_refused() {
+    let with = |uri: &str| {
+        let site = format!("fs.defaultFS=hdfs://192.0.2.1/\ndfs.encryption.key.provider.uri={uri}");
+        run(-66, &site, "")
+    };
+    let translation = with("kms://https@a;b:9600/kms").unwrap();
+    assert_eq!(translation.config.kms.uri, "kms://https@a;b:9600/kms");
+    assert!(
+        translation
+            .warnings
+            .iter()
+            .any(|it| it.message.contains("kms.ca_file"))
+    );
+    let error = with("jceks://file/keys").unwrap_err().to_string();
+    assert!(
+        error.contains("hadoop.security.key.provider.path = jceks://"),
+        "{error}"
+    );
+}
+
+#[test]
 fn hadoop_2_cluster_keeps_its_ports_and_directories() {
     let site = "fs.default.name=hdfs://192.0.2.1/
         <xi:include href='extra'/><xi:include href='absent'><xi:fallback/></xi:include>
