@@ -50,7 +50,14 @@ pub(crate) fn run(global: &Global, console: &Console, args: &ClientConfigArgs) -
     let security = hadoop_security::for_clients(&config.security)?.into_iter();
     let (core, hdfs): (Properties, Properties) =
         security.partition(|(name, _)| name.starts_with("hadoop."));
-    let core = [core_site(&config)?, core].concat();
+    let mut core = [core_site(&config)?, core].concat();
+    if !config.kms.uri.is_empty() {
+        // File system clients learn this from the NameNode, but `hadoop key` does not.
+        core.push((
+            Config::hadoop_name("kms.uri").into(),
+            config.kms.uri.clone(),
+        ));
+    }
     let hdfs = [
         hdfs_site(&config),
         short_circuit(&config, args.shared_memory),

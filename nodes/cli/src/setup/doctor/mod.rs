@@ -6,6 +6,7 @@ mod exposure;
 mod interface;
 mod kerberos;
 mod kinit;
+mod kms;
 mod machine;
 mod network;
 mod storage;
@@ -40,6 +41,7 @@ pub(crate) fn run(global: &Global, console: Arc<Console>, args: &DoctorArgs) -> 
     findings.extend(network::ports(config, &cluster));
     findings.extend(certificates::check(config));
     findings.extend(kerberos::check(config));
+    findings.extend(kms::check(config));
     findings.extend(cluster.findings);
     let has_errors = findings
         .iter()
