@@ -218,6 +218,7 @@ impl Builder {
             acl: Vec::new(),
             storage_policy: None,
             ec_policy,
+            key: None,
         });
         self.apply(EditOp::AddBlock {
             inode,

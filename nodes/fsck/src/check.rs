@@ -453,6 +453,8 @@ pub(crate) mod tests {
             is_snapshottable: false,
             storage_policy: None,
             ec_policy: None,
+            is_encrypted: false,
+            encryption: None,
         };
         let located = LocatedBlocks {
             pool: BlockPoolId("BP-1".into()),
@@ -463,6 +465,7 @@ pub(crate) mod tests {
             is_readable: true,
             tail: None,
             ec_policy: None,
+            encryption: None,
         };
         FileCheck::new(path.into(), &status, located, &cluster())
     }

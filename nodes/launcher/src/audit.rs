@@ -292,6 +292,7 @@ mod tests {
             request: Request::GetFileInfo { path: "/a".into() },
             trace: None,
             context: None,
+            supports_encryption: true,
         };
         let mut notes = CallNotes::new(&clock, &ClientPeer::new(ann, address), &call).unwrap();
         let outcome = Ok(Reply {

@@ -143,6 +143,7 @@ impl<R: Runtime> DfsInputStream<R> {
             blocks: vec![block],
             tail: None,
             ec_policy: None,
+            encryption: None,
         };
         Self {
             position: end,

@@ -300,6 +300,7 @@ impl<R: Runtime> Namenodes<R> {
             request,
             trace: hadal_trace::current(),
             context: self.options.caller_context.clone(),
+            supports_encryption: true,
         }
     }
 

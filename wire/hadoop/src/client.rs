@@ -16,6 +16,7 @@ mod snapshot;
 mod snapshot_diff;
 mod writing;
 mod xattr;
+mod zones;
 
 pub use acl::*;
 pub use cluster::*;
@@ -31,6 +32,7 @@ pub use snapshot::*;
 pub use snapshot_diff::*;
 pub use writing::*;
 pub use xattr::*;
+pub use zones::*;
 
 use crate::hdfs::HdfsFileStatusProto;
 use hadal_protobuf::protobuf;

@@ -75,6 +75,9 @@ fn name(exception: JavaException) -> &'static str {
             "org.apache.hadoop.fs.DirectoryListingStartAfterNotFoundException"
         }
         JavaException::NoEcPolicySet => "org.apache.hadoop.hdfs.protocol.NoECPolicySetException",
+        JavaException::UnknownCryptoProtocolVersion => {
+            "org.apache.hadoop.hdfs.UnknownCryptoProtocolVersionException"
+        }
         JavaException::Acl => "org.apache.hadoop.hdfs.protocol.AclException",
         JavaException::XAttrNotFound => "org.apache.hadoop.hdfs.protocol.XAttrNotFoundException",
         JavaException::Snapshot => "org.apache.hadoop.hdfs.protocol.SnapshotException",

@@ -186,6 +186,22 @@ protobuf! {
         repeated TokenProto block_tokens = 10;
     }
 
+    /// What a client sends to the KMS to get a file's key.
+    pub message FileEncryptionInfoProto {
+        /// Always [`hadal_proto::encryption::CIPHER_SUITE`].
+        required uint32 suite = 1;
+        /// Always [`hadal_proto::encryption::PROTOCOL_VERSION`].
+        required uint32 crypto_protocol_version = 2;
+        /// The file's key, wrapped with the zone's key.
+        required Vec<u8> key = 3;
+        /// The initial counter, 16 bytes long.
+        required Vec<u8> iv = 4;
+        /// The name of the zone's key.
+        required string key_name = 5;
+        /// The version of the zone's key, such as `sales@0`.
+        required string ez_key_version_name = 6;
+    }
+
     /// A file's blocks and their locations.
     pub message LocatedBlocksProto {
         /// The file length, excluding the last block if it is still under construction.
@@ -199,6 +215,8 @@ protobuf! {
         /// Whether the last block has its final length. If not, readers must ask a DataNode for the
         /// length.
         required bool is_last_block_complete = 5;
+        /// The key of an encrypted file. Clients apply the cipher if it is present.
+        optional Box<FileEncryptionInfoProto> file_encryption_info = 6;
         /// The policy of a striped file. Clients use it to choose a reader.
         optional Box<EcPolicyProto> ec_policy = 7;
     }
@@ -250,12 +268,14 @@ protobuf! {
         optional uint64 file_id = 13;
         /// The number of entries, if this is a directory.
         optional int32 children_num = 14;
+        /// The key of an encrypted file. Clients apply the cipher if it is present.
+        optional Box<FileEncryptionInfoProto> file_encryption_info = 15;
         /// The storage policy ID, or 0 if neither this path nor an ancestor has a policy.
         optional uint32 storage_policy = 16;
         /// The erasure coding policy. Clients use it to choose a writer.
         optional Box<EcPolicyProto> ec_policy = 17;
-        /// A bit mask of 1 (has an ACL), 4 (is erasure-coded) and 8 (allows snapshots). Absent if
-        /// zero.
+        /// A bit mask of 1 (has an ACL), 2 (is encrypted), 4 (is erasure-coded) and 8 (allows
+        /// snapshots). Absent if zero.
         optional uint32 flags = 18;
     }
 

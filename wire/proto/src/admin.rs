@@ -593,6 +593,8 @@ wire_struct! {
         @since(7, None) pub automatic_failover: Option<bool>,
         /// DataNodes that placement has examined since startup.
         @since(7, 0) pub placement_probes: u64,
+        /// The number of encryption zones, including those that only snapshots contain.
+        @since(7, 0) pub encryption_zones: u64,
         /// Block map entries looked up or iterated over since the image was loaded.
         @since(7, 0) pub block_visits: u64,
         /// The data traffic that DataNodes have reported since the image was loaded.

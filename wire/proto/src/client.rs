@@ -9,6 +9,7 @@ pub use table::{Audit, Cost, Kind, Paths, Retry};
 pub use crate::block_token::{BlockToken, DataEncryptionKey};
 pub use crate::caller_context::CallerContext;
 use crate::delegation::{DelegationToken, KeySecret, TokenHolder};
+use crate::encryption::{EncryptionZone, FileEncryption};
 pub use crate::erasure::REPLICATION_POLICY;
 use crate::erasure::{
     AddedPolicy, ConversionPage, ConversionRule, EcPolicy, FileLayout, GroupStats, LocatedGroup,
@@ -72,6 +73,9 @@ wire_struct! {
         /// Whether a standby or observer may serve the call. This applies only to requests for
         /// which [`Request::is_standby_read`] is true. The active NameNode serves all other calls.
         pub from_standby: bool,
+        /// Whether the client applies the cipher to encrypted files. If not, it cannot create, open
+        /// or append to them.
+        @since(7, false) pub supports_encryption: bool,
         /// The user on whose behalf a node is calling. Nodes must set this, and clients must not.
         pub proxied: Option<ProxiedUser>,
         /// The caller's span, if the call is traced.
@@ -224,6 +228,10 @@ wire_enum! {
         43 => Topology { is_supported: bool, message: String },
         /// Response to `Convert`.
         44 => Conversion { page: ConversionPage },
+        /// Response to `GetEncryptionZone` if the path is in a zone. Otherwise, it is `Done`.
+        @since(7) 200 => EncryptionZone { zone: EncryptionZone },
+        /// Response to `ListEncryptionZones`. A page may be empty even though `next` is set.
+        @since(7) 201 => EncryptionZones { zones: Vec<EncryptionZone>, next: Option<InodeId> },
         /// Response to `ListImportedFiles`. A page may be empty even though `next` is set.
         @since(7) 130 => ImportedFiles { files: Vec<ImportedFile>, next: Option<InodeId> },
         /// Response to `GetImportStatus`. There is no status if the cluster was not imported.
@@ -386,6 +394,10 @@ wire_struct! {
         pub storage_policy: Option<StoragePolicy>,
         /// The policy of a striped file, or the policy that new files in a directory get.
         pub ec_policy: Option<EcPolicy>,
+        /// Whether the inode is in an encryption zone, or is the root of one.
+        @since(7, false) pub is_encrypted: bool,
+        /// The key of an encrypted file, unless the path started with `/.reserved/raw`.
+        @since(7, None) pub encryption: Option<Box<FileEncryption>>,
     }
 }
 
@@ -523,6 +535,8 @@ wire_struct! {
         pub tail: Option<LocatedBlock>,
         /// The policy, if the file is striped.
         pub ec_policy: Option<EcPolicy>,
+        /// See [`FileStatus::encryption`].
+        @since(7, None) pub encryption: Option<Box<FileEncryption>>,
     }
 }
 
@@ -583,6 +597,8 @@ wire_struct! {
         pub lease_soft_limit_ms: u64,
         /// How long deleted paths stay in the trash, in milliseconds. 0 if the trash is off.
         pub trash_interval_ms: u64,
+        /// The KMS, such as `kms://https@host:9600/kms`. Empty if there is none.
+        @since(7, String::new()) pub key_provider_uri: String,
     }
 }
 

@@ -8,6 +8,7 @@
 
 use crate::client::{AclEntry, XAttr};
 use crate::delegation::{TokenHolder, TokenIdentifier, TokenKey};
+use crate::encryption::WrappedKey;
 use crate::erasure::{BlockGroup, ConversionRule, EcPolicy, FileLayout, PolicyInfo, Verification};
 use crate::feed::Subject;
 use crate::import::ImportPhase;
@@ -92,6 +93,8 @@ wire_enum! {
             storage_policy: Option<StoragePolicy>,
             /// The policy, if the file is striped. Each of its blocks then stands for a group.
             ec_policy: Option<EcPolicy>,
+            /// The key, if the file is encrypted.
+            @since(7, None) key: Option<Box<WrappedKey>>,
         },
         /// Allocates a block on `pipeline`, and commits `previous` with its final length.
         4 => AddBlock {
@@ -244,6 +247,10 @@ wire_enum! {
         @since(7) 160 => LowerCharge { inode: InodeId, holder: u32, charge: Amount },
         /// Replaces the record for each of these DataNode IDs.
         @since(7) 190 => SetNodeState { names: Vec<String>, record: NodeRecord },
+        /// Makes a directory the root of an encryption zone.
+        @since(7) 200 => SetZone { inode: InodeId, key_name: String },
+        /// Sets or removes a file's key, as a copy through `/.reserved/raw` does.
+        @since(7) 201 => SetFileKey { inode: InodeId, key: Option<Box<WrappedKey>> },
         /// Attaches a note to the namespace. This edit exists only in the next format version, for
         /// use in upgrade tests.
         @since(FormatVersion::NEXT.0, cfg(debug_assertions))

@@ -130,6 +130,8 @@ wire_enum! {
         21 => NoEcPolicySet,
         /// `SecretManager.InvalidToken`, for a delegation token.
         22 => InvalidToken,
+        /// `UnknownCryptoProtocolVersionException`.
+        @since(7) 200 => UnknownCryptoProtocolVersion,
     }
 }
 

@@ -3,6 +3,7 @@
 use crate::acl::full_acl;
 use crate::client::{AclEntry, REPLICATION_POLICY, XAttr};
 use crate::edit::{Edit, EditOp};
+use crate::encryption::{FILE_XATTR, zone_xattr};
 use crate::erasure::FileLayout;
 use crate::qjournal::Records;
 use crate::{DecodeError, decode_versioned, wire_enum, wire_struct};
@@ -209,6 +210,15 @@ impl EventBatch {
             EditOp::SetFileLayout { layout, .. } => layout_change(layout),
             EditOp::SetXAttr { xattr, .. } => Change::SetXAttr { xattr },
             EditOp::RemoveXAttr { name, .. } => Change::RemoveXAttr { name },
+            EditOp::SetZone { key_name, .. } => Change::SetXAttr {
+                xattr: zone_xattr(&key_name),
+            },
+            EditOp::SetFileKey { key: Some(key), .. } => Change::SetXAttr {
+                xattr: key.to_xattr(),
+            },
+            EditOp::SetFileKey { key: None, .. } => Change::RemoveXAttr {
+                name: FILE_XATTR.into(),
+            },
             EditOp::Concat { .. } => {
                 events.push(Event {
                     path: path.clone(),

@@ -22,6 +22,7 @@ pub mod datanode;
 pub mod delegation;
 pub mod edit;
 pub mod election;
+pub mod encryption;
 pub mod erasure;
 pub mod fault;
 pub mod feed;

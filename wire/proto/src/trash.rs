@@ -2,6 +2,7 @@
 //!
 //! A client moves `/a/b` to `/user/NAME/.Trash/Current/a/b`. From time to time, `Current` is
 //! renamed to a checkpoint such as `261224183000`, which is deleted after the trash interval.
+//! Files cannot leave an encryption zone, so each zone has its own trash roots, `ZONE/.Trash/NAME`.
 //!
 //! Hadoop names checkpoints in local time and does not record the time zone. Hadal names them in
 //! UTC, and marks them by setting the directory's access time to the same instant.
@@ -35,9 +36,34 @@ pub fn root_of(user: &str) -> String {
 pub fn split(path: &str) -> Option<(&str, &str)> {
     let mut names = path.strip_prefix(HOMES)?.strip_prefix('/')?.splitn(4, '/');
     let (root, checkpoint, rest) = (names.nth(1)?, names.next()?, names.next()?);
+    split_before(path, checkpoint, rest).filter(|_| root == ROOT_NAME)
+}
+
+/// Returns the directory that holds the trash roots of the encryption zone at `zone`.
+#[must_use]
+pub fn zone_trash(zone: &str) -> String {
+    format!("{}/{ROOT_NAME}", zone.trim_end_matches('/'))
+}
+
+/// Returns the path of a user's trash root in an encryption zone.
+#[must_use]
+pub fn root_in_zone(zone: &str, user: &str) -> String {
+    format!("{}/{user}", zone_trash(zone))
+}
+
+/// Like [`split`], for the trash of the encryption zone at `zone`.
+#[must_use]
+pub fn split_in_zone<'a>(zone: &str, path: &'a str) -> Option<(&'a str, &'a str)> {
+    let mut names = path
+        .strip_prefix(&zone_trash(zone))?
+        .strip_prefix('/')?
+        .splitn(3, '/');
+    split_before(path, names.nth(1)?, names.next()?)
+}
+
+fn split_before<'a>(path: &'a str, checkpoint: &str, rest: &str) -> Option<(&'a str, &'a str)> {
     let is_checkpoint = checkpoint == CURRENT || parse_name(checkpoint).is_some();
-    (root == ROOT_NAME && is_checkpoint && !rest.is_empty())
-        .then(|| path.split_at(path.len() - rest.len() - 1))
+    (is_checkpoint && !rest.is_empty()).then(|| path.split_at(path.len() - rest.len() - 1))
 }
 
 /// Returns the names for a checkpoint that is made at `wall_ms`. Use the first one that is free.

@@ -110,6 +110,8 @@ faults! {
     ForgetCancellationsOnReplay,
     /// Replay skips edits that take DataNodes out of service.
     ForgetNodeStatesOnReplay,
+    /// Replay drops the keys of new encrypted files.
+    ForgetKeysOnReplay,
     /// A replaced key is dropped even though delegation tokens still use it.
     DropTokenKeysEarly,
     /// An inode changes without its old state being saved for the snapshots that contain it.

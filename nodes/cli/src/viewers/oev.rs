@@ -17,6 +17,7 @@ use clap::{Args, ValueEnum};
 use hadal_proto::acl::access_symbols;
 use hadal_proto::client::{AclEntry, XAttr};
 use hadal_proto::edit::{Edit, EditOp, PipelineMember};
+use hadal_proto::encryption::WrappedKey;
 use hadal_proto::import::ImportPhase;
 use hadal_proto::nodes::NodeRecord;
 use hadal_proto::quota::{Amount, Quota, TypeQuota};
@@ -252,6 +253,12 @@ impl Render for TypeQuota {
     }
 }
 
+impl Render for Box<WrappedKey> {
+    fn render(&self) -> Value {
+        self.to_xattr().render()
+    }
+}
+
 impl<T: Render> Render for Option<T> {
     fn render(&self) -> Value {
         self.as_ref().map_or(Value::Null, Render::render)
@@ -302,7 +309,7 @@ fn fields(record: &Record, edit: &Edit) -> (&'static str, Fields) {
         Create "OP_ADD" {
             parent "PARENTID", inode "INODEID", name "NAME", permission "MODE", owner "USERNAME", group "GROUPNAME",
             replication "REPLICATION", block_size "BLOCKSIZE", holder "CLIENT_NAME", replaced "REPLACED",
-            acl "ENTRY", storage_policy "POLICYID", ec_policy "ERASURE_CODING_POLICY"
+            acl "ENTRY", storage_policy "POLICYID", ec_policy "ERASURE_CODING_POLICY", key "XATTR"
         }
         AddBlock "OP_ADD_BLOCK" { inode "INODEID", block "BLOCK_ID", generation_stamp "GENSTAMP", previous "PREVIOUS", pipeline "PIPELINE" }
         AbandonBlock "OP_ABANDON_BLOCK" { inode "INODEID", block "BLOCK_ID" }
@@ -335,6 +342,8 @@ fn fields(record: &Record, edit: &Edit) -> (&'static str, Fields) {
         SetAcl "OP_SET_ACL" { inode "INODEID", permission "MODE", entries "ENTRY" }
         SetXAttr "OP_SET_XATTR" { inode "INODEID", xattr "XATTR" }
         RemoveXAttr "OP_REMOVE_XATTR" { inode "INODEID", name "NAME" }
+        SetZone "OP_SET_ENCRYPTION_ZONE" { inode "INODEID", key_name "KEY_NAME" }
+        SetFileKey "OP_SET_FILE_KEY" { inode "INODEID", key "XATTR" }
         SetQuota "OP_SET_QUOTA" { inode "INODEID", quota "QUOTA" }
         SetStoragePolicy "OP_SET_STORAGE_POLICY" { inode "INODEID", policy "POLICYID" }
         SetSnapshottable (if *allowed { "OP_ALLOW_SNAPSHOT" } else { "OP_DISALLOW_SNAPSHOT" }) {

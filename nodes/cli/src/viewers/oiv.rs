@@ -275,7 +275,7 @@ fn xml_inode(view: &View, inode: &InodeView) -> String {
     let (owner, group) = (escaped(inode.owner), escaped(inode.group));
     let permission = format!("{owner}:{group}:{:04o}", inode.permission);
     text += &element("permission", permission);
-    text += &list("xattrs", inode.extras.xattrs.iter().map(xml_xattr));
+    text += &list("xattrs", inode.xattrs.iter().map(xml_xattr));
     let acl = inode.extras.acl.iter().map(ToString::to_string);
     text += &list("acls", acl.map(|entry| element("acl", escaped(&entry))));
     if let Some(policy) = inode.extras.storage_policy {
@@ -448,6 +448,7 @@ mod tests {
             acl: Vec::new(),
             storage_policy: None,
             ec_policy: None,
+            key: None,
         };
         let first = (BlockId((1 << 30) + 1), GenerationStamp(1001));
         let ops = [

@@ -12,6 +12,7 @@
 
 mod snapshots;
 
+pub use crate::inode::page::PackedKey;
 pub use snapshots::{DirectoryDiff, FileDiff, ImportedSnapshot, SnapshotHistory, SnapshotProblem};
 
 use crate::image::inode_view::LastIds;
@@ -33,6 +34,7 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use hadal_proto::client::NAME_LEN_MAX;
+use hadal_proto::encryption::{EncryptionError, WrappedKey};
 use hadal_proto::erasure::PolicyInfo;
 use hadal_proto::import::{ImportInfo, ImportPhase};
 use hadal_types::{Block, BlockId, FormatVersion, InodeId, TxId, U48};
@@ -74,6 +76,8 @@ pub struct FileAttributes {
     pub is_open: bool,
     /// The blocks or groups, in file order.
     pub blocks: Vec<Block>,
+    /// The key of an encrypted file, from [`Builder::key`].
+    pub key: Option<PackedKey>,
 }
 
 /// A contradiction in the image.
@@ -91,6 +95,10 @@ fn require(holds: bool, inode: InodeId, problem: &'static str) -> Result<(), Bui
 }
 
 impl Attributes {
+    fn key(&self) -> Option<PackedKey> {
+        self.file.as_ref()?.key
+    }
+
     /// Checks every range, and converts the attributes to the tree's types.
     fn into_inode(self, id: InodeId) -> Result<(Inode, Option<Arc<Extras>>), BuildError> {
         let latest = self.modified_ms.max(self.accessed_ms);
@@ -221,6 +229,11 @@ impl Builder {
         (user.len().max(group.len()) <= NAME_LEN_MAX).then(|| Owner(self.tree.intern(user, group)))
     }
 
+    /// Decodes the attribute in which HDFS stores a file's key.
+    pub fn key(&mut self, xattr: &[u8]) -> Result<PackedKey, EncryptionError> {
+        Ok(self.tree.pack_key(&WrappedKey::from_xattr(xattr)?))
+    }
+
     /// Adds a user-defined erasure coding policy, or sets the state of a built-in one.
     pub fn put_ec_policy(&mut self, info: PolicyInfo) {
         // HDFS enables the default policy at every start, whatever its image says.
@@ -253,8 +266,12 @@ impl Builder {
         if attributes.file.as_ref().is_some_and(|file| file.is_open) {
             self.leases.add(id, IMPORT_HOLDER);
         }
+        let key = attributes.key();
         let (inode, extras) = attributes.into_inode(id)?;
         self.tree.place(id, name, inode);
+        if key.is_some() {
+            self.tree.get_mut(id).set_key(key);
+        }
         if extras.is_some() {
             self.tree.set_extras(id, extras);
         }

@@ -307,6 +307,12 @@ impl<'a> Resolved<'a> {
         self.components.is_empty()
     }
 
+    /// Returns whether the path started with `/.reserved/raw`.
+    #[inline]
+    pub fn is_raw(&self) -> bool {
+        self.is_raw
+    }
+
     /// Returns whether the path is `/.reserved`.
     #[inline]
     pub fn is_reserved(&self) -> bool {
@@ -353,6 +359,16 @@ impl<'a> Resolved<'a> {
     /// Returns the path formed by the first `count` components.
     pub(crate) fn prefix(&self, count: usize) -> String {
         format!("/{}", self.components[..count].join("/"))
+    }
+
+    /// Returns the part of the path that leads to one of its entries, without `.snapshot/NAME`.
+    pub fn path_to(&self, entry: InodeId) -> String {
+        let depth = self.entries.iter().rposition(|it| it.id == entry);
+        let mut names = self.components[..depth.expect("the entry is on the path")].to_vec();
+        if let Some(at) = names.iter().position(|it| *it == SNAPSHOT_DIR) {
+            names.drain(at..at + 2);
+        }
+        format!("/{}", names.join("/"))
     }
 
     /// Returns the path of the target's parent.

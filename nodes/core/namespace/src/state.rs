@@ -262,6 +262,11 @@ impl State {
             self.retry.clear();
         }
         if let EditOp::Create { inode, .. } = &edit.op
+            && Planted::ForgetKeysOnReplay.is_on()
+        {
+            self.tree.set_key(*inode, None);
+        }
+        if let EditOp::Create { inode, .. } = &edit.op
             && Planted::ForgetLeasesOnReplay.is_on()
         {
             self.leases.remove(*inode);

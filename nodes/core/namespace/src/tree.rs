@@ -3,6 +3,7 @@
 pub mod ancestors;
 pub mod ec_policies;
 pub mod effect;
+mod encryption;
 pub mod groups;
 pub mod node_records;
 mod owners;
@@ -21,6 +22,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use ec_policies::EcPolicies;
 use effect::Effect;
+use encryption::KeyVersions;
 use groups::Groups;
 use hadal_proto::erasure::EcPolicy;
 use hadal_proto::import::ImportInfo;
@@ -95,6 +97,9 @@ pub struct Tree {
     pub(crate) groups: Groups,
     pub(crate) conversion_rules: RedBlackTreeSetSync<InodeId>,
     pub(crate) type_quotas: RedBlackTreeSetSync<InodeId>,
+    /// The roots of the encryption zones.
+    zones: RedBlackTreeSetSync<InodeId>,
+    pub(crate) key_versions: Arc<KeyVersions>,
     /// The lookup cache used by [`crate::path::Resolved`].
     pub(crate) hints: Arc<PathHints>,
 }
@@ -276,6 +281,11 @@ impl Tree {
         let old = self.expect_inode(id).shared_extras().cloned();
         self.features.add(old.as_ref(), -1);
         self.features.add(extras.as_ref(), 1);
+        if extras.as_ref().is_some_and(|it| it.zone_key.is_some()) {
+            self.zones.insert_mut(id);
+        } else if old.as_ref().is_some_and(|it| it.zone_key.is_some()) {
+            self.zones.remove_mut(&id);
+        }
         if extras.as_ref().is_some_and(|it| it.has_type_quota()) {
             self.type_quotas.insert_mut(id);
         } else if old.as_ref().is_some_and(|it| it.has_type_quota()) {

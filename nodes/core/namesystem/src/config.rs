@@ -59,6 +59,8 @@ pub struct NamesystemConfig {
     pub kerberos: bool,
     /// Lifetimes and limits for delegation tokens.
     pub tokens: TokenConfig,
+    /// The KMS for encryption zones (`hadoop.security.key.provider.path`). Empty if there is none.
+    pub key_provider_uri: String,
     /// The access time precision in milliseconds (`dfs.namenode.accesstime.precision`). Opening a
     /// file updates its access time only if the stored time is older than this. 0 disables updates.
     pub access_time_precision_ms: u64,
@@ -168,6 +170,7 @@ impl Default for NamesystemConfig {
             proxy_users: Vec::new(),
             kerberos: false,
             tokens: TokenConfig::default(),
+            key_provider_uri: String::new(),
             access_time_precision_ms: 3_600_000,
             trash_interval_ms: None,
             trash_checkpoint_ms: 3_600_000,

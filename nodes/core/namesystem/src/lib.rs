@@ -26,6 +26,7 @@
 //! 7. The reply to `GetEvents` has an empty page, which the driver fills from the journal.
 //! 8. Call [`Namesystem::supply_token_secret`] before passing in a `GetDelegationToken` call.
 //! 9. To apply other access rules than [`Modes`], call [`Namesystem::set_authorizer`].
+//! 10. Answer each [`Namesystem::poll_key_request`] with [`Namesystem::handle_key`].
 //!
 //! Every mutation is a single [`hadal_proto::edit::Edit`]. The active, the standby and startup
 //! replay all apply edits with the same function, and nothing else modifies the tree.
@@ -81,4 +82,5 @@ pub use hadal_namespace::lease::{IMPORT_HOLDER, NAMENODE_HOLDER, TRUNCATE_HOLDER
 pub use hadal_namespace::state::View;
 pub use namesystem::{MemoryEstimate, Namesystem};
 pub use output::{Answer, Event, Limit, Output};
+pub use parked::keys::KeyRequest;
 pub use parked::walks::{Walk, Walked};

@@ -9,7 +9,6 @@ pub(crate) mod attributes;
 mod concat;
 pub(crate) mod conversion;
 mod create;
-mod default_state;
 mod delegation;
 mod discard;
 mod ec_policy;
@@ -34,6 +33,7 @@ mod truncate;
 pub(crate) mod upgrade;
 pub(crate) mod write;
 mod xattr;
+mod zones;
 
 use crate::parked::walks::CheckedSubtree;
 use crate::transaction::Transaction;
@@ -42,8 +42,11 @@ use crate::transaction::reader::Reader;
 use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::String;
-use hadal_namespace::access::Intent;
 use hadal_namespace::access::acl::AclChange;
+use hadal_namespace::access::authorizer::{READ, WRITE};
+use hadal_namespace::access::{Access, Intent};
+use hadal_namespace::inode::PERMISSION_MASK;
+use hadal_namespace::path::Resolved;
 use hadal_namespace::path::status::without_unused_policy;
 use hadal_namespace::state::retry::{CreatedFile, Outcome};
 use hadal_namespace::tree::{Entry, Tree};
@@ -60,7 +63,7 @@ use read::OpenFiles;
 const DATANODE_LIST_MAX: usize = 2_000;
 
 /// Executes a call, or returns it unfinished if it has to walk a large subtree on another core
-/// ([`crate::parked::walks`]) or wait for a converted group to be restored.
+/// ([`crate::parked::walks`]) or wait for a key or for a converted group to be restored.
 pub(crate) fn begin_call(
     tx: &mut Transaction<'_>,
     context: Context<'_>,
@@ -118,6 +121,40 @@ fn execute(
             new_block,
             writer_host,
         } => append::append(tx, context, path, *new_block, *writer_host),
+        &Request::Create {
+            ref path,
+            permission,
+            unmasked,
+            overwrite,
+            must_exist,
+            create_parent,
+            replication,
+            block_size,
+            first_block,
+            writer_host,
+            ref storage_policy,
+            ref ec_policy,
+        } => create::create(
+            tx,
+            context,
+            path,
+            create::NewFile {
+                permission,
+                unmasked,
+                overwrite,
+                must_exist,
+                create_parent,
+                replication,
+                block_size,
+                first_block,
+                writer_host,
+                storage_policy: storage_policy.as_deref(),
+                ec_policy: ec_policy.as_deref(),
+            },
+        ),
+        Request::CreateEncryptionZone { path, key_name } => {
+            zones::create_zone(tx, context, path, key_name)
+        }
         Request::Move { from, to } => rename::move_path(tx, context, from, to),
         Request::Truncate { path, length } => truncate::truncate(tx, context, path, *length),
         _ => return Ok(dispatch(tx, context, request)?),
@@ -127,6 +164,10 @@ fn execute(
         Progress::Restoring(group) => Err(CallError::Restoring {
             request: Box::new(request),
             group,
+        }),
+        Progress::NeedsKey(key_name) => Err(CallError::NeedsKey {
+            request: Box::new(request),
+            key_name,
         }),
         Progress::Unfinished(task) => Err(CallError::Unfinished(Box::new(UnfinishedCall {
             request,
@@ -164,38 +205,6 @@ fn dispatch(
             create_parent,
             unmasked,
         } => namespace::mkdirs(tx, context, &path, permission, create_parent, unmasked),
-        Request::Create {
-            path,
-            permission,
-            unmasked,
-            overwrite,
-            must_exist,
-            create_parent,
-            replication,
-            block_size,
-            first_block,
-            writer_host,
-
-            storage_policy,
-            ec_policy,
-        } => create::create(
-            tx,
-            context,
-            &path,
-            create::NewFile {
-                permission,
-                unmasked,
-                overwrite,
-                must_exist,
-                create_parent,
-                replication,
-                block_size,
-                first_block,
-                writer_host,
-                storage_policy: storage_policy.as_deref(),
-                ec_policy: ec_policy.as_deref(),
-            },
-        ),
         Request::AddBlock {
             path,
             inode,
@@ -391,9 +400,8 @@ fn dispatch(
         Request::UnsetErasureCodingPolicy { path } => {
             ec_policy::set_erasure_coding(tx, context, &path, None)
         }
-        Request::GetEncryptionZone { path } => {
-            default_state::get_encryption_zone(tx.reader(), context, &path)
-        }
+        Request::GetEncryptionZone { path } => zones::get_zone(tx.reader(), context, &path),
+        Request::ListEncryptionZones { after } => zones::list_zones(tx.reader(), context, after),
         Request::GetDelegationToken {
             owner,
             real_user,
@@ -454,6 +462,8 @@ fn dispatch(
         | Request::GetQuotaUsage { .. }
         | Request::GetSpaceUsage { .. }
         | Request::Append { .. }
+        | Request::Create { .. }
+        | Request::CreateEncryptionZone { .. }
         | Request::Truncate { .. }
         | Request::Delete { .. }
         | Request::Move { .. }
@@ -483,13 +493,16 @@ fn respond_to_retry(
         (Retry::Truncated, Outcome::Recovering) => Ok(Response::Flag { value: false }),
         (Retry::Created, Outcome::Created(file)) => Ok(Response::Created {
             block: write::first_block_for_retry(tx, context, file.inode, request),
-            status: Box::new(created_status(tx.tree(), time_ms, *file)),
+            status: created_status(tx.tree(), time_ms, *file)?,
         }),
         (Retry::Appended, Outcome::Block { inode, block, .. }) => {
-            let Request::Append { writer_host, .. } = request else {
+            let Request::Append {
+                path, writer_host, ..
+            } = request
+            else {
                 return Err(reused_call_id(request));
             };
-            append::respond_to_append_retry(tx.reader(), context, inode, block, *writer_host)
+            append::respond_to_append_retry(tx.reader(), context, path, inode, block, *writer_host)
         }
         (Retry::NewBlock, Outcome::Block { inode, block, .. }) => {
             write::respond_to_add_block_retry(tx, context, inode, block, request)
@@ -526,6 +539,24 @@ fn fault_for_writer(
         return fault;
     }
     ns.checker(context).conceal_moved(path, inode, fault)
+}
+
+fn resolve_readable<'a>(
+    ns: Reader<'a>,
+    context: Context<'a>,
+    path: &'a str,
+) -> Result<Resolved<'a>, Fault> {
+    let checker = ns.checker(context);
+    checker.resolve_for(path, Intent::Read, Access::target(READ))
+}
+
+fn resolve_writable<'a>(
+    ns: Reader<'a>,
+    context: Context<'a>,
+    path: &'a str,
+) -> Result<Resolved<'a>, Fault> {
+    let checker = ns.checker(context);
+    checker.resolve_for(path, Intent::Write, Access::target(WRITE))
 }
 
 /// Resolves a directory for a change that only superusers may make.
@@ -592,8 +623,12 @@ fn check_datanode_lists(request: &Request) -> Result<(), Fault> {
 
 /// Builds a new file's status from its create edit. The storage policy may be inherited, so it
 /// comes from the tree.
-pub(crate) fn created_status(tree: &Tree, time_ms: u64, file: CreatedFile) -> FileStatus {
-    without_unused_policy(FileStatus {
+pub(crate) fn created_status(
+    tree: &Tree,
+    time_ms: u64,
+    file: CreatedFile,
+) -> Result<Box<FileStatus>, Fault> {
+    let status = without_unused_policy(FileStatus {
         name: file.name,
         inode: file.inode,
         is_dir: false,
@@ -602,7 +637,7 @@ pub(crate) fn created_status(tree: &Tree, time_ms: u64, file: CreatedFile) -> Fi
         block_size: file.block_size,
         modified_ms: time_ms,
         accessed_ms: time_ms,
-        permission: file.permission & !CreatedFile::HAS_ACL,
+        permission: file.permission & PERMISSION_MASK,
         has_acl: file.permission & CreatedFile::HAS_ACL != 0,
         owner: file.owner,
         group: file.group,
@@ -613,7 +648,10 @@ pub(crate) fn created_status(tree: &Tree, time_ms: u64, file: CreatedFile) -> Fi
         is_snapshottable: false,
         storage_policy: tree.storage_policy(file.inode),
         ec_policy: file.ec_policy.and_then(|id| tree.ec_policies().with_id(id)),
-    })
+        is_encrypted: false,
+        encryption: None,
+    });
+    zones::status_for_writer(tree, status, file.permission & CreatedFile::HAS_KEY != 0)
 }
 
 pub(crate) fn unsupported(feature: &str) -> Fault {
@@ -654,6 +692,8 @@ pub(crate) enum Progress {
     Unfinished(Task),
     /// The operation must run again once this converted group has been dissolved.
     Restoring(BlockId),
+    /// The operation must run again with a new key that is wrapped by the key of this name.
+    NeedsKey(String),
 }
 
 /// The reason a call did not produce a response.
@@ -666,6 +706,11 @@ pub(crate) enum CallError {
     Restoring {
         request: Box<Request>,
         group: BlockId,
+    },
+    /// See [`Progress::NeedsKey`].
+    NeedsKey {
+        request: Box<Request>,
+        key_name: String,
     },
 }
 

@@ -121,7 +121,7 @@ pub enum Limit {
     RetryCache,
     /// A call could not wait for the journal, for a failover, or for a standby to catch up.
     WaitingCalls,
-    /// A call could not wait for a tree walk or for the restore of a converted group.
+    /// A call could not wait for a tree walk, the restore of a converted group, or the KMS.
     LongCalls,
     /// A standby dropped a DataNode's reports, because too many were waiting for edits.
     QueuedReports,

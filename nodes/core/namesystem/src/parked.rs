@@ -1,5 +1,6 @@
 //! Calls that have been accepted, but must wait for something other than a commit.
 
+pub(crate) mod keys;
 mod reads;
 pub(crate) mod recoveries;
 pub(crate) mod restores;
@@ -16,6 +17,7 @@ use hadal_proto::client::ClientCall;
 use hadal_proto::edit::EditOp;
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::HaState;
+use keys::KeyWaits;
 use reads::StandbyReads;
 use recoveries::HeldRecoveries;
 use restores::HeldCalls;
@@ -56,6 +58,7 @@ pub(crate) struct Parked {
     pub(crate) walks: Walks,
     pub(crate) recoveries: HeldRecoveries,
     pub(crate) restores: HeldCalls,
+    pub(crate) keys: KeyWaits,
     pub(crate) reads: StandbyReads,
 }
 
@@ -73,6 +76,7 @@ impl Parked {
             walks,
             recoveries,
             restores,
+            keys,
             reads,
         } = self;
         let retry = |why| Fault::new(FaultClass::Retry, format!("{name} is {why}; try again"));
@@ -84,7 +88,11 @@ impl Parked {
             return 0;
         }
         let fault = retry("no longer active");
-        for ticket in recoveries.take_all().chain(restores.take_all()) {
+        for ticket in recoveries
+            .take_all()
+            .chain(restores.take_all())
+            .chain(keys.take_all())
+        {
             barrier.send(ticket, Answer::Client(Err(fault.clone())));
         }
         walks.abandon(&fault, barrier)

@@ -220,6 +220,8 @@ fn namespace_metrics(
         Gauge "namenode_leases_in_recovery" = stats.leases_in_recovery;
         /// Delegation tokens, including those that expired within the last hour
         Gauge "namenode_delegation_tokens" = stats.delegation_tokens;
+        /// Encryption zones, including those that only snapshots contain
+        Gauge "namenode_encryption_zones" = stats.encryption_zones;
         /// Approximate memory used by files, blocks, and block locations
         Gauge "namenode_namespace_memory" in Bytes = fs.tree_bytes + fs.map_bytes;
         /// Total capacity of all live DataNodes

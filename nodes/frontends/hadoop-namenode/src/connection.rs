@@ -359,9 +359,12 @@ fn weight(call: &Call) -> u32 {
         u32::try_from((call.body.len() >> 13) * CALL_WEIGHT as usize).unwrap_or(WEIGHT_MAX);
     let by_method = if has_large_response {
         LARGE_RESPONSE_WEIGHT
-    } else if call.method.method_name == "getAdditionalDatanode" {
-        // All of a client's writers may be waiting for a DataNode, and must not block its other
-        // calls, such as lease renewals.
+    } else if matches!(
+        call.method.method_name.as_str(),
+        "getAdditionalDatanode" | "create"
+    ) {
+        // All of a client's writers may be waiting for a DataNode or the KMS, and must not block
+        // its other calls, such as lease renewals.
         1
     } else {
         CALL_WEIGHT

@@ -25,6 +25,7 @@ mod small_protocols;
 mod snapshot;
 mod ticket_login;
 mod writing;
+mod zones;
 
 pub use front_end::FrontEnd;
 pub use login::TOKEN_LOGIN_USER;

@@ -161,8 +161,10 @@ protocols! {
             "getECTopologyResultForPolicies" => call.check_ec_topology().await,
         }
         "org.apache.hadoop.hdfs.protocol.proto.EncryptionZonesProtos" {
-            "getEZForPath" => call.on_path(|path| Request::GetEncryptionZone { path }).await,
-            "listEncryptionZones" | "listReencryptionStatus" => call.list_encryption_zones().await,
+            "createEncryptionZone" => call.create_encryption_zone().await,
+            "getEZForPath" => call.get_encryption_zone().await,
+            "listEncryptionZones" => call.list_encryption_zones().await,
+            "listReencryptionStatus" => call.list_reencryption_status().await,
         }
         "org.apache.hadoop.security.proto.SecurityProtos" {
             "getDelegationToken" => call.get_delegation_token().await,
@@ -172,7 +174,7 @@ protocols! {
     }
     unsupported [
         "addCacheDirective", "addCachePool",
-        "createEncryptionZone", "createSymlink",
+        "createSymlink",
         "modifyCacheDirective", "modifyCachePool", "reencryptEncryptionZone",
         "removeCacheDirective", "removeCachePool",
         "restoreFailedStorage",

@@ -73,6 +73,7 @@ pub(crate) fn unnumbered_call(user: ProxiedUser, request: Request) -> ClientCall
         request,
         trace: None,
         context: None,
+        supports_encryption: true,
     }
 }
 
@@ -130,6 +131,8 @@ pub(crate) struct RpcCall<'a, E: Sockets> {
     txid: Cell<u64>,
     /// Whether the NameNode has checked the client's login during this call.
     was_checked: Cell<bool>,
+    /// Hadoop's clients declare this only in `create`, so other calls have to assume it.
+    pub(crate) supports_encryption: Cell<bool>,
 }
 
 impl<'a, E: Sockets> RpcCall<'a, E> {
@@ -150,6 +153,7 @@ impl<'a, E: Sockets> RpcCall<'a, E> {
             },
             txid: Cell::new(0),
             was_checked: Cell::new(false),
+            supports_encryption: Cell::new(true),
         }
     }
 
@@ -203,6 +207,7 @@ impl<'a, E: Sockets> RpcCall<'a, E> {
             call,
             seen: TxId(state.and_then(|state| state.try_into().ok()).unwrap_or(0)),
             from_standby: state.is_some() && request.is_standby_read(),
+            supports_encryption: self.supports_encryption.get(),
             proxied: Some(self.session.user.clone()),
             request,
             trace: None,

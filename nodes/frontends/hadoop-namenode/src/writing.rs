@@ -20,6 +20,7 @@ use hadal_hadoop::hdfs::{
 use hadal_proto::client::{
     BadReplica, LocatedBlock, REPLICATION_POLICY, ReplicaTarget, Request, Response,
 };
+use hadal_proto::encryption::PROTOCOL_VERSION;
 use hadal_proto::erasure::LocatedMember;
 use hadal_proto::{Fault, FaultClass, inode_path};
 use hadal_quic::host;
@@ -157,6 +158,8 @@ impl<E: Sockets> RpcCall<'_, E> {
                            Set both is not allowed!";
             return Err(Failure::new(exception::HADOOP_ILLEGAL_ARGUMENT, message));
         }
+        self.supports_encryption
+            .set(args.crypto_protocol_version.contains(&PROTOCOL_VERSION));
         let request = Request::Create {
             path: args.src,
             permission: permission(args.masked),
@@ -195,6 +198,9 @@ impl<E: Sockets> RpcCall<'_, E> {
     pub(crate) async fn append(&self) -> CallResult {
         let args: AppendRequestProto = self.request()?;
         let new_block = CreateFlag(args.flag.unwrap_or(0)).new_block();
+        // Go's client ignores keys, and would append plaintext.
+        self.supports_encryption
+            .set(!args.client_name.starts_with(GO_CLIENT_PREFIX));
         let request = Request::Append {
             path: args.src,
             new_block,

@@ -323,6 +323,8 @@ mod tests {
             is_snapshottable: false,
             storage_policy: None,
             ec_policy: None,
+            is_encrypted: false,
+            encryption: None,
         }
     }
 
@@ -363,6 +365,7 @@ mod tests {
             is_readable: true,
             tail: None,
             ec_policy: None,
+            encryption: None,
         }
     }
 
@@ -435,6 +438,7 @@ mod tests {
             pool: BlockPoolId::default(),
             lease_soft_limit_ms: 60_000,
             trash_interval_ms: 0,
+            key_provider_uri: String::new(),
         };
         let fields = [
             ("replication", "integer"),

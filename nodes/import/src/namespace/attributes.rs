@@ -78,6 +78,7 @@ impl Conversion {
                 block_size: file.preferred_block_size.max(1),
                 is_open: file.file_uc.is_some(),
                 blocks,
+                key: None,
             }),
         })
     }

@@ -102,6 +102,7 @@ fn call(ns: &mut Namesystem, request: Request) -> Response {
         request,
         trace: None,
         context: None,
+        supports_encryption: true,
     };
     ns.handle_client(
         Tick::from_ms(1),

@@ -76,6 +76,7 @@ async fn import_namespace(env: &SimEnv, config: &NamenodeConfig) -> bool {
             block_size: 1 << 20,
             is_open: false,
             blocks: vec![replica(hdfs_id).block()],
+            key: None,
         };
         builder
             .add(inodes[at], &format!("f{at}"), attributes(Some(file)))

@@ -171,6 +171,7 @@ fn delete(conn: SimConn, user: Option<&str>) -> CallFuture {
         },
         trace: None,
         context: None,
+        supports_encryption: true,
     };
     call::<ClientProtocol>(conn, body)
 }

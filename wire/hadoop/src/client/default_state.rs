@@ -18,8 +18,7 @@ protobuf! {
         required BlockStoragePolicyProto storage_policy = 1;
     }
 
-    /// An empty response to `listCachePools`, `listCacheDirectives`, `listEncryptionZones` or
-    /// `listReencryptionStatus`.
+    /// An empty response to `listCachePools`, `listCacheDirectives` or `listReencryptionStatus`.
     #[derive(Copy)]
     pub message EmptyBatchProto {
         /// Whether another page follows.

@@ -104,6 +104,7 @@ impl GetSnapshotListingResponseProto {
 pub fn snapshot_listing_status(status: FileStatus) -> FileStatus {
     FileStatus {
         has_acl: false,
+        is_encrypted: false,
         is_snapshottable: false,
         storage_policy: None,
         ec_policy: None,

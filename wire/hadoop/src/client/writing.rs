@@ -64,6 +64,8 @@ protobuf! {
         required uint32 replication = 6;
         /// The block size, in bytes.
         required uint64 block_size = 7;
+        /// The versions of file encryption that the client supports.
+        repeated uint32 crypto_protocol_version = 8 [packed = false];
         /// The permission bits before the umask was applied.
         optional FsPermissionProto unmasked = 9;
         /// The erasure coding policy. If empty, the directory's policy applies.

@@ -6,16 +6,17 @@
 
 use super::{
     BlockStoragePolicyProto, ChecksumTypeProto, ContentSummaryProto, DatanodeIdProto,
-    DatanodeInfoProto, DirectoryListingProto, ExtendedBlockProto, FileTypeProto, FsPermissionProto,
-    FsServerDefaultsProto, HdfsFileStatusProto, LocatedBlockProto, LocatedBlocksProto,
-    QuotaUsageProto, StorageTypeProto, StorageTypeQuotaInfoProto, StorageTypeQuotaInfosProto,
-    StorageTypesProto, TokenProto,
+    DatanodeInfoProto, DirectoryListingProto, ExtendedBlockProto, FileEncryptionInfoProto,
+    FileTypeProto, FsPermissionProto, FsServerDefaultsProto, HdfsFileStatusProto,
+    LocatedBlockProto, LocatedBlocksProto, QuotaUsageProto, StorageTypeProto,
+    StorageTypeQuotaInfoProto, StorageTypeQuotaInfosProto, StorageTypesProto, TokenProto,
 };
 use bytes::Bytes;
 use hadal_proto::client::{
     BlockToken, ContentSummary, FileStatus, Listing, LocatedBlock, LocatedBlocks, ReplicaTarget,
     ServerDefaults,
 };
+use hadal_proto::encryption::{CIPHER_SUITE, FileEncryption, PROTOCOL_VERSION};
 use hadal_proto::storage::{StoragePolicy, StorageType};
 use hadal_types::{
     Block, BlockId, BlockPoolId, CrcType, DatanodeUuid, GenerationStamp, StorageUuid,
@@ -216,6 +217,19 @@ impl LocatedBlockProto {
     }
 }
 
+impl From<&FileEncryption> for FileEncryptionInfoProto {
+    fn from(FileEncryption { key_name, key }: &FileEncryption) -> Self {
+        Self {
+            suite: CIPHER_SUITE,
+            crypto_protocol_version: PROTOCOL_VERSION,
+            key: key.material.clone(),
+            iv: key.iv.into(),
+            key_name: key_name.clone(),
+            ez_key_version_name: key.version.clone(),
+        }
+    }
+}
+
 impl LocatedBlocksProto {
     /// Converts a file's blocks. The length excludes the last block of an open replicated file, so
     /// readers get that block's length from a DataNode.
@@ -242,6 +256,7 @@ impl LocatedBlocksProto {
             under_construction: file.under_construction,
             last_block,
             is_last_block_complete: last.is_some() && open.is_none(),
+            file_encryption_info: file.encryption.as_deref().map(|it| Box::new(it.into())),
             ec_policy: None,
         }
     }
@@ -258,6 +273,7 @@ impl HdfsFileStatusProto {
             FileTypeProto::IsFile
         };
         let flags = u32::from(status.has_acl)
+            | (u32::from(status.is_encrypted) << 1)
             | (u32::from(status.ec_policy.is_some()) << 2)
             | (u32::from(status.is_snapshottable) << 3);
         Self {
@@ -280,6 +296,7 @@ impl HdfsFileStatusProto {
             children_num: Some(i32::try_from(status.children).unwrap_or(i32::MAX)),
             storage_policy: Some(status.storage_policy.map_or(0, |it| u32::from(it.tag()))),
             ec_policy: status.ec_policy.map(|policy| Box::new(policy.into())),
+            file_encryption_info: status.encryption.as_deref().map(|it| Box::new(it.into())),
             flags: (flags != 0).then_some(flags),
         }
     }
@@ -373,7 +390,7 @@ impl FsServerDefaultsProto {
             encrypt_data_transfer: Some(encrypt_data_transfer),
             trash_interval: Some(defaults.trash_interval_minutes()),
             checksum_type: Some(ChecksumTypeProto::ChecksumCrc32c.into()),
-            key_provider_uri: Some(String::new()),
+            key_provider_uri: Some(defaults.key_provider_uri.clone()),
             policy_id: Some(HOT_POLICY_ID),
         }
     }

@@ -177,6 +177,7 @@ impl LocatedBlocksProto {
             // Otherwise, Java would ask a DataNode and take the length of the first internal block
             // for the length of the group.
             is_last_block_complete: last.is_some(),
+            file_encryption_info: file.encryption.as_deref().map(|it| Box::new(it.into())),
             ec_policy: Some(Box::new(policy.into())),
         }
     }
@@ -238,6 +239,7 @@ mod tests {
             is_readable: true,
             tail: None,
             ec_policy: Some(POLICY),
+            encryption: None,
         }
     }
 

@@ -481,7 +481,18 @@ calls! {
 
     // Encryption zones.
 
-    /// Returns the encryption zone that contains a path. Hadal has no encryption zones.
+    /// Makes an empty directory the root of an encryption zone. Requires superuser privileges.
+    @since(7) 200 => CreateEncryptionZone { path: String, key_name: String }
+    where kind = mutation("Cannot create encryption zone on ", Retry::Done), paths = [path],
+        audit = Audit::always("createEncryptionZone").with_ownership(), cost = Small;
+
+    /// Returns one page of the zones, starting after the inode `after`. Requires superuser
+    /// privileges.
+    @since(7) 201 => ListEncryptionZones { after: InodeId }
+    where kind = Read, paths = [], audit = Audit::always("listEncryptionZones"),
+        cost = LongResponse;
+
+    /// Returns the innermost encryption zone that contains a path, which need not exist.
     57 => GetEncryptionZone { path: String }
     where kind = Read, paths = [path], audit = Audit::always("getEZForPath"), cost = Small;
 

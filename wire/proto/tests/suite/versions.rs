@@ -50,6 +50,7 @@ fn version_6_encoding_is_stable() {
         acl: Vec::new(),
         storage_policy: None,
         ec_policy: None,
+        key: None,
     };
     assert_stored_as(
         &Edit {
@@ -88,6 +89,7 @@ fn version_6_encoding_is_stable() {
             call: CallId(4),
             seen: TxId(9),
             from_standby: true,
+            supports_encryption: false,
             proxied: None,
             request: Request::GetFileInfo { path: "/a".into() },
             trace: None,

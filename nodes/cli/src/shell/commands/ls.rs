@@ -284,6 +284,8 @@ pub(super) mod tests {
             is_snapshottable: false,
             storage_policy: None,
             ec_policy: None,
+            is_encrypted: false,
+            encryption: None,
         }
     }
 

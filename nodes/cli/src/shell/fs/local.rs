@@ -64,6 +64,8 @@ impl NameCache {
             is_snapshottable: false,
             storage_policy: None,
             ec_policy: None,
+            is_encrypted: false,
+            encryption: None,
         }
     }
 }

@@ -32,6 +32,8 @@ impl Concealment {
     pub fn response(&self, mut response: Response) -> Response {
         if let Response::Listing { listing: Some(it) } = &mut response {
             self.listing(it);
+        } else if let Response::EncryptionZone { zone } = &mut response {
+            zone.path = inode_path(zone.inode);
         } else if self.hides_target
             && let Some(status) = target_of(&mut response)
         {

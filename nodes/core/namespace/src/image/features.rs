@@ -13,6 +13,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use hadal_proto::delegation::TokenKey;
+use hadal_proto::encryption::WrappedKey;
 use hadal_proto::erasure::{PolicyInfo, Verification};
 use hadal_proto::import::ImportInfo;
 use hadal_proto::nodes::NodeRecord;
@@ -31,7 +32,13 @@ wire_enum! {
         3 => Snapshottable,
         4 => Snapshot { snapshot: Snapshot },
         /// `inode` is a record as in [`Section::Inodes`], with an ID and parent of 0 and no name.
-        5 => Version { holder: SnapshotId, inode: Bytes, child_count: u64, extras: Option<Extras> },
+        5 => Version {
+            holder: SnapshotId,
+            inode: Bytes,
+            child_count: u64,
+            extras: Option<Extras>,
+            @since(7, None) key: Option<WrappedKey>,
+        },
         6 => FormerEntry { entry: FormerEntry },
         7 => ArrivedAfter { holder: SnapshotId },
         8 => Block { block: RetainedBlock, is_copy_source: bool },
@@ -49,12 +56,14 @@ wire_enum! {
         20 => Import { info: ImportInfo },
         /// Stored for the root, for each DataNode that `hadal nodes` has named.
         @since(7) 21 => Node { name: String, record: NodeRecord },
+        @since(7) 22 => Key { key: WrappedKey },
     }
 }
 
 /// Returns whether the section would have any records.
 pub(super) fn is_used(tree: &Tree) -> bool {
     tree.features.extras > 0
+        || !tree.key_versions.is_empty()
         || tree.snapshots.next_id > 0
         || tree.snapshots.is_allowed_anywhere()
         || tree.ec_policies.edited().next().is_some()
@@ -150,6 +159,9 @@ impl<'a> FeatureWriter<'a> {
                 ),
             }
         }
+        if let Some(key) = self.tree.key_of(inode) {
+            self.put(id, &Fact::Key { key });
+        }
         let snapshots = &self.tree.snapshots;
         if id == InodeId::ROOT && snapshots.next_id > 0 {
             self.put(
@@ -190,6 +202,7 @@ impl<'a> FeatureWriter<'a> {
                 inode: record.into(),
                 child_count: saved.child_count() as u64,
                 extras: saved.shared_extras().map(|it| Extras::clone(it)),
+                key: self.tree.key_of(saved),
             };
             self.put(id, &fact);
         }
@@ -244,6 +257,7 @@ pub(super) fn load(
                 tree.set_extras(id, last_extras.clone());
             }
             Fact::SameExtras if last_extras.is_some() => tree.set_extras(id, last_extras.clone()),
+            Fact::Key { key } if !is_dir && key.check().is_ok() => tree.set_key(id, Some(&key)),
             Fact::Policy { info } => tree.ec_policies.put(info),
             Fact::Import { info } => tree.import = Some(info),
             Fact::Node { name, record } => tree.node_records.put(&[name], record),
@@ -268,7 +282,9 @@ pub(super) fn load(
                 inode,
                 child_count,
                 extras,
-            } if child_count <= U48::MAX => {
+                key,
+            } if child_count <= U48::MAX && key.as_ref().is_none_or(|it| it.check().is_ok()) => {
+                let key = key.map(|key| tree.pack_key(&key));
                 let mut record = Reader::new(Section::Features, &inode);
                 record.number()?;
                 let (saved, _) = record.inode(tree.owners().pairs().len())?;
@@ -279,7 +295,7 @@ pub(super) fn load(
                         .cloned()
                         .unwrap_or_else(|| Arc::new(extras))
                 };
-                let inode = SavedInode::new(saved, child_count, extras.map(share));
+                let inode = SavedInode::new(saved, child_count, extras.map(share), key);
                 tree.snapshots.add_version(id, Version { holder, inode });
             }
             Fact::FormerEntry { entry } => snapshots.add_entry(id, entry),

@@ -5,8 +5,10 @@ use crate::inode::FileRef;
 use crate::inode::extras::Extras;
 use crate::state::View;
 use crate::tree::Entry;
+use alloc::borrow::Cow;
 use alloc::string::String;
 use alloc::vec::Vec;
+use hadal_proto::client::XAttr;
 use hadal_types::{Block, BlockId, ClientId, GenerationStamp, InodeId};
 
 /// A file or directory in a [`View`].
@@ -32,6 +34,8 @@ pub struct InodeView<'a> {
     pub file: Option<FileView>,
     /// The ACL, extended attributes, storage policy and quotas.
     pub extras: &'a Extras,
+    /// The extended attributes as clients see them, including those for encryption.
+    pub xattrs: Cow<'a, [XAttr]>,
 }
 
 /// A snapshot in a [`View`].
@@ -216,6 +220,7 @@ impl View {
             accessed_ms: inode.accessed_ms(),
             file: inode.file().map(file),
             extras: inode.extras(),
+            xattrs: self.tree.xattrs_of(inode),
         }
     }
 }

@@ -1,6 +1,7 @@
 //! The attributes that most inodes do not have.
 
 use alloc::boxed::Box;
+use alloc::string::String;
 use alloc::vec::Vec;
 use hadal_proto::client::{AclEntry, XAttr};
 use hadal_proto::erasure::{ConversionRule, EcPolicy, FileLayout};
@@ -26,18 +27,27 @@ wire_struct! {
         pub layout: Option<FileLayout>,
         /// The directory's own rule for converting cold files to erasure coding.
         pub conversion: Option<ConversionRule>,
+        /// The name of the key, if the directory is the root of an encryption zone.
+        @since(7, None) pub zone_key: Option<String>,
     }
 }
 
 impl Extras {
     /// Returns whether any attribute is set that directories pass down.
     pub(crate) fn is_inheritable(&self) -> bool {
-        self.storage_policy.is_some() || self.layout.is_some() || self.conversion.is_some()
+        self.storage_policy.is_some()
+            || self.layout.is_some()
+            || self.conversion.is_some()
+            || self.zone_key.is_some()
     }
 
     /// Returns whether an extended attribute has this full name, such as `user.a`.
     pub fn has_xattr(&self, name: &str) -> bool {
         self.xattrs.iter().any(|it| it.name == name)
+    }
+
+    pub(crate) fn remove_xattr(&mut self, name: &str) {
+        self.xattrs.retain(|it| it.name != name);
     }
 
     pub(crate) fn has_type_quota(&self) -> bool {
@@ -77,4 +87,5 @@ pub(crate) static NO_EXTRAS: Extras = Extras {
     quota: None,
     layout: None,
     conversion: None,
+    zone_key: None,
 };

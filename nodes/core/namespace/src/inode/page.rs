@@ -7,9 +7,11 @@
 //! each name's offset can be computed from the lengths.
 
 mod change;
+mod keys;
 mod saved;
 
 pub(crate) use change::{FileMut, InodeMut};
+pub use keys::PackedKey;
 pub(crate) use saved::SavedInode;
 
 use super::children::Children;
@@ -111,6 +113,8 @@ pub(crate) struct InodePage {
     overflow: Vec<Overflow>,
     /// The optional attributes of each record, or `None` if no inode in the page has any.
     extras: Option<Box<PageExtras>>,
+    /// The keys of the encrypted files, in record order.
+    keys: Box<[keys::KeyEntry]>,
 }
 
 impl Default for InodePage {
@@ -123,6 +127,7 @@ impl Default for InodePage {
             common: Vec::new(),
             overflow: Vec::new(),
             extras: None,
+            keys: Box::default(),
         }
     }
 }
@@ -348,10 +353,15 @@ impl<'a> InodeRef<'a> {
 
     /// Returns the inode's optional attributes, or `None` if it has none.
     pub(crate) fn shared_extras(self) -> Option<&'a Arc<Extras>> {
-        let extras = self.page.extras.as_ref()?;
+        self.page.extras.as_ref()?.0[self.index()].as_ref()
+    }
+
+    /// Returns the record's index in its page.
+    #[inline]
+    fn index(self) -> usize {
         // Deriving the index from the address keeps `InodeRef` small enough to pass in registers.
         let offset = core::ptr::from_ref(self.record).addr() - self.page.records.as_ptr().addr();
-        extras.0[offset / size_of::<Record>()].as_ref()
+        offset / size_of::<Record>()
     }
 }
 
@@ -427,6 +437,7 @@ impl InodePage {
         let record = self.new_record(inode);
         self.present |= 1 << slot;
         self.records.insert(rank(self.present, slot), record);
+        self.shift_keys(rank(self.present, slot), 1);
         if let Some(extras) = &mut self.extras {
             extras.0.insert(rank(self.present, slot), None);
         }
@@ -543,6 +554,8 @@ impl InodePage {
         self.take_overflow(at, Kind::EmptyFile, NO_CONTENT);
         self.present &= !(1 << slot);
         let record = self.records.remove(at);
+        self.set_key(at, None);
+        self.shift_keys(at, -1);
         if let Some(extras) = &mut self.extras {
             extras.0.remove(at);
         }
@@ -637,6 +650,7 @@ impl InodePage {
             + self.common.capacity() * size_of::<Common>()
             + self.overflow.capacity() * size_of::<Overflow>()
             + blocks.sum::<usize>()
+            + size_of_val(&*self.keys)
             + self.extras.as_ref().map_or(0, |extras| extras.heap_bytes())
     }
 }
@@ -684,6 +698,7 @@ impl PageBuilder {
             common: page.common.as_slice().into(),
             overflow: page.overflow.drain(..).collect(),
             extras: None,
+            keys: Box::default(),
         };
         page.records.clear();
         page.names.clear();

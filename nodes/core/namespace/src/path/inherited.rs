@@ -5,29 +5,49 @@
 use super::Resolved;
 use crate::inode::page::InodeRef;
 use crate::tree::{Entry, Tree};
+use alloc::boxed::Box;
 use hadal_proto::client::PATH_DEPTH_MAX;
+use hadal_proto::encryption::FileEncryption;
 use hadal_proto::erasure::{ConversionRule, EcPolicy, FileLayout};
 use hadal_proto::storage::StoragePolicy;
 use hadal_types::InodeId;
 
+/// An encryption zone.
+#[derive(Clone, Copy)]
+pub struct Zone<'a> {
+    /// The directory on which the zone was created.
+    pub root: InodeId,
+    /// The name of the zone's key in the KMS.
+    pub key_name: &'a str,
+}
+
 /// The attributes in effect at an inode. Each comes from the nearest inode that sets it, starting
 /// with the inode itself.
 #[derive(Clone, Copy, Default)]
-pub struct Inherited {
+pub struct Inherited<'a> {
     pub(crate) storage_policy: Option<StoragePolicy>,
     /// Only directories inherit this, because a file keeps the layout that it was created with.
     pub(crate) layout: Option<FileLayout>,
     /// The conversion rule, and the directory that it is set on.
     pub conversion: Option<(InodeId, ConversionRule)>,
+    /// The innermost encryption zone.
+    pub zone: Option<Zone<'a>>,
+    /// Whether the inode was reached through `/.reserved/raw`.
+    pub(crate) is_raw: bool,
 }
 
-impl Inherited {
-    fn set_on(id: InodeId, inode: InodeRef<'_>) -> Self {
+impl<'a> Inherited<'a> {
+    fn set_on(id: InodeId, inode: InodeRef<'a>) -> Self {
         let extras = inode.extras();
         Self {
             storage_policy: extras.storage_policy,
             layout: extras.layout,
             conversion: extras.conversion.map(|rule| (id, rule)),
+            zone: extras
+                .zone_key
+                .as_deref()
+                .map(|key_name| Zone { root: id, key_name }),
+            is_raw: false,
         }
     }
 
@@ -37,11 +57,13 @@ impl Inherited {
             storage_policy: self.storage_policy.or(above.storage_policy),
             layout: self.layout.or(above.layout.filter(|_| is_dir)),
             conversion: self.conversion.or(above.conversion),
+            zone: self.zone.or(above.zone),
+            is_raw: above.is_raw,
         }
     }
 
     /// Returns the attributes of the first inode in `lineage`, which continues with its ancestors.
-    pub(crate) fn along<'a>(mut lineage: impl Iterator<Item = (InodeId, InodeRef<'a>)>) -> Self {
+    pub(crate) fn along(mut lineage: impl Iterator<Item = (InodeId, InodeRef<'a>)>) -> Self {
         let Some((id, first)) = lineage.next() else {
             return Self::default();
         };
@@ -52,7 +74,7 @@ impl Inherited {
     }
 
     /// Given a directory's attributes, returns those of one of its entries.
-    pub(crate) fn passed_to(self, entry: Entry<'_>) -> Self {
+    pub(crate) fn passed_to(self, entry: Entry<'a>) -> Self {
         Self::set_on(entry.id, entry.inode).or(self, entry.inode.is_dir())
     }
 
@@ -65,13 +87,23 @@ impl Inherited {
         }
     }
 
+    /// Returns what a client needs to decrypt `file`, or `None` if it should not decrypt anything.
+    #[inline]
+    pub fn encryption(self, tree: &Tree, file: InodeRef<'_>) -> Option<Box<FileEncryption>> {
+        let zone = self.zone.filter(|_| !self.is_raw)?;
+        Some(Box::new(FileEncryption {
+            key: tree.key_of(file)?,
+            key_name: zone.key_name.into(),
+        }))
+    }
+
     /// Returns the rule of the nearest directory that has one.
     pub fn conversion_rule(self) -> Option<ConversionRule> {
         self.conversion.map(|(_, rule)| rule)
     }
 
     /// Returns an inode's current attributes. A retained inode inherits from its former parent.
-    pub fn of(tree: &Tree, id: InodeId) -> Self {
+    pub fn of(tree: &'a Tree, id: InodeId) -> Self {
         if tree.features.inheritable == 0 {
             return Self::default();
         }
@@ -79,7 +111,7 @@ impl Inherited {
     }
 
     /// Returns the attributes of the deepest existing inode on a path.
-    pub fn at(path: &Resolved<'_>) -> Self {
+    pub fn at(path: &Resolved<'a>) -> Self {
         let mut found = Self::on_path(path, &path.entries);
         // Snapshots share their blocks, so only the current policy says where the data is.
         if path.snapshot().is_some() {
@@ -89,16 +121,19 @@ impl Inherited {
     }
 
     /// Returns what a new inode at a path would inherit.
-    pub fn above(path: &Resolved<'_>) -> Self {
+    pub fn above(path: &Resolved<'a>) -> Self {
         Self::on_path(path, path.ancestors())
     }
 
-    fn on_path(path: &Resolved<'_>, entries: &[Entry<'_>]) -> Self {
+    fn on_path(path: &Resolved<'a>, entries: &[Entry<'a>]) -> Self {
         // The count does not include the earlier versions of inodes that snapshots show.
         if path.tree.features.inheritable == 0 && path.snapshot().is_none() {
             return Self::default();
         }
-        Self::along(entries.iter().rev().map(|it| (it.id, it.inode)))
+        Self {
+            is_raw: path.is_raw,
+            ..Self::along(entries.iter().rev().map(|it| (it.id, it.inode)))
+        }
     }
 }
 

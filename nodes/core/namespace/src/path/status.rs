@@ -19,7 +19,7 @@ pub fn target_status(resolved: &Resolved<'_>) -> Option<FileStatus> {
     )))
 }
 
-/// Returns the current status of an inode, without an inherited erasure coding policy.
+/// Returns the current status of an inode, without an inherited erasure coding policy or zone.
 pub fn inode_status(tree: &Tree, id: InodeId) -> FileStatus {
     let above = Inherited {
         storage_policy: tree.storage_policy(id),
@@ -42,7 +42,7 @@ pub fn status_in(
     tree: &Tree,
     entry: Entry<'_>,
     snapshot: Option<&Snapshot>,
-    above: Inherited,
+    above: Inherited<'_>,
 ) -> FileStatus {
     let (inode, extras) = (entry.inode, entry.inode.extras());
     let inherited = above.passed_to(entry);
@@ -75,6 +75,8 @@ pub fn status_in(
             None => inherited.storage_policy,
         },
         ec_policy: inherited.ec_policy(),
+        is_encrypted: inherited.zone.is_some(),
+        encryption: inherited.encryption(tree, inode),
         locations: None,
     }
 }
@@ -102,5 +104,7 @@ pub fn reserved_status(name: &str, permission: u16, group: &str) -> FileStatus {
         is_snapshottable: false,
         storage_policy: None,
         ec_policy: None,
+        is_encrypted: false,
+        encryption: None,
     }
 }

@@ -22,6 +22,7 @@ use hadal_blocks::Pipeline;
 use hadal_proto::client::AclEntry;
 use hadal_proto::datanode::Newest;
 use hadal_proto::edit::{Edit, EditOp, PipelineMember};
+use hadal_proto::encryption::{FILE_XATTR, ZONE_XATTR};
 use hadal_proto::erasure::{EcPolicy, FileLayout};
 use hadal_proto::quota::Quota;
 use hadal_proto::storage::StoragePolicy;
@@ -94,6 +95,8 @@ impl State {
             | EditOp::SetAcl { inode, .. }
             | EditOp::SetXAttr { inode, .. }
             | EditOp::RemoveXAttr { inode, .. }
+            | EditOp::SetZone { inode, .. }
+            | EditOp::SetFileKey { inode, .. }
             | EditOp::SetQuota { inode, .. } => {
                 self.change(*inode, |state| state.apply_to_attributes(op, effects));
             }
@@ -276,6 +279,7 @@ impl State {
                 acl,
                 storage_policy,
                 ec_policy,
+                key,
             } => {
                 if let Some(replaced) = replaced {
                     self.remove(*replaced, effects);
@@ -296,6 +300,9 @@ impl State {
                     file,
                     initial_extras(acl, *storage_policy, *ec_policy),
                 );
+                if key.is_some() {
+                    self.tree.set_key(*inode, key.as_deref());
+                }
                 self.touch(*parent, time_ms);
                 self.leases.add(*inode, *holder);
             }
@@ -376,13 +383,23 @@ impl State {
                 self.tree.update_extras(*inode, |it| it.layout = *layout);
             }
             EditOp::SetXAttr { inode, xattr } => self.tree.update_extras(*inode, |extras| {
-                extras.xattrs.retain(|other| other.name != xattr.name);
+                extras.remove_xattr(&xattr.name);
                 extras.xattrs.reserve_exact(1);
                 extras.xattrs.insert(0, xattr.clone());
             }),
             EditOp::RemoveXAttr { inode, name } => self.tree.update_extras(*inode, |extras| {
-                extras.xattrs.retain(|other| other.name != *name);
+                extras.remove_xattr(name);
             }),
+            // Hadal 0.3.0 stored these two attributes without interpreting them.
+            EditOp::SetZone { inode, key_name } => self.tree.update_extras(*inode, |extras| {
+                extras.remove_xattr(ZONE_XATTR);
+                extras.zone_key = Some(key_name.clone());
+            }),
+            EditOp::SetFileKey { inode, key } => {
+                self.tree
+                    .update_extras(*inode, |it| it.remove_xattr(FILE_XATTR));
+                self.tree.set_key(*inode, key.as_deref());
+            }
             EditOp::SetQuota { inode, quota } => {
                 let quota = (*quota != Quota::default()).then(|| Box::new(quota.clone()));
                 self.tree

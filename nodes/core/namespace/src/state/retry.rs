@@ -75,7 +75,7 @@ pub enum Outcome {
 pub struct CreatedFile {
     pub inode: InodeId,
     pub name: String,
-    /// The permission bits, combined with [`Self::HAS_ACL`].
+    /// The permission bits, combined with [`Self::HAS_ACL`] and [`Self::HAS_KEY`].
     pub permission: u16,
     pub owner: String,
     pub group: String,
@@ -89,6 +89,9 @@ impl CreatedFile {
     /// Set if the file inherited an ACL. Using a spare permission bit, as HDFS does, keeps the
     /// outcome's encoding the same in all format versions.
     pub const HAS_ACL: u16 = 1 << 12;
+    /// Set if the file is encrypted. A retry takes the key from the inode, because a copy here
+    /// would need more memory than the file itself.
+    pub const HAS_KEY: u16 = 1 << 13;
 }
 
 /// One call and its outcome.
@@ -140,15 +143,14 @@ pub fn outcome_of(edit: &Edit) -> Option<Outcome> {
             replication,
             block_size,
             ec_policy,
+            key,
             ..
         } => Outcome::Created(Box::new(CreatedFile {
             inode: *inode,
             name: name.clone(),
-            permission: if acl.is_empty() {
-                *permission
-            } else {
-                *permission | CreatedFile::HAS_ACL
-            },
+            permission: *permission
+                | acl.first().map_or(0, |_| CreatedFile::HAS_ACL)
+                | key.as_ref().map_or(0, |_| CreatedFile::HAS_KEY),
             owner: owner.clone(),
             group: group.clone(),
             replication: *replication,
@@ -193,6 +195,8 @@ pub fn outcome_of(edit: &Edit) -> Option<Outcome> {
         | EditOp::SetAcl { .. }
         | EditOp::SetXAttr { .. }
         | EditOp::RemoveXAttr { .. }
+        | EditOp::SetZone { .. }
+        | EditOp::SetFileKey { .. }
         | EditOp::SetOwner { .. }
         | EditOp::SetTimes { .. }
         | EditOp::SetReplication { .. }

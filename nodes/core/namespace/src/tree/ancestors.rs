@@ -148,8 +148,12 @@ impl Tree {
     pub fn is_in_trash(&self, id: InodeId) -> bool {
         self.self_and_payers(id)
             .any(|it| self.expect(it).is_named(trash::ROOT_NAME))
-            && self
-                .valid_path_of(id)
-                .is_some_and(|path| trash::split(&path).is_some())
+            && self.valid_path_of(id).is_some_and(|path| {
+                let mut zones = self
+                    .self_and_payers(id)
+                    .filter(|it| self.zones.contains(it));
+                trash::split(&path).is_some()
+                    || zones.any(|it| trash::split_in_zone(&self.path_of(it), &path).is_some())
+            })
     }
 }

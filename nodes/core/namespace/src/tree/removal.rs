@@ -207,6 +207,9 @@ impl Tree {
         if inode.is_dir() && inode.extras().conversion.is_some() {
             self.conversion_rules.remove_mut(&InodeId(id));
         }
+        if inode.extras().zone_key.is_some() {
+            self.zones.remove_mut(&InodeId(id));
+        }
         if inode.extras().has_type_quota() {
             self.type_quotas.remove_mut(&InodeId(id));
         }

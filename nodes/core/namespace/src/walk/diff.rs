@@ -240,7 +240,7 @@ impl<'a> Diff<'a> {
         );
         let attributes =
             |it: InodeRef<'a>| (it.owner(), it.permission(), it.extras(), it.child_count());
-        if attributes(old) != attributes(new) {
+        if attributes(old) != attributes(new) || old.key() != new.key() {
             return true;
         }
         let Some((old, new)) = old.file().zip(new.file()) else {

@@ -17,7 +17,7 @@ use hadal_namespace::path::Resolved;
 use hadal_namespace::tree::{Entry, Tree};
 use hadal_proto::Fault;
 use hadal_proto::trash::{self, CURRENT, CheckpointTime, HOMES};
-use hadal_types::{Planted, Tick, TxId};
+use hadal_types::{InodeId, Planted, Tick, TxId};
 
 /// Maximum number of home directories and trash entries that one step examines.
 const ENTRIES_PER_STEP: usize = 100;
@@ -42,6 +42,8 @@ pub(crate) struct TrashEmptier {
 /// A position in a pass. It holds names, so it stays valid however the tree changes.
 #[derive(Default)]
 struct Cursor {
+    /// The encryption zone being examined. A pass visits the home directories first.
+    zone: Option<InodeId>,
     /// The user whose trash is being examined. Empty at the start of a pass.
     user: String,
     /// The last entry that was examined in that user's trash root.
@@ -67,25 +69,42 @@ fn entry_after<'a>(tree: &'a Tree, directory: &str, name: &str) -> Option<Entry<
 }
 
 impl Cursor {
+    /// Returns the directory that has an entry for each user, and the current user's trash root.
+    fn paths(&self, tree: &Tree) -> Option<(String, String)> {
+        let Some(zone) = self.zone else {
+            return Some((HOMES.into(), trash::root_of(&self.user)));
+        };
+        let is_live = tree.get(zone).is_some() && !tree.is_detached(zone);
+        let zone = is_live.then(|| tree.path_of(zone))?;
+        Some((
+            trash::zone_trash(&zone),
+            trash::root_in_zone(&zone, &self.user),
+        ))
+    }
+
     /// Moves toward the next entry that needs an edit.
     fn advance(&mut self, tree: &Tree, has_expired: impl Fn(CheckpointTime) -> bool) -> Step {
         for _ in 0..ENTRIES_PER_STEP {
-            let next = match self.user.as_str() {
-                "" => None,
-                user => entry_after(tree, &trash::root_of(user), &self.entry),
-            };
-            let Some(entry) = next else {
+            let (users, root) = self.paths(tree).unzip();
+            let root = root.filter(|_| !self.user.is_empty());
+            let next = root.and_then(|root| Some((entry_after(tree, &root, &self.entry)?, root)));
+            let Some((entry, root)) = next else {
                 self.entry.clear();
-                let Some(home) = entry_after(tree, HOMES, &self.user) else {
-                    self.user.clear();
+                if let Some(user) = users.and_then(|users| entry_after(tree, &users, &self.user)) {
+                    self.user = user.name().into();
+                    continue;
+                }
+                self.user.clear();
+                self.zone = tree.zones_after(self.zone.unwrap_or(InodeId(0))).next();
+                if self.zone.is_none() {
                     return Step::EndPass;
-                };
-                self.user = home.name().into();
+                }
                 continue;
             };
             let (name, inode) = (entry.name(), entry.inode);
             self.entry = name.into();
-            if !inode.is_dir() {
+            // If a home directory is a zone, its checkpoints look like the zone's trash roots.
+            if !inode.is_dir() || trash::split(&format!("{root}/{name}")).is_some() {
                 continue;
             }
             if name == CURRENT {
@@ -136,7 +155,9 @@ impl TrashEmptier {
             _ => tx.now.after_ms(STEP_PAUSE_MS),
         };
 
-        let root = trash::root_of(&self.cursor.user);
+        let Some((_, root)) = self.cursor.paths(tx.tree()) else {
+            return;
+        };
         let path = format!("{root}/{}", self.cursor.entry);
         // The NameNode needs no permission walk, so these operations finish immediately.
         let caller = Caller::superuser(tx.config.superuser.clone());

@@ -126,6 +126,11 @@ impl Namesystem {
                 let pending = PendingCall::new(ticket, peer, ClientCall { request, ..call });
                 return self.hold_for_restore(now, pending, group);
             }
+            Err(CallError::NeedsKey { request, key_name }) => {
+                let request = *request;
+                let pending = PendingCall::new(ticket, peer, ClientCall { request, ..call });
+                return self.hold_for_key(now, pending, key_name);
+            }
         };
         if skip_barrier {
             return self.barrier.send(ticket, Answer::Client(outcome));
@@ -204,7 +209,9 @@ impl Namesystem {
         match response {
             Ok(response) => Some(Ok(Reply { txid, response })),
             Err(CallError::Fault(fault)) => Some(Err(fault)),
-            Err(CallError::Unfinished(_) | CallError::Restoring { .. }) => None,
+            Err(
+                CallError::Unfinished(_) | CallError::Restoring { .. } | CallError::NeedsKey { .. },
+            ) => None,
         }
     }
 

@@ -6,15 +6,18 @@ use crate::ops::locations::is_unlocated;
 use crate::ops::{CallError, begin_call};
 use crate::output::{Answer, Limit};
 use crate::parked::PendingCall;
+use crate::parked::keys::KeyRequest;
 use crate::parked::restores::busy;
 use crate::parked::walks::{CheckedSubtree, RETRY_AFTER_MS, Running, Walk, WalkResult, Walked};
 use crate::transaction::context::Context;
 use alloc::format;
+use alloc::string::String;
 use core::cell::OnceCell;
 use hadal_namespace::access::Checker;
 use hadal_namespace::access::caller::Peer;
 use hadal_namespace::walk::{Task, TaskResult, TreeWalk};
 use hadal_proto::client::{ClientCall, Reply, Request, Response};
+use hadal_proto::encryption::WrappedKey;
 use hadal_proto::{Fault, FaultClass, admin};
 use hadal_types::{BlockId, HaState, Planted, Tick, TxId};
 
@@ -26,6 +29,8 @@ const ROUNDS_MAX: u32 = 16;
 const READS_PER_BATCH: usize = 32;
 /// Maximum number of reads that one step redirects because they have waited too long.
 const EXPIRED_PER_STEP: usize = 1_024;
+/// Maximum number of calls that one step resumes with their keys.
+const KEYS_PER_STEP: usize = 256;
 
 /// Calls that need a walk.
 impl Namesystem {
@@ -194,6 +199,40 @@ impl Namesystem {
     }
 }
 
+/// Calls that need a key from the KMS.
+impl Namesystem {
+    /// Returns the next key that a call is waiting for. The call has passed its permission checks.
+    pub fn poll_key_request(&mut self) -> Option<KeyRequest> {
+        self.parked.keys.next_request()
+    }
+
+    /// Accepts a key that has never been used, or the fault for the client. This triggers an
+    /// immediate timeout, and [`Self::handle_timeout`] resumes the call if it is still waiting.
+    pub fn handle_key(&mut self, request: &KeyRequest, answer: Result<WrappedKey, Fault>) {
+        self.parked.keys.answer(request, answer);
+    }
+
+    pub(super) fn hold_for_key(&mut self, now: Tick, pending: PendingCall, key_name: String) {
+        let ticket = pending.ticket;
+        if let Err(fault) = self.parked.keys.hold(now, pending, key_name) {
+            self.limit_reached(Limit::LongCalls, 1);
+            self.reply_as_of(self.applied(), ticket, Answer::Client(Err(fault)));
+        }
+    }
+
+    pub(super) fn resume_with_keys(&mut self, now: Tick, wall_ms: u64) {
+        for _ in 0..KEYS_PER_STEP {
+            let Some((pending, key)) = self.parked.keys.pop_due(now) else {
+                return;
+            };
+            // Even a call that got no key runs again, because another attempt may have succeeded.
+            self.parked.keys.supplied = Some(key);
+            self.rerun(now, wall_ms, pending);
+            self.parked.keys.supplied = None;
+        }
+    }
+}
+
 /// Reads on a standby or observer.
 impl Namesystem {
     /// Returns the number of reads waiting for this NameNode to apply edits that the client has
@@ -276,7 +315,9 @@ impl Namesystem {
         ) {
             Ok(response) => Ok(response),
             Err(CallError::Fault(fault)) => Err(fault),
-            Err(CallError::Restoring { .. }) => unreachable!("a read changes no block"),
+            Err(CallError::Restoring { .. } | CallError::NeedsKey { .. }) => {
+                unreachable!("a read changes no file")
+            }
             Err(CallError::Unfinished(unfinished)) => {
                 let request = unfinished.request;
                 let pending = PendingCall::new(ticket, peer, ClientCall { request, ..call });

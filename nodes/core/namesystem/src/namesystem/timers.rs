@@ -16,6 +16,7 @@ enum Timer {
     Recount,
     GroupEdits,
     Restores,
+    Keys,
     Rules,
     Tokens,
     Nodes,
@@ -26,7 +27,7 @@ enum Timer {
 impl Timer {
     /// Every timer, in the order in which they fire. The policy walk comes first, because it may
     /// have to pause the block manager's moves.
-    const ALL: [Self; 14] = [
+    const ALL: [Self; 15] = [
         Self::PolicyWalk,
         Self::Blocks,
         Self::UnconfirmedBlocks,
@@ -36,6 +37,7 @@ impl Timer {
         Self::Recount,
         Self::GroupEdits,
         Self::Restores,
+        Self::Keys,
         Self::Rules,
         Self::Tokens,
         Self::Nodes,
@@ -54,6 +56,7 @@ impl Timer {
             Self::Recount => "quota recount",
             Self::GroupEdits => "group edits",
             Self::Restores => "restored groups",
+            Self::Keys => "creates in encryption zones",
             Self::Rules => "conversion rules",
             Self::Tokens => "token expiry",
             Self::Nodes => "node records",
@@ -113,6 +116,7 @@ impl Namesystem {
             Timer::Recount => jobs.recounter.deadline(ns, &backlog.recounts),
             Timer::GroupEdits => jobs.group_edits.deadline(),
             Timer::Restores => self.parked.restores.poll_timeout(),
+            Timer::Keys => self.parked.keys.poll_timeout(),
             Timer::Rules => jobs.rules.next(ns, &backlog.rules).map(|(due, _)| due),
             Timer::Tokens => jobs.tokens.deadline(ns),
             Timer::Nodes => jobs.nodes.deadline(ns),
@@ -145,6 +149,7 @@ impl Namesystem {
             Timer::Recount => jobs.recounter.step(&mut tx),
             Timer::GroupEdits => jobs.group_edits.step(&mut tx),
             Timer::Restores => self.resume_held_calls(now, wall_ms),
+            Timer::Keys => self.resume_with_keys(now, wall_ms),
             Timer::Rules => jobs.rules.step(&mut tx),
             Timer::Tokens => jobs.tokens.step(&mut tx),
             Timer::Nodes => jobs.nodes.step(&mut tx),

@@ -4,10 +4,10 @@ use super::Progress;
 use super::conversion::restore::{converted_group_of, restore_group};
 use super::quota::check_file_growth;
 use super::recovery::{RecoverLeaseOp, recover_for};
+use super::zones::{check_cipher, status_for_writer};
 use crate::transaction::Transaction;
 use crate::transaction::context::Context;
 use crate::transaction::reader::Reader;
-use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::String;
 use core::net::IpAddr;
@@ -16,6 +16,7 @@ use hadal_namespace::access::{Access, Intent};
 use hadal_namespace::path::status::inode_status;
 use hadal_proto::client::Response;
 use hadal_proto::edit::EditOp;
+use hadal_proto::xattr::is_raw_path;
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{Block, BlockId, FormatVersion, InodeId};
 
@@ -93,7 +94,7 @@ pub(super) fn append(
         tx.leases_for_renewal().set_unrecorded_appender(inode, user);
     }
     let reopened = reopened.map_or(BlockId(0), |block| block.id);
-    let response = append_response(tx.reader(), context, inode, reopened, writer_host);
+    let response = append_response(tx.reader(), context, path, inode, reopened, writer_host)?;
     Ok(Progress::Done(response))
 }
 
@@ -118,6 +119,7 @@ fn check_append(ns: Reader<'_>, context: Context<'_>, path: &str) -> Result<Inod
             ),
         )
     })?;
+    check_cipher(context, &resolved)?;
     Ok(target.id)
 }
 
@@ -157,10 +159,11 @@ fn check_last_block_replication(ns: Reader<'_>, path: &str, last: Block) -> Resu
 fn append_response(
     ns: Reader<'_>,
     context: Context<'_>,
+    path: &str,
     inode: InodeId,
     reopened: BlockId,
     writer_host: Option<IpAddr>,
-) -> Response {
+) -> Result<Response, Fault> {
     let file = ns.tree().expect_file(inode);
     let last = file.blocks.last();
     let reopened = last
@@ -177,12 +180,13 @@ fn append_response(
             found.under_construction = true;
             found
         });
-    Response::Appended {
+    let encrypts = ns.tree().expect_inode(inode).key().is_some() && !is_raw_path(path);
+    Ok(Response::Appended {
         reopened,
         last,
-        status: Box::new(inode_status(ns.tree(), inode)),
+        status: status_for_writer(ns.tree(), inode_status(ns.tree(), inode), encrypts)?,
         is_readable: may_read_data(ns, context, inode),
-    }
+    })
 }
 
 fn may_read_data(ns: Reader<'_>, context: Context<'_>, file: InodeId) -> bool {
@@ -195,6 +199,7 @@ fn may_read_data(ns: Reader<'_>, context: Context<'_>, file: InodeId) -> bool {
 pub(super) fn respond_to_append_retry(
     ns: Reader<'_>,
     context: Context<'_>,
+    path: &str,
     inode: InodeId,
     reopened: BlockId,
     writer_host: Option<IpAddr>,
@@ -203,7 +208,7 @@ pub(super) fn respond_to_append_retry(
     let file = entry.and_then(|entry| entry.inode.file());
     let holds_lease = ns.state.leases().holder(inode) == Some(context.client());
     if holds_lease && file.is_some_and(|file| file.is_open) {
-        return Ok(append_response(ns, context, inode, reopened, writer_host));
+        return append_response(ns, context, path, inode, reopened, writer_host);
     }
     Err(Fault::new(
         FaultClass::LeaseExpired,

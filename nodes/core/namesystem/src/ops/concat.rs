@@ -3,6 +3,7 @@
 
 use super::quota::check_concat_quota;
 use super::snapshots::snapshot_fault;
+use super::zones::refuse_concat_if;
 use super::{illegal, invalid, refused};
 use crate::output::Limit;
 use crate::transaction::Transaction;
@@ -14,6 +15,7 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use hadal_namespace::access::authorizer::{Action, READ, WRITE};
 use hadal_namespace::access::{Access, Intent};
+use hadal_namespace::path::inherited::Inherited;
 use hadal_namespace::path::{Resolved, has_reserved_prefix, names};
 use hadal_namespace::tree::{Entry, Tree};
 use hadal_proto::Fault;
@@ -81,6 +83,7 @@ fn check_concat(
     }
     let checker = ns.checker(context);
     let resolved = checker.resolve_for(target, Intent::Write, Access::target(WRITE))?;
+    refuse_concat_if(Inherited::at(&resolved).zone.is_some())?;
     let target_entry = resolved.require_file()?;
     let target_file = target_entry
         .inode
@@ -140,6 +143,8 @@ fn check_source(
         .inode
         .file()
         .expect("the inode was checked to be a file");
+    // A raw copy can leave an encrypted file outside any zone.
+    refuse_concat_if(entry.inode.key().is_some() || target_entry.inode.key().is_some())?;
     // A block has one owner, so it cannot move while a snapshot shows it in the source.
     if tree.newest_containing(entry.id).is_some() {
         return Err(snapshot_fault(format!(

@@ -6,9 +6,8 @@
 pub(crate) mod encode;
 pub(super) mod restore;
 
-use super::default_state::resolve_writable;
 use super::ec_policy::enabled_policy;
-use super::refused;
+use super::{refused, resolve_writable};
 use crate::transaction::Transaction;
 use crate::transaction::context::Context;
 use crate::transaction::reader::Reader;

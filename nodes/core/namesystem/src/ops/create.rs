@@ -7,11 +7,11 @@ use super::quota::check_new_inode_quota;
 use super::recovery::{RecoverLeaseOp, recover_for};
 use super::storage_policy::parse_storage_policy;
 use super::write::add_first_block;
-use super::{created_status, refused};
+use super::zones::{key_name_for_new_file, take_key};
+use super::{Progress, created_status, refused};
 use crate::transaction::Transaction;
 use crate::transaction::context::Context;
 use crate::transaction::reader::Reader;
-use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::ToString;
 use core::net::IpAddr;
@@ -47,8 +47,8 @@ pub(super) fn create(
     context: Context<'_>,
     path: &str,
     new: NewFile<'_>,
-) -> Result<Response, Fault> {
-    let (missing, parent_permission, name, replaced, ec_policy) = {
+) -> Result<Progress, Fault> {
+    let (missing, parent_permission, name, replaced, ec_policy, key_name) = {
         let (resolved, ec_policy) = check_create(tx.reader(), context, path, new)?;
         (
             MissingDirectories::of(&resolved, resolved.components.len() - 1),
@@ -57,6 +57,7 @@ pub(super) fn create(
             resolved.name().to_string(),
             resolved.target().map(|target| target.id),
             ec_policy,
+            key_name_for_new_file(tx.reader(), context, path, &resolved)?,
         )
     };
     if let Some(existing) = replaced
@@ -72,6 +73,14 @@ pub(super) fn create(
     }
     // As in HDFS, the errors above take precedence over an unknown policy.
     let storage_policy = parse_storage_policy(new.storage_policy)?;
+    // Wait before the first edit, so that a failure of the KMS leaves nothing behind.
+    let mut key = None;
+    if let Some(key_name) = key_name {
+        key = take_key(tx, &key_name)?;
+        if key.is_none() {
+            return Ok(Progress::NeedsKey(key_name));
+        }
+    }
     let group = missing.group.clone();
     let unmasked = unmasked_mode(tx.reader(), &missing.default_acl, new.unmasked);
     let mode = unmasked.unwrap_or(new.permission);
@@ -98,6 +107,7 @@ pub(super) fn create(
         replaced,
         storage_policy,
         ec_policy,
+        key,
     };
     let edit = Edit {
         subject: None,
@@ -117,10 +127,8 @@ pub(super) fn create(
     } else {
         None
     };
-    Ok(Response::Created {
-        status: Box::new(created_status(tx.tree(), edit.time_ms, *file)),
-        block,
-    })
+    let status = created_status(tx.tree(), edit.time_ms, *file)?;
+    Ok(Progress::Done(Response::Created { status, block }))
 }
 
 /// Runs all the checks that do not depend on leases. Also returns the policy of a striped file.

@@ -1,7 +1,6 @@
 //! The operations on erasure coding policies (`FSDirErasureCodingOp` in HDFS).
 
-use super::default_state::{resolve_readable, resolve_writable};
-use super::{illegal, invalid, refused};
+use super::{illegal, invalid, refused, resolve_readable, resolve_writable};
 use crate::transaction::Transaction;
 use crate::transaction::context::Context;
 use crate::transaction::reader::Reader;

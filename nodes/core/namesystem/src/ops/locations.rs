@@ -1,5 +1,6 @@
 //! Block location lookups.
 
+use super::zones::check_cipher;
 use crate::transaction::context::Context;
 use crate::transaction::reader::Reader;
 use alloc::boxed::Box;
@@ -11,8 +12,9 @@ use hadal_blocks::ConversionPhase;
 use hadal_namespace::access::authorizer::{Action, READ, Target};
 use hadal_namespace::access::{Access, Intent};
 use hadal_namespace::inode::FileRef;
+use hadal_namespace::path::inherited::Inherited;
 use hadal_proto::Fault;
-use hadal_proto::client::{BlockToken, LocatedBlock, LocatedBlocks, Response};
+use hadal_proto::client::{BlockToken, FileStatus, LocatedBlock, LocatedBlocks, Response};
 use hadal_proto::erasure::{BlockGroup, EcPolicy, GroupHealth, LocatedGroup, LocatedMember};
 use hadal_types::{Block, BlockState, InodeId};
 
@@ -31,7 +33,12 @@ pub(super) fn get_block_locations(
     let resolved = checker.resolve(path, Intent::Read)?;
     let entry = resolved.require_file()?;
     checker.check(&resolved, Access::target(READ))?;
-    let is_readable = match checker.authorize(&Target::last_of(&resolved), Action::ReadData) {
+    let mut allowed = checker.authorize(&Target::last_of(&resolved), Action::ReadData);
+    // A client that has opened a raw path asks for more locations by inode ID.
+    if opens || !context.supports_encryption {
+        allowed = allowed.and_then(|()| check_cipher(context, &resolved));
+    }
+    let is_readable = match allowed {
         Err(fault) if opens => return Err(fault),
         // Tools such as fsck still get the locations, but no block tokens.
         outcome => outcome.is_ok(),
@@ -59,6 +66,7 @@ pub(super) fn get_block_locations(
         return Err(ns.safe_mode_fault(&format!("Zero blocklocations for {path}")));
     }
     locations.is_readable = is_readable;
+    locations.encryption = Inherited::above(&resolved).encryption(ns.tree(), entry.inode);
     if !opens {
         add_converted_groups(ns, &mut locations);
     }
@@ -80,11 +88,14 @@ fn add_converted_groups(ns: Reader<'_>, locations: &mut LocatedBlocks) {
 /// Locates all blocks of a file.
 pub(super) fn locate_file(
     ns: Reader<'_>,
-    inode: InodeId,
+    status: &FileStatus,
     file: FileRef<'_>,
     reader_host: Option<IpAddr>,
 ) -> LocatedBlocks {
-    locate_range(ns, inode, file, 0..u64::MAX, usize::MAX, reader_host)
+    LocatedBlocks {
+        encryption: status.encryption.clone(),
+        ..locate_range(ns, status.inode, file, 0..u64::MAX, usize::MAX, reader_host)
+    }
 }
 
 /// Returns whether the last block of an open file already has its final length. This happens
@@ -150,6 +161,7 @@ fn locate_range(
         blocks,
         tail,
         ec_policy,
+        encryption: None,
     }
 }
 

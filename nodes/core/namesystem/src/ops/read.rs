@@ -3,6 +3,7 @@
 use super::Progress;
 use super::admin::current_fs_stats;
 use super::locations::locate_file;
+use super::zones::check_cipher;
 use crate::transaction::Transaction;
 use crate::transaction::context::Context;
 use crate::transaction::reader::Reader;
@@ -82,8 +83,9 @@ pub(super) fn get_located_file_info(
         let checker = ns.checker(context);
         checker.authorize(&Target::last_of(&resolved), Action::ReadData)?;
         checker.check(&resolved, Access::target(READ))?;
+        check_cipher(context, &resolved)?;
     }
-    let mut locations = locate_file(ns, status.inode, resolved.view_of(file), reader_host);
+    let mut locations = locate_file(ns, &status, resolved.view_of(file), reader_host);
     locations.is_readable = for_reading;
     status.locations = Some(Box::new(locations));
     Ok(Response::FileInfo {
@@ -326,6 +328,7 @@ pub(super) fn server_defaults(ns: Reader<'_>) -> Response {
             pool: config.info.block_pool_id.clone(),
             lease_soft_limit_ms: config.lease_soft_limit_ms,
             trash_interval_ms: trash_interval_ms(ns),
+            key_provider_uri: config.key_provider_uri.clone(),
         },
     }
 }

@@ -5,6 +5,7 @@ use super::namespace::{Subtree, check_unprotected, inspect_subtree};
 use super::quota::{check_rename_quota, is_under_quota};
 use super::reclaim::edit_and_reclaim;
 use super::snapshots::{check_snapshots_for_rename, require_no_snapshots};
+use super::zones::check_same_zone;
 use super::{Progress, refused};
 use crate::parked::walks::CheckedSubtree;
 use crate::transaction::Transaction;
@@ -194,6 +195,8 @@ fn plan_rename2(
         return Err(Fault::new(FaultClass::AlreadyExists, message));
     }
     reject_reserved(target)?;
+    check_position(source, target)?;
+    check_same_zone(source, target)?;
     let parent = new_parent(source, target, overwrite)?;
     // Overwriting removes the target, so the sticky bit applies. HDFS does not check it here.
     checker.check(target, Access::REMOVE)?;
@@ -209,9 +212,11 @@ fn plan_move(
         return Ok(ControlFlow::Break(true));
     }
     reject_reserved(target)?;
-    let Ok(parent) = new_parent(source, target, false) else {
+    let parent = check_position(source, target).and_then(|()| new_parent(source, target, false));
+    let Ok(parent) = parent else {
         return Ok(ControlFlow::Break(false));
     };
+    check_same_zone(source, target)?;
     plan_rename(source.last(), parent, target).map(ControlFlow::Continue)
 }
 
@@ -222,12 +227,8 @@ fn reject_reserved(target: &Resolved<'_>) -> Result<(), Fault> {
     }
 }
 
-/// Checks that the source can be moved to the target path, and returns the new parent directory.
-fn new_parent<'a>(
-    source: &Resolved<'_>,
-    target: &Resolved<'a>,
-    overwrite: bool,
-) -> Result<Entry<'a>, Fault> {
+/// Checks that the target is neither under the source nor the root.
+fn check_position(source: &Resolved<'_>, target: &Resolved<'_>) -> Result<(), Fault> {
     if target.components.starts_with(&source.components) {
         return Err(refused(format!(
             "Rename destination {target} is a directory or file under source {source}"
@@ -236,6 +237,15 @@ fn new_parent<'a>(
     if target.is_root() {
         return Err(refused("rename destination cannot be the root".to_string()));
     }
+    Ok(())
+}
+
+/// Checks that the source can be moved to the target path, and returns the new parent directory.
+fn new_parent<'a>(
+    source: &Resolved<'_>,
+    target: &Resolved<'a>,
+    overwrite: bool,
+) -> Result<Entry<'a>, Fault> {
     if let Some(existing) = target.target() {
         if existing.inode.is_dir() != source.last().inode.is_dir() {
             return Err(refused(format!(

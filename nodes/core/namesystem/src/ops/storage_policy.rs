@@ -1,8 +1,7 @@
 //! The operations on storage policies.
 
-use super::default_state::{resolve_readable, resolve_writable};
 use super::quota::check_policy_quota;
-use super::{illegal, unsupported};
+use super::{illegal, resolve_readable, resolve_writable, unsupported};
 use crate::transaction::Transaction;
 use crate::transaction::context::Context;
 use crate::transaction::reader::Reader;

@@ -1,24 +1,23 @@
 //! The operations that read and change extended attributes.
 
-use super::{illegal, invalid, refused};
+use super::zones::edit_for_xattr;
+use super::{illegal, invalid, refused, resolve_readable};
 use crate::transaction::Transaction;
 use crate::transaction::context::Context;
 use crate::transaction::reader::Reader;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
-use hadal_namespace::access::authorizer::{Privilege, READ, WRITE};
+use hadal_namespace::access::authorizer::{Privilege, WRITE};
 use hadal_namespace::access::modes::UNREADABLE;
 use hadal_namespace::access::{Access, Checker, Intent, denied};
 use hadal_namespace::inode::STICKY;
 use hadal_namespace::tree::Entry;
 use hadal_proto::client::{Response, XAttr};
 use hadal_proto::edit::EditOp;
+use hadal_proto::encryption::{FILE_XATTR, ZONE_XATTR};
 use hadal_proto::xattr::{XATTRS_MAX, canonical_name, is_raw_path, split_name};
-use hadal_proto::{Fault, FaultClass, JavaException};
-
-/// The prefix of the attributes that mark encryption zones and encrypted files in HDFS.
-const ENCRYPTION_PREFIX: &str = "raw.hdfs.crypto.";
+use hadal_proto::{Fault, JavaException};
 
 pub(super) fn get_xattrs(
     ns: Reader<'_>,
@@ -41,7 +40,12 @@ pub(super) fn get_xattrs(
         .iter()
         .map(|name| accessible_name(&ns.checker(context), path, name));
     let names = names.collect::<Result<Vec<_>, _>>()?;
-    let visible = visible_xattrs(ns, context, path)?;
+    let target = resolve_readable(ns, context, path)?.require_or("cannot find ")?;
+    let (checker, all) = (ns.checker(context), ns.tree().xattrs_of(target.inode));
+    let visible: Vec<_> = all
+        .iter()
+        .filter(|it| is_accessible(&checker, path, &it.name))
+        .collect();
     let find = |name: &String| visible.iter().copied().find(|it| it.name == *name).cloned();
     let xattrs: Option<Vec<XAttr>> = if names.is_empty() {
         Some(visible.iter().copied().cloned().collect())
@@ -81,28 +85,17 @@ pub(super) fn set_xattr(
         )));
     }
     let target = resolve_for_xattr_change(tx.reader(), context, path, &name)?;
-    if name.starts_with(ENCRYPTION_PREFIX) {
-        let message = format!(
-            "Cannot set {name} on {path}: encryption zones are not supported, so clients would \
-             read ciphertext. Omit /.reserved/raw from the paths, so that the files are \
-             decrypted as they are copied"
-        );
-        return Err(Fault::new(FaultClass::Unsupported, message));
-    }
-    check_flags(
-        short_name,
-        target.inode.extras().has_xattr(&name),
-        create,
-        replace,
-    )?;
+    let exists = tx
+        .tree()
+        .xattrs_of(target.inode)
+        .iter()
+        .any(|it| it.name == name);
+    check_flags(short_name, exists, create, replace)?;
     check_xattr_count(tx.reader(), target, &name)?;
     if name == UNREADABLE && target.inode.is_dir() {
         return Err(refused(format!("Can only set '{UNREADABLE}' on a file.")));
     }
-    let op = EditOp::SetXAttr {
-        inode: target.id,
-        xattr: XAttr { name, ..xattr },
-    };
+    let op = edit_for_xattr(tx.reader(), path, target, XAttr { name, ..xattr })?;
     tx.edit(context, op);
     Ok(Response::Done)
 }
@@ -116,33 +109,28 @@ pub(super) fn remove_xattr(
     let name = accessible_name(&tx.checker(context), path, name)?;
     let target = resolve_for_xattr_change(tx.reader(), context, path, &name)?;
     // HDFS reports this error if the inode has any attribute, not just this one.
-    if name == UNREADABLE && !target.inode.extras().xattrs.is_empty() {
+    if name == UNREADABLE && !tx.tree().xattrs_of(target.inode).is_empty() {
         return Err(denied(format!(
             "The xattr '{UNREADABLE}' can not be deleted."
         )));
     }
-    if !target.inode.extras().has_xattr(&name) {
-        return Err(refused(
-            "No matching attributes found for remove operation".into(),
-        ));
-    }
-    let inode = target.id;
-    tx.edit(context, EditOp::RemoveXAttr { inode, name });
+    let (inode, extras) = (target.id, target.inode.extras());
+    let op = match name.as_str() {
+        ZONE_XATTR if extras.zone_key.is_some() => {
+            return Err(invalid(
+                "The encryption zone xattr should never be deleted.".into(),
+            ));
+        }
+        FILE_XATTR if target.inode.key().is_some() => EditOp::SetFileKey { inode, key: None },
+        _ if extras.has_xattr(&name) => EditOp::RemoveXAttr { inode, name },
+        _ => {
+            return Err(refused(
+                "No matching attributes found for remove operation".into(),
+            ));
+        }
+    };
+    tx.edit(context, op);
     Ok(Response::Done)
-}
-
-fn visible_xattrs<'a>(
-    ns: Reader<'a>,
-    context: Context<'a>,
-    path: &'a str,
-) -> Result<Vec<&'a XAttr>, Fault> {
-    let checker = ns.checker(context);
-    let resolved = checker.resolve_for(path, Intent::Read, Access::target(READ))?;
-    let target = resolved.require_or("cannot find ")?;
-    let all = target.inode.extras().xattrs.iter();
-    Ok(all
-        .filter(|it| is_accessible(&checker, path, &it.name))
-        .collect())
 }
 
 fn resolve_for_xattr_change<'a>(

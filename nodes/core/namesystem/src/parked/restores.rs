@@ -10,7 +10,7 @@ use hadal_types::{BlockId, InodeId, Tick};
 
 /// Maximum time to hold a call. The Hadoop front end retries once, and both attempts must fit in
 /// the two minutes after which Java clients give up.
-const HOLD_MS: u64 = 50_000;
+pub(super) const HOLD_MS: u64 = 50_000;
 const HELD_MAX: usize = 1_024;
 const HELD_PER_USER: usize = 256;
 /// How long a client should wait before retrying a call that could not be held any longer.

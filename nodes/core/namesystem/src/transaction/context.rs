@@ -21,6 +21,7 @@ pub(crate) struct Context<'a> {
     /// The ID the client chose for itself.
     pub(crate) raw_client_id: ClientId,
     pub(crate) call: CallId,
+    pub(crate) supports_encryption: bool,
 }
 
 impl<'a> Context<'a> {
@@ -33,6 +34,7 @@ impl<'a> Context<'a> {
             holder: Some(holder),
             raw_client_id: call.client,
             call: call.call,
+            supports_encryption: call.supports_encryption,
             ..Self::internal(peer.caller)
         }
     }
@@ -46,6 +48,7 @@ impl<'a> Context<'a> {
             proxied: None,
             holder: None,
             raw_client_id: ClientId::default(),
+            supports_encryption: false,
             call: CallId(0),
         }
     }

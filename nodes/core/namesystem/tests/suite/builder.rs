@@ -37,6 +37,7 @@ pub(crate) fn build(inodes: &[Staged], links: &[(u64, &[u64])]) -> Result<View, 
                 block_size: 1024,
                 is_open: true,
                 blocks: vec![block],
+                key: None,
             }),
         };
         builder.add(id(number), name, attributes)?;

@@ -56,6 +56,8 @@ pub(crate) fn calls(path: &str, inode: InodeId, block: Block) -> Vec<Request> {
         Request::ListSnapshottableDirectories, Request::GetImportStatus,
         Request::GetSnapshotDiff { path: p(), from: s("s"), to: s(""), start_after: s("") },
         Request::ListRollbackLosses { from: inode }, Request::GetEvents { from: TxId(1) },
+        Request::ListEncryptionZones { after: InodeId(0) },
+        Request::CreateEncryptionZone { path: p(), key_name: s("k") },
         Request::ListImportedFiles { from: inode },
         Request::ListOpenFiles { after: InodeId(0), path: p() },
         Request::ListFilesBlockingDecommission { after: InodeId(0), path: p() },

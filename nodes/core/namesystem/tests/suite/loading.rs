@@ -126,6 +126,7 @@ fn large_namespace() -> (Namesystem, KnownLocations) {
             acl: Vec::new(),
             storage_policy: None,
             ec_policy: None,
+            key: None,
         });
         let mut blocks = Vec::new();
         for _ in 0..[1, 1, 2, 1, 0][number as usize % 5] {

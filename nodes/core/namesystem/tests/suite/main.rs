@@ -46,3 +46,4 @@ mod truncate;
 mod versions;
 mod walks;
 mod xattrs;
+mod zones;

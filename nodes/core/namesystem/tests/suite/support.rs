@@ -366,6 +366,7 @@ pub(crate) fn client_call(client: u128, call: u64, request: Request) -> ClientCa
         request,
         trace: None,
         context: None,
+        supports_encryption: true,
     }
 }
 

@@ -154,3 +154,32 @@ fn trash_is_emptied_although_a_snapshot_fills_the_quota() {
     pass_hours(&mut world, 26);
     assert!(world.names(TRASH).is_empty());
 }
+
+#[test]
+fn emptier_visits_the_trash_of_every_zone() {
+    let mut world = World::new();
+    let zones = ["/z", "/z/nested", "/user/ann"];
+    for zone in zones {
+        crate::zones::make_zone(&mut world, zone, "k");
+        world.touch(&format!("{zone}/.Trash/bob/Current/f"));
+    }
+    // Neither of these is a checkpoint.
+    let lookalikes = [
+        "/plain/.Trash/bob/Current",
+        "/user/ann/.Trash/601231000000/Current",
+    ];
+    for path in lookalikes {
+        world.mkdirs(path);
+    }
+    for (hours, checkpoints) in [(24, 1), (2, 0)] {
+        pass_hours(&mut world, hours);
+        for zone in zones {
+            assert_eq!(
+                world.names(&format!("{zone}/.Trash/bob")).len(),
+                checkpoints,
+                "{zone}"
+            );
+        }
+    }
+    assert!(lookalikes.iter().all(|path| world.stat(path).is_some()));
+}

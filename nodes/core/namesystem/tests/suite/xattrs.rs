@@ -137,16 +137,3 @@ fn large_uncommitted_edits_hold_off_further_changes() {
     world.auto_commit = true;
     world.ok(request);
 }
-
-#[test]
-fn encryption_attributes_are_refused() {
-    let mut world = World::new();
-    world.mkdirs("/zone");
-    for name in [
-        "raw.hdfs.crypto.encryption.zone",
-        "RAW.hdfs.crypto.file.encryption.info",
-    ] {
-        let (class, _) = world.fails(set("/.reserved/raw/zone", name, "key"));
-        assert_eq!(class, FaultClass::Unsupported, "{name}");
-    }
-}

@@ -100,6 +100,7 @@ mod tests {
             },
             trace: None,
             context: None,
+            supports_encryption: true,
         }
     }
 

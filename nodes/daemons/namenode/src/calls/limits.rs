@@ -36,8 +36,8 @@ fn describe(limit: Limit) -> (&'static str, &'static str) {
         ),
         Limit::LongCalls => (
             "long_calls",
-            "calls must retry because too many are queued for large directories, converted files \
-             or DataNode reports; make fewer such calls at a time",
+            "calls must retry because too many are queued for large directories, converted files, \
+             DataNode reports or the KMS; make fewer such calls at a time",
         ),
         Limit::QueuedReports => (
             "queued_reports",

@@ -74,6 +74,7 @@ fn counts(snapshot: &Snapshot, stats: &NamenodeStats) -> Map<String, Value> {
         "TotalLoad": load,
         "BlocksTotal": fs.blocks,
         "FilesTotal": stats.inodes,
+        "NumEncryptionZones": stats.encryption_zones,
         "PendingReplicationBlocks": stats.pending_replication,
         "PendingReconstructionBlocks": stats.pending_replication,
         "UnderReplicatedBlocks": stats.under_replicated,

@@ -531,6 +531,8 @@ mod tests {
                 is_snapshottable: false,
                 storage_policy: None,
                 ec_policy: None,
+                is_encrypted: false,
+                encryption: None,
             });
         }
         listings

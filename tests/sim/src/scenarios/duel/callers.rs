@@ -110,6 +110,7 @@ impl Caller {
             request,
             trace: None,
             context: None,
+            supports_encryption: true,
         };
         let timeout = self
             .env

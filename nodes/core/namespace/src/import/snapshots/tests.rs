@@ -65,6 +65,7 @@ impl Hdfs {
             block_size: 1024,
             is_open: false,
             blocks: Vec::new(),
+            key: None,
         };
         let attributes = Attributes {
             owner: Owner(0),

@@ -155,6 +155,7 @@ fn save(
         id,
         "has another type in a snapshot",
     )?;
+    let key = attributes.key();
     let (inode, extras) = attributes.into_inode(id)?;
     let shared = current
         .shared_extras()
@@ -163,6 +164,7 @@ fn save(
         inode,
         child_count,
         shared.cloned().or(extras),
+        key,
     ))
 }
 
@@ -178,6 +180,7 @@ pub(super) fn attributes_of(inode: InodeRef<'_>) -> Attributes {
             block_size: file.block_size,
             is_open: file.is_open,
             blocks: file.blocks.iter().collect(),
+            key: inode.key().copied(),
         }),
     }
 }

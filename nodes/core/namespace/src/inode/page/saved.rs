@@ -1,6 +1,6 @@
 //! Earlier versions of inodes, which snapshots show.
 
-use super::{InodeMut, InodePage, InodeRef, Kind, PageBuilder};
+use super::{InodeMut, InodePage, InodeRef, Kind, PackedKey, PageBuilder};
 use crate::inode::extras::Extras;
 use crate::inode::{BlockList, Body, FileBody, FileRef, Inode};
 use alloc::sync::Arc;
@@ -12,7 +12,12 @@ use hadal_types::Block;
 pub(crate) struct SavedInode(Arc<InodePage>);
 
 impl SavedInode {
-    pub(crate) fn new(inode: Inode, child_count: u64, extras: Option<Arc<Extras>>) -> Self {
+    pub(crate) fn new(
+        inode: Inode,
+        child_count: u64,
+        extras: Option<Arc<Extras>>,
+        key: Option<PackedKey>,
+    ) -> Self {
         let mut builder = PageBuilder::default();
         builder.push(0, inode, b"");
         let mut page = builder.take().expect("the page has one inode");
@@ -26,6 +31,7 @@ impl SavedInode {
             at: 0,
         }
         .set_extras(extras);
+        page.set_key(0, key);
         Self(Arc::new(page))
     }
 
@@ -52,6 +58,7 @@ impl SavedInode {
             copy,
             inode.child_count() as u64,
             inode.shared_extras().cloned(),
+            inode.key().copied(),
         )
     }
 
