@@ -128,6 +128,10 @@ wire_enum! {
         },
         /// NameNode: reload the user-to-group mappings.
         21 => RefreshUserToGroupsMappings,
+        /// NameNode: reload the service ACLs.
+        @since(7) 210 => RefreshServiceAcl,
+        /// NameNode: reload the proxy user rules.
+        @since(7) 211 => RefreshProxyUsers,
         /// Active NameNode: dump the state of blocks and DataNodes to `file` in the log directory.
         22 => MetaSave { file: String },
         /// Active NameNode: find the file that a block belongs to.
@@ -210,6 +214,8 @@ impl Request {
             Self::RefreshNodes => "refreshNodes",
             Self::SetBalancerBandwidth { .. } => "setBalancerBandwidth",
             Self::RefreshUserToGroupsMappings => "refreshUserToGroupsMappings",
+            Self::RefreshServiceAcl => "refreshServiceAcl",
+            Self::RefreshProxyUsers => "refreshSuperUserGroupsConfiguration",
             other => return Audit::denials(other.name()),
         })
     }

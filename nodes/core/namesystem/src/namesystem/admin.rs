@@ -106,6 +106,8 @@ impl Namesystem {
             Request::SaveNamespace
             | Request::RefreshNodes
             | Request::RefreshUserToGroupsMappings
+            | Request::RefreshServiceAcl
+            | Request::RefreshProxyUsers
             | Request::TopUsers
             | Request::MetaSave { .. }
             | Request::Transition { .. }
