@@ -558,9 +558,13 @@ section! {
         /// Services, such as Hive, that can impersonate other users (`hadoop.proxyuser.*`). Each
         /// entry gives the service's `name`, the `hosts` (addresses, networks or host names) that
         /// the service connects from, and the `users` or `groups` that it can impersonate. For
-        /// example: `[{ name = "hive", hosts = ["10.1.0.0/16"], groups = ["*"] }]`. NameNodes read
-        /// this setting at startup.
+        /// example: `[{ name = "hive", hosts = ["10.1.0.0/16"], groups = ["*"] }]`. NameNodes reload
+        /// this setting on SIGHUP and on `dfsadmin -refreshSuperUserGroupsConfiguration`.
         pub proxy_users: Vec<ProxyUser> = Vec::new(),
+        /// A `hadoop-policy.xml` with service ACLs, which restrict the users and hosts of every
+        /// protocol, including Hadal's own. NameNodes and DataNodes need the file to start, and
+        /// reload it when it changes. If empty, service ACLs are off.
+        pub policy_file: PathBuf = PathBuf::new(),
         /// Whether NameNodes relay WebHDFS reads and writes, as HttpFS does. This is useful for
         /// clients that cannot reach the DataNodes.
         pub proxy: bool = false,

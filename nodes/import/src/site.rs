@@ -8,12 +8,14 @@ mod nodes;
 mod properties;
 mod restrictions;
 mod security;
+mod service_acls;
 mod settings;
 #[cfg(test)]
 mod tests;
 mod xml;
 
 pub use restrictions::Restriction;
+pub use service_acls::read_service_acls;
 
 use hadal_config::{Config, ConfigError};
 use nix::unistd::{Uid, User};
@@ -56,8 +58,8 @@ pub struct Translation {
     pub toml: String,
     /// The result of loading `toml`.
     pub config: Config,
-    /// The paths and contents of converted host lists. `toml` refers to them, so the caller must
-    /// write them too.
+    /// The paths and contents of host lists and service ACLs. `toml` refers to them, so the caller
+    /// must write them too.
     pub files: Vec<(PathBuf, String)>,
     /// Everything that will behave differently or needs the operator's attention.
     pub warnings: Vec<Warning>,
@@ -119,7 +121,7 @@ pub fn translate(conf_dir: &Path, options: &Options) -> Result<Translation> {
     if !options.dropped_restrictions.is_empty() {
         output.set("import.dropped_restrictions", &options.dropped_restrictions);
     }
-    output.restrictions = restrictions::find(&site, &conf_dir);
+    output.restrictions = restrictions::find(&site);
     let is_hadoop_2 = is_hadoop_2(options, &name_dirs, &conf_dir, &mut output);
     let https = security::https(&site, &mut output)?;
     nodes::addresses(&site, &nameservices, is_hadoop_2, https, &mut output)?;
@@ -133,6 +135,7 @@ pub fn translate(conf_dir: &Path, options: &Options) -> Result<Translation> {
         .as_deref()
         .unwrap_or(Path::new("/etc/hadal"));
     hosts::lists(&site, &conf_dir, files_dir, &mut output)?;
+    service_acls::translate(&site, &conf_dir, files_dir, &mut output);
     hosts::racks(&site, &conf_dir, &mut output)?;
     if nameservices.iter().any(nodes::Nameservice::has_standby) {
         settings::recommend_for_clients(&site, &mut output);
@@ -141,14 +144,20 @@ pub fn translate(conf_dir: &Path, options: &Options) -> Result<Translation> {
     output.finish()
 }
 
-/// Translates only the directories, and finds the restrictions. Unlike [`translate`], this needs no
-/// files that only NameNodes have.
-pub(crate) fn inspect(conf_dir: &Path, options: &Options) -> Result<(Config, Vec<Restriction>)> {
+/// Translates only the directories, and finds the restrictions that a node with `config` would
+/// lose. Unlike [`translate`], this needs no files that only NameNodes have.
+pub(crate) fn inspect(
+    conf_dir: &Path,
+    options: &Options,
+    config: &Config,
+) -> Result<(Config, Vec<Restriction>)> {
     let mut output = Output::default();
     let (site, nameservices) = load(conf_dir, options, &mut output)?;
     nodes::directories(&site, &nameservices, &mut output)?;
     output.settings.retain(|key, _| key.starts_with("import."));
-    Ok((output.finish()?.config, restrictions::find(&site, conf_dir)))
+    let mut lost = restrictions::find(&site);
+    lost.extend(service_acls::lost(&site, conf_dir, config));
+    Ok((output.finish()?.config, lost))
 }
 
 fn load(

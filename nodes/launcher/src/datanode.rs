@@ -7,8 +7,9 @@ use crate::process::{
 };
 use crate::rack::datanode_rack;
 use crate::security::NodeSecurity;
-use crate::{NodeArgs, bind, domain_socket, hadoop, host_names, http};
+use crate::{NodeArgs, bind, domain_socket, groups, hadoop, host_names, http, service_acls};
 use anyhow::{Context, Result, bail};
+use hadal_admission::ServiceAcls;
 use hadal_blockpool::{ActorConfig, ScannerConfig};
 use hadal_config::config::{Config, Datanode, DiskKind, Member};
 use hadal_datanode::{DatanodeConfig, NamenodeList, NamenodePeer, RunError};
@@ -195,7 +196,13 @@ fn namenode_list(args: NodeArgs, served: Vec<String>) -> NamenodeList {
 
 /// Builds the DataNode's settings for one nameservice. `view` is that nameservice's view of
 /// `config`.
-fn settings(config: &Config, view: &Config, id: &str, shards: u16) -> Result<DatanodeConfig> {
+fn settings(
+    config: &Config,
+    view: &Config,
+    id: &str,
+    shards: u16,
+    acls: &ServiceAcls,
+) -> Result<DatanodeConfig> {
     let section = &config.datanode;
     let nameservice = &view.cluster.nameservice;
     let nameservice_dir_of = |dir: &PathBuf| config.cluster.dir_of(nameservice, dir);
@@ -249,6 +256,7 @@ fn settings(config: &Config, view: &Config, id: &str, shards: u16) -> Result<Dat
         background_percent: background_percent(section)?,
         balance_moves_max: section.balance_moves_max,
         block_tokens: config.cluster.block_tokens,
+        service_acls: acls.clone(),
         software: env!("CARGO_PKG_VERSION").into(),
     })
 }
@@ -275,10 +283,12 @@ pub fn datanode(args: &NodeArgs) -> Result<i32> {
     {
         hadal_shard::register_disk(dir);
     }
+    let cluster = config.cluster.clone();
+    let acls = service_acls::start(&config, move |user| groups::read_now(&cluster, user))?;
     let settings: Result<Vec<DatanodeConfig>> = config
         .nameservice_views()
         .iter()
-        .map(|view| settings(&config, view, &id, shards))
+        .map(|view| settings(&config, view, &id, shards, &acls))
         .collect();
     let settings = settings?;
     let served = settings.iter().map(|it| it.nameservice.clone()).collect();
@@ -303,7 +313,10 @@ pub fn datanode(args: &NodeArgs) -> Result<i32> {
     let (first, others) = hadal_datanode::federated_shards(settings);
     let first = first.with_host(ProcessHost::new(args, &config)?);
     let activity = Arc::new(first.activity());
-    let security = NodeSecurity::for_datanode(&config);
+    let security = NodeSecurity {
+        service_acls: acls,
+        ..NodeSecurity::for_datanode(&config)
+    };
     let mut front_ends = hadoop::datanode_front_ends(&config, shards, &security)?.into_iter();
     let mut next_front_end = || front_ends.next().unwrap_or_else(|| Box::new(drop));
     let first_front_end = next_front_end();
@@ -323,6 +336,7 @@ pub fn datanode(args: &NodeArgs) -> Result<i32> {
         || endpoints.listening(0),
         first.before_exit(),
         |env| async {
+            service_acls::handle_hangups(&env, &security.service_acls)?;
             http::start_for_datanode(&config, &id, &endpoints.identity, activity, &security)?;
             let local = if local_reads {
                 domain_socket::open(&env)

@@ -29,7 +29,7 @@ pub(crate) fn start_for_namenode(
         return Ok(());
     };
     let access = access(config);
-    let ui = console_options(config, identity, &access)?;
+    let ui = console_options(config, identity, &access, security)?;
     let cluster = hadal_console::Cluster {
         namenodes: members(config, &config.cluster.namenodes),
         journalnodes: members(config, &config.cluster.journalnodes),
@@ -41,7 +41,7 @@ pub(crate) fn start_for_namenode(
         },
     };
     let local_member = console_member(config, member);
-    let mut web = web(config, identity, access)?;
+    let mut web = web(config, identity, access, security)?;
     let nameservices = std::slice::from_ref(&web);
     let mut server = bind(config, http.port(), identity, security, nameservices)?;
     let namenode = NamenodeAddress {
@@ -79,7 +79,7 @@ pub(crate) fn start_for_datanode(
     }
     let section = &config.datanode;
     let access = access(config);
-    let ui = console_options(config, identity, &access)?;
+    let ui = console_options(config, identity, &access, security)?;
     let namenodes = config
         .cluster
         .all_namenodes()
@@ -94,7 +94,7 @@ pub(crate) fn start_for_datanode(
     let nameservices = config.nameservice_views();
     let web: Result<Vec<_>> = nameservices
         .iter()
-        .map(|view| web(view, identity, access.clone()))
+        .map(|view| web(view, identity, access.clone(), security))
         .collect();
     let mut web = web?;
     let mut server = bind(config, section.http.port(), identity, security, &web)?;
@@ -126,7 +126,7 @@ pub(crate) fn start_for_journalnode(
     let Some(http) = member.http.as_ref().filter(|_| config.console.enabled) else {
         return Ok(());
     };
-    let ui = console_options(config, identity, &access(config))?;
+    let ui = console_options(config, identity, &access(config), security)?;
     let (local_member, namenodes) = (
         console_member(config, member),
         members(config, &config.cluster.namenodes),
@@ -159,6 +159,7 @@ fn console_options(
     config: &Config,
     identity: &Identity,
     access: &Access,
+    security: &NodeSecurity,
 ) -> Result<hadal_console::Options> {
     let convert = |setting: hadal_config::Setting| hadal_console::Setting {
         key: setting.key,
@@ -169,6 +170,7 @@ fn console_options(
         client: ClientOptions::from_config(config)?,
         identity: identity.in_process(),
         access: access.clone(),
+        service_acls: security.service_acls.clone(),
         hosts: host_names::local_names(config),
         configuration: config.settings().into_iter().map(convert).collect(),
         properties: hadoop_site::all(config).into_iter().map(convert).collect(),
@@ -177,7 +179,12 @@ fn console_options(
     })
 }
 
-fn web(config: &Config, identity: &Identity, access: Access) -> Result<hadal_webhdfs::Options> {
+fn web(
+    config: &Config,
+    identity: &Identity,
+    access: Access,
+    security: &NodeSecurity,
+) -> Result<hadal_webhdfs::Options> {
     let cluster = &config.cluster;
     // If no nameservice is configured, use the NameNode's address as the URI authority, because
     // Hadoop clients reject an empty one.
@@ -193,6 +200,7 @@ fn web(config: &Config, identity: &Identity, access: Access) -> Result<hadal_web
         identity: identity.in_process(),
         authority,
         access,
+        service_acls: security.service_acls.clone(),
         hosts: host_names::local_names(config),
         https: config.security.https,
         encrypt_data_transfer: config.security.encrypt_data_transfer,

@@ -27,6 +27,7 @@ mod process;
 mod proxy_users;
 mod rack;
 mod security;
+mod service_acls;
 mod startup_options;
 mod watch;
 
@@ -42,6 +43,7 @@ pub use rack::datanode_rack;
 pub use security::{
     datanode_principal, http_principal, name_rules, namenode_login, namenode_principal, reachable,
 };
+pub use service_acls::read_policy;
 pub use startup_options::{
     FormatArgs, bootstrap_standby, first_start, format, initialize_shared_edits, prompt, recover,
     roll_back,

@@ -2,14 +2,16 @@
 
 use crate::hadoop::NamenodeFrontEnd;
 use crate::process::{
-    DISKLESS_POOL_BYTES, Endpoints, SideShard, identity, load_for_namenode, member, run_daemon,
-    spawn_side_shard,
+    DISKLESS_POOL_BYTES, Endpoints, SideShard, identity, load_for_namenode, member,
+    reload_on_hangup, run_daemon, spawn_side_shard,
 };
 use crate::security::NodeSecurity;
 use crate::{
     NodeArgs, audit, bind, groups, hadoop, helpers, hosts, http, listed_names, proxy_users,
+    service_acls,
 };
 use anyhow::{Result, bail};
+use hadal_admission::ServiceAcls;
 use hadal_blocks::BlockConfig;
 use hadal_config::config::{Config, Member};
 use hadal_env::{LookupPool, Net};
@@ -138,12 +140,10 @@ fn namesystem_config(config: &Config) -> Result<NamesystemConfig> {
     let section = &config.namenode;
     let protected = section.protected_directories.iter();
     let protected = protected.map(|path| protected_directory(path));
-    let proxy_users = config.hadoop.proxy_users.iter().map(proxy_users::rule);
     let waiting_calls = positive("max_waiting_calls", section.max_waiting_calls)?;
     Ok(NamesystemConfig {
         protected_directories: protected.collect::<Result<_>>()?,
         protect_subdirectories: section.protect_subdirectories,
-        proxy_users: proxy_users.collect(),
         kerberos: config.security.kerberos,
         tokens: TokenConfig {
             renew_interval_ms: config.security.token_renew_interval.0,
@@ -225,6 +225,8 @@ pub(crate) fn namenode_config(config: &Config, id: &str) -> Result<NamenodeConfi
         token_life_ms: config.cluster.block_tokens.then_some(TOKEN_LIFETIME_MS),
         groups,
         group_threads: LookupPool::new("groups"),
+        proxy_users: Arc::default(),
+        service_acls: ServiceAcls::default(),
         login_problem: Arc::new(|| None),
         is_http_crowded: hadal_http::Server::is_crowded,
         refreshes: Refreshes {
@@ -342,6 +344,9 @@ pub fn namenode(args: &NodeArgs) -> Result<i32> {
     let mut settings = namenode_config(&config, &member.id)?;
     let identity = identity(&config, Role::Namenode, &member.id)?;
     let groups = Arc::clone(&settings.groups);
+    let acl_groups = Arc::clone(&groups);
+    settings.service_acls = service_acls::start(&config, move |user| acl_groups(user))?;
+    settings.proxy_users = proxy_users::reloadable(&config, args);
     // The audit writer is created first so that it outlives the NameNode and can write the final
     // lines.
     let audit = audit::start(&config.audit, &member.id)?;
@@ -354,7 +359,10 @@ pub fn namenode(args: &NodeArgs) -> Result<i32> {
     let extra_shards = u8::try_from(shards.saturating_sub(1))
         .unwrap_or(u8::MAX)
         .min(NETWORK_SHARDS_MAX);
-    let security = NodeSecurity::for_namenode(&config, member, settings.audit.clone())?;
+    let security = NodeSecurity {
+        service_acls: settings.service_acls.clone(),
+        ..NodeSecurity::for_namenode(&config, member, settings.audit.clone())?
+    };
     settings.login_problem = Arc::new(security.watch()?);
     let mut front_ends = hadoop::namenode_front_ends(
         &config,
@@ -402,6 +410,8 @@ pub fn namenode(args: &NodeArgs) -> Result<i32> {
         make_endpoint,
         threads.stop.clone().before_exit(),
         |env| async {
+            service_acls::handle_hangups(&env, &settings.service_acls)?;
+            reload_on_hangup(&env, &settings.proxy_users)?;
             http::start_for_namenode(&config, member, &endpoints.identity, &security)?;
             // If there are no network shards, one front end is left over and runs on this shard.
             threads.front_end = front_ends.pop().map(|front_end| on_shard(front_end, &env));

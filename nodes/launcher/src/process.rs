@@ -4,8 +4,9 @@
 use crate::NodeArgs;
 use crate::descriptors::raise_open_file_limit;
 use anyhow::{Context, Result, bail};
+use hadal_admission::Reloadable;
 use hadal_config::config::{Cluster, Config, DiskBackend, Member};
-use hadal_env::{Address, Net};
+use hadal_env::{Address, Env, Net};
 use hadal_quic::{Identity, LaneSocket, QuicNet, TransportOptions, host};
 use hadal_shard::{
     IoBackend, Shard, ShardEnv, ShardHandle, ShardOptions, exit_within, run_on_this_thread, udp,
@@ -18,7 +19,7 @@ use std::num::NonZeroU8;
 use std::path::Path;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
@@ -322,6 +323,22 @@ async fn refresh_on(mut hangup: Signal, identity: &Identity) -> Infallible {
         identity.refresh_soon();
     }
     std::future::pending().await
+}
+
+/// Reloads `rules` on every SIGHUP. Must be called on a shard.
+pub(crate) fn reload_on_hangup<T: Send + Sync + 'static>(
+    env: &impl Env,
+    rules: &Arc<Reloadable<T>>,
+) -> Result<()> {
+    let mut hangup = signal(SignalKind::hangup()).context("cannot install a SIGHUP handler")?;
+    let (clock, rules) = (env.clone(), Arc::clone(rules));
+    env.spawn("reload on SIGHUP", async move {
+        while hangup.recv().await.is_some() {
+            // The reload logs its outcome.
+            drop(rules.reload(&clock).await);
+        }
+    });
+    Ok(())
 }
 
 /// How long a daemon may take to exit after a signal. Kubernetes sends SIGKILL after 30 s.

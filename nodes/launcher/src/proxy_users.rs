@@ -1,13 +1,31 @@
 //! Converts `hadoop.proxy_users` into the rules that the namespace enforces.
 
-use hadal_config::{Network, config};
+use crate::NodeArgs;
+use crate::process::load_for_namenode;
+use hadal_admission::Reloadable;
+use hadal_config::{Config, Network, config};
 use hadal_hadoop::access::IpNet;
 use hadal_namesystem::{Allowed, ProxyUser};
 use std::net::ToSocketAddrs;
+use std::sync::Arc;
+
+/// Returns the rules in `config`. A reload reads the configuration that `args` selects.
+pub(crate) fn reloadable(config: &Config, args: &NodeArgs) -> Arc<Reloadable<Vec<ProxyUser>>> {
+    let args = args.clone();
+    let load = move || {
+        let config = load_for_namenode(&args).map_err(|error| format!("{error:#}"))?;
+        Ok(rules(&config))
+    };
+    Arc::new(Reloadable::new("hadoop.proxy_users", rules(config), load))
+}
+
+fn rules(config: &Config) -> Vec<ProxyUser> {
+    config.hadoop.proxy_users.iter().map(rule).collect()
+}
 
 /// Builds the rule for one service. Host names are resolved up front, so that calls never wait for
 /// DNS.
-pub(crate) fn rule(service: &config::ProxyUser) -> ProxyUser {
+fn rule(service: &config::ProxyUser) -> ProxyUser {
     let hosts = match allowed(&service.hosts) {
         Allowed::Any => Allowed::Any,
         Allowed::Only(hosts) => {

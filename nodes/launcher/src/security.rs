@@ -1,6 +1,7 @@
 //! Turns the `[security]` settings into a node's ticket acceptors.
 
 use anyhow::{Context, Result};
+use hadal_admission::ServiceAcls;
 use hadal_auth::kerberos::{Acceptor, Service};
 use hadal_auth::{LoginLog, NameRules, Principal, Protection, WeakCipher};
 use hadal_client_core::principal::{self, default_realm};
@@ -18,6 +19,8 @@ pub(crate) struct NodeSecurity {
     /// Accepts tickets on WebHDFS and the web UI.
     pub(crate) http: Option<Acceptor>,
     pub(crate) log: LoginLog,
+    /// Off until the node sets them. JournalNodes serve no users, and have none.
+    pub(crate) service_acls: ServiceAcls,
 }
 
 impl NodeSecurity {
@@ -54,6 +57,7 @@ impl NodeSecurity {
             rpc: Some(acceptor(config, &config.security.keytab, service)?),
             http: http.transpose()?,
             log,
+            ..Self::default()
         })
     }
 

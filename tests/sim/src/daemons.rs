@@ -132,6 +132,8 @@ pub fn namenode_config(index: usize, namenodes: usize, journalnodes: usize) -> N
         token_life_ms: Some(60_000),
         groups: Arc::new(|_| Ok(Vec::new())),
         group_threads: hadal_env::LookupPool::inline(),
+        proxy_users: Default::default(),
+        service_acls: Default::default(),
         login_problem: Arc::new(|| None),
         is_http_crowded: || false,
         hosts: Arc::new(|| Ok(Default::default())),
@@ -168,6 +170,7 @@ pub fn datanode_config(index: usize, namenodes: usize) -> DatanodeConfig {
         shards: 1,
         http_address: None,
         rack: "/default-rack".into(),
+        service_acls: Default::default(),
         namenodes: (0..namenodes)
             .map(|index| NamenodePeer {
                 name: namenode_name(index),

@@ -9,8 +9,6 @@ const DFSADMIN_UNSUPPORTED: &[&str] = &[
     "provisionSnapshotTrash",
     "refresh",
     "refreshCallQueue",
-    "refreshServiceAcl",
-    "refreshSuperUserGroupsConfiguration",
     "restoreFailedStorage",
     "upgrade",
 ];

@@ -4,11 +4,9 @@ pub(crate) mod impersonation;
 
 use alloc::collections::BTreeSet;
 use alloc::string::{String, ToString};
-use alloc::vec::Vec;
 use hadal_namespace::image::loader::ImageLoader;
 use hadal_namespace::state::retry::RetryCache;
 use hadal_types::{FormatRange, FormatVersion, NamespaceInfo};
-use impersonation::ProxyUser;
 
 /// Namespace settings. The retry cache limits affect edit replay, so they must be the same on all
 /// NameNodes. The other settings only affect which edits are generated.
@@ -53,8 +51,6 @@ pub struct NamesystemConfig {
     /// Whether subdirectories of protected directories are also protected
     /// (`dfs.protected.subdirectories.enable`).
     pub protect_subdirectories: bool,
-    /// Services that may impersonate other users (`hadoop.proxyuser.*`).
-    pub proxy_users: Vec<ProxyUser>,
     /// Whether Hadoop clients must authenticate. This also enables delegation tokens.
     pub kerberos: bool,
     /// Lifetimes and limits for delegation tokens.
@@ -167,7 +163,6 @@ impl Default for NamesystemConfig {
             max_xattr_size: 16 << 10,
             protected_directories: BTreeSet::new(),
             protect_subdirectories: false,
-            proxy_users: Vec::new(),
             kerberos: false,
             tokens: TokenConfig::default(),
             key_provider_uri: String::new(),

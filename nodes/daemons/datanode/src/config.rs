@@ -1,6 +1,7 @@
 //! DataNode settings, which `nodes/launcher` builds from the configuration file.
 
 use futures_util::future::LocalBoxFuture;
+use hadal_admission::ServiceAcls;
 use hadal_blockpool::{ActorConfig, ScannerConfig};
 use hadal_env::{Address, IoWatch};
 use hadal_proto::admin::SettingChange;
@@ -128,6 +129,8 @@ pub struct DatanodeConfig {
     pub balance_moves_max: u32,
     /// Whether clients need a token from a NameNode to access a block.
     pub block_tokens: bool,
+    /// The operators and hosts that may send commands.
+    pub service_acls: ServiceAcls,
     /// The software version shown by `dfsadmin -report`.
     pub software: String,
 }

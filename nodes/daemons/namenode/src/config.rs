@@ -1,9 +1,10 @@
 //! NameNode settings.
 
 use crate::audit::{AuditLog, ContextLimits};
+use hadal_admission::{Reloadable, ServiceAcls};
 use hadal_blocks::{BlockConfig, Helpers, HostLists};
 use hadal_env::{Address, LookupPool};
-use hadal_namesystem::{CheckpointConfig, NamesystemConfig};
+use hadal_namesystem::{CheckpointConfig, NamesystemConfig, ProxyUser};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -109,6 +110,10 @@ pub struct NamenodeConfig {
     pub groups: GroupLookup,
     /// The threads that run `groups`. Nothing else may use them.
     pub group_threads: LookupPool,
+    /// The services that may impersonate other users.
+    pub proxy_users: Arc<Reloadable<Vec<ProxyUser>>>,
+    /// The users and hosts that may use each protocol.
+    pub service_acls: ServiceAcls,
     /// Returns why users cannot log in, if they cannot. Must not block.
     pub login_problem: Arc<dyn Fn() -> Option<String> + Send + Sync>,
     /// Returns whether clients are crowding the HTTP port. Must not block.

@@ -33,6 +33,7 @@ mod node;
 mod options;
 mod process;
 mod query;
+mod service_acl;
 mod servlets;
 mod session;
 mod snapshot;

@@ -10,7 +10,7 @@ use crate::session::{self, Session, for_superusers};
 use crate::snapshot::wall_ms;
 use crate::usage::{self, SpaceParams};
 use crate::watch::{Source, Watch};
-use crate::{api, assets, health, jmx, log, servlets};
+use crate::{api, assets, health, jmx, log, service_acl, servlets};
 use axum::extract::{Path, Query, Request, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Redirect, Response};
@@ -49,14 +49,16 @@ pub fn namenode(options: Options, local: Member, cluster: Cluster) -> Result<Rou
     let access_control = AccessControl::new(access, hosts, &cluster.namenodes);
     let guard = middleware::from_fn_with_state(Arc::clone(&access_control), guard);
     let servlets = servlets::routes(&options).route_layer(guard);
-    Ok(servlets.merge(routes(Console {
+    let acl = middleware::from_fn_with_state(options.service_acls.clone(), service_acl::guard);
+    let pages = routes(Console {
         source: Watch::start(&options, local, cluster)?,
         access_control,
         configuration: options.configuration,
         has_webhdfs: options.has_webhdfs,
         host_names: ReverseDns::default(),
         is_superuser: options.is_superuser,
-    })))
+    });
+    Ok(servlets.merge(pages).route_layer(acl))
 }
 
 fn routes<S: Source>(console: Console<S>) -> Router {

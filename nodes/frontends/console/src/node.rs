@@ -3,7 +3,7 @@
 use crate::access_control::{AccessControl, guard};
 use crate::options::{Member, Options};
 use crate::session::{self, for_superusers};
-use crate::{assets, health, log, servlets};
+use crate::{assets, health, log, service_acl, servlets};
 use axum::response::Response;
 use axum::routing::get;
 use axum::{Router, middleware};
@@ -74,6 +74,10 @@ pub(crate) fn build_router<C: Send + Sync + 'static>(
             for_superusers(get(log::reply), options.is_superuser),
         )
         .route("/api/session", get(session::reply))
+        .layer(middleware::from_fn_with_state(
+            options.service_acls,
+            service_acl::guard,
+        ))
         .layer(middleware::from_fn_with_state(access_control, guard))
         .with_state(Arc::new(console))
 }

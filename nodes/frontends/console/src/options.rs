@@ -1,5 +1,6 @@
 //! Settings for a node's console.
 
+use hadal_admission::ServiceAcls;
 use hadal_client_core::{Address, ClientOptions, Identity};
 use hadal_hadoop::access::Access;
 use hadal_http::Hosts;
@@ -19,6 +20,8 @@ pub struct Options {
     pub identity: Identity,
     /// Controls who may access the web UI, using the same rules as WebHDFS.
     pub access: Access,
+    /// Further restricts the web UI to the clients of the file system.
+    pub service_acls: ServiceAcls,
     /// The host names that browsers may use to reach this host.
     pub hosts: Hosts,
     /// The effective configuration to display.

@@ -1,5 +1,6 @@
 //! Server settings.
 
+use hadal_admission::ServiceAcls;
 use hadal_auth::{LoginLog, WeakCipher};
 use hadal_env::LookupPool;
 use hadal_hadoop::access::Access;
@@ -16,6 +17,8 @@ pub struct Options {
     /// Controls which clients are accepted. Data transfers carry no user name, so only the network
     /// rules apply to them.
     pub access: Access,
+    /// The users and hosts that may make RPC calls.
+    pub service_acls: ServiceAcls,
     /// Decides who may make administrative calls. `None` means that permissions are disabled and
     /// any user may make them.
     pub is_superuser: Option<SuperuserCheck>,
@@ -70,6 +73,7 @@ impl Default for Options {
     fn default() -> Self {
         Self {
             access: Access::default(),
+            service_acls: ServiceAcls::default(),
             is_superuser: Some(Arc::new(|_| Ok(false))),
             group_threads: LookupPool::inline(),
             rpc_policy: None,

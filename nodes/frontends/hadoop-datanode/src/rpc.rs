@@ -8,7 +8,8 @@ use crate::client::{Client, ClientError, Input};
 use crate::front_end::{FrontEnd, Job};
 use crate::protected::Security;
 use bytes::BytesMut;
-use hadal_env::{Address, Net, Sockets, TcpStream};
+use hadal_admission::{Service, Subject};
+use hadal_env::{Address, LOOKUP_TIMEOUT_MS, Net, Sockets, TcpStream};
 use hadal_hadoop::access::Origin;
 use hadal_hadoop::client::EmptyProto;
 use hadal_hadoop::client_datanode::{
@@ -270,7 +271,7 @@ impl<'a, E: Sockets> Session<'a, E> {
             Err(exception) => exception,
         };
         match (&self.caller, class) {
-            (Caller::Unverified(_), exception::ACCESS_CONTROL) => {
+            (Caller::Unverified(_), exception::ACCESS_CONTROL | exception::AUTHORIZATION) => {
                 client.log(format_args!("was rejected: {message}"))
             }
             (
@@ -290,10 +291,12 @@ impl<'a, E: Sockets> Session<'a, E> {
             class: exception::NO_SUCH_METHOD,
             message: format!("Unknown method {method} called on {protocol} protocol."),
         };
-        match protocol {
-            PROTOCOL => {}
+        let service = match protocol {
+            PROTOCOL => Service::ClientDatanode,
             meta_info::NAME => return meta_info::answer(call, &[&SUPPORTED])?.ok_or_else(unknown),
-            RECONFIGURATION_PROTOCOL if RECONFIGURATION_METHODS.contains(&method) => {}
+            RECONFIGURATION_PROTOCOL if RECONFIGURATION_METHODS.contains(&method) => {
+                Service::Reconfiguration
+            }
             RECONFIGURATION_PROTOCOL => return Err(unknown()),
             other => {
                 return Err(Exception {
@@ -302,7 +305,8 @@ impl<'a, E: Sockets> Session<'a, E> {
                     message: format!("Unknown protocol: {other}"),
                 });
             }
-        }
+        };
+        self.check_service_acl(service, method).await?;
         match method {
             "getReplicaVisibleLength" => self.visible_length(call.request()?).await,
             "getDatanodeInfo" => self.local_info().await,
@@ -518,6 +522,31 @@ impl<'a, E: Sockets> Session<'a, E> {
             }
         };
         user.map_err(|refusal| Exception::new(exception::AUTHORIZATION, refusal.to_string()))
+    }
+
+    async fn check_service_acl(&self, service: Service, method: &str) -> Result<(), Exception> {
+        let (env, acls) = (self.front_end.env(), &self.front_end.options().service_acls);
+        if !acls.restricts(service) {
+            return Ok(());
+        }
+        let address = Some(self.origin.address);
+        let admitted;
+        let (subject, requester) = match &self.caller {
+            Caller::Token { user, .. } => (Subject::direct(Some(user), address), user.into()),
+            // Without Kerberos, a reader sends the block's name in place of its own.
+            Caller::Unverified(names)
+                if method == "getReplicaVisibleLength"
+                    && names.effective_user().starts_with("blk_") =>
+            {
+                (Subject::direct(None, address), "".into())
+            }
+            Caller::Unverified(_) | Caller::Kerberos(_) => {
+                admitted = self.admit()?;
+                (Subject::proxied(&admitted, address), admitted.requester())
+            }
+        };
+        let timeout = env.sleep_until(env.now().after_ms(LOOKUP_TIMEOUT_MS));
+        Ok(acls.check(service, subject, &requester, timeout).await?)
     }
 
     /// Equivalent to HDFS's `DataNode.checkSuperuserPrivilege`.

@@ -47,7 +47,7 @@ impl ValidToken {
         };
         let call = unnumbered_call(user, request);
         match front_end
-            .send(front_end.namenode.stream(), &call)
+            .send(front_end.namenode.stream(), None, &call)
             .await?
             .response
         {

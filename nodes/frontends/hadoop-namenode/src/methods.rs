@@ -213,7 +213,30 @@ protocols! {
         "org.apache.hadoop.security.proto.RefreshUserMappingsProtocolProtos" {
             "refreshUserToGroupsMappings" =>
                 call.admin_command(admin::Request::RefreshUserToGroupsMappings).await,
+            "refreshSuperUserGroupsConfiguration" =>
+                call.admin_command(admin::Request::RefreshProxyUsers).await,
         }
     }
-    unsupported ["refreshSuperUserGroupsConfiguration"]
+    unsupported []
+
+    "org.apache.hadoop.security.authorize.RefreshAuthorizationPolicyProtocol"
+    as "org.apache.hadoop.security.protocolPB.RefreshAuthorizationPolicyProtocolPB" {
+        "org.apache.hadoop.security.proto.RefreshAuthorizationPolicyProtocolProtos" {
+            "refreshServiceAcl" => call.admin_command(admin::Request::RefreshServiceAcl).await,
+        }
+    }
+    unsupported []
+}
+
+#[cfg(test)]
+mod tests {
+    use super::PROTOCOLS;
+    use hadal_admission::Service;
+
+    #[test]
+    fn every_protocol_has_a_service_acl() {
+        for protocol in PROTOCOLS {
+            assert!(Service::named(protocol.name).is_some(), "{}", protocol.name);
+        }
+    }
 }

@@ -1,5 +1,6 @@
 //! Front end settings.
 
+use hadal_admission::ServiceAcls;
 use hadal_auth::LoginLog;
 use hadal_auth::kerberos::Acceptor;
 use hadal_env::{LookupPool, Resolver};
@@ -29,6 +30,8 @@ pub struct Options {
     pub automatic_failover: bool,
     /// Controls which clients may connect.
     pub access: Access,
+    /// The NameNode's service ACLs, which it enforces itself.
+    pub service_acls: ServiceAcls,
     /// If set, every client needs a ticket or a delegation token.
     pub kerberos: Option<Kerberos>,
     /// Records refused logins.
@@ -73,6 +76,7 @@ impl Default for Options {
             https: false,
             automatic_failover: false,
             access: Access::default(),
+            service_acls: ServiceAcls::default(),
             kerberos: None,
             login_log: LoginLog::default(),
             logins_max: 16_384,

@@ -4,6 +4,7 @@ use crate::answer::{CallResult, Failure, parts, response};
 use crate::credentials::ValidToken;
 use crate::front_end::FrontEnd;
 use crate::methods;
+use hadal_admission::Service;
 use hadal_env::Sockets;
 use hadal_hadoop::access::Origin;
 use hadal_hadoop::client::{EmptyProto, FlagProto, TextProto};
@@ -100,12 +101,13 @@ impl<E: Sockets> FrontEnd<E> {
     pub(crate) async fn send(
         &self,
         stream: LocalStream,
+        service: Option<Service>,
         call: &ClientCall,
     ) -> Result<Reply, Fault> {
         let Self { env, namenode, .. } = self;
         let mut deadline = None;
         loop {
-            match namenode.call(env, stream, call.clone()).await {
+            match namenode.call(env, stream, service, call.clone()).await {
                 Err(fault) if matches!(fault.class, FaultClass::Busy | FaultClass::Retry) => {
                     let now = env.now();
                     if now > *deadline.get_or_insert(now.after_ms(RETRY_WINDOW_MS)) {
@@ -125,6 +127,9 @@ pub(crate) struct RpcCall<'a, E: Sockets> {
     pub(crate) front_end: &'a FrontEnd<E>,
     pub(crate) session: &'a Session,
     pub(crate) call: &'a Call,
+    /// The protocol that the call names. The one in the connection context does not limit what a
+    /// client can call.
+    service: Option<Service>,
     /// The client ID used by the retry cache.
     client: u128,
     /// The highest txid seen in any NameNode response to this call.
@@ -141,6 +146,7 @@ impl<'a, E: Sockets> RpcCall<'a, E> {
             front_end,
             session,
             call,
+            service: Service::named(&call.method.declaring_class_protocol_name),
             client: match <[u8; 16]>::try_from(&call.header.client_id[..]) {
                 Ok(bytes) => u128::from_be_bytes(bytes),
                 // A client without an ID cannot retry, so treat each of its calls as coming from a
@@ -223,7 +229,9 @@ impl<'a, E: Sockets> RpcCall<'a, E> {
         if self.session.token.is_none() || !matches!(call.request, Request::GetServiceState) {
             self.was_checked.set(true);
         }
-        self.front_end.send(self.session.stream, call).await
+        self.front_end
+            .send(self.session.stream, self.service, call)
+            .await
     }
 
     /// Runs the call if the client's login allows it.
@@ -241,22 +249,34 @@ impl<'a, E: Sockets> RpcCall<'a, E> {
                 .log_refusal(*host, Some(&user.name), &message);
             return Err(Failure::new(exception::AUTHORIZATION, message));
         }
+        let acls = &self.front_end.options().service_acls;
+        let is_restricted = || self.service.is_some_and(|it| acls.restricts(it));
+        // The other protocols are rarely called, and do some work before their first request.
+        if self.service != Some(Service::Client) && is_restricted() {
+            self.probe().await?;
+        }
         let body = methods::answer(self).await?;
-        // The NameNode checks the token and the proxy user rules with every request, but the front
-        // end answers some queries without making one.
+        // The NameNode checks the token, the proxy user rules and the service ACL with every
+        // request, but the front end answers some queries without making one.
         if !self.was_checked.get() {
             if let Some(token) = token {
                 Box::pin(token.clone().refresh(self.front_end)).await?;
-            } else if user
+            }
+            let is_proxied = user
                 .client
                 .as_ref()
-                .is_some_and(|it| it.real_user.is_some())
-            {
-                self.send(&unnumbered_call(user.clone(), Request::GetServiceState))
-                    .await?;
+                .is_some_and(|it| it.real_user.is_some());
+            if (is_proxied && token.is_none()) || is_restricted() {
+                self.probe().await?;
             }
         }
         Ok(body)
+    }
+
+    /// Has the NameNode check the user, with a request that it answers in any role.
+    async fn probe(&self) -> Result<Reply, Fault> {
+        let call = unnumbered_call(self.session.user.clone(), Request::GetServiceState);
+        self.send(&call).await
     }
 
     /// Maps a name in a request, which may be a principal, to a user.

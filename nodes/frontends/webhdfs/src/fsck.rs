@@ -68,6 +68,9 @@ impl Servlet {
             checked.map_err(|reason| RemoteException::new(AUTHORIZATION, reason))?;
         }
         let is_active = check_active.await.map_err(|error| error.message);
+        if is_active.is_ok() {
+            nameservice.check_service_acl(&user).await?;
+        }
         let path = parameters.text("path").unwrap_or("/").to_owned();
         let is_listing = args.list_corruptfileblocks;
         let (tx, events) = mpsc::channel(EVENTS_MAX);

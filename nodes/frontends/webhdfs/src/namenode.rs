@@ -116,6 +116,8 @@ impl Namenode {
         let dfs = self.nameservice.client(&admitted.user);
         if admitted.real_user().is_some() {
             check_impersonation(&self.nameservice, dfs.core(), &admitted).await?;
+        } else {
+            self.nameservice.check_service_acl(&admitted.user).await?;
         }
         match (admitted.operation, data) {
             (

@@ -1,5 +1,6 @@
 //! Server settings.
 
+use hadal_admission::ServiceAcls;
 use hadal_client_core::{ClientOptions, Identity};
 use hadal_hadoop::access::Access;
 use hadal_http::{Authenticator, Hosts};
@@ -17,6 +18,8 @@ pub struct Options {
     pub authority: String,
     /// Controls which clients may connect.
     pub access: Access,
+    /// The node's service ACLs.
+    pub service_acls: ServiceAcls,
     /// The host names that can be used to reach this server.
     pub hosts: Hosts,
     /// Whether the cluster's nodes serve HTTPS.

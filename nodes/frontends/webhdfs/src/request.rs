@@ -4,6 +4,7 @@ use crate::operation::Operation;
 use crate::options::Options;
 use axum::http::header::HOST;
 use axum::http::request::Parts;
+use hadal_admission::{Service, ServiceAcls};
 use hadal_client::Client;
 use hadal_client_core::{ClientError, ProxiedUser, connect};
 use hadal_env::uptime;
@@ -11,6 +12,7 @@ use hadal_hadoop::access::{Access, Origin};
 use hadal_http::exception::{AUTHORIZATION, RemoteException};
 use hadal_http::parameters::{Parameters, file_path};
 use hadal_http::{Authenticated, Authenticator, Credential, Hosts, Peer, admit};
+use hadal_proto::client::Request;
 use hadal_types::LogLimit;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -41,6 +43,7 @@ impl Admitted {
 pub(crate) struct Nameservice {
     client: Client,
     access: Access,
+    service_acls: ServiceAcls,
     pub(crate) hosts: Hosts,
     refusal_limit: LogLimit,
     /// The cluster's name in URIs.
@@ -66,6 +69,7 @@ impl Nameservice {
         Ok(Self {
             client: connect(client, &options.identity)?.into(),
             access: options.access,
+            service_acls: options.service_acls,
             hosts: options.hosts,
             refusal_limit: LogLimit::default(),
             authority: options.authority,
@@ -134,6 +138,16 @@ impl Nameservice {
         login
             .map(|login| login.user.clone())
             .ok_or_else(|| RemoteException::new(AUTHORIZATION, "the request is not authenticated"))
+    }
+
+    /// Fails if the service ACL refuses the user. The NameNode checks this on every call, but some
+    /// requests are answered without one.
+    pub(crate) async fn check_service_acl(&self, user: &ProxiedUser) -> Result<(), ClientError> {
+        if self.service_acls.restricts(Service::Client) {
+            let client = self.client(user);
+            client.core().call(Request::GetServerDefaults).await?;
+        }
+        Ok(())
     }
 
     pub(crate) fn client(&self, user: &ProxiedUser) -> Client {

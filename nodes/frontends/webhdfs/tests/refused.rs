@@ -91,6 +91,7 @@ async fn rejected_requests_never_reach_a_namenode() {
             identity: identity.clone(),
             authority: "test".into(),
             access: access.clone(),
+            service_acls: Default::default(),
             hosts: Hosts::default(),
             https: false,
             encrypt_data_transfer: false,

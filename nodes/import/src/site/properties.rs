@@ -52,6 +52,8 @@ pub(super) const HOUR_MS: u64 = 60 * MINUTE_MS;
 #[derive(Clone, Default)]
 pub(super) struct Properties {
     values: BTreeMap<String, String>,
+    /// Like `values`, but with the surrounding whitespace.
+    untrimmed: BTreeMap<String, String>,
     finals: BTreeSet<String>,
     environment: BTreeMap<String, String>,
     /// The suffixes that select this host's values, such as `.lake.nn1` and `.lake`.
@@ -88,11 +90,20 @@ impl Properties {
     pub(super) fn define(&mut self, key: &str, value: &str, is_final: bool) {
         let key = current_name(key);
         if !value.is_empty() && !self.finals.contains(key) {
-            self.values.insert(key.into(), value.into());
+            self.untrimmed.insert(key.into(), value.into());
+            if !value.trim().is_empty() {
+                self.values.insert(key.into(), value.trim().into());
+            }
         }
         if is_final {
             self.finals.insert(key.into());
         }
+    }
+
+    /// Makes all lookups, including those of variables, return values exactly as written.
+    pub(super) fn untrimmed(mut self) -> Self {
+        self.values.clone_from(&self.untrimmed);
+        self
     }
 
     pub(super) fn set_suffixes(&mut self, suffixes: Vec<String>) {

@@ -272,16 +272,11 @@ fn restrictions_that_would_be_lost_are_found() {
             .join(",")
     };
     for (key, value, restricts) in [
-        ("security.client.protocol.acl", "*", false),
-        ("security.client.protocol.acl", "alice *", false),
-        ("security.client.protocol.acl", "alice,*", true),
-        ("security.client.protocol.acl", " ", true),
+        ("security.client.protocol.acl", "alice ops", false),
         ("security.client.protocol.acl", "${undefined}", true),
-        ("security.client.protocol.acl.blocked", " ", false),
-        ("security.client.protocol.acl.blocked", "*", true),
-        ("security.client.protocol.hosts", "10.0.0.0/8", true),
-        ("security.service.authorization.default.acl", " ops", true),
-        ("security.applicationclient.protocol.acl", "yarn", false),
+        ("security.client.protocol.acl.blocked", " @interns", true),
+        ("security.service.authorization.default.hosts", "10/8", true),
+        ("security.applicationclient.protocol.acl", " @yarn", false),
     ] {
         let rule = format!("<property><name>{key}</name><value>{value}</value></property>");
         let expected = if restricts { key } else { "" };
@@ -296,6 +291,36 @@ fn restrictions_that_would_be_lost_are_found() {
     ] {
         assert_eq!(found(line, ""), line.split_once('=').unwrap().0);
     }
+}
+
+#[test]
+fn service_acls_are_kept_in_one_file() {
+    let site = "fs.defaultFS=hdfs://192.0.2.1
+        hadoop.security.authorization=true
+        admins= r&amp;d
+        security.zkfc.protocol.acl=${env.NOBODY:-}
+        security.client.protocol.acl=overridden";
+    let policy = "<property name='security.client.protocol.acl' value='${admins}'/>";
+    let Translation {
+        mut config, files, ..
+    } = run(-67, site, policy).unwrap();
+    let file = &mut config.hadoop.policy_file;
+    let (_, text) = files.iter().find(|it| it.0 == *file).unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    *file = dir.path().join("policy");
+    std::fs::write(file, text).unwrap();
+    let rules = super::read_service_acls(&config).unwrap();
+    assert_eq!(rules["security.client.protocol.acl"], " r&d");
+    assert_eq!(rules["security.zkfc.protocol.acl"], " ");
+
+    // Another host has a rule that the first one lacks.
+    let mut other = super::Properties::default();
+    other.define("hadoop.security.authorization", "true", false);
+    other.define("security.zkfc.protocol.hosts", "admin", false);
+    std::fs::write(dir.path().join("hadoop-policy.xml"), text).unwrap();
+    let lost = super::service_acls::lost(&other, dir.path(), &config);
+    let keys: Vec<_> = lost.into_iter().map(|it| it.key).collect();
+    assert_eq!(keys, ["security.zkfc.protocol.hosts"]);
 }
 
 #[test]

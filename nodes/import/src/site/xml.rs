@@ -34,10 +34,8 @@ fn visit(parent: Node<'_, '_>, path: &Path, site: &mut Properties, depth: u32) -
             "property" => {
                 if let Some(name) = field(node, "name") {
                     let is_final = field(node, "final").is_some_and(|text| text.trim() == "true");
-                    let (name, value) = (name.trim(), field(node, "value").unwrap_or_default());
-                    // Spaces are significant in a service ACL, where a single one admits nobody.
-                    let is_acl = name.starts_with("security.");
-                    site.define(name, if is_acl { &value } else { value.trim() }, is_final);
+                    let value = field(node, "value").unwrap_or_default();
+                    site.define(name.trim(), &value, is_final);
                 }
             }
             "include" => {

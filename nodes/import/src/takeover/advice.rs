@@ -40,8 +40,8 @@ impl Node {
     /// Fails if the import would leave out a directory or an access restriction that this host's
     /// site files have. `hadal.toml` is generated on one host, and the others may differ.
     pub fn check_site(&self, conf_dir: &Path, options: &site::Options) -> Result<()> {
-        let (hdfs, restrictions) =
-            site::inspect(conf_dir, options).map_err(|it| TakeoverError::Site(Box::new(it)))?;
+        let (hdfs, restrictions) = site::inspect(conf_dir, options, &self.config)
+            .map_err(|it| TakeoverError::Site(Box::new(it)))?;
         let dropped = &self.config.import.dropped_restrictions;
         match restrictions
             .into_iter()

@@ -99,6 +99,11 @@ Clear the space quota for each directory <dirName>.
 
 \tPROVIDED exists only in HDFS; Hadal rejects it.";
 
+const REFRESH_SERVICE_ACL: &str = "\
+-refreshServiceAcl: Reload the service-level authorization policy file
+\tNamenode will reload the authorization policy file.
+\tIn Hadal, that file is set by hadoop.policy_file.";
+
 const HELP: &str = "\
 -help [cmd]:  Displays help for the given command or all commands if none
 \tis specified.";
@@ -111,6 +116,7 @@ pub(crate) fn run(console: &Console, mut root: clap::Command, command: Option<&s
         "report" => console.line(REPORT),
         "safemode" => console.line(SAFEMODE),
         "refreshNodes" => console.line(REFRESH_NODES),
+        "refreshServiceAcl" => console.line(REFRESH_SERVICE_ACL),
         "metasave" => console.line(METASAVE),
         "setQuota" => console.line(SET_QUOTA),
         "clrQuota" => console.line(CLR_QUOTA),

@@ -63,6 +63,12 @@ pub(crate) enum Dfsadmin {
     /// Reload the user-to-group mappings
     #[command(alias = "refreshUserToGroupsMappings")]
     RefreshUserToGroupsMappings,
+    /// Reload the service ACLs in hadoop.policy_file
+    #[command(alias = "refreshServiceAcl")]
+    RefreshServiceAcl,
+    /// Reload the proxy user rules in hadoop.proxy_users
+    #[command(alias = "refreshSuperUserGroupsConfiguration")]
+    RefreshSuperUserGroupsConfiguration,
     /// Show racks and their DataNodes
     #[command(alias = "printTopology")]
     PrintTopology,
@@ -182,6 +188,8 @@ impl Dfsadmin {
             Self::RollingUpgrade { .. } => "rollingUpgrade",
             Self::RefreshNodes => "refreshNodes",
             Self::RefreshUserToGroupsMappings => "refreshUserToGroupsMappings",
+            Self::RefreshServiceAcl => "refreshServiceAcl",
+            Self::RefreshSuperUserGroupsConfiguration => "refreshSuperUserGroupsConfiguration",
             Self::PrintTopology => "printTopology",
             Self::TriggerBlockReport { .. } => "triggerBlockReport",
             Self::RefreshNamenodes { .. } => "refreshNamenodes",
@@ -298,6 +306,13 @@ async fn execute(operator: &Operator, subcommand: Dfsadmin) -> Result<i32> {
         Dfsadmin::RefreshUserToGroupsMappings => {
             let request = Request::RefreshUserToGroupsMappings;
             refresh(operator, &request, "Refresh user to groups mapping").await
+        }
+        Dfsadmin::RefreshServiceAcl => {
+            refresh(operator, &Request::RefreshServiceAcl, "Refresh service acl").await
+        }
+        Dfsadmin::RefreshSuperUserGroupsConfiguration => {
+            let action = "Refresh super user groups configuration";
+            refresh(operator, &Request::RefreshProxyUsers, action).await
         }
         Dfsadmin::PrintTopology => topology(operator).await,
         Dfsadmin::TriggerBlockReport { id, .. } => datanode::trigger_report(operator, &id).await,

@@ -9,6 +9,7 @@ mod kinit;
 mod kms;
 mod machine;
 mod network;
+mod service_acls;
 mod storage;
 
 use crate::common::console::Console;
@@ -42,6 +43,7 @@ pub(crate) fn run(global: &Global, console: Arc<Console>, args: &DoctorArgs) -> 
     findings.extend(certificates::check(config));
     findings.extend(kerberos::check(config));
     findings.extend(kms::check(config));
+    findings.extend(service_acls::check(config));
     findings.extend(cluster.findings);
     let has_errors = findings
         .iter()

@@ -51,6 +51,7 @@ impl NamesystemConfig {
     /// on and the client did not authenticate.
     pub fn effective_caller<'a>(
         &self,
+        rules: &[ProxyUser],
         caller: &'a Caller,
         proxied: Option<&ProxiedUser>,
     ) -> Result<Cow<'a, Caller>, Fault> {
@@ -65,7 +66,7 @@ impl NamesystemConfig {
                 // Impersonation was checked when the token was issued. The tasks that use the
                 // token do not run on the service's hosts.
                 (Login::Token { .. }, _) | (_, None) => {}
-                (_, Some(service)) => self.check_impersonation(service, client, caller)?,
+                (_, Some(service)) => check_impersonation(rules, service, client, caller)?,
             }
         }
         if proxied.is_none_or(|user| user.may_be_superuser) {
@@ -88,36 +89,36 @@ impl NamesystemConfig {
             superuser: false,
         }))
     }
+}
 
-    /// Checks that `service` may impersonate `caller`. The rules and messages match Hadoop's
-    /// `DefaultImpersonationProvider`.
-    fn check_impersonation(
-        &self,
-        service: &str,
-        client: &ProxiedClient,
-        caller: &Caller,
-    ) -> Result<(), Fault> {
-        let rules = self.proxy_users.iter().filter(|rule| {
-            rule.name == service
-                && (rule.users.allows(|user| *user == caller.user)
-                    || rule.groups.allows(|group| caller.is_in(group)))
-        });
-        let (address, mut message) = (client.address, None);
-        for rule in rules {
-            // The service's host was checked when it asked for the redirect.
-            if client.is_redirected || rule.hosts.allows(|network| network.contains(&address)) {
-                return Ok(());
-            }
-            message = Some(format!(
-                "Unauthorized connection for super-user: {service} from IP {address}"
-            ));
+/// Checks that `service` may impersonate `caller`. The rules and messages match Hadoop's
+/// `DefaultImpersonationProvider`.
+fn check_impersonation(
+    rules: &[ProxyUser],
+    service: &str,
+    client: &ProxiedClient,
+    caller: &Caller,
+) -> Result<(), Fault> {
+    let rules = rules.iter().filter(|rule| {
+        rule.name == service
+            && (rule.users.allows(|user| *user == caller.user)
+                || rule.groups.allows(|group| caller.is_in(group)))
+    });
+    let (address, mut message) = (client.address, None);
+    for rule in rules {
+        // The service's host was checked when it asked for the redirect.
+        if client.is_redirected || rule.hosts.allows(|network| network.contains(&address)) {
+            return Ok(());
         }
-        let message = message.unwrap_or_else(|| {
-            format!(
-                "User: {service} is not allowed to impersonate {}",
-                caller.user
-            )
-        });
-        Err(Fault::new(FaultClass::Forbidden, message))
+        message = Some(format!(
+            "Unauthorized connection for super-user: {service} from IP {address}"
+        ));
     }
+    let message = message.unwrap_or_else(|| {
+        format!(
+            "User: {service} is not allowed to impersonate {}",
+            caller.user
+        )
+    });
+    Err(Fault::new(FaultClass::Forbidden, message))
 }

@@ -206,7 +206,7 @@ fn proxy_rules_apply_when_a_token_is_issued_but_not_when_it_is_used() {
         (login_with(&token), None),
     ] {
         let (ann, user) = (Caller::user("ann", &[]), proxied(login, info("/")).proxied);
-        let fault = secure().effective_caller(&ann, user.as_ref()).err();
+        let fault = secure().effective_caller(&[], &ann, user.as_ref()).err();
         assert_eq!(fault.map(|it| it.class), expected);
     }
 }

@@ -566,15 +566,12 @@ fn non_empty_protected_directories_cannot_be_removed() {
 
 #[test]
 fn proxy_user_is_limited_to_the_configured_users_and_hosts() {
-    let config = NamesystemConfig {
-        proxy_users: vec![ProxyUser {
-            name: "hive".into(),
-            hosts: Allowed::Only(vec!["10.1.0.0/16".parse().unwrap()]),
-            users: Allowed::Only(vec!["ann".into()]),
-            groups: Allowed::Only(vec!["users".into()]),
-        }],
-        ..config()
-    };
+    let rules = [ProxyUser {
+        name: "hive".into(),
+        hosts: Allowed::Only(vec!["10.1.0.0/16".parse().unwrap()]),
+        users: Allowed::Only(vec!["ann".into()]),
+        groups: Allowed::Only(vec!["users".into()]),
+    }];
     let (ann, eve) = (Caller::user("ann", &[]), Caller::user("eve", &["guests"]));
     for (service, address, user, expected_error) in [
         ("hive", "10.1.2.3", &ann, None),
@@ -615,12 +612,16 @@ fn proxy_user_is_limited_to_the_configured_users_and_hosts() {
                 is_redirected: false,
             }),
         };
-        let fault = config.effective_caller(user, Some(&proxied)).err();
+        let fault = config()
+            .effective_caller(&rules, user, Some(&proxied))
+            .err();
         assert_eq!(fault.as_ref().map(|fault| &*fault.message), expected_error);
         // After a redirect, only the host no longer matters.
         let mut redirected = proxied;
         redirected.client.as_mut().unwrap().is_redirected = true;
-        let fault = config.effective_caller(user, Some(&redirected)).err();
+        let fault = config()
+            .effective_caller(&rules, user, Some(&redirected))
+            .err();
         let expected_error = expected_error.filter(|it| !it.contains("from IP"));
         assert_eq!(fault.as_ref().map(|fault| &*fault.message), expected_error);
     }

@@ -8,6 +8,7 @@ use hadal_env::{Conn, Env, Net};
 use hadal_proto::{FaultClass, ProtocolId};
 use hadal_quic::{Incoming, PEER_EVICTION_PERIOD_MS, admit};
 use hadal_types::Principal;
+use std::net::IpAddr;
 use std::rc::Rc;
 
 /// Serves the peers that connect to this thread. Only the first thread has a `service` and handles
@@ -59,7 +60,8 @@ async fn serve_connection<E: Env>(
         let (pools, service, conn) = (pools.clone(), service.clone(), conn.clone());
         env.spawn("datanode stream header", async move {
             if let Some(incoming) = admit(&conn, stream).await {
-                serve_stream(&pools, service, conn.peer().clone(), is_local, incoming);
+                let (caller, address) = (conn.peer().clone(), conn.remote_addr().ip());
+                serve_stream(&pools, service, caller, address, is_local, incoming);
             }
         });
     }
@@ -69,6 +71,7 @@ fn serve_stream<E: Env>(
     pools: &Pools<E>,
     service: Option<Rc<BlockPoolService<E>>>,
     caller: Principal,
+    address: IpAddr,
     is_local: bool,
     incoming: Incoming<NetConn<E>>,
 ) {
@@ -95,7 +98,10 @@ fn serve_stream<E: Env>(
         (Incoming::Call(ProtocolId::Admin, stream), Some(service)) => {
             let (requests, writer) = stream.split();
             env.spawn("datanode answers", writer);
-            env.spawn("datanode admin", admin::serve(service, caller, requests));
+            env.spawn(
+                "datanode admin",
+                admin::serve(service, caller, address, requests),
+            );
         }
         (other, _) => other.refuse(FaultClass::Unsupported),
     }

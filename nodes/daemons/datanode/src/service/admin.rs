@@ -3,13 +3,15 @@
 use super::info::datanode_info;
 use super::{ActorSlot, BlockPoolService, actors, import, reconfiguration};
 use crate::shard::Shard;
+use hadal_admission::Service;
 use hadal_blockpool::readiness;
 use hadal_env::{Conn, Env};
 use hadal_proto::admin::{self, AdminProtocol, NodeStatus, ReplicaStatus};
 use hadal_proto::import::ORIGINALS_PAGE;
 use hadal_proto::{Fault, FaultClass};
 use hadal_quic::CallRequests;
-use hadal_types::{Block, BlockId, BlockPoolId, HaState, Principal, mix};
+use hadal_types::{Block, BlockId, BlockPoolId, HaState, Principal, Role, mix};
+use std::net::IpAddr;
 use std::rc::Rc;
 
 /// The maximum number of replicas in one page of `debug dn-replicas`.
@@ -18,10 +20,14 @@ const REPLICAS_PAGE: usize = 10_000;
 pub(crate) async fn serve<E: Env, C: Conn>(
     service: Rc<BlockPoolService<E>>,
     caller: Principal,
+    address: IpAddr,
     mut requests: CallRequests<AdminProtocol, C>,
 ) {
     while let Some((request, responder)) = requests.next().await {
-        responder.answer(match request.authorize(&caller) {
+        let (env, acls) = (&service.env, &service.config.service_acls);
+        let services = Service::of_command(Role::Datanode, &request);
+        let admitted = acls.check_peer(env, services, &caller, address).await;
+        responder.answer(match admitted.and(request.authorize(&caller)) {
             Ok(()) => answer(&service, request).await,
             Err(fault) => Err(fault),
         });

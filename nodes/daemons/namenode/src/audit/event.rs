@@ -98,6 +98,8 @@ pub(crate) struct AuditEvent {
     pub(crate) at_ms: u64,
     /// Whether the user had permission.
     allowed: bool,
+    /// Whether a service ACL refused the call.
+    pub(crate) is_refused: bool,
     command: Audit,
     is_from_node: bool,
     /// Whether the client logged in with Kerberos.
@@ -175,6 +177,7 @@ impl AuditEvent {
             command,
             is_from_node: audit_user.is_node,
             has_ticket: audit_user.has_ticket,
+            is_refused: false,
             protocol: audit_user.protocol,
             context: String::new(),
             user_at: file.len(),
@@ -242,6 +245,11 @@ impl AuditEvent {
                 self.text.truncate(source_at);
                 self.put_token(token);
             }
+            // The call waited for its key, so the file did not exist yet when it was evaluated.
+            Ok(Response::Created { status, .. }) if status.encryption.is_some() => {
+                self.set_ownership(&status.owner, &status.group, status.permission);
+            }
+            Err(_) if self.is_refused => allowed = Some(false),
             // An authenticated service tried to impersonate a user without permission.
             Err(fault) if self.has_ticket && fault.class == FaultClass::Forbidden => {
                 allowed = Some(false)

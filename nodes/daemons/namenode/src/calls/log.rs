@@ -166,6 +166,12 @@ impl CallNotes {
         self.event.user_operation()
     }
 
+    /// Records that a service ACL refused the call.
+    pub(crate) fn note_refused(&mut self, wall_ms: u64) {
+        self.event.at_ms = wall_ms;
+        self.event.is_refused = true;
+    }
+
     /// Records when the namespace evaluated the call. If the call is audited, `audited` holds the
     /// namespace and the ID of its newest inode before the call. These are used to look up the
     /// file's resulting ownership. Call this immediately after evaluation, before another call can

@@ -1,6 +1,7 @@
 //! An outstanding client call.
 
 use super::log::{CallNotes, ClientPeer};
+use hadal_admission::Service;
 use hadal_env::Clock;
 use hadal_proto::Fault;
 use hadal_proto::client::{ClientCall, ClientProtocol, Reply, Request};
@@ -11,6 +12,8 @@ use hadal_types::BlockId;
 pub(crate) struct OpenCall {
     pub(crate) responder: Responder<ClientProtocol>,
     pub(crate) notes: CallNotes,
+    /// The service whose ACL applies, if any.
+    pub(crate) service: Option<Service>,
     /// The ID of the block for which the call requests a new generation stamp or an additional
     /// DataNode. Zero for all other calls.
     pub(crate) block: BlockId,
@@ -35,6 +38,7 @@ impl OpenCall {
         Some(Box::new(Self {
             responder,
             notes,
+            service: Service::of_call(&call.request),
             block: match &call.request {
                 Request::UpdateBlockForPipeline { block, .. }
                 | Request::GetAdditionalDatanode { block, .. } => block.id,

@@ -5,6 +5,7 @@ use super::mailbox::{Mailbox, StreamNumber};
 use crate::calls::log::ClientPeer;
 use crate::calls::open_call::OpenCall;
 use async_channel::{Receiver, Sender};
+use hadal_admission::Service;
 use hadal_env::Clock;
 use hadal_proto::Fault;
 use hadal_proto::admin::{self, AdminProtocol};
@@ -67,7 +68,8 @@ impl LocalCalls {
         LocalStream(self.mailbox.add_stream())
     }
 
-    /// Makes a call on behalf of the user in [`ClientCall::proxied`].
+    /// Makes a call on behalf of the user in [`ClientCall::proxied`]. The ACL of `service`
+    /// applies to it, regardless of the request.
     ///
     /// # Errors
     /// Returns the same faults that a native client would get from the NameNode.
@@ -75,10 +77,12 @@ impl LocalCalls {
         &self,
         clock: &impl Clock,
         stream: LocalStream,
+        service: Option<Service>,
         call: ClientCall,
     ) -> Result<Reply, Fault> {
         let (responder, outcome) = Responder::local();
-        if let Some(open) = OpenCall::new(clock, &self.peer, &call, responder) {
+        if let Some(mut open) = OpenCall::new(clock, &self.peer, &call, responder) {
+            open.service = service;
             self.mailbox.post(stream.0, (call, open)).await;
         }
         outcome.await

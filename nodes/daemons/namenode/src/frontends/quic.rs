@@ -16,18 +16,20 @@ use crate::images::{fetch, upload};
 use crate::node::takeover::take_over;
 use crate::node::{Node, election};
 use futures_util::future::{FutureExt, select};
+use hadal_admission::Service;
 use hadal_env::{Conn, Env, Net};
 use hadal_failover::Command;
 use hadal_proto::admin::{AdminProtocol, Request, Response};
 use hadal_proto::datanode::DatanodeProtocol;
-use hadal_proto::ha::HaProtocol;
+use hadal_proto::ha::{self, HaProtocol};
 use hadal_proto::image::{self, ImageProtocol};
-use hadal_proto::{FaultClass, Protocol, ProtocolId};
+use hadal_proto::{Fault, FaultClass, Protocol, ProtocolId};
 use hadal_quic::{
     AppendReceiver, CallRequests, CallStream, Incoming, ReadResponder, Requests, Responder, accept,
     code,
 };
 use hadal_types::{HaState, Planted, Principal, Role};
+use std::net::IpAddr;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -65,6 +67,7 @@ enum Accepted<C: Conn> {
 /// A stream from another NameNode or an operator.
 struct PeerStream<C: Conn> {
     peer: Principal,
+    address: IpAddr,
     audit_origin: Origin<'static>,
     stream: Stream<C>,
 }
@@ -328,6 +331,7 @@ async fn next_stream<E: Env>(
         };
         return Some(Accepted::Other(Box::new(PeerStream {
             peer,
+            address: origin.ip(),
             audit_origin,
             stream,
         })));
@@ -364,6 +368,7 @@ fn requests<E: Env, P: Protocol>(
 fn serve<E: Env>(node: &Rc<Node<E>>, shard: u16, stream: PeerStream<NetConn<E>>) {
     let PeerStream {
         peer,
+        address,
         audit_origin,
         stream,
     } = stream;
@@ -371,7 +376,9 @@ fn serve<E: Env>(node: &Rc<Node<E>>, shard: u16, stream: PeerStream<NetConn<E>>)
     match stream {
         Stream::Admin(mut requests) => env.spawn("namenode admin calls", async move {
             while let Some((request, responder)) = requests.next().await {
-                if let Err(fault) = request.authorize(&peer) {
+                let services = Service::of_command(Role::Namenode, &request);
+                let admitted = admit(&node, services, &peer, address).await;
+                if let Err(fault) = admitted.and(request.authorize(&peer)) {
                     responder.answer(Err(fault));
                     continue;
                 }
@@ -381,7 +388,14 @@ fn serve<E: Env>(node: &Rc<Node<E>>, shard: u16, stream: PeerStream<NetConn<E>>)
         }),
         Stream::Ha(mut requests) => env.spawn("namenode peer calls", async move {
             while let Some((request, responder)) = requests.next().await {
-                election::peer_call(&node, request, responder);
+                let services: &[Service] = match request {
+                    ha::Request::GetHealth => &[Service::Ha],
+                    _ => &[Service::Ha, Service::Zkfc],
+                };
+                match admit(&node, services, &peer, address).await {
+                    Ok(()) => election::peer_call(&node, request, responder),
+                    Err(fault) => responder.answer(Err(fault)),
+                }
             }
         }),
         Stream::Image(mut requests) => env.spawn("namenode image calls", async move {
@@ -399,6 +413,9 @@ fn serve<E: Env>(node: &Rc<Node<E>>, shard: u16, stream: PeerStream<NetConn<E>>)
             }
         }),
         Stream::ImageDownload(stream) => env.spawn("namenode image leaves", async move {
+            if let Err(fault) = admit(&node, &[Service::Client], &peer, address).await {
+                return stream.refuse(fault).await;
+            }
             // A NameNode needs no image, because it can replay the journal instead.
             if peer.role == Role::Admin
                 && let Err(fault) = checkpoint::ensure_image(&node).await
@@ -408,6 +425,16 @@ fn serve<E: Env>(node: &Rc<Node<E>>, shard: u16, stream: PeerStream<NetConn<E>>)
             fetch::serve(Rc::clone(&node.images), stream).await;
         }),
     }
+}
+
+async fn admit<E: Env>(
+    node: &Node<E>,
+    services: &[Service],
+    peer: &Principal,
+    address: IpAddr,
+) -> Result<(), Fault> {
+    let acls = &node.config.service_acls;
+    acls.check_peer(&node.env, services, peer, address).await
 }
 
 fn admin_call<E: Env>(
@@ -470,6 +497,19 @@ fn admin_call<E: Env>(
             let task_node = Rc::clone(node);
             let refreshed = async move { responder.answer(task_node.refresh_groups().await) };
             node.env.spawn("namenode refresh", refreshed);
+        }
+        Request::RefreshServiceAcl => {
+            let task_node = Rc::clone(node);
+            node.env.spawn("namenode refresh", async move {
+                let outcome = task_node.refresh_service_acls().await;
+                responder.answer(outcome.map(|()| Response::Done));
+            });
+        }
+        Request::RefreshProxyUsers => {
+            let (env, rules) = (node.env.clone(), Arc::clone(&node.config.proxy_users));
+            node.env.spawn("namenode refresh", async move {
+                responder.answer(rules.reload(&env).await.map(|()| Response::Done));
+            });
         }
         Request::RollingUpgrade { action } => upgrade::command(node, shard, action, responder),
         Request::MetaSave { file } => {

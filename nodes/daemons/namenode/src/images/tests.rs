@@ -72,6 +72,8 @@ fn config(number: u8, bytes_per_second: u64) -> NamenodeConfig {
         token_life_ms: None,
         groups: Arc::new(|_| Ok(Vec::new())),
         group_threads: hadal_env::LookupPool::inline(),
+        proxy_users: Default::default(),
+        service_acls: Default::default(),
         login_problem: Arc::new(|| None),
         is_http_crowded: || false,
         batches_in_flight: 4,

@@ -90,9 +90,7 @@ impl<E: Env> Node<E> {
             let hint = self.role.active_hint(now, &self.config.name);
             namesystem.set_active_hint(hint);
         }
-        let effective = namesystem
-            .config()
-            .effective_caller(caller, call.proxied.as_ref());
+        let effective = self.admit(caller, &call, &mut open);
         // While the journal has no quorum, reads continue but see only committed edits, because
         // waiting for newer ones would hang. All other calls fail.
         if let Some(fault) = self.edit_log.unavailable() {

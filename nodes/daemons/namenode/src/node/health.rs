@@ -131,6 +131,11 @@ impl<E: Env> Node<E> {
         check(Impaired, "datanodes", self.datanode_problem(now));
         check(Impaired, "logins", (self.config.login_problem)());
 
+        // The previous rules still apply, but this NameNode would not survive a restart.
+        let policy = self.config.service_acls.policy();
+        check(Reported, "service_acls", policy.and_then(|it| it.problem()));
+        check(Reported, "proxy_users", self.config.proxy_users.problem());
+
         // QUIC keeps working, but Hadoop's clients cannot connect. One failure could be a spike.
         let is_exhausted = self.descriptor_failures.get() > 1;
         let detail = || "it has run out of file descriptors; raise its limit".into();

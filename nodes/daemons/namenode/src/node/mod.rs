@@ -3,6 +3,7 @@
 //! This file defines the state that all tasks on that shard share.
 
 mod activity;
+mod admission;
 pub(crate) mod dispatch;
 pub(crate) mod election;
 pub(crate) mod feed;
