@@ -4,6 +4,8 @@ import static java.util.concurrent.TimeUnit.MILLISECONDS;
 import static java.util.concurrent.TimeUnit.SECONDS;
 
 import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.Collection;
 import java.util.List;
@@ -40,6 +42,7 @@ public final class Settings {
     translation.settings.put("cluster.superuser", quote(superuser));
     translation.translateNamespace();
     translation.translateProxyUsers();
+    translation.translateServiceAcls();
     translation.translateTimers();
     translation.translateDataNode();
     System.getProperty("suites.settings").lines()
@@ -112,6 +115,20 @@ public final class Settings {
     if (!rules.isEmpty()) {
       settings.put("hadoop.proxy_users", "[" + String.join(", ", rules) + "]");
     }
+  }
+
+  private void translateServiceAcls() throws IOException {
+    if (!conf.getBoolean("hadoop.security.authorization", false)) {
+      return;
+    }
+    Configuration policy = new Configuration(conf);
+    policy.addResource("hadoop-policy.xml");
+    Path file = Files.createTempFile("hadoop-policy", ".xml").toAbsolutePath();
+    file.toFile().deleteOnExit();
+    try (var out = Files.newOutputStream(file)) {
+      policy.writeXml(out);
+    }
+    settings.put("hadoop.policy_file", quote(file.toString()));
   }
 
   private void translateTimers() {

@@ -9,13 +9,14 @@ pub(crate) mod connection;
 mod keytab;
 mod logins;
 mod native;
-mod rpc;
+pub(crate) mod rpc;
 mod secrets;
 mod target;
 mod tickets;
 mod tokens;
 mod web;
 
+use crate::service_acls::PolicyFile;
 use target::Target;
 
 #[test]
@@ -44,6 +45,14 @@ fn attacks_are_refused_and_audited() {
     web::forged_cookie(&target);
     logins::flood(&target);
     secrets::assert_none_leaked(&target);
+}
+
+#[test]
+#[ignore = "needs the MIT KDC and curl"]
+fn service_acl_applies_to_every_credential() {
+    let policy = PolicyFile::new(&[]);
+    let target = Target::start(1, &[policy.variable()]);
+    tokens::blocked_owner(&target, &policy);
 }
 
 #[test]

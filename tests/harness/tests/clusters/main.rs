@@ -43,6 +43,7 @@ mod recover_namespace;
 mod recovery;
 mod refresh;
 mod rolling_upgrade;
+mod service_acls;
 mod shards;
 mod shared_edits;
 mod shell;

@@ -7,7 +7,7 @@ use harness::assert_contains;
 use std::path::Path;
 
 /// Runs a command with the tickets in `cache`, without selecting a certificate.
-fn hadal(target: &Target, cache: &Path, args: &[&str]) -> Outcome<String> {
+pub(super) fn hadal(target: &Target, cache: &Path, args: &[&str]) -> Outcome<String> {
     let mut command = target.cluster.command();
     command
         .env_remove("HADAL_TLS__NAME")

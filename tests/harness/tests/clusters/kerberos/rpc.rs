@@ -24,7 +24,7 @@ const PROTOCOL: &str = "org.apache.hadoop.hdfs.protocol.ClientProtocol";
 const CONTEXT_CALL: i32 = -3;
 const SASL_CALL: i32 = -33;
 
-pub(super) struct Rpc {
+pub(crate) struct Rpc {
     pub(super) connection: Connection,
     layer: Option<Layer>,
     unwrapped: BytesMut,
@@ -39,6 +39,17 @@ impl Rpc {
             layer: None,
             unwrapped: BytesMut::new(),
         }
+    }
+
+    /// Connects to a node that does not use Kerberos.
+    pub(crate) fn unauthenticated(port: u16, user: &str) -> Self {
+        Self::open(port, SIMPLE_PREAMBLE).claim(Some(user))
+    }
+
+    /// Calls a method without arguments, in a protocol that the connection context need not name.
+    pub(crate) fn call_in(&mut self, protocol: &str, method: &str) -> Outcome {
+        self.send(&call_in(protocol, method, &()));
+        self.receive()
     }
 
     /// Starts a SASL login, and returns the challenge for tokens.
@@ -115,7 +126,7 @@ impl Rpc {
         Ok(response.fs.expect("the file exists").owner)
     }
 
-    pub(super) fn mkdirs(&mut self, path: &str) -> Outcome {
+    pub(crate) fn mkdirs(&mut self, path: &str) -> Outcome {
         self.send(&mkdirs(path));
         self.receive()
     }
@@ -195,11 +206,15 @@ pub(super) fn sasl(state: SaslState, token: &[u8], method: Option<[&str; 2]>) ->
 }
 
 pub(super) fn call(method: &str, request: &impl Message) -> Vec<u8> {
+    call_in(PROTOCOL, method, request)
+}
+
+fn call_in(protocol: &str, method: &str, request: &impl Message) -> Vec<u8> {
     // All connections share a client ID, so a reused call ID would look like a retry.
     static NEXT_ID: AtomicI32 = AtomicI32::new(0);
     let header = RequestHeaderProto {
         method_name: method.into(),
-        declaring_class_protocol_name: PROTOCOL.into(),
+        declaring_class_protocol_name: protocol.into(),
         client_protocol_version: 1,
     };
     let mut body = header.encode_length_delimited_to_vec();

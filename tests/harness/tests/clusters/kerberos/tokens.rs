@@ -1,9 +1,11 @@
 //! Attacks with delegation tokens.
 
 use super::connection::{CLOSED, Outcome, with_flipped_bit};
+use super::native;
 use super::rpc::{Rpc, text};
 use super::target::{FILE, LOOT, Target};
 use super::web;
+use crate::service_acls::{PolicyFile, assert_denied};
 use data_encoding::BASE64URL_NOPAD;
 use hadal_auth::Protection;
 use hadal_hadoop::client::DelegationTokenProto;
@@ -148,4 +150,37 @@ pub(super) fn failover_and_restart(target: &mut Target) {
     target.cluster.kill_node(&target.active);
     target.cluster.up().ok();
     check(target, "restart");
+}
+
+/// Blocking a user takes effect at once, even though their ticket and token are still valid.
+pub(super) fn blocked_owner(target: &Target, policy: &PolicyFile) {
+    let token = issue(target);
+    let mut connections = [target.alice(), log_in(target, &token)].map(Result::unwrap);
+    let page = |route| {
+        web::curl(
+            target,
+            &web::url(target, &target.active, route),
+            &web::AS_ALICE,
+        )
+    };
+    let allow = |users| {
+        policy.write(&[("client.protocol.acl", users)]);
+        target.cluster.hadal("dfsadmin -refreshServiceAcl").ok();
+    };
+    allow("alice");
+    assert_accepted(target, &token, "/allowed");
+    page("/api/overview").unwrap();
+
+    allow("bob");
+    for rpc in &mut connections {
+        assert_denied(rpc.mkdirs(LOOT));
+        assert_denied(rpc.call::<()>("getStoragePolicies", &()));
+    }
+    assert_denied(manage(target.alice(), "renewDelegationToken", &token));
+    assert_denied(mkdirs_over_http(target, &token, LOOT));
+    assert_denied(native::hadal(target, &target.alice, &["dfs", "-ls", "/"]));
+    for route in ["/api/overview", "/topology", "/fsck"] {
+        assert_denied(page(route));
+    }
+    page("/metrics").unwrap();
 }
