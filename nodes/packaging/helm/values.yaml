@@ -15,7 +15,8 @@ initialize: true
 
 # Hadal's settings, by section, as in {namenode: {block_size: 256MiB}}.
 settings: {}
-# More files for /etc/hadal, by name, such as krb5.conf. Changing one does not restart any pod.
+# More files for /etc/hadal, by name, such as krb5.conf or hadoop-policy.xml. Changing one does not
+# restart any pod.
 files: {}
 
 namenode:

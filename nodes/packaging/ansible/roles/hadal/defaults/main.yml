@@ -41,6 +41,9 @@ hadal_ports:
 # The host's keytab on the control machine, which may be encrypted with ansible-vault. Leave this
 # empty if the keytab is already on the host.
 hadal_keytab: ""
+# The absolute paths of files on the control machine to copy into /etc/hadal, such as
+# hadoop-policy.xml. All users of the host can read them. Changing one restarts no node.
+hadal_files: []
 # Overrides `hadal_settings` for a host or a group.
 hadal_host_settings: {}
 

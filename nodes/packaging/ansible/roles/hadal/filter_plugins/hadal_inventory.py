@@ -130,6 +130,11 @@ def value_problems(host):
     for key in ("package", "keytab", "local_binary"):
         if host[key] and not (os.path.isabs(host[key]) and os.path.isfile(host[key])):
             yield f"hadal_{key} must be the absolute path of an existing file, not {host[key]}."
+    for path in host["files"]:
+        if not (os.path.isabs(path) and os.path.isfile(path)):
+            yield f"hadal_files must list the absolute paths of existing files, not {path}."
+        if os.path.basename(path) == "hadal.toml":
+            yield "hadal_files cannot replace hadal.toml. Use hadal_settings."
     if not os.path.isabs(host.variables.get("hadal_state_dir", "/")):
         yield f"hadal_state_dir must be an absolute path, not {host['state_dir']}."
     if host["package"] and not host["package"].endswith((".deb", ".rpm")):

@@ -34,6 +34,14 @@
   vars:
     _hadal_names: "{{ _hadal.certificates | reject('in', _hadal_info.certificates) | list }}"
 
+# These are not staged, because a node keeps its previous rules if a file is invalid.
+- name: Copy the files that settings refer to
+  ansible.builtin.copy:
+    src: "{{ item }}"
+    dest: /etc/hadal/
+    mode: "0644"
+  loop: "{{ hadal_files }}"
+
 - name: Stage the configuration
   ansible.builtin.copy:
     content: "{{ _hadal.toml }}"
