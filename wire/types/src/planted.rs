@@ -100,6 +100,10 @@ faults! {
     ForgetRetries,
     /// Replies treat every directory as one that the caller may list.
     RevealNames,
+    /// A policy that denies a path does not cover the path's copies in snapshots.
+    IgnoreDenialsInSnapshots,
+    /// A rename may move an inode out from under a policy that denies it.
+    RenameOutOfDenials,
     /// Replayed edits are not added to the retry cache.
     ForgetRetriesOnReplay,
     /// Replaying a file creation does not add a lease.

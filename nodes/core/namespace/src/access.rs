@@ -5,29 +5,33 @@ pub mod authorizer;
 pub mod caller;
 pub mod conceal;
 pub mod modes;
+pub mod ranger;
+pub mod trail;
 
 use crate::path::Resolved;
-use crate::tree::ancestors::Ancestry;
 use crate::tree::snapshot::Snapshot;
 use crate::tree::{Entry, Tree};
 use alloc::format;
 use alloc::string::String;
-use authorizer::{
-    Action, Actor, Authorizer, EXECUTE, Lookup, Privilege, READ, SubtreeRules, Target, WRITE,
-};
-use hadal_proto::{Fault, FaultClass, JavaException, check_new_path};
+use authorizer::{Action, Actor, Authorizer, Lookup, Privilege, READ, SubtreeRules, Target};
+use hadal_proto::client::PATH_DEPTH_MAX;
+use hadal_proto::{Fault, FaultClass, JavaException, check_new_path, inode_path};
 use hadal_types::InodeId;
+
+/// Matching this much of a path against rules counts as one visited inode.
+const BYTES_PER_VISIT: usize = 128;
+/// Looking up one ancestor costs about as much as matching this many bytes.
+const BYTES_PER_LEVEL: usize = 8;
 
 /// The permissions that an operation requires. Zero means no requirement.
 #[derive(Clone, Copy)]
 pub struct Access {
     /// The caller must own the target.
     pub(crate) owner: bool,
-    /// The permission bits required on the target's deepest existing ancestor.
-    pub(crate) ancestor: u16,
-    /// The permission bits required on the target's parent. If they include [`WRITE`], the sticky
-    /// bit also applies.
-    pub(crate) parent: u16,
+    /// The caller must be allowed to add an entry to the target's deepest existing ancestor.
+    pub(crate) adds: bool,
+    /// The caller must be allowed to take the target out of its parent.
+    pub(crate) removes: bool,
     /// The permission bits required on the target, if it exists. [`crate::walk`] checks its
     /// descendants.
     pub(crate) target: u16,
@@ -41,12 +45,12 @@ impl Access {
     };
     /// Requires permission to add an entry to the deepest existing directory.
     pub const ADD: Self = Self {
-        ancestor: WRITE,
+        adds: true,
         ..Self::target(0)
     };
     /// Requires permission to remove the target from its directory.
     pub const REMOVE: Self = Self {
-        parent: WRITE,
+        removes: true,
         ..Self::target(0)
     };
 
@@ -54,8 +58,8 @@ impl Access {
     pub const fn target(bits: u16) -> Self {
         Self {
             owner: false,
-            ancestor: 0,
-            parent: 0,
+            adds: false,
+            removes: false,
             target: bits,
         }
     }
@@ -108,10 +112,34 @@ impl<'a> Checker<'a> {
     /// Asks the authorizer about one inode, and returns its denial, if any.
     #[inline]
     pub fn authorize(&self, target: &Target<'_>, action: Action<'_>) -> Result<(), Fault> {
-        match action {
-            Action::Access(0) => Ok(()),
-            _ => self.authorizer.check(&self.actor, target, action),
+        self.authorizer.check(&self.actor, target, action)
+    }
+
+    /// See [`Authorizer::may_pin_below`].
+    pub fn may_pin_below(&self, top: Entry<'_>) -> bool {
+        let top = Target::new(self.tree, top, None);
+        self.authorizer.may_pin_below(&self.actor, &top)
+    }
+
+    /// See [`Authorizer::matches_paths`].
+    pub fn matches_paths(&self) -> bool {
+        self.authorizer.matches_paths()
+    }
+
+    /// Returns what a question about an inode costs beyond the visit, in units of visited inodes.
+    pub(crate) fn path_cost(&self, id: InodeId) -> u64 {
+        if !self.matches_paths() {
+            return 0;
         }
+        let route = self.tree.self_and_ancestors(id).take(PATH_DEPTH_MAX);
+        let names = route.filter_map(|it| Some(self.tree.get(it)?.name()));
+        let bytes: usize = names.map(|name| BYTES_PER_LEVEL + name.len()).sum();
+        1 + (bytes / BYTES_PER_VISIT) as u64
+    }
+
+    /// Returns a checker for questions whose answers do not decide the call.
+    fn unrecorded(&self) -> Self {
+        Self::new(self.tree, self.authorizer, self.actor.unrecorded())
     }
 
     /// Checks an action on an entry of the current tree.
@@ -199,20 +227,26 @@ impl<'a> Checker<'a> {
     /// HDFS.
     pub fn check(&self, resolved: &Resolved<'_>, access: Access) -> Result<(), Fault> {
         let (target, parent) = (resolved.target(), resolved.parent());
-        if access.parent & WRITE != 0
+        if access.removes
             && let (Some(parent), Some(target)) = (parent, target)
         {
             self.require_removable(parent, target)?;
         }
-        if let Some(ancestor) = resolved.ancestors().last() {
-            self.require_access(*ancestor, access.ancestor)?;
+        if access.adds
+            && let Some(ancestor) = resolved.ancestors().last()
+        {
+            self.require(*ancestor, Action::ChangeEntries)?;
         }
-        if let Some(parent) = parent {
-            self.require_access(parent, access.parent)?;
+        if access.removes
+            && let Some(parent) = parent
+        {
+            self.require(parent, Action::ChangeEntries)?;
         }
         if target.is_some() {
             let target = Target::last_of(resolved);
-            self.authorize(&target, Action::Access(access.target))?;
+            if access.target != 0 {
+                self.authorize(&target, Action::Access(access.target))?;
+            }
             if access.owner {
                 self.authorize(&target, Action::Own)?;
             }
@@ -220,22 +254,15 @@ impl<'a> Checker<'a> {
         Ok(())
     }
 
-    /// Returns whether the caller may read an inode and traverse all its ancestors.
+    /// Returns whether the caller may look up an inode by its path, and read it.
     pub fn may_read(&self, id: InodeId) -> bool {
-        let tree = self.tree;
-        if let Some(snapshot) = tree.retaining_snapshot(id) {
-            let path = tree.path_in(id, Some(snapshot));
-            return self
-                .resolve_for(&path, Intent::Read, Access::target(READ))
-                .is_ok();
-        }
-        let allows = |current: InodeId| {
-            let access = if current == id { READ } else { EXECUTE };
-            let entry = tree.get(current);
-            entry.is_some_and(|it| self.require_access(it, access).is_ok())
+        let path = match self.tree.retaining_snapshot(id) {
+            None => inode_path(id),
+            snapshot => self.tree.path_in(id, snapshot),
         };
-        tree.ancestry(id, InodeId::ROOT) == Ancestry::Within
-            && (self.is_unrestricted() || tree.self_and_ancestors(id).all(allows))
+        self.unrecorded()
+            .resolve_for(&path, Intent::Read, Access::target(READ))
+            .is_ok_and(|it| it.target().is_some_and(|it| it.id == id))
     }
 
     /// Returns whether the authorizer allows the caller everything, on every inode.

@@ -1,5 +1,5 @@
-//! Walks a subtree to check that the caller may delete all of it. A [`Walker`] can pause at any
-//! point and resume later, on the same tree or on a clone.
+//! Walks a subtree to check that the caller may delete or move all of it. A [`Walker`] can pause at
+//! any point and resume later, on the same tree or on a clone.
 
 pub mod diff;
 pub mod page;
@@ -8,8 +8,9 @@ pub mod space;
 pub mod summary;
 
 use crate::access::Checker;
-use crate::access::authorizer::{ALL, Actor, Authorizer, SubtreeRules};
+use crate::access::authorizer::{Action, Actor, Authorizer, Relocation, Shortfalls, SubtreeRules};
 use crate::access::caller::Caller;
+use crate::access::trail::Trail;
 use crate::inode::STICKY;
 use crate::inode::children::Position;
 use crate::tree::ancestors::Ancestry;
@@ -46,9 +47,43 @@ struct Cursor {
     checks_entries: bool,
 }
 
+/// What a call does to a subtree. Moving it to the trash counts as both a delete and a move.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Removal {
+    /// Whether the caller needs permission to delete everything.
+    pub deletes: bool,
+    /// Set for a rename that needs [`Action::Move`] on everything.
+    pub relocation: Option<Box<Relocation>>,
+}
+
+impl Removal {
+    /// A recursive delete.
+    pub const DELETE: Self = Self {
+        deletes: true,
+        relocation: None,
+    };
+
+    fn check_entry(
+        &self,
+        checker: &Checker<'_>,
+        directory: Entry<'_>,
+        entry: Entry<'_>,
+    ) -> Result<(), Fault> {
+        if self.deletes {
+            checker.require_removable(directory, entry)?;
+        }
+        match &self.relocation {
+            Some(relocation) => checker.require(entry, Action::Move(relocation)),
+            None => Ok(()),
+        }
+    }
+}
+
 /// A walk over all or part of a subtree.
 pub struct Walker {
     top: InodeId,
+    removal: Removal,
+    shortfalls: Shortfalls,
     todo: Vec<Visit>,
     /// The stack of directories from the top of the walk to the current one.
     path: Vec<Cursor>,
@@ -56,19 +91,21 @@ pub struct Walker {
 
 impl Walker {
     /// Creates a walk over `top` and all its descendants.
-    pub fn new(top: InodeId) -> Self {
+    pub fn new(top: InodeId, removal: Removal) -> Self {
         let visit = Visit {
             inode: top,
             deep: true,
         };
-        Self::with_visits(top, alloc::vec![visit])
+        Self::with_visits(top, removal, alloc::vec![visit])
     }
 
     /// Creates a walk over the inodes under `top` that changed since the previous walk. Inodes that
     /// were moved out of `top` are skipped.
-    pub fn with_visits(top: InodeId, todo: Vec<Visit>) -> Self {
+    pub fn with_visits(top: InodeId, removal: Removal, todo: Vec<Visit>) -> Self {
         Self {
             top,
+            removal,
+            shortfalls: Shortfalls::default(),
             todo,
             path: Vec::new(),
         }
@@ -99,6 +136,7 @@ impl Walker {
                 continue;
             };
             let directory = tree.expect(cursor.directory);
+            let path_cost = checker.path_cost(directory.id);
             let mut subdirectory = None;
             while let Some((id, next)) = directory
                 .inode
@@ -110,7 +148,8 @@ impl Walker {
                 *budget -= 1;
                 if cursor.checks_entries {
                     let child = tree.expect(InodeId(id));
-                    checker.require_removable(directory, child)?;
+                    self.removal.check_entry(checker, directory, child)?;
+                    *budget = budget.saturating_sub(path_cost);
                 }
                 let inode = tree.inode(id).expect("every directory entry has an inode");
                 match inode.file() {
@@ -128,6 +167,7 @@ impl Walker {
                 Some(id) => {
                     let entry = tree.expect(id);
                     self.enter(checker, entry, true)?;
+                    *budget = budget.saturating_sub(path_cost);
                 }
                 None if *budget > 0 => {
                     self.path.pop();
@@ -145,10 +185,7 @@ impl Walker {
         if entry.id != self.top {
             // Renaming an ancestor changes every path in the subtree.
             let top = tree.expect(self.top);
-            if visit.deep
-                && checker.subtree(top) == SubtreeRules::ByPath
-                && tree.is_within(top.id, entry.id)
-            {
+            if visit.deep && checker.matches_paths() && tree.is_within(top.id, entry.id) {
                 return self.enter(checker, top, true);
             }
             // Skip an inode that is outside the subtree or too deep to locate. A deep inode was
@@ -160,8 +197,10 @@ impl Walker {
             // Check the parent too. Empty directories are exempt from the check, and the parent may
             // have been empty before this change.
             let parent = tree.expect(InodeId(entry.inode.parent()));
-            checker.require_access(parent, ALL)?;
-            checker.require_removable(parent, entry)?;
+            if self.removal.deletes {
+                checker.require(parent, Action::Empty(&self.shortfalls))?;
+            }
+            self.removal.check_entry(checker, parent, entry)?;
         }
         self.enter(checker, entry, visit.deep)
     }
@@ -170,13 +209,16 @@ impl Walker {
         if entry.inode.child_count() == 0 {
             return Ok(());
         }
-        checker.require_access(entry, ALL)?;
-        let checks_entries = match checker.subtree(entry) {
-            SubtreeRules::Unrestricted => false,
-            SubtreeRules::ByMode => entry.inode.permission() & STICKY != 0,
-            SubtreeRules::ByPath => true,
-        };
-        if deep || checks_entries {
+        let mut checks_entries = self.removal.relocation.is_some() && checker.may_pin_below(entry);
+        if self.removal.deletes {
+            checker.require(entry, Action::Empty(&self.shortfalls))?;
+            checks_entries |= match checker.subtree(entry) {
+                SubtreeRules::Unrestricted => false,
+                SubtreeRules::ByMode => entry.inode.permission() & STICKY != 0,
+                SubtreeRules::ByPath => true,
+            };
+        }
+        if (deep && self.removal.deletes) || checks_entries {
             self.path.push(Cursor {
                 directory: entry.id,
                 next: Position::default(),
@@ -214,7 +256,7 @@ impl Gap {
 /// A walk that is too long to finish on the namespace's thread.
 #[allow(missing_docs)]
 pub enum Task {
-    Delete(Walker),
+    Remove(Walker),
     Summary(Box<SummaryWalk>),
     Space(Box<SpaceWalk>),
     Skip(Gap),
@@ -224,9 +266,10 @@ pub enum Task {
 /// The result of a [`Task`].
 #[allow(missing_docs)]
 pub enum TaskResult {
-    /// The caller may delete everything under `top`.
-    Deletable {
+    /// The caller may delete or move everything under `top`.
+    Removable {
         top: InodeId,
+        relocation: Option<Box<Relocation>>,
     },
     Summary(ContentSummary),
     Space(Box<SpaceUsage>),
@@ -253,6 +296,7 @@ pub struct TreeWalk {
     pub address: Option<IpAddr>,
     pub operation: &'static str,
     pub authorizer: Arc<dyn Authorizer>,
+    pub trail: Trail,
     pub task: Task,
 }
 
@@ -263,13 +307,16 @@ impl TreeWalk {
             caller: &self.caller,
             address: self.address,
             operation: self.operation,
+            trail: Some(&self.trail),
         };
         let checker = Checker::new(&self.tree, &*self.authorizer, actor);
         let result = match &mut self.task {
-            Task::Delete(walker) => {
-                let is_done = walker.run(&checker, &mut { STEP });
-                is_done.map(|is_done| is_done.then_some(TaskResult::Deletable { top: walker.top }))
-            }
+            Task::Remove(walker) => walker.run(&checker, &mut { STEP }).map(|is_done| {
+                is_done.then(|| TaskResult::Removable {
+                    top: walker.top,
+                    relocation: walker.removal.relocation.clone(),
+                })
+            }),
             Task::Skip(gap) => Ok(gap.skip(&self.tree, STEP).then(|| TaskResult::Skipped {
                 after: gap.after.clone(),
             })),

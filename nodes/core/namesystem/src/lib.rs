@@ -71,6 +71,8 @@ pub use config::{NamesystemConfig, TokenConfig};
 pub use hadal_namespace::access::authorizer;
 pub use hadal_namespace::access::caller::{Caller, Peer};
 pub use hadal_namespace::access::modes::Modes;
+pub use hadal_namespace::access::ranger::Ranger;
+pub use hadal_namespace::access::trail::{DecidingPolicies, Trail};
 pub use hadal_namespace::image::inode_view::{FileView, InodeView, LastIds, SnapshotView};
 pub use hadal_namespace::image::{
     ChunkDone, ChunkWork, ImageError, ImageLoader, ImagePiece, ImageSource, Loaded, LocationSource,

@@ -155,7 +155,7 @@ fn execute(
         Request::CreateEncryptionZone { path, key_name } => {
             zones::create_zone(tx, context, path, key_name)
         }
-        Request::Move { from, to } => rename::move_path(tx, context, from, to),
+        Request::Move { from, to } => rename::move_path(tx, context, from, to, checked),
         Request::Truncate { path, length } => truncate::truncate(tx, context, path, *length),
         _ => return Ok(dispatch(tx, context, request)?),
     };

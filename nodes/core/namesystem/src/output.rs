@@ -4,6 +4,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use hadal_blocks::BlockEvent;
+use hadal_namespace::access::trail::DecidingPolicies;
 use hadal_proto::{Fault, admin, client, datanode};
 use hadal_types::{BlockId, ClientId, GenerationStamp, InodeId, TxId};
 
@@ -34,6 +35,14 @@ pub enum Output {
         /// The txid that must be committed before the reply is sent. Always zero unless the driver
         /// holds back replies itself (see [`crate::Namesystem::hold_replies_in_driver`]).
         after: TxId,
+    },
+    /// Note these policies for a client call's audit line. This precedes the reply, and is repeated
+    /// if the call is evaluated in several steps.
+    Policies {
+        /// The ticket that was passed in with the call.
+        ticket: u64,
+        /// The policies that took part in this step.
+        policies: DecidingPolicies,
     },
     /// Report an event to the logs and metrics.
     Event(Event),

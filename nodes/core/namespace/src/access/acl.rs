@@ -17,18 +17,16 @@ const ENTRIES_MAX: usize = 32;
 /// The unnamed entries that every ACL must have.
 const BASE_KINDS: [AclKind; 3] = [AclKind::User, AclKind::Group, AclKind::Other];
 
-/// Returns whether an inode that has extended access entries grants `access` to a caller who is
-/// not its owner. `group` is the inode's owning group.
-pub(crate) fn allows(
-    permission: u16,
-    extended: &[AclEntry],
+/// Returns the extended entry that decides whether a caller who is not the inode's owner gets
+/// `access`, or `None` if the bits for others apply. `group` is the inode's owning group.
+pub(crate) fn deciding_entry<'a>(
+    extended: &'a [AclEntry],
     group: &str,
     caller: &Caller,
     access: u16,
-) -> bool {
-    let mut is_in_a_group = false;
+) -> Option<&'a AclEntry> {
+    let mut first_group = None;
     for entry in split_scopes(extended).0 {
-        let grants = u16::from(entry.access) & (permission >> 3) & access == access;
         let name = if entry.name.is_empty() {
             group
         } else {
@@ -36,17 +34,17 @@ pub(crate) fn allows(
         };
         match entry.kind {
             // Users are sorted before groups, so a user's own entry overrides those of its groups.
-            AclKind::User if name == caller.user => return grants,
+            AclKind::User if name == caller.user => return Some(entry),
             AclKind::Group if caller.is_in(name) => {
-                if grants {
-                    return true;
+                if u16::from(entry.access) & access == access {
+                    return Some(entry);
                 }
-                is_in_a_group = true;
+                first_group.get_or_insert(entry);
             }
             _ => {}
         }
     }
-    !is_in_a_group && permission & access == access
+    first_group
 }
 
 /// Returns the permission bits and extended entries of a new inode whose parent has the given

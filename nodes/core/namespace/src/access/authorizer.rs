@@ -2,11 +2,15 @@
 //! order. Every answer, including who is exempt, comes from an [`Authorizer`].
 
 use super::caller::{Caller, Peer};
+use super::trail::{Audience, Trail};
 use crate::inode::page::InodeRef;
 use crate::path::{Resolved, names};
 use crate::tree::snapshot::Snapshot;
 use crate::tree::{Entry, Tree};
 use alloc::string::String;
+use alloc::vec;
+use alloc::vec::Vec;
+use core::cell::Cell;
 use core::fmt;
 use core::net::IpAddr;
 use hadal_proto::Fault;
@@ -48,6 +52,18 @@ pub trait Authorizer: Send + Sync {
     /// recursive calls know which questions they may skip.
     fn subtree(&self, actor: &Actor<'_>, top: &Target<'_>) -> SubtreeRules;
 
+    /// Returns whether [`Action::Move`] could be denied for anything below a directory. If not, a
+    /// rename does not visit what it moves.
+    fn may_pin_below(&self, actor: &Actor<'_>, top: &Target<'_>) -> bool {
+        self.subtree(actor, top) == SubtreeRules::ByPath
+    }
+
+    /// Returns whether answers depend on paths. If so, each one takes time proportional to the
+    /// depth, and a lookup may get past a directory that denies [`EXECUTE`].
+    fn matches_paths(&self) -> bool {
+        true
+    }
+
     /// Returns whether the caller has a right that is not tied to an inode.
     fn has_privilege(&self, actor: &Actor<'_>, privilege: Privilege) -> bool;
 }
@@ -62,6 +78,8 @@ pub struct Actor<'a> {
     pub address: Option<IpAddr>,
     /// The call's [name](Request::name), or that of the admin request that it asks about.
     pub operation: &'static str,
+    /// Where to record which rules decide.
+    pub trail: Option<&'a Trail>,
 }
 
 impl<'a> Actor<'a> {
@@ -76,15 +94,48 @@ impl<'a> Actor<'a> {
                 Request::CheckSuperuser { request: Some(it) } => it.name(),
                 request => request.name(),
             },
+            trail: peer.trail,
         }
     }
+
+    /// Returns an actor for questions whose answers do not decide the call.
+    pub(super) fn unrecorded(self) -> Self {
+        let trail = None;
+        Self { trail, ..self }
+    }
+
+    /// Records the reason for a decision, if an explanation was requested.
+    pub(super) fn note(&self, is_allowed: bool, reason: impl FnOnce(Audience) -> String) {
+        if let Some(trail) = self.trail {
+            trail.note_reason(is_allowed, reason);
+        }
+    }
+}
+
+/// The canonical paths of a rename. The source is not the root.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[allow(missing_docs)]
+pub struct Relocation {
+    pub from: String,
+    pub to: String,
+}
+
+/// The kinds of rule that have failed to grant some directory of a recursive delete.
+#[derive(Default)]
+pub struct Shortfalls {
+    pub(super) modes: Cell<bool>,
+    pub(super) policies: Cell<bool>,
 }
 
 /// What a caller wants to do with an inode.
 #[derive(Clone, Copy)]
 pub enum Action<'a> {
-    /// Use it in a way that needs a nonempty combination of [`READ`], [`WRITE`] and [`EXECUTE`].
+    /// Use it in a way that needs a combination of [`READ`], [`WRITE`] and [`EXECUTE`].
     Access(u16),
+    /// Add or remove an entry of a directory, which needs [`WRITE`].
+    ChangeEntries,
+    /// Remove all entries of a directory as part of a recursive delete, which needs [`ALL`].
+    Empty(&'a Shortfalls),
     /// Obtain a file's data. [`READ`] is checked separately.
     ReadData,
     /// Do something that is reserved for its owner.
@@ -96,10 +147,12 @@ pub enum Action<'a> {
         /// The new group, or empty to keep the current one.
         group: &'a str,
     },
-    /// Delete it from the given parent, or move it away. [`WRITE`] on the parent is checked
-    /// separately. A plain rename does not visit what it moves, so an authorizer must refuse this
-    /// if a directory may not take its contents out from under a rule.
+    /// Delete it from the given parent, or move it away. [`Self::ChangeEntries`] on the parent is
+    /// checked separately.
     RemoveFrom(&'a Target<'a>),
+    /// Change its path, by renaming it or one of its ancestors. The caller may be unable to list
+    /// it, so a denial must not name it.
+    Move(&'a Relocation),
     /// See it in the list of snapshottable directories.
     ListSnapshottable,
 }
@@ -121,8 +174,7 @@ pub enum Privilege {
 pub enum SubtreeRules {
     /// Everything is allowed, so nothing has to be visited.
     Unrestricted,
-    /// Whatever modes and ACLs allow is allowed, and inodes with the same owner, group, mode and
-    /// ACL get the same answers.
+    /// Whatever modes and ACLs allow is allowed, and the top can be listed only if they allow it.
     ByMode,
     /// Any inode may have a rule of its own. This answer is always safe.
     ByPath,
@@ -133,7 +185,8 @@ pub enum SubtreeRules {
 pub struct Lookup<'a> {
     tree: &'a Tree,
     components: &'a [&'a str],
-    ancestors: &'a [Entry<'a>],
+    /// See [`Resolved::entries`].
+    entries: &'a [Entry<'a>],
 }
 
 impl<'a> Lookup<'a> {
@@ -141,7 +194,7 @@ impl<'a> Lookup<'a> {
         Self {
             tree: path.tree,
             components: &path.components,
-            ancestors: path.ancestors(),
+            entries: &path.entries,
         }
     }
 
@@ -153,13 +206,49 @@ impl<'a> Lookup<'a> {
 
     /// Iterates over the existing directories above the last component, starting from the root.
     pub fn directories(self) -> impl Iterator<Item = Target<'a>> {
-        let ancestors = self.ancestors.iter().enumerate();
-        let targets = ancestors.map(move |(depth, entry)| Target {
-            tree: self.tree,
-            inode: entry.inode,
-            place: Place::Named(&self.components[..depth]),
-        });
+        let ancestors = self.entries.len().min(self.components.len());
+        let targets = (0..ancestors).map(move |depth| self.prefix(depth).last());
         targets.filter(Target::is_dir)
+    }
+
+    /// Returns the path of the first `depth` components, which must exist.
+    fn prefix(self, depth: usize) -> Self {
+        Self {
+            tree: self.tree,
+            components: &self.components[..depth],
+            entries: &self.entries[..=depth],
+        }
+    }
+
+    /// Returns the inode at the end of a path that exists.
+    pub(super) fn last(self) -> Target<'a> {
+        Target {
+            tree: self.tree,
+            inode: self.entries[self.components.len()].inode,
+            place: Place::Named(self.components, self.entries),
+        }
+    }
+
+    /// Returns this path if it is a directory, and otherwise its deepest existing ancestor.
+    pub(super) fn innermost_container(self) -> Self {
+        let depth = self.entries.len() - 1;
+        let is_file = depth == self.components.len() && !self.entries[depth].inode.is_dir();
+        self.prefix(depth - usize::from(is_file))
+    }
+
+    /// Like [`Self::path`], but keeps `.snapshot/NAME`.
+    pub(super) fn literal_path(self) -> String {
+        let len: usize = self.components.iter().map(|name| 1 + name.len()).sum();
+        let mut path = String::with_capacity(len);
+        for name in self.components {
+            path.push('/');
+            path.push_str(name);
+        }
+        if path.is_empty() { "/".into() } else { path }
+    }
+
+    pub(super) fn is_in_snapshot(self) -> bool {
+        self.components.contains(&SNAPSHOT_DIR)
     }
 }
 
@@ -175,8 +264,8 @@ pub struct Target<'a> {
 /// Where a [`Target`] gets its path.
 #[derive(Clone, Copy)]
 enum Place<'a> {
-    /// The components of a resolved path.
-    Named(&'a [&'a str]),
+    /// The components and entries of a resolved path.
+    Named(&'a [&'a str], &'a [Entry<'a>]),
     Inode(InodeId, Option<&'a Snapshot>),
 }
 
@@ -206,7 +295,7 @@ impl<'a> Target<'a> {
         Self {
             tree: path.tree,
             inode: path.last().inode,
-            place: Place::Named(&path.components),
+            place: Place::Named(&path.components, &path.entries),
         }
     }
 
@@ -222,12 +311,44 @@ impl<'a> Target<'a> {
     pub fn path(&self) -> String {
         let tree = self.tree;
         match self.place {
-            Place::Named(components) => without_snapshot(components.iter().copied()),
+            Place::Named(components, _) => without_snapshot(components.iter().copied()),
             Place::Inode(id, snapshot) => match snapshot.or_else(|| tree.retaining_snapshot(id)) {
                 None => tree.full_path_of(id),
                 snapshot => without_snapshot(names(&tree.path_in(id, snapshot))),
             },
         }
+    }
+
+    /// Calls `f` with the path that leads to the inode. Returns `None` if there is no such path,
+    /// because the inode has been deleted or renames have put it beyond the depth limit.
+    pub(super) fn with_route<T>(&self, f: impl FnOnce(Lookup<'_>) -> T) -> Option<T> {
+        let tree = self.tree;
+        let (id, snapshot) = match self.place {
+            Place::Named(components, entries) => {
+                return Some(f(Lookup {
+                    tree,
+                    components,
+                    entries,
+                }));
+            }
+            Place::Inode(id, snapshot) => (id, snapshot.or_else(|| tree.retaining_snapshot(id))),
+        };
+        let mut entries = vec![tree.root()];
+        let live = snapshot.map_or(id, |it| it.directory);
+        entries.extend(tree.route_in(InodeId::ROOT, live, None)?);
+        if let Some(snapshot) = snapshot {
+            // The same entries as in a resolved path.
+            let top = tree.top_of(snapshot);
+            entries.last_mut()?.inode = top.inode;
+            entries.extend([Entry::new(top.id, top.inode, SNAPSHOT_DIR), top]);
+            entries.extend(tree.route_in(top.id, id, Some(snapshot))?);
+        }
+        let components: Vec<_> = entries[1..].iter().map(|it| it.name()).collect();
+        Some(f(Lookup {
+            tree,
+            components: &components,
+            entries: &entries,
+        }))
     }
 
     /// Returns the names of the owner and the group.
@@ -246,7 +367,7 @@ impl<'a> Target<'a> {
 impl fmt::Display for Target<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.place {
-            Place::Named(components) => write!(f, "/{}", components.join("/")),
+            Place::Named(components, _) => write!(f, "/{}", components.join("/")),
             Place::Inode(id, snapshot) => f.write_str(&self.tree.path_in(id, snapshot)),
         }
     }

@@ -1,5 +1,6 @@
 //! The identity of the user making a call.
 
+use super::trail::Trail;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::net::IpAddr;
@@ -26,6 +27,17 @@ pub struct Peer<'a> {
     pub caller: &'a Caller,
     /// `None` for a call from within the process.
     pub address: Option<IpAddr>,
+    pub(super) trail: Option<&'a Trail>,
+}
+
+impl<'a> Peer<'a> {
+    /// Makes the authorizer record its decisions in `trail`.
+    #[must_use]
+    #[inline]
+    pub fn with_trail(self, trail: &'a Trail) -> Self {
+        let trail = Some(trail);
+        Self { trail, ..self }
+    }
 }
 
 impl Caller {
@@ -35,6 +47,7 @@ impl Caller {
         Peer {
             caller: self,
             address,
+            trail: None,
         }
     }
 

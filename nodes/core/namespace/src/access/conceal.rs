@@ -14,12 +14,18 @@ use hadal_proto::client::{FileStatus, Listing, PATH_DEPTH_MAX, Request, Response
 use hadal_proto::{Fault, inode_path};
 use hadal_types::{InodeId, Planted};
 
+/// With rules on paths, checking every directory of a path takes quadratic time. A path is hidden
+/// without a check if its [`Checker::path_cost`] is higher than this, which is about 1 KiB of text.
+const CHECKED_COST_MAX: u64 = 8;
+
 /// What to leave out of the reply to a call on an inode path.
 pub struct Concealment {
     /// The path as the caller spelled it.
     path: String,
     /// Whether the hidden names include the target's own.
     hides_target: bool,
+    /// What it costs to match rules against the hidden path, in units of visited inodes.
+    pub cost: u64,
 }
 
 impl Concealment {
@@ -52,7 +58,8 @@ impl Concealment {
 
 impl Checker<'_> {
     fn may_list(&self, directory: Entry<'_>) -> bool {
-        self.require_access(directory, READ | EXECUTE).is_ok() || Planted::RevealNames.is_on()
+        let checked = self.unrecorded().require_access(directory, READ | EXECUTE);
+        checked.is_ok() || Planted::RevealNames.is_on()
     }
 
     /// Returns whether the caller may list every directory on the way from `top` to an inode.
@@ -61,6 +68,9 @@ impl Checker<'_> {
             return true;
         }
         let tree = self.tree;
+        if self.path_cost(id) > CHECKED_COST_MAX {
+            return id == top;
+        }
         let route = tree.self_and_ancestors(id).take(PATH_DEPTH_MAX + 1);
         route.take_while(|at| *at != top).all(|at| {
             let parent = tree
@@ -98,14 +108,18 @@ impl Checker<'_> {
         }
         let resolved = Resolved::unchecked(self.tree, path).ok()?;
         let directories = &resolved.entries[..resolved.implied];
-        let unlistable = directories.iter().find(|it| !self.may_list(**it))?;
-        // Without execute permission, the call is denied there, and its error names nothing below.
-        self.require_access(*unlistable, EXECUTE)
-            .is_ok()
-            .then(|| Concealment {
-                path: path.into(),
-                hides_target: self.is_name_hidden(&resolved),
-            })
+        let cost = directories.last().map_or(0, |it| self.path_cost(it.id));
+        let first_unlistable = || directories.iter().find(|it| !self.may_list(**it));
+        let is_hidden = match self.matches_paths() {
+            true => cost > CHECKED_COST_MAX || first_unlistable().is_some(),
+            // Without execute permission, the call is denied there, and names nothing below.
+            false => self.require_access(*first_unlistable()?, EXECUTE).is_ok(),
+        };
+        is_hidden.then(|| Concealment {
+            path: path.into(),
+            cost,
+            hides_target: self.is_name_hidden(&resolved),
+        })
     }
 
     /// Strips a fault about an open file if the file has moved from `path`, where its writer knows

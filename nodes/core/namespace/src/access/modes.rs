@@ -1,7 +1,7 @@
 //! The default access rules, which match `FSPermissionChecker` in HDFS.
 
 use super::authorizer::{
-    Action, Actor, Authorizer, EXECUTE, Lookup, Privilege, SubtreeRules, Target,
+    ALL, Action, Actor, Authorizer, EXECUTE, Lookup, Privilege, SubtreeRules, Target, WRITE,
 };
 use super::caller::Caller;
 use super::{acl, denied};
@@ -10,6 +10,8 @@ use crate::inode::page::InodeRef;
 use alloc::format;
 use alloc::string::String;
 use hadal_proto::Fault;
+use hadal_proto::acl::access_symbols;
+use hadal_proto::client::AclEntry;
 
 /// The extended attribute that prevents superusers from reading a file's data. It has no value and
 /// cannot be removed.
@@ -23,8 +25,15 @@ pub struct Modes {
 }
 
 impl Modes {
-    fn is_exempt(self, caller: &Caller) -> bool {
-        !self.enabled || caller.superuser
+    fn is_exempt(self, actor: &Actor<'_>) -> bool {
+        let is_exempt = !self.enabled || actor.caller.superuser;
+        if is_exempt {
+            actor.note(true, |_| match self.enabled {
+                true => format!("{} is a superuser", actor.caller.user),
+                false => "permissions are disabled".into(),
+            });
+        }
+        is_exempt
     }
 }
 
@@ -34,16 +43,16 @@ impl Authorizer for Modes {
     }
 
     fn check_lookup(&self, actor: &Actor<'_>, lookup: Lookup<'_>) -> Result<(), Fault> {
-        if self.is_exempt(actor.caller) {
+        if self.is_exempt(actor) {
             return Ok(());
         }
-        match lookup
-            .directories()
-            .find(|it| !allows(actor.caller, it, EXECUTE))
-        {
-            Some(closed) => Err(access_denied(actor.caller, &closed, EXECUTE)),
-            None => Ok(()),
+        for directory in lookup.directories() {
+            require(actor, &directory, EXECUTE)?;
         }
+        actor.note(true, |_| {
+            "every directory above it grants execute permission".into()
+        });
+        Ok(())
     }
 
     fn check(
@@ -65,14 +74,15 @@ impl Authorizer for Modes {
                      this operation."
                 )))
             }
-            Action::ReadData => Ok(()),
+            Action::ReadData | Action::Move(_) => Ok(()),
             // HDFS filters this list even if permissions are disabled.
             Action::ListSnapshottable if caller.superuser || owns(target) => Ok(()),
             // Nobody sees this message, so it is not worth building a path for.
             Action::ListSnapshottable => Err(denied(String::new())),
-            _ if self.is_exempt(caller) => Ok(()),
-            Action::Access(bits) if allows(caller, target, bits) => Ok(()),
-            Action::Access(bits) => Err(access_denied(caller, target, bits)),
+            _ if self.is_exempt(actor) => Ok(()),
+            Action::Access(bits) => require(actor, target, bits),
+            Action::ChangeEntries => require(actor, target, WRITE),
+            Action::Empty(_) => require(actor, target, ALL),
             Action::Own if owns(target) => Ok(()),
             Action::Own => Err(denied(format!(
                 "Permission denied. user={user} is not the owner of inode={target}"
@@ -95,35 +105,79 @@ impl Authorizer for Modes {
     }
 
     fn subtree(&self, actor: &Actor<'_>, _: &Target<'_>) -> SubtreeRules {
-        match self.is_exempt(actor.caller) {
+        match self.is_exempt(actor) {
             true => SubtreeRules::Unrestricted,
             false => SubtreeRules::ByMode,
         }
     }
 
+    fn matches_paths(&self) -> bool {
+        false
+    }
+
     fn has_privilege(&self, actor: &Actor<'_>, privilege: Privilege) -> bool {
         match privilege {
-            Privilege::Administer => self.is_exempt(actor.caller),
+            Privilege::Administer => self.is_exempt(actor),
             // As in HDFS, disabling permissions does not grant these.
             Privilege::TrustedXattrs | Privilege::LookBelowFiles => actor.caller.superuser,
         }
     }
 }
 
-fn allows(caller: &Caller, target: &Target<'_>, access: u16) -> bool {
-    let (inode, (owner, group)) = (target.inode, target.owner());
-    let bits = if owner == caller.user {
-        inode.permission() >> 6
+/// The part of an inode's permissions that applies to a caller.
+#[derive(Clone, Copy)]
+enum Class<'a> {
+    Owner,
+    Group,
+    Other,
+    Acl(&'a AclEntry),
+}
+
+fn require(actor: &Actor<'_>, target: &Target<'_>, access: u16) -> Result<(), Fault> {
+    let (caller, inode, (owner, group)) = (actor.caller, target.inode, target.owner());
+    let class = if owner == caller.user {
+        Class::Owner
     } else if let entries @ [first, ..] = inode.extras().acl.as_slice()
         && !first.is_default
     {
-        return acl::allows(inode.permission(), entries, group, caller, access);
+        acl::deciding_entry(entries, group, caller, access).map_or(Class::Other, Class::Acl)
     } else if caller.is_in(group) {
-        inode.permission() >> 3
+        Class::Group
     } else {
-        inode.permission()
+        Class::Other
     };
-    bits & access == access
+    let granted = match class {
+        Class::Owner => inode.permission() >> 6,
+        Class::Group => inode.permission() >> 3,
+        Class::Other => inode.permission(),
+        // With an ACL, the group bits hold the mask.
+        Class::Acl(entry) => u16::from(entry.access) & (inode.permission() >> 3),
+    };
+    let is_allowed = granted & access == access;
+    actor.note(is_allowed, |_| reason(target, class, granted, access));
+    match is_allowed {
+        true => Ok(()),
+        false => Err(access_denied(caller, target, access)),
+    }
+}
+
+#[cold]
+fn reason(target: &Target<'_>, class: Class<'_>, granted: u16, access: u16) -> String {
+    let (mode, (owner, group)) = (mode_text(target.inode), target.owner());
+    let mask = symbols(target.inode.permission() >> 3);
+    let rule = match class {
+        Class::Owner => format!("mode {mode} gives the owner ({owner})"),
+        Class::Group => format!("mode {mode} gives the group ({group})"),
+        Class::Other => format!("mode {mode} gives others"),
+        Class::Acl(entry) => format!("ACL entry {entry} with mask::{mask} gives"),
+    };
+    let (needed, granted) = (symbols(access), symbols(granted));
+    format!("needs {needed} on {target}: {rule} {granted}")
+}
+
+/// Formats the lowest three bits, as in `r-x`.
+pub(super) fn symbols(access: u16) -> &'static str {
+    access_symbols((access & ALL) as u8)
 }
 
 #[cold]
@@ -140,7 +194,7 @@ fn describe(target: &Target<'_>) -> String {
 }
 
 /// Returns the HDFS `FsAction` name for a set of permission bits.
-fn access_name(access: u16) -> &'static str {
+pub(super) fn access_name(access: u16) -> &'static str {
     match access {
         1 => "EXECUTE",
         2 => "WRITE",

@@ -158,7 +158,7 @@ impl<'a> Diff<'a> {
     ) -> Result<Option<InodeId>, Fault> {
         let tree = self.checker.tree;
         page.path.push(name);
-        page.visits += 1;
+        page.visits += 1 + self.checker.path_cost(directory);
         let has_stayed = old.map(|it| it.id) == new.map(|it| it.id);
         if let Some(new) = new.filter(|_| !has_stayed) {
             page.visits += tree.cost_with_ancestors(new.id);
@@ -180,6 +180,7 @@ impl<'a> Diff<'a> {
                 page.report(DiffChange::Deleted, directory, old);
                 return Ok(None);
             };
+            page.visits += route.len() as u64 * self.checker.path_cost(old.id);
             route
                 .iter()
                 .try_for_each(|it| self.require_listable(it.id, self.later))?;

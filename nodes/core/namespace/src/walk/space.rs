@@ -191,7 +191,7 @@ impl SpaceWalk {
     fn visit(&mut self, checker: &Checker<'_>, entry: Entry<'_>, route: TrashRoute) {
         let tree = checker.tree;
         if entry.inode.is_dir() {
-            self.work += 1;
+            self.work += 1 + checker.path_cost(entry.id);
             if checker.require_access(entry, READ | EXECUTE).is_err() {
                 return self.add(
                     entry,

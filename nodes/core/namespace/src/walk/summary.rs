@@ -117,6 +117,9 @@ impl SummaryWalk {
                     Some(child) => visit(checker, snapshot, child, cursor.policy, &mut self.usage)?,
                     None => None,
                 };
+                if child.is_some() && file.is_none() {
+                    budget = budget.saturating_sub(checker.path_cost(cursor.directory));
+                }
                 if below.is_some() || budget == 0 {
                     cursor.after = name.into();
                     self.stack.extend(below);

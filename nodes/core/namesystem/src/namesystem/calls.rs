@@ -8,7 +8,7 @@ use crate::ops::history::journal_newer_history;
 use crate::ops::recovery::{renew_all_leases, renew_leases};
 use crate::ops::write::pipeline::check_writable;
 use crate::ops::{CallError, begin_call, edit_for_datanode};
-use crate::output::{Answer, Event, Limit};
+use crate::output::{Answer, Event, Limit, Output};
 use crate::parked::PendingCall;
 use crate::parked::walks::CheckedSubtree;
 use crate::transaction::context::Context;
@@ -19,6 +19,7 @@ use core::cell::OnceCell;
 use core::net::SocketAddr;
 use hadal_namespace::access::authorizer::{Actor, Authorizer};
 use hadal_namespace::access::caller::Peer;
+use hadal_namespace::access::trail::{DecidingPolicies, Trail};
 use hadal_namespace::path::names;
 use hadal_proto::admin::SafeModeAction;
 use hadal_proto::client::{ClientCall, Reply, Request, Response};
@@ -82,6 +83,8 @@ impl Namesystem {
             return self.barrier.send(ticket, Answer::Client(Err(fault)));
         }
         self.state.leases_for_renewal().set_now(now);
+        let trail = Trail::default();
+        let peer = peer.with_trail(&trail);
         // Plain reads do not need the holder ID.
         let cached_holder = match call.request.is_standby_read() {
             true => None,
@@ -101,6 +104,7 @@ impl Namesystem {
             call.request,
             checked,
         );
+        self.report_policies(ticket, trail.policies());
         if cached_holder.is_none()
             && let Some(holder) = holder.get()
         {
@@ -223,6 +227,12 @@ impl Namesystem {
     pub fn set_authorizer(&mut self, authorizer: Arc<dyn Authorizer>) {
         self.authorizer = authorizer;
         self.parked.walks.invalidate_checks();
+    }
+
+    pub(super) fn report_policies(&mut self, ticket: u64, policies: DecidingPolicies) {
+        if policies != DecidingPolicies::default() {
+            self.barrier.emit(Output::Policies { ticket, policies });
+        }
     }
 
     /// Returns why no more replies can wait for a commit.

@@ -15,6 +15,7 @@ use alloc::string::String;
 use core::cell::OnceCell;
 use hadal_namespace::access::Checker;
 use hadal_namespace::access::caller::Peer;
+use hadal_namespace::access::trail::Trail;
 use hadal_namespace::walk::{Task, TaskResult, TreeWalk};
 use hadal_proto::client::{ClientCall, Reply, Request, Response};
 use hadal_proto::encryption::WrappedKey;
@@ -62,6 +63,7 @@ impl Namesystem {
             address: actor.address,
             operation: actor.operation,
             authorizer: self.authorizer.clone(),
+            trail: Trail::default(),
             task,
         };
         let txid = self.applied();
@@ -71,6 +73,9 @@ impl Namesystem {
     /// Completes or resumes the calls whose walks have finished, and starts queued calls.
     pub(super) fn finish_walks(&mut self, now: Tick, wall_ms: u64) {
         while let Some((ticket, running, result)) = self.parked.walks.next_finished() {
+            if let WalkResult::Tree(_, policies) = &result {
+                self.report_policies(ticket, *policies);
+            }
             match (running, result) {
                 (Some(Running::Digest { txid }), WalkResult::Digest(digest)) => {
                     let answer = Ok(admin::Response::Digest { txid, digest });
@@ -83,16 +88,17 @@ impl Namesystem {
                         changed,
                         rounds,
                     }),
-                    WalkResult::Tree(result),
+                    WalkResult::Tree(result, _),
                 ) => match result {
-                    Ok(TaskResult::Deletable { top }) => {
-                        let checked = CheckedSubtree::after_walk(top, changed, rounds);
+                    Ok(TaskResult::Removable { top, relocation }) => {
+                        let checked = CheckedSubtree::after_walk(top, relocation, changed, rounds);
                         self.resume_mutation(now, wall_ms, *pending, checked);
                     }
                     Ok(TaskResult::Counted { key, shown }) => {
                         self.backlog.recounts.remember(key, shown);
                         // A rename starts to count only once it has passed its permission checks.
-                        let checked = CheckedSubtree::after_walk(key.1, changed, rounds);
+                        // Those that depend on the destination are repeated.
+                        let checked = CheckedSubtree::after_walk(key.1, None, changed, rounds);
                         self.resume_mutation(now, wall_ms, *pending, checked);
                     }
                     Ok(TaskResult::Skipped { after }) => {
@@ -302,17 +308,21 @@ impl Namesystem {
         ticket: u64,
         call: ClientCall,
     ) {
+        let trail = Trail::default();
+        let peer = peer.with_trail(&trail);
         let holder = OnceCell::new();
         let context = Context::new(peer, &call, &holder).with_proxied(call.proxied.as_ref());
         if let Err(fault) = admit(self.reader(), context) {
             return self.barrier.send(ticket, Answer::Client(Err(fault)));
         }
-        let mut outcome = match begin_call(
+        let outcome = begin_call(
             &mut self.transaction(now, wall_ms),
             context,
             call.request,
             None,
-        ) {
+        );
+        self.report_policies(ticket, trail.policies());
+        let mut outcome = match outcome {
             Ok(response) => Ok(response),
             Err(CallError::Fault(fault)) => Err(fault),
             Err(CallError::Restoring { .. } | CallError::NeedsKey { .. }) => {

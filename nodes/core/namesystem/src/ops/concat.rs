@@ -137,7 +137,7 @@ fn check_source(
     // already checked for the target.
     checker.require_access(entry, READ)?;
     checker.require_removable(directory, entry)?;
-    checker.require_access(directory, WRITE)?;
+    checker.require(directory, Action::ChangeEntries)?;
     checker.require(entry, Action::ReadData)?;
     let file = entry
         .inode

@@ -93,6 +93,8 @@ pub(super) fn get_batched_listing(
         }
         let mut listed = list(ns, context, path, &cursor.start_after, &mut budget);
         if let Some(concealment) = ns.checker(context).concealment(path) {
+            // A short inode path can stand for a very long one.
+            budget.entries = budget.entries.saturating_sub(concealment.cost as usize);
             listed = listed.map_err(|fault| concealment.fault(fault));
             if let Ok(Some(listing)) = &mut listed {
                 concealment.listing(listing);

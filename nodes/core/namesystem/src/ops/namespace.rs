@@ -17,7 +17,7 @@ use hadal_namespace::access::authorizer::SubtreeRules;
 use hadal_namespace::access::{Access, Checker, Intent, denied};
 use hadal_namespace::path::{Resolved, check_length, check_not_reserved};
 use hadal_namespace::tree::Entry;
-use hadal_namespace::walk::{Task, Walker};
+use hadal_namespace::walk::{Removal, Task, Walker};
 use hadal_proto::acl::split_scopes;
 use hadal_proto::client::{AclEntry, Response};
 use hadal_proto::edit::EditOp;
@@ -182,7 +182,7 @@ pub(crate) fn delete(
             return not_deleted;
         };
         let inode = target.id;
-        let op = match inspect_subtree(tx.reader(), &checker, target, checked)? {
+        let op = match inspect_subtree(tx.reader(), &checker, target, Removal::DELETE, checked)? {
             Subtree::Small => EditOp::Delete { inode },
             Subtree::Unchecked(task) if recursive => return Ok(Progress::Unfinished(task)),
             // Without `recursive`, the call fails below anyway, so skip the walk.
@@ -205,30 +205,32 @@ pub(crate) fn delete(
     Ok(Progress::Done(Response::Flag { value: true }))
 }
 
-/// Inspects the subtree under a path that is about to be deleted.
+/// Inspects the subtree under a path that is about to be deleted or moved.
 ///
 /// # Errors
-/// Returns `AccessDenied` if the caller is not allowed to delete all of it.
+/// Returns `AccessDenied` if the caller is not allowed to remove all of it.
 pub(super) fn inspect_subtree(
     ns: Reader<'_>,
     checker: &Checker<'_>,
     target: Entry<'_>,
+    removal: Removal,
     checked: Option<CheckedSubtree>,
 ) -> Result<Subtree, Fault> {
     if target.inode.child_count() == 0 {
         return Ok(Subtree::Small);
     }
-    let checked = checked.filter(|checked| checked.top == target.id);
+    // The paths in the request may lead somewhere else by now.
+    let checked = checked.filter(|it| it.top == target.id && it.relocation == removal.relocation);
     let is_large = checked.is_some();
     let mut walker = match checked {
-        Some(checked) => Walker::with_visits(target.id, checked.changed),
-        None => Walker::new(target.id),
+        Some(checked) => Walker::with_visits(target.id, removal, checked.changed),
+        None => Walker::new(target.id, removal),
     };
     let is_complete = walker.run(checker, &mut { ns.config.inodes_per_step })?;
     let is_unrestricted = checker.subtree(target) == SubtreeRules::Unrestricted;
     Ok(match (is_complete, is_unrestricted) {
         (true, _) if !is_large => Subtree::Small,
-        (false, false) => Subtree::Unchecked(Task::Delete(walker)),
+        (false, false) => Subtree::Unchecked(Task::Remove(walker)),
         _ => Subtree::Large,
     })
 }

@@ -129,11 +129,11 @@ pub(super) fn check_access(
     path: &str,
     access: u8,
 ) -> Result<Response, Fault> {
-    let access = Access::target(u16::from(access) & ALL);
-    let resolved = ns
-        .checker(context)
-        .resolve_for(path, Intent::Read, access)?;
+    let checker = ns.checker(context);
+    let resolved = checker.resolve(path, Intent::Read)?;
     resolved.require_or("Path not found: ")?;
+    let action = Action::Access(u16::from(access) & ALL);
+    checker.authorize(&Target::last_of(&resolved), action)?;
     Ok(Response::Done)
 }
 

@@ -11,15 +11,16 @@ use crate::parked::walks::CheckedSubtree;
 use crate::transaction::Transaction;
 use crate::transaction::context::Context;
 use crate::transaction::reader::Reader;
+use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::{String, ToString};
 use core::ops::ControlFlow;
-use hadal_namespace::access::authorizer::READ;
+use hadal_namespace::access::authorizer::{Action, READ, Relocation, Target};
 use hadal_namespace::access::{Access, Checker, Intent};
 use hadal_namespace::path::{Resolved, check_length, invalid_path};
 use hadal_namespace::tree::Entry;
 use hadal_namespace::tree::usage::Amount;
-use hadal_namespace::walk::Task;
+use hadal_namespace::walk::{Removal, Task};
 use hadal_proto::client::Response;
 use hadal_proto::edit::EditOp;
 use hadal_proto::{Fault, FaultClass, JavaException};
@@ -54,11 +55,13 @@ pub(crate) fn rename(
         let checker = tx.checker(context);
         let (source, target) = resolve_rename(tx.reader(), context, from, to)?;
         checker.check(&source, Access::REMOVE)?;
-        if options.to_trash
-            && let Some(moved) = source.target()
-            && let Subtree::Unchecked(task) =
-                inspect_subtree(tx.reader(), &checker, moved, checked)?
-        {
+        if let Some(task) = check_moved(
+            tx.reader(),
+            &checker,
+            [&source, &target],
+            options.to_trash,
+            checked,
+        )? {
             return Ok(Progress::Unfinished(task));
         }
         checker.check(&target, Access::ADD)?;
@@ -79,6 +82,7 @@ pub(super) fn move_path(
     context: Context<'_>,
     from: &str,
     to: &str,
+    checked: Option<CheckedSubtree>,
 ) -> Result<Progress, Fault> {
     let respond = |value| Ok(Progress::Done(Response::Flag { value }));
     let (moved, plan) = {
@@ -96,6 +100,10 @@ pub(super) fn move_path(
             checker.traverse(&target, Intent::Create)?;
         }
         checker.check(&target, Access::ADD)?;
+        if let Some(task) = check_moved(tx.reader(), &checker, [&source, &target], false, checked)?
+        {
+            return Ok(Progress::Unfinished(task));
+        }
         let Ok(moved) = movable(&source) else {
             return respond(false);
         };
@@ -109,6 +117,40 @@ pub(super) fn move_path(
         }
         ControlFlow::Break(value) => respond(value),
     }
+}
+
+/// Checks the permissions on what a rename moves. Returns a walk if that takes too long.
+fn check_moved(
+    ns: Reader<'_>,
+    checker: &Checker<'_>,
+    [source, target]: [&Resolved<'_>; 2],
+    deletes: bool,
+    checked: Option<CheckedSubtree>,
+) -> Result<Option<Task>, Fault> {
+    let Some(moved) = source.target() else {
+        return Ok(None);
+    };
+    let mut relocation = None;
+    if checker.matches_paths() && !source.is_root() {
+        let (from, to) = (source.to_string(), target.to_string());
+        let paths = Relocation { from, to };
+        checker.authorize(&Target::last_of(source), Action::Move(&paths))?;
+        let visits = moved.inode.child_count() > 0 && checker.may_pin_below(moved);
+        relocation = visits.then(|| Box::new(paths));
+    }
+    if !deletes && relocation.is_none() {
+        return Ok(None);
+    }
+    let removal = Removal {
+        deletes,
+        relocation,
+    };
+    Ok(
+        match inspect_subtree(ns, checker, moved, removal, checked)? {
+            Subtree::Unchecked(task) => Some(task),
+            Subtree::Small | Subtree::Large => None,
+        },
+    )
 }
 
 /// Checks the rules for snapshots and quotas, and applies the rename.

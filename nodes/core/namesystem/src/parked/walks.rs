@@ -17,6 +17,8 @@ use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::format;
 use alloc::vec::Vec;
+use hadal_namespace::access::authorizer::Relocation;
+use hadal_namespace::access::trail::DecidingPolicies;
 use hadal_namespace::state::View;
 use hadal_namespace::walk::{TaskResult, TreeWalk, Visit};
 use hadal_proto::edit::EditOp;
@@ -40,6 +42,8 @@ const CHANGES_MAX: usize = 100_000;
 /// walk started. `changed` lists what has changed since then.
 pub(crate) struct CheckedSubtree {
     pub(crate) top: InodeId,
+    /// The rename that the walk checked, if any.
+    pub(crate) relocation: Option<Box<Relocation>>,
     pub(crate) changed: Vec<Visit>,
     /// Number of walks completed so far.
     pub(crate) rounds: u32,
@@ -48,11 +52,13 @@ pub(crate) struct CheckedSubtree {
 impl CheckedSubtree {
     pub(crate) fn after_walk(
         top: InodeId,
+        relocation: Option<Box<Relocation>>,
         changed: Option<Vec<Visit>>,
         earlier_rounds: u32,
     ) -> Self {
         Self {
             top,
+            relocation,
             changed: changed.unwrap_or_else(|| visit_whole_subtree(top)),
             rounds: earlier_rounds + 1,
         }
@@ -77,7 +83,7 @@ pub struct Walked {
 }
 
 pub(crate) enum WalkResult {
-    Tree(Result<TaskResult, Fault>),
+    Tree(Result<TaskResult, Fault>, DecidingPolicies),
     Digest([u8; 16]),
 }
 
@@ -88,7 +94,7 @@ impl Walk {
     #[must_use]
     pub fn step(&mut self) -> Option<Walked> {
         let result = match &mut self.work {
-            Work::Tree(tree_walk) => WalkResult::Tree(tree_walk.step()?),
+            Work::Tree(walk) => WalkResult::Tree(walk.step()?, walk.trail.policies()),
             Work::Digest(view) => WalkResult::Digest(view.digest()),
         };
         Some(Walked {

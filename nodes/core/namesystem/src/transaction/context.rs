@@ -4,6 +4,7 @@ use core::cell::OnceCell;
 use core::net::IpAddr;
 use hadal_namespace::access::authorizer::Actor;
 use hadal_namespace::access::caller::{Caller, Peer};
+use hadal_namespace::access::trail::Trail;
 use hadal_proto::client::{ClientCall, ProxiedClient, ProxiedUser};
 use hadal_types::{CallId, ClientId};
 
@@ -12,6 +13,7 @@ use hadal_types::{CallId, ClientId};
 pub(crate) struct Context<'a> {
     pub(crate) caller: &'a Caller,
     address: Option<IpAddr>,
+    trail: Option<&'a Trail>,
     /// The call's name. `None` for the NameNode's own work.
     operation: Option<&'static str>,
     /// Set if a node is making the call on the caller's behalf.
@@ -30,6 +32,7 @@ impl<'a> Context<'a> {
         let actor = Actor::new(peer, call);
         Self {
             address: actor.address,
+            trail: actor.trail,
             operation: Some(actor.operation),
             holder: Some(holder),
             raw_client_id: call.client,
@@ -44,6 +47,7 @@ impl<'a> Context<'a> {
         Self {
             caller,
             address: None,
+            trail: None,
             operation: None,
             proxied: None,
             holder: None,
@@ -61,6 +65,7 @@ impl<'a> Context<'a> {
         Actor {
             caller: self.caller,
             address: self.address,
+            trail: self.trail,
             operation: self.operation.unwrap_or_default(),
         }
     }

@@ -3,7 +3,8 @@
 use crate::locations::Chunks;
 use hadal_blocks::BlockConfig;
 use hadal_namesystem::{
-    Answer, Caller, Event, ImageSource, Namesystem, NamesystemConfig, Output, View, Walk, Walked,
+    Answer, Caller, DecidingPolicies, Event, ImageSource, KeyRequest, Namesystem, NamesystemConfig,
+    Output, View, Walk, Walked,
 };
 use hadal_proto::client::{ClientCall, FileStatus, Listing, Reply, Request, Response};
 use hadal_proto::edit::Edit;
@@ -16,6 +17,7 @@ pub(crate) fn config() -> NamesystemConfig {
     NamesystemConfig {
         name: "nn1".into(),
         min_block_size: 1024,
+        key_provider_uri: "kms://http@kms:9600/kms".into(),
         // Use a low limit so that even small directories exercise the code paths for large ones.
         inodes_per_step: 4,
         ..NamesystemConfig::default()
@@ -34,12 +36,15 @@ pub(crate) struct World {
     pub(crate) journal: Vec<(TxId, Edit)>,
     pub(crate) answers: BTreeMap<u64, Answer>,
     pub(crate) events: Vec<Event>,
+    pub(crate) policies: Vec<DecidingPolicies>,
     pub(crate) rolls: Vec<TxId>,
     pub(crate) now: Tick,
     pub(crate) wall_ms: u64,
     pub(crate) auto_commit: bool,
     /// Unfinished walks, or `None` to run each walk to completion immediately.
     pub(crate) walks: Option<Vec<Walk>>,
+    /// Unanswered requests for keys, or `None` to answer each one immediately.
+    pub(crate) key_requests: Option<Vec<KeyRequest>>,
     ticket: u64,
     calls: u64,
 }
@@ -70,11 +75,13 @@ impl World {
             journal: Vec::new(),
             answers: BTreeMap::new(),
             events: Vec::new(),
+            policies: Vec::new(),
             rolls: Vec::new(),
             now: Tick::from_ms(1_000),
             wall_ms: 1_700_000_000_000,
             auto_commit: true,
             walks: None,
+            key_requests: None,
             ticket: 0,
             calls,
         }
@@ -118,6 +125,13 @@ impl World {
                     Output::Reply { ticket, answer, .. } => {
                         assert!(self.answers.insert(ticket, answer).is_none());
                     }
+                    Output::Policies { ticket, policies } => {
+                        assert!(
+                            !self.answers.contains_key(&ticket),
+                            "too late for the audit"
+                        );
+                        self.policies.push(policies);
+                    }
                     Output::Event(event) => self.events.push(event),
                 }
             }
@@ -127,6 +141,17 @@ impl World {
                     Some(walks) => walks.push(walk),
                     None => {
                         self.ns.handle_walked(walked(walk));
+                        self.ns.handle_timeout(self.now, self.wall_ms);
+                    }
+                }
+            }
+            while let Some(request) = self.ns.poll_key_request() {
+                progress = true;
+                match &mut self.key_requests {
+                    Some(requests) => requests.push(request),
+                    None => {
+                        self.ns
+                            .handle_key(&request, Ok(crate::zones::new_key(&request)));
                         self.ns.handle_timeout(self.now, self.wall_ms);
                     }
                 }

@@ -1,5 +1,6 @@
 //! Formats the audit log line for a single operation.
 
+use hadal_namesystem::DecidingPolicies;
 use hadal_proto::client::{
     Audit, HadoopProtocol, Login, Paths, ProxiedClient, Reply, Request, Response,
 };
@@ -107,6 +108,9 @@ pub(crate) struct AuditEvent {
     protocol: &'static str,
     /// The escaped caller context, or empty if there is none.
     pub(crate) context: String,
+    pub(crate) policies: DecidingPolicies,
+    /// The `policy` field and its leading tab, or empty if no policy decided the outcome.
+    policy_field: String,
     /// The event's text, which consists of four consecutive parts:
     ///
     /// 1. The path of the file whose owner and permissions the line shows, if any.
@@ -180,6 +184,8 @@ impl AuditEvent {
             is_refused: false,
             protocol: audit_user.protocol,
             context: String::new(),
+            policies: DecidingPolicies::default(),
+            policy_field: String::new(),
             user_at: file.len(),
             line_at: file.len() + audit_user.line_at,
             ownership_at: text.len(),
@@ -257,11 +263,18 @@ impl AuditEvent {
             _ => {}
         }
         self.allowed = allowed != Some(false);
+        let policy = match self.allowed {
+            true => self.policies.allowed_by,
+            false => self.policies.denied_by,
+        };
+        if let Some(id) = policy {
+            self.policy_field = format!("\tpolicy={id}");
+        }
         allowed.is_some() && !self.is_from_node
     }
 
     /// Returns the pieces that make up the displayed line.
-    pub(crate) fn parts(&self) -> [&str; 7] {
+    pub(crate) fn parts(&self) -> [&str; 8] {
         let ownership = &self.text[self.ownership_at..];
         let is_shown = self.allowed && !ownership.is_empty();
         [
@@ -280,6 +293,7 @@ impl AuditEvent {
                 "\tcallerContext="
             },
             &self.context,
+            &self.policy_field,
         ]
     }
 }

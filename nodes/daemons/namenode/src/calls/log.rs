@@ -3,7 +3,7 @@
 use super::latency::CallTimes;
 use crate::audit::{AuditEvent, AuditLog, AuditUser, ContextLimits, Origin};
 use hadal_env::Clock;
-use hadal_namesystem::Namesystem;
+use hadal_namesystem::{DecidingPolicies, Namesystem};
 use hadal_proto::client::{CallerContext, ClientCall, ProxiedUser, Reply, Request};
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{CallId, ClientId, InodeId, LogLimit, Principal, Role, Tick};
@@ -170,6 +170,11 @@ impl CallNotes {
     pub(crate) fn note_refused(&mut self, wall_ms: u64) {
         self.event.at_ms = wall_ms;
         self.event.is_refused = true;
+    }
+
+    /// Adds the policies that took part in one step of the call.
+    pub(crate) fn note_policies(&mut self, step: DecidingPolicies) {
+        self.event.policies = self.event.policies.followed_by(step);
     }
 
     /// Records when the namespace evaluated the call. If the call is audited, `audited` holds the

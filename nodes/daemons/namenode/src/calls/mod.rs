@@ -20,6 +20,7 @@ use awaiting_role::AwaitingRole;
 use fair_share::FairShare;
 use groups::Groups;
 use hadal_env::{Clock, Random};
+use hadal_namesystem::DecidingPolicies;
 use hadal_proto::Fault;
 use hadal_proto::admin::{AdminProtocol, NamenodeStats, Pauses, ShardRequests};
 use hadal_proto::datanode::DatanodeProtocol;
@@ -116,6 +117,15 @@ impl Calls {
         self.waiting
             .borrow_mut()
             .push_back((ticket, shard, waiting));
+    }
+
+    pub(crate) fn note_policies(&self, ticket: u64, policies: DecidingPolicies) {
+        let mut waiting = self.waiting.borrow_mut();
+        if let Ok(at) = waiting.binary_search_by_key(&ticket, |(ticket, ..)| *ticket)
+            && let (_, _, Waiting::Client(open)) = &mut waiting[at]
+        {
+            open.notes.note_policies(policies);
+        }
     }
 
     pub(crate) fn take_waiting(&self, ticket: u64) -> Option<(u16, Waiting)> {

@@ -8,7 +8,7 @@ use crate::calls::open_call::OpenCall;
 use crate::calls::queues::{DatanodeCall, DatanodePeer};
 use crate::calls::responses::CompletedCall;
 use hadal_env::Env;
-use hadal_namesystem::{Answer, Caller, Limit, Namesystem};
+use hadal_namesystem::{Answer, Caller, Limit, Namesystem, Trail};
 use hadal_proto::activity::NamenodeActivity;
 use hadal_proto::admin::{self, AdminProtocol, JournalLag};
 use hadal_proto::client::{self, ClientCall, Cost, Reply};
@@ -94,11 +94,13 @@ impl<E: Env> Node<E> {
         // While the journal has no quorum, reads continue but see only committed edits, because
         // waiting for newer ones would hang. All other calls fail.
         if let Some(fault) = self.edit_log.unavailable() {
+            let trail = Trail::default();
             let read = effective.and_then(|caller| {
-                let peer = caller.at(open.notes.address);
+                let peer = caller.at(open.notes.address).with_trail(&trail);
                 let read = namesystem.read_committed(now, self.env.wall_ms(), peer, &call);
                 read.unwrap_or(Err(fault))
             });
+            open.notes.note_policies(trail.policies());
             return self.respond_immediately(shard, open, read);
         }
         if mutation && let Some(fault) = self.edit_log.majority_lost() {

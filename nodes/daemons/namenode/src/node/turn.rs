@@ -64,6 +64,9 @@ impl<E: Env> Node<E> {
                 answer,
                 after,
             } => self.answer(ticket, answer, after),
+            NamesystemOutput::Policies { ticket, policies } => {
+                self.calls.note_policies(ticket, policies);
+            }
             NamesystemOutput::Event(event) => {
                 match &event {
                     NamesystemEvent::LeaseRecovered { .. } => {
