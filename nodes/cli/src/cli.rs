@@ -1,5 +1,6 @@
 //! Defines the command line for clap, and dispatches each command to its module.
 
+use crate::admin::access::{self, Access};
 use crate::admin::balancer::{self, BalancerArgs};
 use crate::admin::debug::Debug;
 use crate::admin::dfsadmin::Dfsadmin;
@@ -78,6 +79,9 @@ pub(crate) enum Command {
     /// List DataNodes, and take them out of service or put them back
     #[command(subcommand)]
     Nodes(Nodes),
+    /// Explain why a user may or may not access a path
+    #[command(subcommand)]
+    Access(Access),
     /// Check files for missing or corrupt blocks
     Fsck(FsckArgs),
     #[command(flatten)]
@@ -423,6 +427,7 @@ pub(crate) fn run(cli: Cli) -> Result<i32> {
         Command::Status(wait) => status::run(&global, &console, wait),
         Command::OkToStop(args) => ok_to_stop::run(&global, &console, &args),
         Command::Haadmin(verb) => admin::haadmin::run(&global, console, verb),
+        Command::Access(verb) => access::run(&global, console, &verb),
         Command::Nodes(verb) => nodes::run(&global, console, verb),
         Command::Debug(verb) => admin::debug::run(&global, console, verb),
         Command::Fsck(args) => fsck::run(&global, console, args),

@@ -20,6 +20,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
             "dfsadmin",
             "haadmin",
             "nodes",
+            "access",
             "fsck",
             "balancer",
             "mover",

@@ -6,6 +6,7 @@ mod table;
 pub use request::Request;
 pub use table::{Audit, Cost, Kind, Paths, Retry};
 
+use crate::access::AccessExplanation;
 pub use crate::block_token::{BlockToken, DataEncryptionKey};
 pub use crate::caller_context::CallerContext;
 use crate::delegation::{DelegationToken, KeySecret, TokenHolder};
@@ -113,6 +114,8 @@ wire_enum! {
         3 => Listing { listing: Option<Listing> },
         /// Response to `GetContentSummary` and `GetQuotaUsage`.
         4 => ContentSummary { summary: ContentSummary },
+        /// Response to `ExplainAccess`.
+        @since(7) 215 => AccessExplanation { explanation: AccessExplanation },
         /// Response to `GetSpaceUsage`.
         @since(7) 190 => SpaceUsage { usage: Box<SpaceUsage> },
         /// Response to `AddBlock` and `GetAdditionalDatanode`.

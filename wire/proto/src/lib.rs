@@ -11,6 +11,7 @@
 #![forbid(unsafe_code)]
 extern crate alloc;
 
+pub mod access;
 pub mod acl;
 pub mod activity;
 pub mod admin;

@@ -1,5 +1,6 @@
 //! The admin tools: `dfsadmin`, `haadmin`, `fsck`, `balancer` and `debug`.
 
+pub(crate) mod access;
 pub(crate) mod balancer;
 pub(crate) mod debug;
 pub(crate) mod dfsadmin;

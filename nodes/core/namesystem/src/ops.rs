@@ -13,6 +13,7 @@ mod delegation;
 mod discard;
 mod ec_policy;
 pub(crate) mod execute;
+mod explain;
 pub(crate) mod held_recoveries;
 pub(crate) mod history;
 mod import;
@@ -198,6 +199,9 @@ fn dispatch(
         }
         Request::CheckAccess { path, access } => {
             read::check_access(tx.reader(), context, &path, access)
+        }
+        Request::ExplainAccess { path, user, groups } => {
+            explain::explain_access(tx.reader(), context, &path, user, groups)
         }
         Request::Mkdirs {
             path,

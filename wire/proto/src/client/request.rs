@@ -108,6 +108,15 @@ calls! {
     40 => CheckAccess { path: String, access: u8 }
     where kind = Read, paths = [path], audit = Audit::always("checkAccess"), cost = Small;
 
+    /// Explains what a user may do with a path. Ordinary users can ask only about themselves.
+    @since(7) 215 => ExplainAccess {
+        path: String,
+        user: String,
+        /// The groups to assume. If `None`, the NameNode looks them up.
+        groups: Option<Vec<String>>,
+    }
+    where kind = Read, paths = [path], audit = Audit::always("explainAccess"), cost = Small;
+
     // Changing the namespace.
 
     /// Creates a directory. Returns `true` even if the directory already exists.

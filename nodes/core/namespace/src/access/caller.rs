@@ -51,6 +51,16 @@ impl Caller {
         }
     }
 
+    /// Creates a user, given the names of the cluster's superuser and superuser group.
+    #[must_use]
+    pub fn new(user: String, groups: Vec<String>, superuser: &str, supergroup: &str) -> Self {
+        Self {
+            superuser: user == superuser || groups.iter().any(|it| it == supergroup),
+            user,
+            groups,
+        }
+    }
+
     /// Creates a superuser with the given name.
     #[must_use]
     pub fn superuser(user: impl Into<String>) -> Self {

@@ -48,6 +48,8 @@ pub(crate) fn calls(path: &str, inode: InodeId, block: Block) -> Vec<Request> {
         Request::GetBatchedListing { paths: vec![s("/own"), p()], from, locations: true },
         Request::GetContentSummary { path: p() }, Request::GetQuotaUsage { path: p() },
         Request::GetSpaceUsage { path: p(), order: SpaceOrder::Space },
+        Request::ExplainAccess { path: p(), user: s("bob"), groups: None },
+        Request::ExplainAccess { path: p(), user: s("hdfs"), groups: Some(vec![]) },
         Request::GetPreferredBlockSize { path: p() }, Request::IsFileClosed { path: p() },
         Request::CheckAccess { path: p(), access: 7 }, Request::GetAclStatus { path: p() },
         Request::GetXAttrs { path: p(), names: vec![] }, Request::ListXAttrs { path: p() },

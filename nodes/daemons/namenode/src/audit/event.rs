@@ -136,6 +136,7 @@ impl AuditEvent {
             Request::RenewDelegationToken { token } | Request::CancelDelegationToken { token } => {
                 event.put_token(token)
             }
+            Request::ExplainAccess { user, .. } => event.put_paths(source, user.into()),
             _ => event.put_paths(source, target),
         }
         event

@@ -263,11 +263,7 @@ impl Groups {
 
     fn record_groups(&self, user: String, groups: Vec<String>, now: Tick) {
         self.failures.borrow_mut().remove(&user);
-        let caller = Caller {
-            superuser: user == self.superuser || groups.contains(&self.supergroup),
-            user: user.clone(),
-            groups,
-        };
+        let caller = Caller::new(user.clone(), groups, &self.superuser, &self.supergroup);
         let cached = User {
             caller: Rc::new(caller),
             looked_up: now,

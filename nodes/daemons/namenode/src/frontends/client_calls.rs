@@ -80,10 +80,11 @@ impl Reads {
 }
 
 /// Returns whether a call can run now.
-fn has_turn<E: Env>(node: &Node<E>, open: &OpenCall) -> bool {
+fn has_turn<E: Env>(node: &Node<E>, (call, open): &Opened) -> bool {
     let audit = node.config.audit.as_ref();
     audit.is_none_or(|audit| audit.has_room())
         && node.calls.groups.are_fresh(open.user(), open.notes.arrived)
+        && node.explained_user(&call.request, open).is_none()
         && node.calls.share.has_turn(open.user())
 }
 
@@ -105,6 +106,10 @@ async fn admit<E: Env>(node: Rc<Node<E>>, posted: Posted<Opened>) -> Posted<Open
         open.notes.arrived,
     )
     .await;
+    if let Some(user) = node.explained_user(&call.request, open) {
+        let (cache, arrived) = (&node.calls.groups, open.notes.arrived);
+        groups::ensure_known(&node.env, cache, user, open.user(), arrived).await;
+    }
     if let Some(until) = node.calls.share.take_pause(open.user()) {
         node.env.sleep_until(until).await;
     }
@@ -179,7 +184,7 @@ impl<E: Env> ClientCalls<E> {
                     continue;
                 }
                 let is_user_waiting = self.heads.borrow().contains_key(open.user());
-                if reads.at_limit() || is_user_waiting || !has_turn(node, open) {
+                if reads.at_limit() || is_user_waiting || !has_turn(node, &posted.call) {
                     self.backlogs.borrow_mut().insert(stream, VecDeque::new());
                     self.queue(shard, posted, false);
                     continue;
@@ -257,7 +262,7 @@ impl<E: Env> ClientCalls<E> {
         let (stream, mut reads) = ((shard, posted.stream), Reads::default());
         let mut is_admitted = head.is_admitted;
         loop {
-            if !std::mem::take(&mut is_admitted) && !has_turn(node, &posted.call.1) {
+            if !std::mem::take(&mut is_admitted) && !has_turn(node, &posted.call) {
                 // Usually, this only has to start a refresh of the user's groups.
                 let mut admission = Box::pin(admit(Rc::clone(node), posted));
                 let Some(admitted) = admission.as_mut().now_or_never() else {

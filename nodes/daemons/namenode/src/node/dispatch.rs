@@ -25,16 +25,13 @@ const TIME_SLICE: Duration = Duration::from_millis(2);
 
 impl<E: Env> Node<E> {
     /// Handles a client call that arrived on the given shard.
-    pub(crate) fn client_call(&self, shard: u16, call: ClientCall, open: Box<OpenCall>) {
-        let Some(caller) = self.calls.groups.caller(open.user()) else {
-            // The lookup failed or timed out, or the groups were evicted while the call waited.
-            let message = self.calls.groups.why_unknown(open.user());
-            let fault = Fault::new(FaultClass::Retry, message);
-            return open.answer(Err(if self.is_follower() {
-                self.redirect(fault)
-            } else {
-                fault
-            }));
+    pub(crate) fn client_call(&self, shard: u16, mut call: ClientCall, open: Box<OpenCall>) {
+        let caller = self
+            .supply_explained_groups(&mut call.request, &open)
+            .and_then(|()| self.known_user(open.user()));
+        let caller = match caller {
+            Ok(caller) => caller,
+            Err(fault) => return open.answer(Err(fault)),
         };
         let (share, is_listing) = (&self.calls.share, call.request.cost() == Cost::Listing);
         let elapsed = share.take(&self.env, &caller.user, |now| {
@@ -43,6 +40,49 @@ impl<E: Env> Node<E> {
         if is_listing {
             share.note_listing(&self.env, &caller.user, elapsed);
         }
+    }
+
+    fn known_user(&self, user: &str) -> Result<Rc<Caller>, Fault> {
+        self.calls.groups.caller(user).ok_or_else(|| {
+            // The lookup failed or timed out, or the groups were evicted while the call waited.
+            let fault = Fault::new(FaultClass::Retry, self.calls.groups.why_unknown(user));
+            match self.is_follower() {
+                true => self.redirect(fault),
+                false => fault,
+            }
+        })
+    }
+
+    /// Returns the other user whose groups an `ExplainAccess` call needs. A caller whom the
+    /// namesystem is going to refuse does not get to trigger a lookup.
+    pub(crate) fn explained_user<'a>(
+        &self,
+        request: &'a client::Request,
+        open: &OpenCall,
+    ) -> Option<&'a str> {
+        let client::Request::ExplainAccess {
+            user, groups: None, ..
+        } = request
+        else {
+            return None;
+        };
+        let caller = self.calls.groups.caller(open.user())?;
+        let may_ask = caller.superuser || !self.config.namesystem.permissions_enabled;
+        (may_ask && *user != caller.user).then_some(user.as_str())
+    }
+
+    fn supply_explained_groups(
+        &self,
+        request: &mut client::Request,
+        open: &OpenCall,
+    ) -> Result<(), Fault> {
+        let subject = self
+            .explained_user(request, open)
+            .map(|it| self.known_user(it));
+        if let (Some(subject), client::Request::ExplainAccess { groups, .. }) = (subject, request) {
+            *groups = Some(subject?.groups.clone());
+        }
+        Ok(())
     }
 
     /// Evaluates a client call. The current time is passed in as `now`, because reading the clock
