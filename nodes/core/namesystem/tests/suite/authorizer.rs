@@ -172,7 +172,7 @@ fn admitted_calls_still_need_permission() {
 }
 
 /// Builds `/a/d`, which modes leave open and which is large enough for counters and walks.
-fn large_tree() -> World {
+pub(crate) fn large_tree() -> World {
     let mut world = World::new();
     for number in 0..300 {
         world.mkdirs(&format!("/a/d/{number}"));

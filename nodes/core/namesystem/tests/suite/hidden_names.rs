@@ -150,11 +150,13 @@ fn every_call_is_covered() {
     }
 }
 
-fn make_every_call(mode: u16, owner: &str) -> Vec<String> {
+/// Returns the replies that reveal a name. `prepare` runs on each new [`scene`].
+pub(crate) fn make_every_call(mode: u16, owner: &str, prepare: impl Fn(&mut World)) -> Vec<String> {
     let mut leaks = Vec::new();
     for inode in scene(mode, owner).1 {
         for suffix in ["", "/x", "/x/y", "/..", "/.snapshot", "/.snapshot/s/h"] {
             let (mut world, _, block) = scene(mode, owner);
+            prepare(&mut world);
             for (call, request) in (1_000..).zip(calls(&(inode_path(inode) + suffix), inode, block))
             {
                 for attempt in ["call", "retry"] {
@@ -175,7 +177,7 @@ fn no_call_reveals_a_hidden_name() {
     let mut leaks = Vec::new();
     for mode in [0o700, 0o711, 0o733, 0o744] {
         for owner in ["ann", "bob"] {
-            leaks.extend(make_every_call(mode, owner));
+            leaks.extend(make_every_call(mode, owner, |_| {}));
         }
     }
     assert!(leaks.is_empty(), "{leaks:#?}");
@@ -185,7 +187,7 @@ fn no_call_reveals_a_hidden_name() {
 #[test]
 fn planted_disclosure_of_names_is_detected() {
     let _planted = hadal_types::plant(&[hadal_types::Planted::RevealNames]);
-    assert!(!make_every_call(0o711, "ann").is_empty());
+    assert!(!make_every_call(0o711, "ann", |_| {}).is_empty());
 }
 
 #[test]

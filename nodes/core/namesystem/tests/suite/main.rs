@@ -28,6 +28,8 @@ mod locations;
 mod outage;
 mod permissions;
 mod quotas;
+mod ranger;
+mod ranger_model;
 mod recovery;
 mod replay;
 mod rollback;

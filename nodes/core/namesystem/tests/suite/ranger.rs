@@ -1,0 +1,282 @@
+//! Tests calls under Ranger's policies, and the explanations of access.
+
+use crate::authorizer::large_tree;
+use crate::hidden_names::{bob, calls, make_every_call, scene};
+use crate::snapshots::diff;
+use crate::support::{
+    World, chmod, concat, content_summary, delete, info, list, locations, mkdirs, move_to, rename,
+    root, trash,
+};
+use hadal_namesystem::{Caller, DecidingPolicies, Ranger};
+use hadal_proto::access::AccessVerdict;
+use hadal_proto::client::{AclEntry, Request, Response};
+use hadal_proto::usage::SpaceOrder;
+use hadal_proto::{FaultClass, inode_path};
+use hadal_ranger::PolicySet;
+use std::sync::Arc;
+
+/// A policy for bob. Its ID is its position in the list, counting from 1.
+#[derive(Clone, Debug)]
+pub(crate) struct Rule {
+    pub(crate) path: String,
+    pub(crate) is_recursive: bool,
+    pub(crate) allows: bool,
+    pub(crate) bits: u16,
+}
+
+fn allow(path: &str, bits: u16) -> Rule {
+    Rule {
+        path: path.into(),
+        is_recursive: true,
+        allows: true,
+        bits,
+    }
+}
+
+fn deny(path: &str, bits: u16) -> Rule {
+    Rule {
+        allows: false,
+        ..allow(path, bits)
+    }
+}
+
+pub(crate) fn enforce(world: &mut World, rules: &[Rule], falls_back: bool) {
+    let policy = |(rule, id): (&Rule, u32)| {
+        let accesses: Vec<_> = [(4, "read"), (2, "write"), (1, "execute")]
+            .into_iter()
+            .filter(|(bit, _)| rule.bits & bit != 0)
+            .map(|(_, name)| format!(r#"{{"type": "{name}"}}"#))
+            .collect();
+        let items = if rule.allows {
+            "policyItems"
+        } else {
+            "denyPolicyItems"
+        };
+        format!(
+            r#"{{"id": {id}, "name": "secret",
+                "resources": {{"path": {{"values": ["{}"], "isRecursive": {}}}}},
+                "{items}": [{{"users": ["bob"], "accesses": [{}]}}]}}"#,
+            rule.path,
+            rule.is_recursive,
+            accesses.join(",")
+        )
+    };
+    let policies: Vec<_> = rules.iter().zip(1..).map(policy).collect();
+    let json = format!(r#"{{"policies": [{}]}}"#, policies.join(","));
+    let set = Arc::new(PolicySet::parse(json.as_bytes()).unwrap());
+    world
+        .ns
+        .set_authorizer(Arc::new(Ranger::new(set, falls_back)));
+}
+
+/// Returns whether bob's call succeeds. It must not fail for any reason but permissions.
+#[track_caller]
+pub(crate) fn may(world: &mut World, request: Request) -> bool {
+    let outcome = world.call_as(&bob(), 2, request);
+    if let Err(fault) = &outcome {
+        assert_eq!(fault.class, FaultClass::AccessDenied, "{fault}");
+    }
+    outcome.is_ok()
+}
+
+/// Asks what bob may do with a path.
+pub(crate) fn explain(
+    world: &mut World,
+    caller: &Caller,
+    path: &str,
+) -> Result<Vec<AccessVerdict>, FaultClass> {
+    let request = Request::ExplainAccess {
+        path: path.into(),
+        user: "bob".into(),
+        groups: (caller.user != "bob").then(Vec::new),
+    };
+    match world.call_as(caller, 3, request).map_err(|it| it.class)? {
+        Response::AccessExplanation { explanation } => Ok(explanation.verdicts),
+        other => panic!("expected an explanation, got {other:?}"),
+    }
+}
+
+/// Returns the policies that the audit log would get for the calls since the last time.
+fn take_policies(world: &mut World) -> DecidingPolicies {
+    let steps = world.policies.drain(..);
+    steps.fold(DecidingPolicies::default(), DecidingPolicies::followed_by)
+}
+
+#[test]
+fn policy_grants_access_below_a_closed_directory() {
+    let mut world = World::new();
+    world.touch("/closed/in/f");
+    world.touch("/closed/f");
+    world.ok(chmod("/closed", 0o722));
+    enforce(&mut world, &[allow("/closed/in", 7)], true);
+    assert!(may(&mut world, locations("/closed/in/f")));
+    assert_eq!(take_policies(&mut world).allowed_by, Some(1));
+    assert!(may(&mut world, info("/closed/f")));
+    assert!(!may(&mut world, locations("/closed/f")));
+    assert!(!may(&mut world, list("/closed", "", 0)));
+    assert!(!may(&mut world, mkdirs("/closed/new")));
+    assert!(!may(&mut world, chmod("/closed/in/f", 0o777)));
+    assert_eq!(take_policies(&mut world), DecidingPolicies::default());
+}
+
+#[test]
+fn no_call_gets_past_a_deny() {
+    let (mut world, inodes, block) = scene(0o777, "bob");
+    enforce(&mut world, &[allow("/", 7), deny("/top/dir", 7)], true);
+    let before = world.ns.applied();
+    let [file, directory] = [inodes[1], inodes[2]].map(inode_path);
+    let copy = format!("{directory}/.snapshot/s/a");
+    for path in [
+        "/top/dir",
+        "/.reserved/raw/top/dir/x",
+        &file,
+        &directory,
+        &copy,
+    ] {
+        for request in calls(path, inodes[1], block) {
+            let names_path = request.paths().iter().any(|it| it.single() == Some(path));
+            let outcome = world.call_as(&bob(), 9, request.clone());
+            let text = format!("{outcome:?}");
+            assert!(!text.contains("secret"), "{request:?}: {text}");
+            // Completing a file that is closed already succeeds, and changes nothing.
+            let is_writer_call = matches!(request, Request::Complete { .. });
+            assert!(
+                outcome.is_err() || !names_path || is_writer_call,
+                "{request:?}: {text}"
+            );
+            assert_eq!(world.ns.applied(), before, "{request:?}");
+        }
+    }
+}
+
+#[test]
+fn lookups_that_modes_would_stop_reveal_no_names() {
+    for rules in [
+        vec![],
+        vec![allow("/top/dir/*", 7)],
+        vec![deny("/top/dir/*", 5)],
+    ] {
+        let leaks = make_every_call(0o700, "bob", |world| enforce(world, &rules, true));
+        assert!(leaks.is_empty(), "{rules:?}: {leaks:#?}");
+    }
+}
+
+#[test]
+fn deny_holds_for_calls_on_an_ancestor() {
+    let (directory, file) = ("/a/d/z/pii", "/a/d/z/pii/f");
+    for (rule, request) in [
+        (deny(directory, 4), content_summary("/a")),
+        (deny(directory, 4), content_summary("/.snapshot/s/a")),
+        (deny(directory, 4), diff("/a/d/z", "s")),
+        (deny(directory, 4), delete("/a", true)),
+        (deny(file, 2), delete("/a", true)),
+        (deny(file, 4), trash("/a", "/b")),
+        (deny(file, 4), rename("/a", "/b", false)),
+        (deny("/a/*/f", 4), move_to("/a/d", "/")),
+        (deny(file, 2), rename("/a/d/z/pii/g", file, true)),
+        (deny(file, 4), concat("/a/d/z/pii/g", &[file])),
+    ] {
+        let mut world = large_tree();
+        world.touch("/a/d/z/pii/g");
+        enforce(&mut world, &[allow("/", 7), rule], true);
+        assert!(!may(&mut world, request.clone()), "{request:?}");
+        assert_eq!(take_policies(&mut world).denied_by, Some(2), "{request:?}");
+        // A deny that could match, but matches nothing, is no obstacle.
+        enforce(&mut world, &[allow("/", 7), deny("/a/*.key", 7)], true);
+        let outcome = world.call_as(&bob(), 2, request.clone());
+        let class = outcome.err().map(|it| it.class);
+        assert_ne!(class, Some(FaultClass::AccessDenied), "{request:?}");
+    }
+}
+
+#[test]
+fn usage_leaves_out_denied_directories() {
+    let mut world = large_tree();
+    enforce(&mut world, &[deny("/a/d/z/pii", 4)], true);
+    let (path, order) = ("/a".into(), SpaceOrder::Files);
+    match world.call_as(&bob(), 2, Request::GetSpaceUsage { path, order }) {
+        Ok(Response::SpaceUsage { usage }) => {
+            assert_eq!((usage.totals.files, usage.totals.denied), (0, 1))
+        }
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn rename_respects_changes_during_its_walk() {
+    for (from, to) in [("/other", "/a/d/0/f.pem"), ("/a/to", "/elsewhere")] {
+        let mut world = large_tree();
+        world.touch("/a/d/z/f.key");
+        world.touch("/other");
+        world.mkdirs("/a/to");
+        let rules = [allow("/", 7), deny("/a/*.key", 4), deny("/a/d/*.pem", 4)];
+        enforce(&mut world, &rules, true);
+        let request = move_to("/a/d", &inode_path(world.stat("/a/to").unwrap().inode));
+        world.walks = Some(Vec::new());
+        let ticket = world.send(&bob(), 7, 1, request.clone());
+        assert!(world.answer(ticket).is_none());
+        world.ok(rename(from, to, false));
+        world.finish_walks();
+        let fault = world.answer(ticket).unwrap().unwrap_err();
+        assert_eq!(fault.class, FaultClass::AccessDenied);
+        world.ok(rename(to, from, false));
+        assert!(may(&mut world, request));
+    }
+}
+
+#[test]
+fn inodes_beyond_the_depth_limit_stay_under_a_deny() {
+    let mut world = World::new();
+    let chain = "/d".repeat(600);
+    world.mkdirs(&format!("/a{chain}"));
+    world.touch(&format!("/b{chain}/f.key"));
+    world.ok(move_to("/b", &format!("/a{chain}")));
+    enforce(&mut world, &[allow("/", 7), deny("/a/*.key", 4)], true);
+    assert!(!may(&mut world, move_to("/a", "/c")));
+}
+
+#[test]
+fn explanation_names_the_deciding_rule() {
+    let mut world = World::new();
+    world.touch("/d/f");
+    let read =
+        |world: &mut World, caller| explain(world, &caller, "/d/f").unwrap().remove(1).reason;
+    let on_file = |rule: &str| format!("needs r-- on /d/f: {rule}");
+    assert_eq!(
+        read(&mut world, bob()),
+        on_file("mode -rw-r--r-- gives others r--")
+    );
+    world.ok(Request::ModifyAclEntries {
+        path: "/d/f".into(),
+        entries: AclEntry::parse_spec("user:bob:rw-,mask::-w-").unwrap(),
+    });
+    assert_eq!(
+        read(&mut world, root()),
+        on_file("ACL entry user:bob:rw- with mask::-w- gives -w-")
+    );
+    world.ok(chmod("/d", 0o722));
+    assert_eq!(
+        read(&mut world, root()),
+        "needs --x on /d: mode drwx-w--w- gives others -w-"
+    );
+    assert!(!explain(&mut world, &root(), "/d").unwrap()[2].is_allowed);
+    for (caller, path) in [
+        (bob(), "/d/f"),
+        (bob(), "/d/missing"),
+        (Caller::user("ann", &[]), "/"),
+    ] {
+        assert_eq!(
+            explain(&mut world, &caller, path),
+            Err(FaultClass::AccessDenied)
+        );
+    }
+    enforce(&mut world, &[deny("/d/f", 4)], true);
+    assert_eq!(
+        read(&mut world, root()),
+        on_file("denied by Ranger policy 1 (\"secret\")")
+    );
+    assert_eq!(
+        read(&mut world, bob()),
+        on_file("denied by a Ranger policy")
+    );
+}
