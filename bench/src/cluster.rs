@@ -4,7 +4,7 @@
 mod clients;
 mod processors;
 
-pub(crate) use clients::issue;
+pub(crate) use clients::{USER, issue};
 pub use processors::use_all_processors;
 
 use crate::cpu::{own_cpu_seconds, process_seconds};
@@ -118,6 +118,15 @@ impl Cluster {
     /// # Errors
     /// See [`Cluster::open`].
     pub fn open_shape(settings: &Settings, shape: Shape) -> Result<Self> {
+        Self::open_with_variables(settings, shape, &[])
+    }
+
+    /// Like [`Self::open_shape`], with additional settings that are not constants.
+    pub(crate) fn open_with_variables(
+        settings: &Settings,
+        shape: Shape,
+        variables: &[(&str, &str)],
+    ) -> Result<Self> {
         ensure!(
             settings.cluster.is_none() || settings.mtu.is_none(),
             "--mtu cannot be used with --cluster: a running cluster has its own cluster.mtu setting"
@@ -129,6 +138,7 @@ impl Cluster {
                 shape
                     .set
                     .iter()
+                    .chain(variables)
                     .map(|&(name, value)| (name.into(), value.into())),
             )
             .chain(mtu.map(|mtu| ("HADAL_CLUSTER__MTU".into(), mtu.to_string())))

@@ -43,6 +43,7 @@ pub mod namespace;
 pub mod network;
 pub mod pipeline;
 pub mod quic;
+pub mod ranger;
 pub mod recovery;
 pub mod replicas;
 pub mod report;

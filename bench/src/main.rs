@@ -8,8 +8,8 @@ use hadal_bench::report::{BenchmarkResult, Document};
 use hadal_bench::settings::{Settings, normalize};
 use hadal_bench::{
     backends, background, block_report, compare, cores, curves, disk, edits, failover, fairness,
-    flush, goals, hdfs, idle_peers, image, memory, namespace, network, pipeline, quic, recovery,
-    replicas, restart, small_files, snapshots,
+    flush, goals, hdfs, idle_peers, image, memory, namespace, network, pipeline, quic, ranger,
+    recovery, replicas, restart, small_files, snapshots,
 };
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -78,6 +78,8 @@ enum Benchmark {
     Background,
     /// Work per CPU second of a daemon's busiest thread, with 1, 2 and 4 shards.
     Cores,
+    /// NameNode CPU time per getFileInfo, with 10,000 Ranger policies and without Ranger.
+    Ranger,
 }
 
 #[derive(Subcommand)]
@@ -195,11 +197,12 @@ fn measure(benchmark: Benchmark, settings: &Settings) -> Result<BenchmarkResult>
         Benchmark::Recovery => recovery::run(settings),
         Benchmark::Background => background::run(settings),
         Benchmark::Cores => cores::run(settings),
+        Benchmark::Ranger => ranger::run(settings),
     }
 }
 
 /// The benchmarks that `all` runs, starting with the hardware limits.
-const ALL: [Benchmark; 19] = [
+const ALL: [Benchmark; 20] = [
     Benchmark::Disk,
     Benchmark::Quic,
     Benchmark::Edits,
@@ -219,6 +222,7 @@ const ALL: [Benchmark; 19] = [
     Benchmark::Recovery,
     Benchmark::Background,
     Benchmark::Cores,
+    Benchmark::Ranger,
 ];
 
 /// Prints a description of the hardware and software, and returns it.

@@ -12,7 +12,7 @@ use hadal_types::{NamespaceInfo, Role};
 use std::net::Ipv4Addr;
 
 /// The user for calls that must not run as the superuser.
-const USER: &str = "bench";
+pub(crate) const USER: &str = "bench";
 
 impl Cluster {
     /// Creates `count` clients, each with its own endpoint and connections. Must be called from
