@@ -548,6 +548,8 @@ impl<R: Runtime> DistributedFileSystem<R> {
             let blocks = all.blocks.into_iter().chain(next_page.blocks).collect();
             all = LocatedBlocks {
                 blocks,
+                // The pinned path is not raw, even if `path` is.
+                encryption: all.encryption,
                 ..next_page
             };
         }

@@ -10,10 +10,11 @@ pub(crate) use fetch::SharedHedging;
 
 use crate::budget::Reservation;
 use crate::dfs::DistributedFileSystem;
+use crate::encryption::FileCipher;
 use crate::error::ClientError;
 use crate::file_handle::FileHandle;
 use crate::local::LocalReads;
-use crate::snapshot::{check_same_snapshot, pinned_path};
+use crate::snapshot::{check_same_snapshot, pinned_path, reopening_path};
 use bytes::{Buf, Bytes};
 use fetch::Fetch;
 use hadal_datastream::{ReplicaChoice, SuspectReplicas};
@@ -58,6 +59,8 @@ pub struct DfsInputStream<R: Runtime> {
     position: u64,
     /// Verified bytes, starting at the current position, that the caller has not consumed yet.
     ready: VecDeque<Bytes>,
+    /// Decrypts bytes as they enter `ready`. It is chosen once, when the file is opened.
+    cipher: Option<Arc<FileCipher>>,
     /// The replica stream that supplies the bytes after `ready`.
     source: Option<Source<R>>,
     /// Replaces `source` if the file is striped.
@@ -81,6 +84,9 @@ impl<R: Runtime> DfsInputStream<R> {
         let located = dfs.locate(path, 0, span, host, true);
         let located = located.await?;
         let mut stream = Self::new(dfs, path, Arc::new(located));
+        if let Some(encryption) = &stream.located.encryption {
+            stream.cipher = Some(Arc::new(stream.dfs.cipher(path, encryption).await?));
+        }
         // A striped file cannot be flushed, so nothing past its recorded length is visible.
         if stream.located.under_construction && stream.located.ec_policy.is_none() {
             stream.find_visible_length().await?;
@@ -98,6 +104,7 @@ impl<R: Runtime> DfsInputStream<R> {
         Self {
             position: range.start,
             length: range.end.min(self.length),
+            cipher: self.cipher.clone(),
             cache: self.cache.clone(),
             failed: self.failed.clone(),
             avoided: self.failed.list(),
@@ -127,7 +134,7 @@ impl<R: Runtime> DfsInputStream<R> {
     }
 
     /// Creates a reader for a single block, on which the caller can use [`Self::last_chunk`]. The
-    /// reader stops at the end of that block, regardless of the file's length.
+    /// reader stops at the end of that block, regardless of the file's length, and never decrypts.
     pub(crate) fn for_block(
         dfs: DistributedFileSystem<R>,
         file: &FileHandle,
@@ -159,6 +166,7 @@ impl<R: Runtime> DfsInputStream<R> {
             located,
             position: 0,
             ready: VecDeque::new(),
+            cipher: None,
             source: None,
             group: None,
             choice: ReplicaChoice::default(),
@@ -222,10 +230,10 @@ impl<R: Runtime> DfsInputStream<R> {
         self.located.inode
     }
 
-    /// Returns a path to the file that was opened, which stays valid if the file is renamed.
+    /// Returns a path to the file that was opened, as [`reopening_path`] does.
     #[must_use]
     pub fn pinned_path(&self) -> String {
-        pinned_path(&self.path, self.located.inode)
+        reopening_path(&self.path, self.located.inode)
     }
 
     /// Returns the offset at which the next read starts.
@@ -270,7 +278,7 @@ impl<R: Runtime> DfsInputStream<R> {
 
     /// Returns the next bytes without copying them, or `None` at the end of the file.
     ///
-    /// The bytes are returned in the same buffers in which they arrived from the network.
+    /// Unless the file is encrypted, the bytes are in the buffers in which they arrived.
     ///
     /// # Errors
     /// Returns [`ClientError::BlockMissing`] if no replica can supply the data, or
@@ -335,6 +343,10 @@ impl<R: Runtime> DfsInputStream<R> {
     /// Tries to buffer more bytes. This may return without buffering any, because a replica failure
     /// can cause the block locations to be refreshed. The caller must then call it again.
     pub(crate) async fn fill(&mut self) -> Result<(), ClientError> {
+        // Bytes that are already buffered must not be decrypted a second time.
+        if self.has_next() {
+            return Ok(());
+        }
         if self.located.ec_policy.is_some() {
             // Boxed, so that it does not enlarge the future for replicated files.
             return Box::pin(self.fill_striped()).await;
@@ -351,6 +363,7 @@ impl<R: Runtime> DfsInputStream<R> {
                 let remaining = self.length - self.position;
                 bytes.truncate(usize::try_from(remaining).unwrap_or(usize::MAX));
                 self.ready.push_back(bytes);
+                self.decrypt_ready();
                 self.chunk = Some(chunk);
                 self.choice.handle_progress();
                 return Ok(());
@@ -388,6 +401,14 @@ impl<R: Runtime> DfsInputStream<R> {
         Ok(())
     }
 
+    /// Call this after filling `ready` and before the next await, so that a canceled read cannot
+    /// leave ciphertext behind.
+    fn decrypt_ready(&mut self) {
+        if let Some(cipher) = &self.cipher {
+            cipher.decrypt(self.position, &mut self.ready);
+        }
+    }
+
     async fn block_at_position(&mut self) -> Result<LocatedBlock, ClientError> {
         if let Some(block) = block_at(&self.located, self.position) {
             return Ok(block.clone());
@@ -417,7 +438,7 @@ impl<R: Runtime> DfsInputStream<R> {
         let file = if Planted::ReadByPath.is_on() {
             self.path.clone()
         } else {
-            self.pinned_path()
+            pinned_path(&self.path, self.located.inode)
         };
         let located = self.dfs.locations(&file, self.position, span).await;
         let mut located = located.map_err(|error| {
@@ -463,6 +484,7 @@ impl<R: Runtime> DfsInputStream<R> {
             }
             at += length;
         }
+        self.decrypt_ready();
         let (block, datanode) = (source.block.block.id, source.node.datanode);
         let bad = self
             .suspects

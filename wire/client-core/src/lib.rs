@@ -14,6 +14,7 @@ mod budget;
 mod checksum;
 mod delegation;
 mod dfs;
+mod encryption;
 mod error;
 mod feed;
 mod file_changes;
@@ -42,10 +43,12 @@ mod tokio_runtime;
 mod trash;
 mod writers;
 mod xattr;
+mod zones;
 
 pub use attributes::AclStatus;
 pub use background::Background;
 pub use dfs::{DistributedFileSystem, unexpected};
+pub use encryption::{KeyProvider, KeySource};
 pub use error::ClientError;
 pub use file_checksum::FileChecksum;
 pub use file_handle::WrittenFile;
@@ -74,7 +77,7 @@ pub use options::{
     AppendOptions, ClientOptions, CreateOptions, EcChoice, KeepStamp, NamenodeAddress, SyncOptions,
 };
 pub use output::DfsOutputStream;
-pub use snapshot::{is_snapshot_path, pinned_path};
+pub use snapshot::{is_snapshot_path, pinned_path, reopening_path};
 pub use tokio_client::{
     Dfs, Order, Part, PartReader, Reader, Stats, Writer, connect, connect_as_configured, connect_on,
 };

@@ -31,11 +31,12 @@ impl From<LoginError> for ClientError {
 /// login blocks for up to the retry window.
 pub fn identity(config: &Config) -> Result<Identity, LoginError> {
     let security = &config.security;
+    // A user with a certificate still needs a ticket for the KMS.
+    if security.kerberos && !security.krb5_conf.as_os_str().is_empty() {
+        kerberos::use_config(&security.krb5_conf);
+    }
     if !security.kerberos || !config.tls.prefer_ticket {
         return certificate(config);
-    }
-    if !security.krb5_conf.as_os_str().is_empty() {
-        kerberos::use_config(&security.krb5_conf);
     }
     match kerberos::ticket() {
         // A failed login does not fall back to the certificate, which may belong to another user.

@@ -1,11 +1,13 @@
 //! Options for the client and for individual file operations.
 
+use crate::encryption::KeySource;
 use crate::error::ClientError;
 use hadal_config::config::{self, ReplaceDatanode};
 use hadal_config::search::search_paths;
 use hadal_config::{Config, Period};
 use hadal_datastream::{FailoverOptions, ReadFrom, ReplaceOptions, ReplacePolicy};
 use hadal_env::Address;
+use hadal_kms::Login;
 use hadal_proto::client::{CallerContext, ProxiedUser, REPLICATION_POLICY, ReplicaTarget};
 use hadal_quic::host;
 use hadal_types::BlockId;
@@ -24,7 +26,7 @@ pub struct NamenodeAddress {
 }
 
 /// Client configuration. The defaults are those of the `[client]` settings.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, Debug)]
 pub struct ClientOptions {
     /// All NameNodes of the nameservice. Must not be empty.
     pub namenodes: Vec<NamenodeAddress>,
@@ -82,6 +84,8 @@ pub struct ClientOptions {
     pub use_datanode_hostname: bool,
     /// The label for this client's calls in the audit log and in traces.
     pub caller_context: Option<Box<CallerContext>>,
+    /// Where the keys of encrypted files come from.
+    pub keys: KeySource,
     /// The size in bytes of the file range that each block location request covers.
     pub locations_span: u64,
     /// The user on whose behalf the client acts. Needed when the client runs inside a node, because
@@ -192,6 +196,10 @@ impl ClientOptions {
             local_reads: client.local_reads,
             use_datanode_hostname: client.use_datanode_hostname,
             caller_context: CallerContext::new(client.caller_context.as_bytes(), &[]),
+            keys: match config.security.kerberos {
+                true => KeySource::kms(&config.kms, Login::Ticket),
+                false => KeySource::SimpleKms(config.kms.clone()),
+            },
             locations_span: 10 << 30,
             proxied: None,
             memory_budget: usize::try_from(client.memory_budget.0).unwrap_or(usize::MAX),

@@ -4,6 +4,7 @@ mod opening;
 mod striped;
 
 use crate::dfs::{DistributedFileSystem, unexpected};
+use crate::encryption::FileCipher;
 use crate::error::ClientError;
 use crate::file_handle::{FileHandle, WrittenFile};
 use crate::options::SyncOptions;
@@ -21,6 +22,8 @@ use hadal_types::Block;
 const CLOSE_WAIT_MIN_MS: u64 = 2;
 /// The maximum delay between attempts to close a file.
 const CLOSE_WAIT_MAX_MS: u64 = 400;
+/// The most bytes to encrypt at once, which bounds the copy that a large write needs.
+const ENCRYPT_BYTES_MAX: usize = 1 << 20;
 
 /// The stream's position relative to the file's blocks.
 enum BlockCursor<R: Runtime> {
@@ -61,6 +64,7 @@ enum Lease {
 pub struct DfsOutputStream<R: Runtime> {
     dfs: DistributedFileSystem<R>,
     file: FileHandle,
+    cipher: Option<FileCipher>,
     packetizer: Packetizer,
     /// Replaces `packetizer` if the file is striped.
     striper: Option<Box<Striper>>,
@@ -84,7 +88,7 @@ impl<R: Runtime> DfsOutputStream<R> {
         self.write_bytes(Bytes::copy_from_slice(data)).await
     }
 
-    /// Writes all of `data` without copying it.
+    /// Writes all of `data`, without copying it unless the file is encrypted.
     ///
     /// # Cancellation
     /// This future, like the flush futures, may be dropped before it completes.
@@ -97,10 +101,28 @@ impl<R: Runtime> DfsOutputStream<R> {
     ///
     /// Fails with [`FaultClass::QuotaExceeded`] if a quota has no room for the next block. The file
     /// then ends after the last finished block.
-    pub async fn write_bytes(&mut self, data: Bytes) -> Result<(), ClientError> {
+    pub async fn write_bytes(&mut self, mut data: Bytes) -> Result<(), ClientError> {
         self.check_open()?;
-        let outcome = self.write_inner(data).await;
-        self.invalidate_on_error(outcome)
+        loop {
+            let stored = match &self.cipher {
+                None => std::mem::take(&mut data),
+                Some(cipher) => {
+                    let plaintext = data.split_to(data.len().min(ENCRYPT_BYTES_MAX));
+                    cipher.apply(self.position(), plaintext.to_vec())
+                }
+            };
+            let outcome = self.write_inner(stored).await;
+            self.invalidate_on_error(outcome)?;
+            if data.is_empty() {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Returns whether the stream encrypts what it writes.
+    #[must_use]
+    pub fn is_encrypted(&self) -> bool {
+        self.cipher.is_some()
     }
 
     async fn write_inner(&mut self, mut data: Bytes) -> Result<(), ClientError> {

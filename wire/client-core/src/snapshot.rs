@@ -6,6 +6,7 @@ use hadal_env::Runtime;
 use hadal_proto::client::{LocatedBlocks, Request, Response};
 use hadal_proto::inode_path;
 use hadal_proto::snapshot::SNAPSHOT_DIR;
+use hadal_proto::xattr::is_raw_path;
 use hadal_types::InodeId;
 
 /// Returns whether `path` is a `.snapshot` directory or lies under one.
@@ -24,6 +25,17 @@ pub fn pinned_path(path: &str, inode: InodeId) -> String {
         path.to_owned()
     } else {
         inode_path(inode)
+    }
+}
+
+/// Like [`pinned_path`], for opening the file again. A path in `/.reserved/raw` is returned
+/// unchanged, because a stream that is opened by inode would decrypt the file.
+#[must_use]
+pub fn reopening_path(path: &str, inode: InodeId) -> String {
+    if is_raw_path(path) {
+        path.to_owned()
+    } else {
+        pinned_path(path, inode)
     }
 }
 

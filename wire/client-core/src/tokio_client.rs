@@ -12,6 +12,7 @@ pub use parts::{Order, Part, PartReader};
 pub use streams::{Reader, Writer};
 
 use crate::dfs::DistributedFileSystem;
+use crate::encryption::KeySource;
 use crate::error::ClientError;
 use crate::login;
 use crate::options::ClientOptions;
@@ -19,6 +20,7 @@ use crate::peers::Peers;
 use crate::tokio_runtime::TokioRuntime;
 use futures_util::future::{BoxFuture, join_all};
 use hadal_config::{Config, dev_dir};
+use hadal_kms::Login;
 use hadal_proto::client::ProxiedUser;
 use hadal_quic::{Identity, QuicNet};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -89,18 +91,22 @@ pub fn connect_as_configured(config: &Config) -> Result<Dfs, ClientError> {
 
 /// Like [`connect`], but uses the given `quinn::Runtime` for the endpoint.
 pub fn connect_on(
-    options: ClientOptions,
+    mut options: ClientOptions,
     identity: &Identity,
     quinn: Arc<dyn quinn::Runtime>,
 ) -> Result<Dfs, ClientError> {
     let tokio = Handle::try_current().map_err(|error| ClientError::Setup(error.to_string()))?;
+    let name = identity.principal().name.clone();
+    if let KeySource::SimpleKms(settings) = &options.keys {
+        options.keys = KeySource::kms(settings, Login::User(name.clone()));
+    }
     let sockets = TokioRuntime::for_sockets(&options, identity, &tokio, quinn)?;
     let (fs, background) = DistributedFileSystem::start(&sockets, options, None);
     tokio.spawn(background.run());
     tokio.spawn(evict_unused(Arc::downgrade(&fs.shared.peers)));
     let endpoint = Arc::new(Endpoint {
         owner: fs.clone(),
-        name: identity.principal().name.clone(),
+        name,
         tokio,
         sockets,
         sessions: Mutex::default(),

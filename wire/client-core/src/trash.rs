@@ -16,9 +16,20 @@ const SUFFIX_DIGITS: usize = 13;
 const NAME_BYTES_MAX: usize = 255;
 
 /// One user's trash, as returned by [`DistributedFileSystem::trash`].
+///
+/// Files cannot leave their encryption zone, so the trash has a root in each zone, in addition to
+/// the one in the user's home directory.
 pub struct Trash<R: Runtime> {
     dfs: DistributedFileSystem<R>,
+    user: String,
+}
+
+/// One directory that holds `Current` and checkpoints.
+struct TrashRoot<R: Runtime> {
+    dfs: DistributedFileSystem<R>,
     root: String,
+    /// `None` for the root in the home directory.
+    zone: Option<String>,
 }
 
 /// A file or directory that was moved out of the trash.
@@ -33,8 +44,15 @@ pub struct Restored {
 
 impl<R: Runtime> Trash<R> {
     pub(crate) fn new(dfs: DistributedFileSystem<R>, user: &str) -> Self {
-        let root = trash::root_of(user);
-        Self { dfs, root }
+        let user = user.to_owned();
+        Self { dfs, user }
+    }
+
+    /// Returns the directory that receives `path` when it is deleted. Neither has to exist.
+    pub async fn root_for(&self, path: &str) -> Result<String, ClientError> {
+        // The root directory has no parent, and belongs to its own zone.
+        let path = format!("/{}", path.trim_matches('/'));
+        Ok(self.root_in(self.dfs.parent_zone(&path).await?).root)
     }
 
     /// Moves a file or directory to the trash and returns its path there. Does nothing and returns
@@ -42,23 +60,117 @@ impl<R: Runtime> Trash<R> {
     ///
     /// # Errors
     /// Fails if the path contains the trash, if the user may not delete it, or if the user cannot
-    /// write to their home directory.
+    /// write to their home directory or to the zone's trash.
     pub async fn put(&self, path: &str) -> Result<Option<String>, ClientError> {
         if self.dfs.server_defaults().await?.trash_interval_ms == 0 {
             return Ok(None);
         }
         let trimmed = checked(path)?;
-        if contains(&self.root, trimmed) {
+        let mut trash = self.root_in(None);
+        if !contains(&trash.root, trimmed) && self.dfs.file_status(path).await?.is_encrypted {
+            trash = self.root_in(self.dfs.parent_zone(trimmed).await?);
+        }
+        if contains(&trash.root, trimmed) {
             return Ok(None);
         }
-        if contains(trimmed, &self.root) {
+        if contains(trimmed, &trash.root) {
             let message = format!("Cannot move \"{path}\" to the trash, as it contains the trash");
             return Err(Fault::new(FaultClass::InvalidArgument, message).into());
         }
-        self.dfs.file_status(path).await?;
-        // Created along with the superuser's trash, this directory would lock all other users out.
-        self.dfs.mkdirs(HOMES, 0o755, true).await?;
-        let mut target = format!("{}/{CURRENT}{trimmed}", self.root);
+        match trash.zone {
+            Some(_) => self.dfs.mkdirs(&trash.root, 0o700, true).await?,
+            // Created along with the superuser's trash, this directory would lock other users out.
+            None => self.dfs.mkdirs(HOMES, 0o755, true).await?,
+        };
+        self.check_owner(&trash).await?;
+        trash.put(trimmed).await.map(Some)
+    }
+
+    /// Returns the paths in this trash of everything that was deleted from `path`, newest first.
+    /// For `/`, these are `Current` and the checkpoints.
+    pub async fn list(&self, path: &str) -> Result<Vec<String>, ClientError> {
+        let trash = self.root_in(self.dfs.parent_zone(checked(path)?).await?);
+        trash.list(path).await
+    }
+
+    /// Moves a file or directory back to where it was deleted from, and recreates missing parent
+    /// directories. `path` is either a path in any user's trash, or an original path, which selects
+    /// the newest copy in this trash.
+    ///
+    /// # Errors
+    /// Fails with [`FaultClass::NotFound`] if the trash has no such path, and with
+    /// [`FaultClass::AlreadyExists`] if the original path is in use.
+    pub async fn restore(&self, path: &str) -> Result<Restored, ClientError> {
+        let trash = self.root_in(self.dfs.parent_zone(checked(path)?).await?);
+        self.check_owner(&trash).await?;
+        trash.restore(path).await
+    }
+
+    /// Deletes the expired checkpoints and turns `Current` into a new one. The active NameNode does
+    /// the same periodically. Checkpoints do not expire while the cluster's trash is off.
+    ///
+    /// Only a superuser can list encryption zones. For others, this covers just the zone of their
+    /// home directory.
+    pub async fn expunge(&self) -> Result<(), ClientError> {
+        for trash in self.roots().await? {
+            trash.expunge().await?;
+        }
+        Ok(())
+    }
+
+    /// Permanently deletes `Current` and all checkpoints, wherever [`Self::expunge`] looks.
+    pub async fn expunge_immediately(&self) -> Result<(), ClientError> {
+        for trash in self.roots().await? {
+            for path in trash.list("/").await? {
+                self.dfs.delete(&path, true).await?;
+            }
+        }
+        Ok(())
+    }
+
+    fn root_in(&self, zone: Option<String>) -> TrashRoot<R> {
+        let root = match &zone {
+            Some(zone) => trash::root_in_zone(zone, &self.user),
+            None => trash::root_of(&self.user),
+        };
+        let dfs = self.dfs.clone();
+        TrashRoot { dfs, root, zone }
+    }
+
+    async fn roots(&self) -> Result<Vec<TrashRoot<R>>, ClientError> {
+        let mut roots = vec![self.root_in(None)];
+        let mut zones = self.dfs.trash_zones().await?;
+        if zones.is_empty() {
+            zones.extend(self.dfs.parent_zone(&trash::root_of(&self.user)).await?);
+        }
+        for zone in zones {
+            let trash = self.root_in(Some(zone));
+            if trash.status(&trash.root).await?.is_some() {
+                roots.push(trash);
+            }
+        }
+        Ok(roots)
+    }
+
+    /// Anyone can take a user's name in a zone's trash, to collect that user's files or plant some.
+    async fn check_owner(&self, trash: &TrashRoot<R>) -> Result<(), ClientError> {
+        if trash.zone.is_some()
+            && let Some(status) = trash.status(&trash.root).await?
+            && status.owner != self.user
+        {
+            let message = format!(
+                "{} belongs to {}, not to {}; ask a superuser to remove it",
+                trash.root, status.owner, self.user
+            );
+            return Err(Fault::new(FaultClass::AccessDenied, message).into());
+        }
+        Ok(())
+    }
+}
+
+impl<R: Runtime> TrashRoot<R> {
+    async fn put(&self, path: &str) -> Result<String, ClientError> {
+        let mut target = format!("{}/{CURRENT}{path}", self.root);
         let mut attempt = 1;
         while let Err(error) = self.move_to(path, &target).await {
             let is_conflict = matches!(
@@ -73,10 +185,10 @@ impl<R: Runtime> Trash<R> {
             if attempt == MOVE_ATTEMPTS || (!is_conflict && self.status(&target).await?.is_none()) {
                 return Err(error);
             }
-            target = self.free_path(trimmed, self.wall_ms() + attempt).await?;
+            target = self.free_path(path, self.wall_ms() + attempt).await?;
             attempt += 1;
         }
-        Ok(Some(target))
+        Ok(target)
     }
 
     async fn move_to(&self, path: &str, target: &str) -> Result<(), ClientError> {
@@ -106,9 +218,7 @@ impl<R: Runtime> Trash<R> {
         Ok(target)
     }
 
-    /// Returns the paths in this trash of everything that was deleted from `path`, newest first.
-    /// For `/`, these are `Current` and the checkpoints.
-    pub async fn list(&self, path: &str) -> Result<Vec<String>, ClientError> {
+    async fn list(&self, path: &str) -> Result<Vec<String>, ClientError> {
         let names = names_of(checked(path)?);
         let mut tops = Vec::new();
         let current = format!("{}/{CURRENT}", self.root);
@@ -163,15 +273,13 @@ impl<R: Runtime> Trash<R> {
         }
     }
 
-    /// Moves a file or directory back to where it was deleted from, and recreates missing parent
-    /// directories. `path` is either a path in any user's trash, or an original path, which selects
-    /// the newest copy in this trash.
-    ///
-    /// # Errors
-    /// Fails with [`FaultClass::NotFound`] if the trash has no such path, and with
-    /// [`FaultClass::AlreadyExists`] if the original path is in use.
-    pub async fn restore(&self, path: &str) -> Result<Restored, ClientError> {
-        let (from, to) = match trash::split(checked(path)?) {
+    async fn restore(&self, path: &str) -> Result<Restored, ClientError> {
+        let trimmed = checked(path)?;
+        let in_zone = self
+            .zone
+            .as_ref()
+            .and_then(|zone| trash::split_in_zone(zone, trimmed));
+        let (from, to) = match in_zone.or(trash::split(trimmed)) {
             Some((top, rest)) => {
                 self.dfs.file_status(path).await?;
                 (format!("{top}{rest}"), self.original_path(top, rest).await?)
@@ -193,6 +301,14 @@ impl<R: Runtime> Trash<R> {
         if self.status(&to).await?.is_some() {
             let message = format!("`{to}': File exists; move it away to restore {from}");
             return Err(Fault::new(FaultClass::AlreadyExists, message).into());
+        }
+        // The rename would fail too, but only after an ordinary directory has been created in place
+        // of a deleted zone, where applications would then write plaintext.
+        if self.dfs.parent_zone(&from).await? != self.dfs.parent_zone(&to).await? {
+            let message = format!(
+                "{from} and {to} are not in the same encryption zone; restore the whole zone first, or copy the data"
+            );
+            return Err(Fault::new(FaultClass::InvalidArgument, message).into());
         }
         self.recreate_parents(&from, &to).await?;
         self.dfs.rename(&from, &to, false).await?;
@@ -262,9 +378,7 @@ impl<R: Runtime> Trash<R> {
             .await
     }
 
-    /// Deletes the expired checkpoints and turns `Current` into a new one. The active NameNode does
-    /// the same periodically. Checkpoints do not expire while the cluster's trash is off.
-    pub async fn expunge(&self) -> Result<(), ClientError> {
+    async fn expunge(&self) -> Result<(), ClientError> {
         let interval_ms = self.dfs.server_defaults().await?.trash_interval_ms;
         for (time, path) in self.checkpoints().await? {
             if interval_ms > 0 && time.has_expired(self.wall_ms(), interval_ms) {
@@ -287,14 +401,6 @@ impl<R: Runtime> Trash<R> {
             }
         }
         outcome
-    }
-
-    /// Permanently deletes `Current` and all checkpoints.
-    pub async fn expunge_immediately(&self) -> Result<(), ClientError> {
-        for path in self.list("/").await? {
-            self.dfs.delete(&path, true).await?;
-        }
-        Ok(())
     }
 
     /// Returns the time and path of each checkpoint, oldest first.

@@ -1,6 +1,7 @@
 //! The operations that need superuser privileges.
 
 use crate::changes::Changes;
+use crate::encryption::EncryptionZone;
 use crate::error::Result;
 use hadal_client_core::{Dfs, PolicyState, QuotaChange, TxId};
 use std::fmt;
@@ -35,6 +36,17 @@ impl Admin {
     /// Disallows snapshots of a directory, which must not have any.
     pub async fn disallow_snapshots(&self, dir: &str) -> Result<()> {
         Ok(self.0.disallow_snapshot(dir).await?)
+    }
+
+    /// Turns an empty directory into an encryption zone with a trash. The key must exist in the KMS.
+    pub async fn create_encryption_zone(&self, dir: &str, key_name: &str) -> Result<()> {
+        Ok(self.0.create_encryption_zone(dir, key_name).await?)
+    }
+
+    /// Lists all encryption zones.
+    pub async fn encryption_zones(&self) -> Result<Vec<EncryptionZone>> {
+        let zones = self.0.encryption_zones().await?;
+        Ok(zones.into_iter().map(EncryptionZone).collect())
     }
 
     /// Sets whether users may choose an erasure coding policy, such as `RS-3-2-1024k`.

@@ -344,7 +344,8 @@ impl Client {
         Ok(self.dfs.expunge_trash().await?)
     }
 
-    /// Permanently removes everything in the user's trash.
+    /// Permanently removes everything in the user's trash. Only a superuser can list encryption
+    /// zones, so for other users this skips all zones but that of the home directory.
     pub async fn empty_trash(&self) -> Result<()> {
         Ok(self.dfs.empty_trash().await?)
     }

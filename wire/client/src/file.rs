@@ -59,7 +59,8 @@ impl File {
         self.origin.inode().0
     }
 
-    /// A path that refers to this file even after a rename. Open it to see appended data.
+    /// A path that refers to this file even after a rename. Open it to see appended data. A path
+    /// in a snapshot or in `/.reserved/raw` is returned unchanged.
     pub fn pinned_path(&self) -> String {
         self.origin.pinned_path()
     }

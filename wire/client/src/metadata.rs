@@ -1,6 +1,6 @@
 //! Information about files, trees and the whole file system.
 
-use hadal_client_core::{ContentSummary, FileStatus, pinned_path};
+use hadal_client_core::{ContentSummary, FileStatus, reopening_path};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 pub(crate) fn time(ms: u64) -> SystemTime {
@@ -95,6 +95,11 @@ impl Metadata {
         self.0.under_construction
     }
 
+    /// Whether this is in an [encryption zone](crate::EncryptionZone), or is the root of one.
+    pub fn is_encrypted(&self) -> bool {
+        self.0.is_encrypted
+    }
+
     /// The erasure coding policy of a striped file, or of new files in a directory.
     pub fn ec_policy(&self) -> Option<String> {
         self.0.ec_policy.map(|policy| policy.to_string())
@@ -106,10 +111,10 @@ impl Metadata {
     }
 
     /// Given the `path` that this metadata came from, returns a path that keeps referring to the
-    /// same file after it is renamed, and never to a file that replaces it. A path in a snapshot is
-    /// returned unchanged.
+    /// same file after it is renamed, and never to a file that replaces it. A path in a snapshot or
+    /// in `/.reserved/raw` is returned unchanged.
     pub fn pinned_path(&self, path: &str) -> String {
-        pinned_path(path, self.0.inode)
+        reopening_path(path, self.0.inode)
     }
 }
 

@@ -26,9 +26,10 @@
 //!   to commit. If the process dies partway through, the temporary file is left behind.
 //! * A read makes one NameNode call to check that the object is unchanged, however many ranges it
 //!   has. The file then stays open for a minute. A change of its mode, owner or group applies at
-//!   once. Revoking access through its ACL entries, a user's groups or an external authorizer can
-//!   take that minute.
-//! * A rename is a single call. A copy streams the data through this client.
+//!   once. Revoking access through its ACL entries, a user's groups, the KMS or an external
+//!   authorizer can take that minute.
+//! * A rename is a single call, and fails if it would enter or leave an encryption zone. A copy
+//!   streams the data through this client.
 //! * Directories are created as needed and remain after their last object is deleted. Listings skip
 //!   empty directories.
 //! * Names that contain a colon are rejected, as in HDFS.
@@ -149,6 +150,10 @@ impl HadalStore {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             opened => opened.map_err(|error| store_error(&meta.location, error))?,
         };
+        // A raw path cannot be pinned.
+        if file.ino() != status.ino() {
+            return Ok(None);
+        }
         self.open_files.insert(key, file.clone());
         Ok(Some(file))
     }

@@ -49,6 +49,7 @@ impl<R: Runtime> DfsInputStream<R> {
             if read.is_degraded() {
                 shared.runtime.count_event("stripes decoded by readers");
             }
+            self.decrypt_ready();
             self.choice.handle_progress();
         } else if failures.is_empty() {
             // No replica is left to try.

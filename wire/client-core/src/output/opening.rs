@@ -10,7 +10,7 @@ use crate::pipeline::Pipeline;
 use crate::writers::OpenWriter;
 use hadal_datastream::{AvoidedNodes, Packetizer, Striper};
 use hadal_env::Runtime;
-use hadal_proto::client::{LocatedBlock, Request, Response};
+use hadal_proto::client::{FileStatus, LocatedBlock, Request, Response};
 
 impl<R: Runtime> DfsOutputStream<R> {
     pub(crate) async fn create(
@@ -46,7 +46,16 @@ impl<R: Runtime> DfsOutputStream<R> {
             Some(first) if first.locations.is_empty() => BlockCursor::Abandoning(first.block),
             Some(first) => BlockCursor::BeforeFirst(first),
         };
-        Ok(Self::opened(dfs, file, writer, cursor, 0))
+        let mut stream = Self::opened(dfs, file, writer, cursor, 0);
+        if let Err(error) = stream.obtain_key(&status).await {
+            // An empty file would look like a finished upload, and would block a retry.
+            let file = stream.written_file();
+            if let Err(cause) = stream.dfs.discard(&file).await {
+                tracing::warn!("failed to remove the empty file {path}: {cause}");
+            }
+            return Err(error);
+        }
+        Ok(stream)
     }
 
     pub(crate) async fn append(
@@ -86,7 +95,23 @@ impl<R: Runtime> DfsOutputStream<R> {
             }
             stream.invalidate_on_error(outcome)?;
         }
+        stream.obtain_key(&status).await?;
         Ok(stream)
+    }
+
+    /// Sets up the cipher if the file needs one. If that fails, closes the file, so that it is not
+    /// locked until the lease expires.
+    async fn obtain_key(&mut self, status: &FileStatus) -> Result<(), ClientError> {
+        let Some(encryption) = &status.encryption else {
+            return Ok(());
+        };
+        let cipher = self.dfs.cipher(&self.file.path, encryption).await;
+        if cipher.is_err() {
+            // The missing key is the error to report. Boxed, to keep the usual future small.
+            drop(Box::pin(self.close()).await);
+        }
+        self.cipher = Some(cipher?);
+        Ok(())
     }
 
     /// Resumes writing a partial block. Its last chunk is resent along with the new bytes, because
@@ -136,6 +161,7 @@ impl<R: Runtime> DfsOutputStream<R> {
                 .map(|policy| Box::new(Striper::new(policy, file.block_size))),
             dfs,
             file,
+            cipher: None,
             packet_bytes,
             cursor,
             finished,

@@ -19,6 +19,7 @@ use hadal_proto::client::{
     Request, Response, ServerDefaults,
 };
 use hadal_proto::delegation::{DelegationToken, TokenHolder};
+use hadal_proto::encryption::EncryptionZone;
 use hadal_proto::erasure::{AddedPolicy, ConversionPage, PolicySpec, PolicyState};
 use hadal_proto::feed::EventBatch;
 use hadal_proto::import::{ImportStatus, RollbackLoss};
@@ -99,6 +100,11 @@ impl Dfs {
         fn allow_snapshot(path: &'a str) -> ();
         fn create_snapshot(path: &'a str, name: Option<&'a str>) -> String;
         fn delete_snapshot(path: &'a str, name: &'a str) -> ();
+        fn create_encryption_zone(path: &'a str, key_name: &'a str) -> ();
+        fn provision_zone_trash(path: &'a str) -> ();
+        fn encryption_zone(path: &'a str) -> Option<EncryptionZone>;
+        fn encryption_zones() -> Vec<EncryptionZone>;
+        fn trash_zones() -> Vec<String>;
         fn current_txid() -> TxId;
         fn delegation_token_for(
             owner: &'a str, real_user: &'a str, renewer: &'a str
@@ -161,6 +167,11 @@ impl Dfs {
         visit: &'a mut dyn FnMut(FileAtRisk),
     ) -> LocalBoxFuture<'a, Result<BTreeMap<String, String>, ClientError>> {
         Box::pin(self.fs.for_each_file_at_risk(status, visit))
+    }
+
+    /// See [`Trash::root_for`](crate::Trash::root_for).
+    pub fn trash_root<'a>(&'a self, path: &'a str) -> Operation<'a, String> {
+        Box::pin(async { self.fs.trash(self.user()).root_for(path).await })
     }
 
     /// See [`Trash::put`](crate::Trash::put).

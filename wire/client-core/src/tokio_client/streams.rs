@@ -93,6 +93,7 @@ impl Writer {
         fn pipeline_nodes() -> Vec<String>;
         fn written_file() -> WrittenFile;
         fn ec_policy() -> Option<EcPolicy>;
+        fn is_encrypted() -> bool;
         fn is_closed() -> bool;
     }
 
