@@ -3,14 +3,15 @@
 
 use crate::descriptors::DescriptorBudget;
 use crate::hadoop::{access, cannot_listen, superuser_check};
-use crate::security::NodeSecurity;
+use crate::security::{NodeSecurity, datanode_login, namenode_login};
 use crate::{host_names, https};
 use anyhow::{Context, Result};
-use hadal_client_core::{ClientOptions, NamenodeAddress};
+use hadal_client_core::{ClientOptions, KeySource, NamenodeAddress};
 use hadal_config::config::{Config, Member};
 use hadal_config::hadoop_site;
 use hadal_hadoop::access::Access;
 use hadal_http::{ConnectionLimits, Kerberos, Server};
+use hadal_kms::Login;
 use hadal_quic::Identity;
 use hadal_webhdfs::DataPath;
 use std::net::SocketAddr;
@@ -41,7 +42,13 @@ pub(crate) fn start_for_namenode(
         },
     };
     let local_member = console_member(config, member);
-    let mut web = web(config, identity, access, security)?;
+    let mut web = web(
+        config,
+        identity,
+        access,
+        security,
+        &namenode_login(config, member),
+    )?;
     let nameservices = std::slice::from_ref(&web);
     let mut server = bind(config, http.port(), identity, security, nameservices)?;
     let namenode = NamenodeAddress {
@@ -92,9 +99,10 @@ pub(crate) fn start_for_datanode(
         https: config.security.https,
     };
     let nameservices = config.nameservice_views();
+    let login = datanode_login(config);
     let web: Result<Vec<_>> = nameservices
         .iter()
-        .map(|view| web(view, identity, access.clone(), security))
+        .map(|view| web(view, identity, access.clone(), security, &login))
         .collect();
     let mut web = web?;
     let mut server = bind(config, section.http.port(), identity, security, &web)?;
@@ -184,6 +192,7 @@ fn web(
     identity: &Identity,
     access: Access,
     security: &NodeSecurity,
+    kms_login: &Result<Login>,
 ) -> Result<hadal_webhdfs::Options> {
     let cluster = &config.cluster;
     // If no nameservice is configured, use the NameNode's address as the URI authority, because
@@ -195,6 +204,13 @@ fn web(
     let mut client = ClientOptions::from_config(config)?;
     // All uploads share this client, and any of them may set the `sync_block` flag.
     client.sync_on_close = true;
+    client.keys = match kms_login {
+        Ok(login) => KeySource::kms(&config.kms, login.clone()),
+        // A node without a principal can still serve every file that is not encrypted.
+        Err(error) => {
+            KeySource::Unavailable(format!("this node cannot log in to the KMS: {error:#}"))
+        }
+    };
     Ok(hadal_webhdfs::Options {
         client,
         identity: identity.in_process(),

@@ -10,7 +10,8 @@ const IMAGE_BYTES_MAX = 20 * 1024 * 1024;
 const IMAGES = { png: 'image/png', jpg: 'image/jpeg', jpeg: 'image/jpeg', gif: 'image/gif', webp: 'image/webp' };
 
 const link = (path) => pageLink('files', path);
-const isInTrash = (path) => /^\/user\/[^/]+\/\.Trash\/(Current|\d{12}(-\d+)?)\/./.test(path);
+// A trash is either in a home directory or, as `.Trash/USER`, in an encryption zone.
+const isInTrash = (path) => /(^\/user\/[^/]+\/\.Trash|\/\.Trash\/[^/]+)\/(Current|\d{12}(-\d+)?)\/./.test(path);
 const isInSnapshot = (path) => path.split('/').includes('.snapshot');
 
 function mode(permission, isDirectory) {
@@ -79,7 +80,8 @@ export function files(root, app, initialPath) {
       const file = join(path, name);
       return el('tr', { 'data-key': name, class: isDirectory && 'directory' },
         el('th', { scope: 'row' }, isDirectory ? el('a', { href: link(file) }, name)
-          : el('button', { class: 'link', 'data-action': 'details', 'data-path': file }, name)),
+          : el('button', { class: 'link', 'data-action': 'details', 'data-path': file }, name),
+        entry.encBit && el('span', { class: 'badge off' }, 'encrypted')),
         el('td', { class: 'number', 'data-name': 'Size' }, isDirectory ? plural(entry.childrenNum, 'entry', 'entries') : bytes(entry.length)),
         el('td', { class: 'number left', 'data-name': 'Last modified' }, date(entry.modificationTime)),
         el('td', { 'data-name': 'Owner' }, `${entry.owner}:${entry.group}`),
@@ -213,7 +215,16 @@ export function files(root, app, initialPath) {
     show(message, el('p', { class: 'pager' }, `Restored ${restored}.`));
   }
 
+  /** Opens the trash that receives the entries of the current directory. */
   async function openTrash() {
+    if (current?.encBit) {
+      // The NameNode chooses by the parent directory, so any name will do.
+      const { Path: trash } = await get(join(path, 'entry'), 'GETTRASHROOT');
+      const response = await fetch(url(trash, 'GETFILESTATUS'));
+      if (response.status === 404) show(message, el('p', { class: 'notice' }, `${user.name()} has nothing in the trash of this encryption zone.`));
+      else location.hash = link(trash);
+      return;
+    }
     const { Paths: roots } = await get('/', 'GETTRASHROOTS');
     if (roots) location.hash = link(roots[0].path);
     else show(message, trashNotice(`${user.name()} has nothing in the trash.`));

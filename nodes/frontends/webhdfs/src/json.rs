@@ -65,6 +65,9 @@ pub(crate) fn file_status(status: &FileStatus, suffix: &str) -> Value {
     if status.has_acl {
         value["aclBit"] = true.into();
     }
+    if status.is_encrypted {
+        value["encBit"] = true.into();
+    }
     if let Some(policy) = status.ec_policy {
         value["ecBit"] = true.into();
         value["ecPolicy"] = policy.to_string().into();
@@ -161,7 +164,7 @@ pub(crate) fn server_defaults(defaults: &ServerDefaults, encrypt_data_transfer: 
         "defaultStoragePolicyId": HOT_POLICY_ID,
         "encryptDataTransfer": encrypt_data_transfer,
         "fileBufferSize": FILE_BUFFER_BYTES,
-        "keyProviderUri": "",
+        "keyProviderUri": defaults.key_provider_uri,
         "replication": defaults.replication,
         "trashInterval": defaults.trash_interval_minutes(),
         "writePacketSize": defaults.packet_size,

@@ -15,19 +15,23 @@ use axum::http::request::Parts;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{any, get};
+use data_encoding::BASE64;
 use hadal_client::Client;
 use hadal_client_core::{
-    ClientError, ClientOptions, Dfs, FaultClass, LocatedBlocks, NamenodeAddress, ProxiedUser,
-    connect,
+    ClientError, ClientOptions, Dfs, FaultClass, FileStatus, LocatedBlocks, NamenodeAddress,
+    ProxiedUser, connect,
 };
 use hadal_hadoop::exception::AUTHORIZATION;
+use hadal_hadoop::hdfs::FileEncryptionInfoProto;
 use hadal_http::exception::{FILE_NOT_FOUND, ILLEGAL_ARGUMENT, IO, RemoteException, STANDBY};
 use hadal_http::parameters::{NAMESERVICE, PREFIX, escape_path};
 use hadal_http::upload::{Upload, finish, split_request};
 use hadal_http::url_token::DELEGATION;
 use hadal_http::{Credential, GRANT, ReverseDns, STATIC_USER};
+use hadal_proto::encryption::FileEncryption;
 use hadal_proto::{check_new_path, client};
-use hadal_types::HaState;
+use hadal_types::{HaState, InodeId};
+use prost::Message;
 use std::sync::Arc;
 
 /// Timeout for checking whether the local NameNode is active.
@@ -36,6 +40,11 @@ const ACTIVE_CHECK_TIMEOUT_MS: u64 = 1_000;
 /// The query parameter that asks this server to proxy the file data. HttpFS sets it on the second
 /// step of a two-step write, and the web UI sets it on every request.
 const DATA: &str = "data";
+
+/// The request header with which a client offers to decrypt a file itself.
+const ACCEPT_EZ: &str = "x-hadoop-accept-ez";
+/// The response header that gives such a client the file's wrapped key.
+const FE_INFO: &str = "x-hadoop-feinfo";
 
 struct Namenode {
     nameservice: Nameservice,
@@ -127,7 +136,10 @@ impl Namenode {
                 | Operation::GetFileChecksum,
                 DataPath::Datanodes,
             ) => {
-                let node = self.datanode_for(dfs.core(), &admitted).await?;
+                let status = target_status(dfs.core(), &admitted).await?;
+                let node = self
+                    .datanode_for(dfs.core(), &admitted, status.as_ref())
+                    .await?;
                 let authority = if self.use_datanode_hostname {
                     format!("{}:{}", node.host, node.http.port())
                 } else if self.nameservice.https {
@@ -135,6 +147,17 @@ impl Namenode {
                 } else {
                     node.http.to_string()
                 };
+                if client_decrypts(parts, &admitted)
+                    && let Some(status) = &status
+                    && let Some(encryption) = &status.encryption
+                {
+                    return self.redirect_to_ciphertext(
+                        admitted,
+                        &authority,
+                        status.inode,
+                        encryption,
+                    );
+                }
                 self.redirect(&admitted, &authority, &[])
             }
             (Operation::GetFileChecksum, DataPath::Namenode) => {
@@ -191,11 +214,13 @@ impl Namenode {
         &self,
         dfs: &Dfs,
         admitted: &Admitted,
+        status: Option<&FileStatus>,
     ) -> Result<Datanode, RemoteException> {
         let excluded = Excluded::parse(admitted.parameters.text("excludedatanodes"));
-        check_new_path(&admitted.path).map_err(ClientError::Fault)?;
         let nodes = self.datanodes.all().await?;
-        if let Some(offset) = locality_offset(dfs, admitted).await? {
+        if let Some(status) = status
+            && let Some(offset) = locality_offset(status, admitted)?
+        {
             let located = locations(dfs, admitted, Some((offset, 1))).await?;
             let replicas = located.blocks.first().map(|block| &*block.locations);
             if let Some(node) = nearest_holder(&nodes, replicas.unwrap_or_default(), &excluded) {
@@ -258,6 +283,23 @@ impl Namenode {
             .into_response())
     }
 
+    /// Gives the client a file's wrapped key, and redirects it to the stored bytes. No node then
+    /// sees the key or the plaintext.
+    fn redirect_to_ciphertext(
+        &self,
+        mut admitted: Admitted,
+        address: &str,
+        inode: InodeId,
+        encryption: &FileEncryption,
+    ) -> Reply {
+        admitted.path.insert_str(0, "/.reserved/raw");
+        // Clients reuse the URL after a seek, and would decrypt a replaced file with the wrong key.
+        let id = inode.0.to_string();
+        let redirect = self.redirect(&admitted, address, &[(transfer::FILE_ID, &id)])?;
+        let info = BASE64.encode(&FileEncryptionInfoProto::from(encryption).encode_to_vec());
+        Ok(([(FE_INFO, info)], redirect).into_response())
+    }
+
     /// Proxies data through this server. Clients that write in two steps are redirected back to
     /// this server for the second step.
     async fn proxy_data(
@@ -313,9 +355,21 @@ async fn check_impersonation(
     }
 }
 
-/// Returns the file offset that determines which DataNode should serve the request, or `None` if
-/// any DataNode will do.
-async fn locality_offset(dfs: &Dfs, admitted: &Admitted) -> Result<Option<u64>, RemoteException> {
+/// Returns whether the client should be sent the ciphertext, if the file is encrypted.
+fn client_decrypts(request: &Parts, admitted: &Admitted) -> bool {
+    let offer = request.headers.get(ACCEPT_EZ);
+    admitted.operation == Operation::Open
+        && offer.is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"true"))
+        // An inode path has no raw form.
+        && !admitted.path.starts_with("/.reserved/")
+}
+
+/// Returns the status of the file that a transfer is about, or `None` if it is yet to be created.
+async fn target_status(
+    dfs: &Dfs,
+    admitted: &Admitted,
+) -> Result<Option<FileStatus>, RemoteException> {
+    check_new_path(&admitted.path).map_err(ClientError::Fault)?;
     if admitted.operation == Operation::Create {
         return Ok(None);
     }
@@ -324,7 +378,16 @@ async fn locality_offset(dfs: &Dfs, admitted: &Admitted) -> Result<Option<u64>, 
         let message = format!("File {path} not found.");
         return Err(RemoteException::new(FILE_NOT_FOUND, message));
     };
-    let size = status.length;
+    Ok(Some(status))
+}
+
+/// Returns the file offset that determines which DataNode should serve the request, or `None` if
+/// any DataNode will do.
+fn locality_offset(
+    status: &FileStatus,
+    admitted: &Admitted,
+) -> Result<Option<u64>, RemoteException> {
+    let (path, size) = (&admitted.path, status.length);
     if admitted.operation != Operation::Open {
         return Ok(size.checked_sub(1));
     }

@@ -61,7 +61,7 @@ impl PathRequest<'_> {
             Operation::Ec(operation) => return self.erasure_coding(operation).await,
             Operation::StoragePolicy(operation) => return self.storage_policy(operation).await,
             Operation::GetHomeDirectory => json::path(&format!("/user/{user}")),
-            Operation::GetTrashRoot => json::path(&trash::root_of(user)),
+            Operation::GetTrashRoot => json::path(&dfs.core().trash_root(path).await?),
             Operation::MoveToTrash => {
                 let moved = dfs.move_to_trash(path).await?;
                 serde_json::json!({"Path": moved})
@@ -210,17 +210,14 @@ impl PathRequest<'_> {
     /// Returns the existing trash directories for the current user or for all users. As in HDFS,
     /// building the list takes several calls.
     async fn trash_roots(&self) -> Result<Value, RemoteException> {
-        let mut users = vec![self.user.to_owned()];
-        if self.parameters.flag("allusers", false)? {
-            users = match self.dfs.core().list("/user").await {
-                Ok(homes) => homes.into_iter().map(|home| home.name).collect(),
-                Err(error) if error.is_not_found() => Vec::new(),
-                Err(error) => return Err(error.into()),
-            };
+        let users = self.trash_users(trash::HOMES).await?;
+        let mut paths: Vec<_> = users.iter().map(|user| trash::root_of(user)).collect();
+        for zone in self.dfs.core().trash_zones().await? {
+            let users = self.trash_users(&trash::zone_trash(&zone)).await?;
+            paths.extend(users.iter().map(|user| trash::root_in_zone(&zone, user)));
         }
         let mut roots = Vec::new();
-        for user in users {
-            let path = trash::root_of(&user);
+        for path in paths {
             match self.dfs.core().try_file_status(&path).await {
                 Ok(status) => roots.extend(status.map(|it| json::trash_root(&it, &path))),
                 Err(error) if error.class() == Some(FaultClass::ParentNotDirectory) => {}
@@ -228,6 +225,18 @@ impl PathRequest<'_> {
             }
         }
         Ok(serde_json::json!({"Paths": (!roots.is_empty()).then_some(roots)}))
+    }
+
+    /// Returns the current user or, with `allusers`, every user who has an entry in `directory`.
+    async fn trash_users(&self, directory: &str) -> Result<Vec<String>, RemoteException> {
+        if !self.parameters.flag("allusers", false)? {
+            return Ok(vec![self.user.to_owned()]);
+        }
+        match self.dfs.core().list(directory).await {
+            Ok(entries) => Ok(entries.into_iter().map(|entry| entry.name).collect()),
+            Err(error) if error.is_not_found() => Ok(Vec::new()),
+            Err(error) => Err(error.into()),
+        }
     }
 }
 

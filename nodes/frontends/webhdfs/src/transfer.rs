@@ -7,9 +7,12 @@ use axum::http::{HeaderValue, StatusCode};
 use axum::response::IntoResponse;
 use futures_util::{StreamExt, stream};
 use hadal_client::{Client, CreateOptions, FileWriter, Permissions};
-use hadal_http::exception::{END_OF_FILE, IO, RemoteException};
+use hadal_http::exception::{END_OF_FILE, FILE_NOT_FOUND, IO, RemoteException};
 use hadal_http::parameters::{Parameters, escape_path};
 use hadal_http::upload::Upload;
+
+/// The query parameter that limits an OPEN to one inode. HDFS does not have it.
+pub(crate) const FILE_ID: &str = "fileid";
 
 /// Sends up to `length` bytes of a file, starting at `offset`. Data is read only as fast as the
 /// client consumes it.
@@ -18,6 +21,13 @@ pub(crate) async fn open(dfs: &Client, path: &str, parameters: &Parameters) -> R
     let offset = parameters.number("offset", max)?.unwrap_or(0);
     let length = parameters.number("length", max)?.unwrap_or(max);
     let file = dfs.open(path).await?;
+    if parameters
+        .number(FILE_ID, max)?
+        .is_some_and(|id| id != file.ino())
+    {
+        let message = format!("File {path} was replaced after it was opened");
+        return Err(RemoteException::new(FILE_NOT_FOUND, message));
+    }
     let Some(rest) = file.len().checked_sub(offset) else {
         return Err(RemoteException::new(END_OF_FILE, "Cannot seek after EOF"));
     };
