@@ -165,6 +165,7 @@ pub(crate) struct FileCheck {
     pub(crate) length: u64,
     pub(crate) replication: usize,
     pub(crate) policy: StoragePolicy,
+    is_encrypted: bool,
     pub(crate) striping: Option<EcPolicy>,
     pub(crate) open: bool,
     pub(crate) pool: BlockPoolId,
@@ -186,6 +187,7 @@ impl FileCheck {
             length: located.file_length,
             replication: target_replication,
             policy: status.storage_policy.unwrap_or_default(),
+            is_encrypted: status.is_encrypted,
             striping: located.ec_policy,
             open: located.under_construction,
             pool: located.pool,
@@ -231,6 +233,14 @@ impl FileCheck {
             matches!(block.condition, Condition::Healthy | Condition::Open)
                 && block.overloaded_rack.is_none()
         })
+    }
+
+    /// Takes any `.Trash` in a zone for the zone's own, which saves a call per file.
+    fn is_in_trash(&self) -> bool {
+        let path = &self.path;
+        let mut zones = path.match_indices('/').map(|(at, _)| &path[..at]);
+        trash::split(path).is_some()
+            || (self.is_encrypted && zones.any(|zone| trash::split_in_zone(zone, path).is_some()))
     }
 }
 
@@ -369,7 +379,7 @@ impl Tally {
             self.totals(blocks[0].group().is_some()).add(blocks);
         }
         // Blocks in the trash stay where they are, so no policy applies to them.
-        let is_in_trash = trash::split(&file.path).is_some();
+        let is_in_trash = file.is_in_trash();
         // As in HDFS, policies that mix storage types do not apply to striped files.
         let policy = match file.policy {
             StoragePolicy::Warm | StoragePolicy::OneSsd if file.striping.is_some() => {

@@ -22,10 +22,21 @@ pub(crate) struct SalvagedData {
 /// bytes goes into its own numbered file, starting with `0`. These files get the owner and
 /// permissions of the original file.
 ///
+/// The data of an encrypted file goes to `ZONE/lost+found/PATH` instead, so that it stays encrypted.
+/// The caller needs access to the zone's key.
+///
 /// # Errors
 /// Fails if the directory already exists, or if data that should be readable could not be copied.
 pub(crate) async fn save(dfs: &Dfs, file: &FileCheck, status: &FileStatus) -> Result<SalvagedData> {
-    let directory = format!("{LOST_FOUND}{}", file.path);
+    // Open the file by inode, because its path may refer to a different file by now.
+    let source = inode_path(status.inode);
+    // This comes first, so that a refusal by the KMS leaves no directory behind.
+    let original = dfs.open(&source).await?;
+    let zone = dfs.encryption_zone(&source).await?;
+    let root = zone
+        .as_ref()
+        .map_or("", |zone| zone.path.trim_end_matches('/'));
+    let directory = format!("{root}{LOST_FOUND}{}", file.path);
     let existing = dfs.try_file_status(&directory).await?;
     ensure!(existing.is_none(), "{directory} already exists");
     dfs.mkdirs(&directory, 0o755, true).await?;
@@ -36,8 +47,6 @@ pub(crate) async fn save(dfs: &Dfs, file: &FileCheck, status: &FileStatus) -> Re
         files: 0,
         open: None,
     };
-    // Open the file by inode, because its path may refer to a different file by now.
-    let source = inode_path(status.inode);
     let mut read_result = Ok(());
     let ranges = file.blocks.iter().flat_map(|block| {
         let ranges = readable_ranges(block).into_iter();
@@ -49,9 +58,7 @@ pub(crate) async fn save(dfs: &Dfs, file: &FileCheck, status: &FileStatus) -> Re
             writer.end().await?;
         }
         previous_end = range.end;
-        let mut input = dfs.open(&source).await?;
-        input.seek(range.start);
-        input.limit(range.end);
+        let mut input = original.range(range);
         loop {
             match input.read_chunk().await {
                 Ok(Some(bytes)) => writer.append(bytes).await?,
@@ -117,7 +124,12 @@ impl SalvageWriter<'_> {
                     block_size: Some(self.status.block_size),
                     ..CreateOptions::default()
                 };
-                self.dfs.create(&path, &options).await?
+                let stream = self.dfs.create(&path, &options).await?;
+                ensure!(
+                    stream.is_encrypted() || !self.status.is_encrypted,
+                    "{path} is no longer in an encryption zone; run fsck again"
+                );
+                stream
             }
         };
         stream.write_bytes(bytes).await?;

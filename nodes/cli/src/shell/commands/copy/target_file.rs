@@ -14,6 +14,7 @@ use bytes::Bytes;
 use hadal_client::{CreateOptions, FileWriter};
 use hadal_client_core::{AclEntry, FileStatus};
 use hadal_proto::client::PATH_LEN_MAX;
+use hadal_proto::encryption::FILE_XATTR;
 use hadal_proto::xattr::is_raw_path;
 use std::fs::{File, FileTimes, Permissions};
 use std::io;
@@ -92,6 +93,8 @@ pub(super) struct Attributes {
     /// The full ACL, or nothing if the permission bits represent all of it.
     pub(super) acl: Vec<AclEntry>,
     pub(super) xattrs: Vec<(String, Vec<u8>)>,
+    /// The `raw.*` attributes, which are not in `xattrs`.
+    pub(super) raw_xattrs: Vec<(String, Vec<u8>)>,
 }
 
 impl Attributes {
@@ -108,10 +111,31 @@ impl Attributes {
             attributes.acl = source.acl().await?;
         }
         if preserve.xattrs || is_raw {
-            attributes.xattrs = source.xattrs(&[]).await?;
-            attributes
-                .xattrs
-                .retain(|(name, _)| preserve.xattrs || name.starts_with("raw."));
+            for (name, value) in source.xattrs(&[]).await? {
+                if name.starts_with("raw.") {
+                    attributes.raw_xattrs.push((name, value));
+                } else if preserve.xattrs {
+                    attributes.xattrs.push((name, value));
+                }
+            }
+        }
+        let has_key = attributes
+            .raw_xattrs
+            .iter()
+            .any(|(name, _)| name == FILE_XATTR);
+        if is_raw && !status.is_dir && !has_key {
+            let zone = target
+                .dfs_for("getEZForPath")?
+                .encryption_zone(&target.path)
+                .await;
+            if zone.at(&target.display_path)?.is_some() {
+                let problem = "would stay unencrypted in an encryption zone; omit /.reserved/raw";
+                return Err(Failure::between(
+                    &source.display_path,
+                    &target.display_path,
+                    problem,
+                ));
+            }
         }
         if !attributes.acl.is_empty() || !attributes.xattrs.is_empty() {
             target.dfs_for("preserving ACLs and extended attributes")?;
@@ -140,7 +164,15 @@ impl Attributes {
         }
     }
 
-    /// Applies the attributes to a file or directory.
+    /// Applies the `raw.*` attributes, if there are any, to a path in `/.reserved/raw`.
+    pub(super) async fn apply_raw(&self, target: &PathData) -> Result<(), Failure> {
+        for (name, value) in self.raw_xattrs.iter().rev() {
+            target.set_xattr(name, value).await?;
+        }
+        Ok(())
+    }
+
+    /// Applies all other attributes to a file or directory.
     pub(super) async fn apply(&self, target: &PathData) -> Result<(), Failure> {
         if *self == Self::default() {
             return Ok(());
@@ -328,12 +360,14 @@ impl<'a> TargetFile<'a> {
                         ..target.clone()
                     };
                     // An inode path gives no access to `raw.*` attributes.
-                    let raw = is_raw_path(&path).then(|| PathData {
+                    let raw = PathData {
                         path: path.clone(),
                         ..target.clone()
-                    });
-                    // Keep a complete file even if its attributes cannot be set.
-                    let applied = self.attributes.apply(raw.as_ref().unwrap_or(&file)).await;
+                    };
+                    // They hold the file's wrapped key, without which the copy is worthless.
+                    self.attributes.apply_raw(&raw).await?;
+                    // Keep a complete file even if its other attributes cannot be set.
+                    let applied = self.attributes.apply(&file).await;
                     if path != target.path {
                         let renamed = match self.overwrite {
                             true => client.dfs.rename(&file.path, &target.path).await,

@@ -190,7 +190,7 @@ impl Copier {
             return Err(Failure::path(&source.display_path, problem));
         }
         check_not_into_itself(source, &transfer.target)?;
-        is_raw_copy(source, &transfer.target)?;
+        let is_raw = is_raw_copy(source, &transfer.target)?;
         let entries = self.shell.children(source).await?;
         let target = self.look_up_target(transfer).await?;
         match &target.status {
@@ -201,6 +201,10 @@ impl Copier {
             Some(_) if self.is_move => return Err(Failure::exists(&target.display_path)),
             Some(_) => {}
             None => target.mkdir(false).await?,
+        }
+        if is_raw {
+            // Create a zone before its files, which would otherwise be read as ciphertext.
+            self.preserved(transfer).await?.apply_raw(&target).await?;
         }
         let transfer = |source: PathData| Transfer {
             target: target.child(source.name()),
