@@ -2,6 +2,7 @@
 
 use crate::admin::access::{self, Access};
 use crate::admin::balancer::{self, BalancerArgs};
+use crate::admin::crypto::{self, CryptoArgs};
 use crate::admin::debug::Debug;
 use crate::admin::dfsadmin::Dfsadmin;
 use crate::admin::ec::{self, EcArgs};
@@ -139,9 +140,8 @@ pub(crate) enum Command {
     Oev(OevArgs),
     /// Manage erasure coding policies, and convert replicated files in place
     Ec(EcArgs),
-    /// Manage encryption zones (not supported in this version)
-    #[command(hide = true)]
-    Crypto(unsupported::AnyArguments),
+    /// Create and list encryption zones
+    Crypto(CryptoArgs),
     /// Manage centralized caching (not supported in this version)
     #[command(hide = true)]
     Cacheadmin(unsupported::AnyArguments),
@@ -469,7 +469,7 @@ pub(crate) fn run(cli: Cli) -> Result<i32> {
         Command::Oiv(args) => oiv::run(&console, args),
         Command::Oev(args) => oev::run(&console, &args),
         Command::Ec(args) => ec::run(&global, console, &args),
-        Command::Crypto(_) => Ok(unsupported::missing(&console, "crypto")),
+        Command::Crypto(args) => crypto::run(&global, console, &args),
         Command::Cacheadmin(_) => Ok(unsupported::missing(&console, "cacheadmin")),
     }
 }
@@ -577,13 +577,13 @@ impl Cli {
         match &self.command {
             Command::Dfsadmin(Dfsadmin::Other(_))
             | Command::Haadmin(Haadmin::Other(_))
-            | Command::Crypto(_)
             | Command::Cacheadmin(_)
             | Command::Debug(Debug::Other(_)) => false,
             Command::Namenode(NamenodeArgs { node, .. })
             | Command::Datanode(DatanodeArgs { node, .. })
             | Command::Journalnode(node) => node.rest.is_empty(),
             Command::Ec(args) => args.is_valid(),
+            Command::Crypto(args) => args.is_valid(),
             _ => true,
         }
     }

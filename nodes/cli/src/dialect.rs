@@ -55,7 +55,7 @@ pub(crate) fn normalize(args: Vec<String>, root: &Command) -> Result<Vec<String>
     let rest: Vec<String> = rest.collect();
     match command.as_str() {
         "dfs" => dfs(&mut out, rest)?,
-        "ec" => ec(&mut out, rest),
+        "crypto" | "ec" => tool(&mut out, rest),
         name if SUBCOMMAND_GROUPS.contains(&name) => {
             let group = root
                 .find_subcommand(name)
@@ -176,8 +176,8 @@ fn push_generic_option(
     }
 }
 
-/// `ec` parses its own commands, so clap gets to interpret only the generic options.
-fn ec(out: &mut Vec<String>, rest: Vec<String>) {
+/// `crypto` and `ec` parse their own commands, so clap gets to interpret only the generic options.
+fn tool(out: &mut Vec<String>, rest: Vec<String>) {
     let mut rest = rest.into_iter();
     let mut words = vec!["--".to_owned()];
     while let Some(arg) = rest.next() {

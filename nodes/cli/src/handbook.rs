@@ -199,8 +199,9 @@ fn the_handbook_lists_every_command() {
             list_verbs(&mut page);
             continue;
         }
-        if name == "ec" {
-            for (synopsis, about) in crate::admin::ec::syntax::COMMANDS {
+        let tools = [crate::admin::crypto::TOOL, crate::admin::ec::syntax::TOOL];
+        if let Some(tool) = tools.iter().find(|tool| tool.name == name) {
+            for (synopsis, about) in tool.commands {
                 page += &format!("- `{synopsis}`: {about}\n");
             }
             continue;

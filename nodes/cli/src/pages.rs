@@ -26,6 +26,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
             "mover",
             "storagepolicies",
             "ec",
+            "crypto",
         ],
     ),
     ("Configuration", &["getconf", "client-config", "tls"]),

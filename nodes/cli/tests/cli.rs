@@ -319,7 +319,10 @@ fn unsupported_features_are_reported_by_name() {
         ("namenode -rollback", "namenode -rollback"),
         ("balancer -asService", "balancer -asService"),
         ("oiv -i f -p Web", "oiv -p Web"),
-        ("crypto -listZones", "crypto is not supported"),
+        (
+            "crypto -reencryptZone -start -path /z",
+            "crypto -reencryptZone",
+        ),
         ("cacheadmin", "cacheadmin is not supported"),
     ] {
         let result = shell.run(args);

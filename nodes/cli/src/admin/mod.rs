@@ -2,6 +2,7 @@
 
 pub(crate) mod access;
 pub(crate) mod balancer;
+pub(crate) mod crypto;
 pub(crate) mod debug;
 pub(crate) mod dfsadmin;
 pub(crate) mod ec;
@@ -12,3 +13,4 @@ pub(crate) mod mover;
 pub(crate) mod nodes;
 pub(crate) mod snapshots;
 pub(crate) mod storagepolicies;
+pub(crate) mod tool;

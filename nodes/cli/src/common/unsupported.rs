@@ -36,10 +36,12 @@ pub(crate) fn is_missing(group: &str, command: &str) -> bool {
 
 /// Reports that a Hadoop feature is not supported, and returns the exit code.
 pub(crate) fn missing(console: &Console, feature: &str) -> i32 {
-    console.error(format!(
-        "{feature}: UnsupportedOperationException: {feature} is not supported in this version"
-    ));
+    console.error(message(feature));
     1
+}
+
+pub(crate) fn message(feature: &str) -> String {
+    format!("{feature}: UnsupportedOperationException: {feature} is not supported in this version")
 }
 
 #[cfg(test)]

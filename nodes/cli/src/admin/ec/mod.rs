@@ -5,6 +5,7 @@ mod policies;
 mod policy_file;
 pub(crate) mod syntax;
 
+use super::tool::{EarlyExit, confirm, exception_line, print_result};
 use crate::common::console::Console;
 use crate::common::global::Global;
 use crate::common::operator::{self, Operator};
@@ -12,17 +13,17 @@ use anyhow::Result;
 use clap::Args;
 use hadal_client_core::ClientError;
 use hadal_proto::{FaultClass, JavaException};
-use serde_json::{Value, json};
+use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
-use syntax::{Action, EarlyExit, Verb};
+use syntax::{Action, Verb};
 
 const CALL_FAILED: i32 = 2;
 const SET_POLICY_FAILED: i32 = 3;
 
 /// Options for `ec`.
 #[derive(Args, Debug)]
-#[command(after_help = format!("Commands:\n{}", syntax::synopses()))]
+#[command(after_help = format!("Commands:\n{}", syntax::TOOL.synopses()))]
 pub(crate) struct EcArgs {
     /// One of the commands below, followed by its options
     #[arg(value_name = "COMMAND")]
@@ -71,24 +72,7 @@ fn describe_error(error: &ClientError) -> String {
                 fault.message
             )
         }
-        ClientError::Fault(fault) => format!("{}: {}", fault.class.hadoop_name(), fault.message),
-        other => format!("IOException: {other}"),
-    }
-}
-
-/// Prints a command's result in the format that the user chose.
-fn print_result(console: &Console, text: &str, value: &Value) {
-    if console.json {
-        console.json(value);
-    } else {
-        console.line(text);
-    }
-}
-
-/// Confirms a change. With `--json`, the exit code is the only confirmation.
-fn confirm(console: &Console, text: &str) {
-    if !console.json {
-        console.line(text);
+        other => exception_line(other),
     }
 }
 

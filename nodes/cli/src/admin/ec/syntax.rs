@@ -1,8 +1,7 @@
-//! The command line of `ec`. It is parsed here instead of by clap, because HDFS's messages and exit
-//! codes depend on the order of its checks. Messages that Hadoop's tests match keep their typos.
+//! The command line of `ec`. Messages that Hadoop's tests match keep their typos.
 
+use crate::admin::tool::{Arguments, EarlyExit, Tool, illegal_argument};
 use crate::common::exit::{FAILED, USAGE};
-use crate::common::spelling::suggestion;
 use hadal_config::Duration;
 use hadal_proto::client::REPLICATION_POLICY;
 use hadal_proto::erasure::PolicyState;
@@ -12,9 +11,13 @@ const IDLE_TIMEOUT: Duration = Duration(30 * 60_000);
 
 const NO_PATH: &str = "Please specify the path with -path.";
 
-/// The synopsis and description of each command.
+pub(crate) const TOOL: Tool = Tool {
+    name: "ec",
+    commands: &COMMANDS,
+};
+
 #[rustfmt::skip]
-pub(crate) const COMMANDS: [(&str, &str); 15] = [
+const COMMANDS: [(&str, &str); 15] = [
     ("-listPolicies", "Get the list of all erasure coding policies"),
     ("-addPolicies -policyFile <file>", "Add a list of user defined erasure coding policies from a local XML file. They start out disabled"),
     ("-getPolicy -path <path>", "Get the erasure coding policy of a file/directory"),
@@ -64,90 +67,7 @@ pub(super) enum Action {
     UnsetConversion,
 }
 
-/// The exit code and message for a command line that is invalid or asks for help.
-#[derive(PartialEq, Eq, Debug)]
-pub(super) struct EarlyExit(pub(super) i32, pub(super) String);
-
-/// Lists the synopsis of every command.
-pub(super) fn synopses() -> String {
-    let lines = COMMANDS.map(|(synopsis, _)| format!("          [{synopsis}]"));
-    lines.join("\n")
-}
-
-fn usage(problem: &str) -> EarlyExit {
-    let text = format!("{problem}Usage: bin/hdfs ec [COMMAND]\n{}", synopses());
-    EarlyExit(FAILED, text)
-}
-
-fn describe((synopsis, about): (&str, &str)) -> String {
-    format!("[{synopsis}]\n\n{about}.\n")
-}
-
-fn help_for(name: &str) -> Option<String> {
-    let mut commands = COMMANDS.into_iter();
-    let found = commands.find(|(synopsis, _)| synopsis.split(' ').next() == Some(name));
-    found.map(describe)
-}
-
-fn help(names: &[String]) -> EarlyExit {
-    match names {
-        [] => EarlyExit(FAILED, COMMANDS.map(describe).join("\n")),
-        [name] => match help_for(&format!("-{}", name.trim_start_matches('-'))) {
-            Some(text) => EarlyExit(0, text),
-            None => usage(&format!("Unknown command '{name}'.\n")),
-        },
-        _ => EarlyExit(
-            FAILED,
-            "You must give exactly one argument to -help.".into(),
-        ),
-    }
-}
-
-fn illegal_argument(problem: String) -> EarlyExit {
-    EarlyExit(USAGE, format!("IllegalArgumentException: {problem}"))
-}
-
-/// The arguments of a command that have not been consumed yet.
-struct Arguments<'a> {
-    command: &'a str,
-    words: Vec<String>,
-}
-
 impl Arguments<'_> {
-    /// Removes an option, and returns where it was.
-    fn take(&mut self, option: &str) -> Option<usize> {
-        let at = self.words.iter().position(|word| word == option)?;
-        self.words.remove(at);
-        Some(at)
-    }
-
-    fn value(&mut self, option: &str) -> Result<Option<String>, EarlyExit> {
-        match self.take(option) {
-            None => Ok(None),
-            Some(at) if at < self.words.len() => Ok(Some(self.words.remove(at))),
-            Some(_) => Err(illegal_argument(format!(
-                "option {option} requires 1 argument."
-            ))),
-        }
-    }
-
-    fn required(&mut self, option: &str, problem: &str) -> Result<String, EarlyExit> {
-        self.value(option)?.ok_or_else(|| {
-            let help = help_for(self.command).unwrap_or_default();
-            EarlyExit(FAILED, format!("{problem}\nUsage: {help}"))
-        })
-    }
-
-    fn finish(&self) -> Result<(), EarlyExit> {
-        if self.words.is_empty() {
-            return Ok(());
-        }
-        Err(EarlyExit(
-            FAILED,
-            format!("{}: Too many arguments", self.command),
-        ))
-    }
-
     fn on_path(&mut self, problem: &str, action: Action) -> Result<Verb, EarlyExit> {
         let path = self.required("-path", problem)?;
         Ok(Verb::OnPath { path, action })
@@ -224,13 +144,8 @@ impl Arguments<'_> {
 
 /// Parses the words that follow `ec`.
 pub(super) fn parse(words: &[String]) -> Result<Verb, EarlyExit> {
-    let (command, rest) = words.split_first().ok_or_else(|| usage(""))?;
-    let mut arguments = Arguments {
-        command,
-        words: rest.to_vec(),
-    };
-    let verb = match command.as_str() {
-        "-help" => return Err(help(rest)),
+    let mut arguments = TOOL.arguments(words)?;
+    let verb = match arguments.command {
         "-listPolicies" => Verb::ListPolicies,
         "-listCodecs" => Verb::ListCodecs,
         "-addPolicies" => Verb::AddPolicies {
@@ -247,17 +162,7 @@ pub(super) fn parse(words: &[String]) -> Result<Verb, EarlyExit> {
         "-getConversion" => arguments.on_path(NO_PATH, Action::GetConversion)?,
         "-setConversion" => arguments.set_conversion()?,
         "-unsetConversion" => arguments.on_path(NO_PATH, Action::UnsetConversion)?,
-        _ => {
-            let mut problem = format!("Can't understand command '{command}'\n");
-            if !command.starts_with('-') {
-                problem += "Command names must start with dashes.\n";
-            }
-            let names = COMMANDS
-                .iter()
-                .filter_map(|(synopsis, _)| synopsis[1..].split(' ').next());
-            problem += &suggestion(command, "-", names);
-            return Err(usage(&problem));
-        }
+        other => return Err(TOOL.unknown(other)),
     };
     arguments.finish()?;
     Ok(verb)
