@@ -10,6 +10,7 @@ mod contention;
 mod datanode;
 mod dev;
 mod directories;
+mod encryption;
 mod federation;
 mod first_start;
 mod full_disk;
