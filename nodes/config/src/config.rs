@@ -4,6 +4,7 @@ pub use crate::audit::{Audit, OnFull};
 use crate::declare::{Form, SectionText, SettingText, choice, section, sections};
 use crate::import::Import;
 use crate::kms::Kms;
+use crate::ranger::Ranger;
 use crate::security::Security;
 use crate::units::{AutoDuration, BindHost, Duration, Network, Period, Size, Umask};
 use crate::web_origin::WebOrigin;
@@ -48,6 +49,8 @@ sections! {
         pub ha: Ha,
         /// Fencing of a NameNode that may still be active.
         pub fence: Fence,
+        /// Apache Ranger's path policies.
+        pub ranger: Ranger,
         /// The HDFS cluster to take over.
         pub import: Import,
     }

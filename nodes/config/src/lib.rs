@@ -12,6 +12,7 @@ pub mod hadoop_site;
 pub mod import;
 pub mod kms;
 mod load;
+pub mod ranger;
 pub mod search;
 pub mod security;
 mod settings;

@@ -157,6 +157,10 @@ pub fn load(
             .map_err(|error| describe(&section, &values, &origins, &error))?;
     }
     config.cluster.check().map_err(ConfigError::Value)?;
+    config
+        .ranger
+        .check(config.namenode.permissions_enabled)
+        .map_err(ConfigError::Value)?;
     config.kms.check().map_err(ConfigError::Value)?;
     config
         .security

@@ -14,7 +14,10 @@ pub(crate) fn create_dir(dir: &Path) -> io::Result<()> {
 }
 
 /// Atomically replaces the file `name` in `dir`, which is created if necessary.
-pub(crate) fn write(dir: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
+///
+/// # Errors
+/// Fails if the directory is not writable or the disk fails.
+pub fn write(dir: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
     create_dir(dir)?;
     let temporary = dir.join(format!("{name}.tmp"));
     let mut file = File::create(&temporary)?;

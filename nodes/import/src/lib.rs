@@ -2,7 +2,7 @@
 #![forbid(unsafe_code)]
 
 mod disks;
-mod durable;
+pub mod durable;
 mod executor;
 pub mod index;
 pub mod namespace;

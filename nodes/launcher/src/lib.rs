@@ -26,6 +26,7 @@ mod probes;
 mod process;
 mod proxy_users;
 mod rack;
+mod ranger;
 mod security;
 mod service_acls;
 mod startup_options;

@@ -230,6 +230,7 @@ pub(crate) fn namenode_config(config: &Config, id: &str) -> Result<NamenodeConfi
         login_problem: Arc::new(|| None),
         is_http_crowded: hadal_http::Server::is_crowded,
         refreshes: Refreshes {
+            policies: None,
             groups: Some(refresh_groups),
             hosts_changed,
         },
@@ -364,6 +365,7 @@ pub fn namenode(args: &NodeArgs) -> Result<i32> {
         ..NodeSecurity::for_namenode(&config, member, settings.audit.clone())?
     };
     settings.login_problem = Arc::new(security.watch()?);
+    settings.refreshes.policies = crate::ranger::start(&config, member)?;
     let mut front_ends = hadoop::namenode_front_ends(
         &config,
         member,

@@ -615,6 +615,8 @@ wire_struct! {
         @since(7, 0) pub retry_cache_entries: u64,
         /// How often each limit has been reached since startup.
         @since(7, Vec::new()) pub limits: Vec<LimitCount>,
+        /// The version of the Ranger policies in force, if there are any and they state it.
+        @since(7, None) pub ranger_policy_version: Option<u64>,
         /// The note attached to the namespace. Used only by upgrade tests.
         @since(FormatVersion::NEXT.0, String::new(), cfg(debug_assertions))
         pub note: String,

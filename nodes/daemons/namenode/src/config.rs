@@ -4,6 +4,7 @@ use crate::audit::{AuditLog, ContextLimits};
 use hadal_admission::{Reloadable, ServiceAcls};
 use hadal_blocks::{BlockConfig, Helpers, HostLists};
 use hadal_env::{Address, LookupPool};
+use hadal_namesystem::authorizer::Authorizer;
 use hadal_namesystem::{CheckpointConfig, NamesystemConfig, ProxyUser};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -58,9 +59,25 @@ impl Default for HaSettings {
 /// Reads the include and exclude lists. On failure, returns a description of the problem.
 pub type HostLookup = Arc<dyn Fn() -> Result<HostLists, String> + Send + Sync>;
 
+/// The outcome of loading Ranger's policies.
+#[derive(Clone, Default)]
+pub struct PolicyState {
+    /// Enforces the last good policies. While this is `None`, the NameNode serves no users.
+    pub authorizer: Option<Arc<dyn Authorizer>>,
+    /// The version that Ranger Admin gave those policies, if it is known.
+    pub version: Option<u64>,
+    /// Why the last attempt to update them failed.
+    pub problem: Option<String>,
+}
+
+/// Returns the newest [`PolicyState`]. Must not block.
+pub type PolicySource = Arc<dyn Fn() -> PolicyState + Send + Sync>;
+
 /// Hooks for reloading configuration while the NameNode is running.
 #[derive(Clone, Default)]
 pub struct Refreshes {
+    /// Provides Ranger's policies, if the NameNode must enforce them.
+    pub policies: Option<PolicySource>,
     /// Reloads the `cluster.groups` file. On failure, keeps the old groups and returns a
     /// description of the problem.
     pub groups: Option<Arc<dyn Fn() -> Result<(), String> + Send + Sync>>,

@@ -51,7 +51,7 @@ pub use calls::log::ClientPeer;
 pub use checkpoint::{ImageContents, read_image};
 pub use config::{
     GroupLookup, HaSettings, HostLookup, JournalnodePeer, MemoryUse, NamenodeConfig, NamenodePeer,
-    Refreshes,
+    PolicySource, PolicyState, Refreshes,
 };
 pub use election::lease_keeper::LeaseKeeper;
 pub use election::stop::GracefulStop;

@@ -26,6 +26,8 @@ use std::sync::Arc;
 
 /// How often to check whether the include and exclude lists have changed.
 const HOSTS_CHECK_MS: u64 = 1_000;
+/// How often to check whether new Ranger policies have been loaded.
+const POLICIES_CHECK_MS: u64 = 100;
 
 /// Starts a [`LeaseKeeper`] or a [`JournalKeeper`] on another thread.
 pub type Start<Keeper> = Box<dyn FnOnce(Keeper) -> Result<(), String>>;
@@ -108,6 +110,9 @@ pub async fn run_with<E: Env>(
             watch_hosts(Rc::clone(&node), changed),
         );
     }
+    if node.config.refreshes.policies.is_some() {
+        env.spawn("namenode policies", watch_policies(Rc::clone(&node)));
+    }
     pauses::observe(&node);
     dispatch::serve_queues(&node);
     let clients = ClientCalls::start(&node);
@@ -140,6 +145,14 @@ async fn watch_hosts<E: Env>(node: Rc<Node<E>>, changed: Arc<dyn Fn() -> bool + 
                 Err(error) => tracing::error!("{error}; keeping the previous lists"),
             }
         }
+    }
+}
+
+async fn watch_policies<E: Env>(node: Rc<Node<E>>) {
+    loop {
+        node.policies.refresh(node.namesystem.borrow_mut().as_mut());
+        let next = node.env.now().after_ms(POLICIES_CHECK_MS);
+        node.env.sleep_until(next).await;
     }
 }
 

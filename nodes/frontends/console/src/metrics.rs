@@ -144,6 +144,12 @@ impl Collector for NamenodeMetrics {
             /// Calls rejected or entries dropped because of a limit. The log names the remedy
             Counter "namenode_limit_reached" by "limit" = limits;
         }
+        if let Some(version) = local.stats.ranger_policy_version {
+            metrics! { out;
+                /// Version of the Ranger policies in force. Absent if they do not state one
+                Gauge "namenode_ranger_policy_version" = version;
+            }
+        }
         pauses(out, &local.stats.pauses)?;
         calls(out, &local.stats.calls)
     }

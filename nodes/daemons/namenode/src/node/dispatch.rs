@@ -95,6 +95,13 @@ impl<E: Env> Node<E> {
         mut call: ClientCall,
         mut open: Box<OpenCall>,
     ) {
+        if self.policies.block(&call.request) {
+            let message = format!(
+                "{} has no Ranger policies yet; see `hadal status`",
+                self.config.name
+            );
+            return open.answer(Err(self.redirect(Fault::new(FaultClass::Retry, message))));
+        }
         let mutation = call.request.is_mutation();
         let is_state_query = matches!(call.request, client::Request::GetServiceState);
         let standby_read = call.from_standby && call.request.is_standby_read();
@@ -434,6 +441,7 @@ impl<E: Env> Node<E> {
             ..*self.activity.counters()
         });
         stats.promotions = self.role.promotions();
+        stats.ranger_policy_version = self.policies.state().version;
         self.calls.add_stats(&mut stats);
         admin::Response::NamenodeStats { stats }
     }

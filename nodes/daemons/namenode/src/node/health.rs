@@ -136,6 +136,20 @@ impl<E: Env> Node<E> {
         check(Reported, "service_acls", policy.and_then(|it| it.problem()));
         check(Reported, "proxy_users", self.config.proxy_users.problem());
 
+        // Missing policies are not `Failed`: if no NameNode has any, one must still repair blocks.
+        let (severity, effect) = if self.policies.are_missing() {
+            (Impaired, "it has no Ranger policies, and serves no users")
+        } else {
+            (Reported, "the last good Ranger policies stay in force")
+        };
+        let detail = self
+            .policies
+            .state()
+            .problem
+            .as_ref()
+            .map(|it| format!("{effect}: {it}"));
+        check(severity, "ranger", detail);
+
         // QUIC keeps working, but Hadoop's clients cannot connect. One failure could be a spike.
         let is_exhausted = self.descriptor_failures.get() > 1;
         let detail = || "it has run out of file descriptors; raise its limit".into();

@@ -9,6 +9,7 @@ pub(crate) mod election;
 pub(crate) mod feed;
 pub(crate) mod health;
 pub(crate) mod pauses;
+pub(crate) mod policies;
 pub(crate) mod segments;
 pub(crate) mod takeover;
 pub(crate) mod turn;
@@ -54,6 +55,7 @@ pub(crate) struct Node<E: Env> {
     activity: activity::Activity,
     feed: feed::Feed,
     pub(crate) upgrade: Upgrade,
+    pub(crate) policies: policies::Policies,
     /// Why `namenode.dir` is not writable, if its last check failed.
     pub(crate) directory_problem: RefCell<Option<String>>,
     /// How many checks of `namenode.dir` in a row have failed for lack of file descriptors.
@@ -83,6 +85,7 @@ impl<E: Env> Node<E> {
             activity: activity::Activity::new(env.now()),
             feed: feed::Feed::default(),
             upgrade: Upgrade::default(),
+            policies: policies::Policies::new(config.refreshes.policies.clone()),
             directory_problem: RefCell::default(),
             descriptor_failures: Cell::new(0),
             last_hosts: RefCell::default(),

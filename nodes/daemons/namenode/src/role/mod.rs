@@ -136,6 +136,7 @@ pub(crate) async fn load<E: Env>(
     });
     namesystem.set_hosts(node.env.now(), hosts);
     tracing::info!("namespace loaded at txid {}", namesystem.applied());
+    node.policies.install(&mut namesystem);
     *node.namesystem.borrow_mut() = Some(namesystem);
     Ok(digest)
 }

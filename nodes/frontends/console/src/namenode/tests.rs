@@ -66,6 +66,7 @@ fn stats() -> NamenodeStats {
     buckets[0] = 3;
     buckets[5] = 1;
     NamenodeStats {
+        ranger_policy_version: Some(12),
         state: HaState::Active,
         epoch: Epoch(4),
         under_replicated: 5,

@@ -1,0 +1,63 @@
+//! The `[ranger]` section.
+
+use crate::declare::{Form, SectionText, SettingText, section};
+use crate::units::Duration;
+use serde::{Deserialize, Serialize};
+use std::path::PathBuf;
+
+section! {
+    /// Apache Ranger's path policies. To enforce them, set `admin_urls` or `policy_file`. This
+    /// section must be the same on all NameNodes of a nameservice.
+    pub struct Ranger {
+        /// The URLs of Ranger Admin, such as `https://ranger.example.com:6182`.
+        #[hadoop("ranger.plugin.hdfs.policy.rest.url")]
+        pub admin_urls: Vec<String> = Vec::new(),
+        /// The name of the HDFS service in Ranger. Required with `admin_urls`.
+        #[hadoop("ranger.plugin.hdfs.service.name")]
+        pub service: String = String::new(),
+        /// A JSON file with policies that were exported or downloaded from Ranger Admin. It is
+        /// reloaded when it changes.
+        pub policy_file: PathBuf = PathBuf::new(),
+        /// How often to ask Ranger Admin for changes.
+        #[hadoop("ranger.plugin.hdfs.policy.pollIntervalMs")]
+        pub poll_interval: Duration = Duration(30_000),
+        /// How long a request to Ranger Admin may take before the next URL is tried.
+        pub download_timeout: Duration = Duration(30_000),
+        /// A PEM file with the CAs to trust for Ranger Admin. If empty, the system's are used.
+        pub ca_file: PathBuf = PathBuf::new(),
+        /// Let modes and ACLs decide whatever no policy decides. If `false`, such access is denied.
+        #[hadoop("xasecure.add-hadoop-authorization")]
+        pub fall_back_to_modes: bool = true,
+    }
+}
+
+impl Ranger {
+    /// Returns whether NameNodes enforce policies.
+    #[must_use]
+    pub fn is_enabled(&self) -> bool {
+        !self.admin_urls.is_empty() || !self.policy_file.as_os_str().is_empty()
+    }
+
+    /// Rejects combinations that would leave the intended policies unenforced.
+    pub(crate) fn check(&self, permissions_enabled: bool) -> Result<(), String> {
+        let has_admin = !self.admin_urls.is_empty();
+        let is_url = |url: &String| url.starts_with("http://") || url.starts_with("https://");
+        let has_options = !self.service.is_empty() || !self.fall_back_to_modes;
+        let problem = if has_options && !self.is_enabled() {
+            "ranger.service and ranger.fall_back_to_modes need ranger.admin_urls or ranger.policy_file"
+        } else if has_admin && !self.policy_file.as_os_str().is_empty() {
+            "set either ranger.admin_urls or ranger.policy_file, not both"
+        } else if has_admin && self.service.is_empty() {
+            "ranger.admin_urls needs ranger.service, the name of the HDFS service in Ranger"
+        } else if !self.admin_urls.iter().all(is_url) {
+            "each of ranger.admin_urls must start with https:// or http://"
+        } else if self.is_enabled() && !permissions_enabled {
+            "ranger.admin_urls and ranger.policy_file need namenode.permissions_enabled = true"
+        } else if [self.poll_interval, self.download_timeout].contains(&Duration(0)) {
+            "ranger.poll_interval and ranger.download_timeout must be greater than 0"
+        } else {
+            return Ok(());
+        };
+        Err(problem.into())
+    }
+}

@@ -1,0 +1,177 @@
+//! Keeps a NameNode's Ranger policies up to date, on a thread of their own.
+
+mod admin;
+
+use crate::security::namenode_login;
+use crate::watch::Watch;
+use admin::Admin;
+use anyhow::{Context, Result, bail};
+use hadal_config::config::{Config, Member};
+use hadal_import::durable;
+use hadal_namenode::{PolicySource, PolicyState};
+use hadal_namesystem::Ranger;
+use hadal_ranger::PolicySet;
+use std::fs::{self, File};
+use std::io::Read;
+use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
+use std::thread;
+use std::time::Duration;
+
+/// The file in `namenode.dir` that holds the last good download.
+const CACHE_FILE: &str = "ranger-policies.json";
+/// The longest interval between attempts while there are no policies, and users are waiting.
+const FIRST_LOAD_RETRY: Duration = Duration::from_secs(2);
+
+/// Loads the policy file or the cache, and starts following changes. Returns `None` if Ranger is
+/// not configured. Missing policies are not an error here: the NameNode reports them.
+pub(crate) fn start(config: &Config, member: &Member) -> Result<Option<PolicySource>> {
+    if !config.ranger.is_enabled() {
+        return Ok(None);
+    }
+    let state = Arc::<Mutex<PolicyState>>::default();
+    let mut loader = Loader {
+        settings: config.ranger.clone(),
+        state: Arc::clone(&state),
+        sets: Vec::new(),
+    };
+    let thread = thread::Builder::new().name("ranger".into());
+    let spawned = if config.ranger.admin_urls.is_empty() {
+        let (tx, changes) = mpsc::sync_channel(1);
+        Watch::new(vec![config.ranger.policy_file.clone()]).start(move || tx.send(()).is_ok());
+        loader.reload_file();
+        thread.spawn(move || loader.follow_file(&changes))
+    } else {
+        let admin = Admin::new(config, &member.id, namenode_login(config, member)?);
+        let dir = config.namenode.dir.clone();
+        if let Err(error) = loader.load(&dir.join(CACHE_FILE)) {
+            loader.report(Err(
+                error.context("waiting for Ranger Admin, without a usable cache")
+            ));
+        }
+        thread.spawn(move || loader.follow_admin(admin, &dir))
+    };
+    spawned.context("cannot start the thread for Ranger's policies")?;
+    Ok(Some(Arc::new(move || lock(&state).clone())))
+}
+
+fn lock(state: &Mutex<PolicyState>) -> MutexGuard<'_, PolicyState> {
+    state.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+struct Loader {
+    settings: hadal_config::ranger::Ranger,
+    state: Arc<Mutex<PolicyState>>,
+    /// The sets that may still be in use. Holding the last reference to each keeps the namespace
+    /// thread from having to free one.
+    sets: Vec<Arc<PolicySet>>,
+}
+
+impl Loader {
+    fn follow_file(mut self, changes: &mpsc::Receiver<()>) {
+        loop {
+            let change = changes.recv_timeout(self.interval());
+            self.free_unused();
+            if change == Err(mpsc::RecvTimeoutError::Disconnected) {
+                return self.report(Err(anyhow::anyhow!("cannot watch ranger.policy_file")));
+            }
+            // A read can also fail for reasons that go away without a change to the file.
+            let has_failed = lock(&self.state).problem.is_some();
+            if change.is_ok() || has_failed {
+                self.reload_file();
+            }
+        }
+    }
+
+    fn reload_file(&mut self) {
+        let path = self.settings.policy_file.clone();
+        let outcome = self.load(&path);
+        self.report(outcome.context("ranger.policy_file"));
+    }
+
+    fn follow_admin(mut self, mut admin: Admin, dir: &Path) {
+        let mut uncached = None;
+        loop {
+            let polled = admin.poll(|set, json| {
+                self.publish(set)?;
+                uncached = Some(json);
+                Ok(())
+            });
+            let cached = uncached
+                .as_deref()
+                .map_or(Ok(()), |json| write_cache(dir, json));
+            if cached.is_ok() {
+                uncached = None;
+            }
+            self.report(polled.and(cached));
+            thread::sleep(self.interval());
+            self.free_unused();
+        }
+    }
+
+    fn interval(&self) -> Duration {
+        let interval = Duration::from_millis(self.settings.poll_interval.0);
+        if self.sets.is_empty() {
+            interval.min(FIRST_LOAD_RETRY)
+        } else {
+            interval
+        }
+    }
+
+    fn free_unused(&mut self) {
+        self.sets.retain(|set| Arc::strong_count(set) > 1);
+    }
+
+    fn load(&mut self, path: &Path) -> Result<()> {
+        let mut json = Vec::new();
+        File::open(path)
+            .and_then(|file| {
+                file.take(PolicySet::JSON_MAX as u64 + 1)
+                    .read_to_end(&mut json)
+            })
+            .with_context(|| format!("cannot read {}", path.display()))?;
+        let set = PolicySet::parse(&json).with_context(|| format!("refused {}", path.display()))?;
+        self.publish(set)
+    }
+
+    fn publish(&mut self, set: PolicySet) -> Result<()> {
+        let expected = self.settings.service.as_str();
+        if let Some(other) = set
+            .service()
+            .filter(|it| !expected.is_empty() && *it != expected)
+        {
+            bail!("the policies are for the service {other:?}, but ranger.service is {expected:?}");
+        }
+        let version = set.version().and_then(|it| u64::try_from(it).ok());
+        tracing::info!(version, count = set.len(), "loaded the Ranger policies");
+        let set = Arc::new(set);
+        self.sets.push(Arc::clone(&set));
+        let authorizer = Arc::new(Ranger::new(set, self.settings.fall_back_to_modes));
+        *lock(&self.state) = PolicyState {
+            authorizer: Some(authorizer),
+            version,
+            problem: None,
+        };
+        Ok(())
+    }
+
+    fn report(&self, outcome: Result<()>) {
+        let problem = outcome.err().map(|error| format!("{error:#}"));
+        let previous = std::mem::replace(&mut lock(&self.state).problem, problem.clone());
+        // The health check logs only the first of several problems in a row.
+        if let Some((old, new)) = previous.zip(problem)
+            && old != new
+        {
+            tracing::warn!("{new}");
+        }
+    }
+}
+
+fn write_cache(dir: &Path, json: &[u8]) -> Result<()> {
+    let written = fs::read_dir(dir).and_then(|mut entries| match entries.next() {
+        Some(_) => durable::write(dir, CACHE_FILE, json),
+        // The directory is not formatted, so the NameNode is about to exit.
+        None => Ok(()),
+    });
+    written.with_context(|| format!("cannot cache the policies in {}", dir.display()))
+}
