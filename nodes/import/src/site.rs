@@ -6,6 +6,7 @@ mod identity;
 mod kms;
 mod nodes;
 mod properties;
+pub(crate) mod ranger;
 mod restrictions;
 mod security;
 mod service_acls;
@@ -130,6 +131,7 @@ pub fn translate(conf_dir: &Path, options: &Options) -> Result<Translation> {
     identity::translate(&site, &mut output)?;
     settings::translate(&site, &mut output)?;
     kms::translate(&site, &mut output)?;
+    ranger::translate(&site, &conf_dir, &mut output);
     let files_dir = options
         .files_dir
         .as_deref()

@@ -14,14 +14,14 @@ pub struct Restriction {
     pub message: String,
 }
 
-const AUTHORIZER: &str = "Hadal does not run Ranger, Sentry or any other authorizer plug-in. Only modes and ACLs will apply, so users may gain or lose access. Express the plug-in's policies as ACLs before you import";
+const AUTHORIZER: &str = "Hadal runs no authorizer plug-ins. Only modes and ACLs will apply, so users may gain or lose access. For Ranger, configure the [ranger] section. Express any other plug-in's policies as ACLs before you import";
 const RESOLVER: &str = "Hadal applies the same protection levels to all clients. Set security.rpc_protection and security.data_transfer_protection to the strictest ones";
 const HTTP: &str = "Hadal does not apply this rule to HTTP clients. Use Kerberos or hadoop.networks, or put a proxy in front of the HTTP ports";
 
 /// Each property, the endings of its harmless values, and the consequence of any other value.
 #[rustfmt::skip]
 const UNENFORCED: &[(&str, &[&str], &str)] = &[
-    ("dfs.namenode.inode.attributes.provider.class", &[], AUTHORIZER),
+    (super::ranger::PROVIDER, &[], AUTHORIZER),
     ("dfs.namenode.authorization.provider.class", &[".DefaultAuthorizationProvider"], AUTHORIZER),
     ("hadoop.security.impersonation.provider.class", &[".DefaultImpersonationProvider"],
      "Hadal does not run this plug-in. Express its rules in hadoop.proxy_users"),

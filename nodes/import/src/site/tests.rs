@@ -21,6 +21,7 @@ fn run(layout_version: i32, lines: &str, extra: &str) -> Result<Translation> {
     write("core-site.xml", "<configuration/>");
     write("hdfs-site.xml", &(xml + "</configuration>"));
     write("extra", extra);
+    write("ranger-hdfs-security.xml", extra);
     write("hadoop-policy.xml", extra);
     let options = Options {
         user: Some("ada".into()),
@@ -235,6 +236,45 @@ fn directory_users_and_gateways_are_kept() {
             "{part}"
         );
     }
+}
+
+#[test]
+fn ranger_is_translated_or_stops_the_import() {
+    let site = "fs.defaultFS=hdfs://127.0.0.1
+        dfs.namenode.inode.attributes.provider.class=org.apache.ranger.authorization.hadoop.RangerHdfsAuthorizer";
+    let with = |name: &str, value: &str| {
+        let plugin = format!(
+            "<configuration><property name='ranger.plugin.hdfs.service.name' value='lake'/>
+            <property name='ranger.plugin.hdfs.policy.rest.url' value='http://a:6080, http://b:6080'/>
+            <property name='ranger.plugin.hdfs.{name}' value='{value}'/></configuration>"
+        );
+        run(-67, site, &plugin).unwrap()
+    };
+    let translation = with("policy.pollIntervalMs", "5000");
+    assert!(translation.restrictions.is_empty());
+    let ranger = translation.config.ranger;
+    assert_eq!(ranger.admin_urls, ["http://a:6080", "http://b:6080"]);
+    assert_eq!(ranger.poll_interval, Duration(5_000));
+    assert!(ranger.service == "lake" && !ranger.fall_back_to_modes);
+
+    for name in ["use.rangerGroups", "chained.services", "policy.source.impl"] {
+        assert!(
+            with(name, "true").restrictions[0]
+                .to_string()
+                .contains(name)
+        );
+    }
+    let cache = tempfile::tempdir().unwrap();
+    let zones = r#"{"policies": [], "securityZones": {"a": {}}}"#;
+    std::fs::write(cache.path().join("hdfs_lake.json"), zones).unwrap();
+    let refused = with("policy.cache.dir", cache.path().to_str().unwrap());
+    assert!(refused.restrictions[0].message.contains("securityZones"));
+    let unreadable = run(-67, site, "").unwrap();
+    assert!(
+        unreadable.restrictions[0]
+            .message
+            .contains("ranger-hdfs-security.xml")
+    );
 }
 
 #[test]

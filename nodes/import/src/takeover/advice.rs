@@ -45,6 +45,7 @@ impl Node {
         let dropped = &self.config.import.dropped_restrictions;
         match restrictions
             .into_iter()
+            .filter(|it| it.key != site::ranger::PROVIDER || !self.config.ranger.is_enabled())
             .find(|it| !dropped.contains(&it.key))
         {
             Some(restriction) => Err(TakeoverError::Restricted(restriction)),

@@ -1,0 +1,142 @@
+//! Translates the settings of Ranger's HDFS plug-in.
+
+use super::properties::split_list;
+use super::{Output, Properties, Restriction, Result, SiteError, value_error, xml};
+use hadal_config::Duration;
+use hadal_ranger::PolicySet;
+use std::fs;
+use std::path::Path;
+
+/// The property that loads an authorizer plug-in. It is a restriction unless `[ranger]` is set.
+pub(crate) const PROVIDER: &str = "dfs.namenode.inode.attributes.provider.class";
+const PLUGIN: &str = "org.apache.ranger.authorization.hadoop.RangerHdfsAuthorizer";
+
+/// Options that change whom a policy applies to, and so could lift a denial if they were ignored.
+const UNSUPPORTED: &[&str] = &[
+    "use.rangerGroups",
+    "use.only.rangerGroups",
+    "convert.emailToUser",
+    "supports.name.transformation",
+];
+
+fn key(name: &str) -> String {
+    format!("ranger.plugin.hdfs.{name}")
+}
+
+/// Replaces the restriction for [`PROVIDER`] with settings, or adds the reason why it remains.
+pub(super) fn translate(site: &Properties, conf_dir: &Path, output: &mut Output) {
+    if !matches!(site.get(PROVIDER), Ok(Some(class)) if class.trim() == PLUGIN) {
+        return;
+    }
+    output.restrictions.retain(|it| it.key != PROVIDER);
+    if let Err(error) = translate_plugin(site, conf_dir, output) {
+        output.restrictions.push(Restriction {
+            key: PROVIDER.into(),
+            message: format!(
+                "Ranger's policies will not apply unless you write the [ranger] section by hand: {error}"
+            ),
+        });
+    }
+}
+
+fn translate_plugin(site: &Properties, conf_dir: &Path, output: &mut Output) -> Result<()> {
+    if site.flag("dfs.permissions.enabled")? == Some(false) {
+        return Err(value_error("dfs.permissions.enabled", "false", "true"));
+    }
+    let required = |plugin: &Properties, name: &str| -> Result<String> {
+        plugin
+            .get(&key(name))?
+            .ok_or_else(|| SiteError::Missing { key: key(name) })
+    };
+    let mut plugin = site.clone();
+    xml::load(&conf_dir.join("ranger-hdfs-security.xml"), &mut plugin)?;
+    let service = required(&plugin, "service.name")?;
+    let overrides = conf_dir.join(format!("ranger-hdfs-{service}-security.xml"));
+    if overrides.exists() {
+        xml::load(&overrides, &mut plugin)?;
+    }
+    plugin.parse(
+        &key("policy.source.impl"),
+        "RangerAdminRESTClient",
+        |class| {
+            (class.starts_with("org.apache.ranger.") && class.ends_with("restclient")).then_some(())
+        },
+    )?;
+    let urls = split_list(&required(&plugin, "policy.rest.url")?);
+    if urls.is_empty() || !urls.iter().all(|it| it.starts_with("http")) {
+        return Err(value_error(
+            &key("policy.rest.url"),
+            &urls.join(","),
+            "HTTP or HTTPS URLs",
+        ));
+    }
+    let interval = plugin.duration(&key("policy.pollIntervalMs"), 1)?;
+    // Ranger's installer turns this on, but the plug-in's own default is off.
+    let falls_back = plugin
+        .flag("xasecure.add-hadoop-authorization")?
+        .unwrap_or(false);
+
+    output.set("ranger.service", &service);
+    output.set("ranger.admin_urls", &urls);
+    output.set("ranger.fall_back_to_modes", falls_back);
+    if let Some(interval) = interval {
+        output.set("ranger.poll_interval", Duration(interval));
+    }
+    if urls.iter().any(|it| it.starts_with("https:")) {
+        output.warn(&key("policy.rest.ssl.config.file"), "Hadal does not read Java keystores, and presents no client certificate to Ranger Admin. Set ranger.ca_file unless the system trusts Ranger Admin's CA");
+    }
+    report_differences(&plugin, output);
+    check_cached_policies(&plugin, &service, output);
+    Ok(())
+}
+
+fn report_differences(plugin: &Properties, output: &mut Output) {
+    let is_set = |key: &String| {
+        !plugin
+            .get(key)
+            .is_ok_and(|it| it.is_none_or(|it| it.eq_ignore_ascii_case("false")))
+    };
+    for key in UNSUPPORTED.iter().copied().map(key).filter(is_set) {
+        let message = "Hadal matches policies against its own user and group names, so a denial could stop applying. Make these names the same as in Ranger".into();
+        output.restrictions.push(Restriction { key, message });
+    }
+    let chained = key("chained.services");
+    if is_set(&chained) {
+        output.restrictions.push(Restriction {
+            key: chained,
+            message: "Hadal does not apply other services' policies to paths. Express them as policies of the HDFS service".into(),
+        });
+    }
+    for name in ["super.users", "super.groups"] {
+        if is_set(&key(name)) {
+            output.warn(&key(name), format!("these users will lose their exemption. Set ranger.plugin.{name} in the service's configuration in Ranger Admin"));
+        }
+    }
+    output.warn(
+        "ranger-hdfs-audit.xml",
+        "Hadal sends nothing to Ranger's audit stores. Its own audit log names the deciding policy",
+    );
+}
+
+/// Tries the plug-in's last download, so that the operator need not wait for the NameNodes to
+/// refuse it.
+fn check_cached_policies(plugin: &Properties, service: &str, output: &mut Output) {
+    let key = key("policy.cache.dir");
+    let dir = plugin.get(&key).ok().flatten();
+    let read = |suffix: &str| {
+        fs::read(Path::new(dir.as_deref()?).join(format!("hdfs_{service}{suffix}.json"))).ok()
+    };
+    let json = read("").map(|policies| [policies, read("_roles").unwrap_or_default()].concat());
+    let effect = "NameNodes serve no users until they have accepted Ranger's policies";
+    match json.as_deref().map(PolicySet::parse) {
+        Some(Ok(_)) => {}
+        Some(Err(error)) => output.restrictions.push(Restriction {
+            key,
+            message: format!("{error}. {effect}, even if you drop this restriction"),
+        }),
+        None => output.warn(
+            &key,
+            format!("cannot read the cached policies to check them. {effect}"),
+        ),
+    }
+}
