@@ -40,7 +40,7 @@ jobs:
       fail-fast: false
       matrix:
         # Together, the steps could exceed the time limit of a job.
-        steps: [deny sweeps planted upgrades previous_release suites programs import, crates fuzz operator benchmarks comparison, large_cluster large_ui, faults soak addresses packages image]
+        steps: [deny sweeps planted upgrades previous_release suites programs import, crates fuzz ranger_engine operator benchmarks comparison, large_cluster large_ui, faults soak addresses packages image]
     steps:
       - uses: actions/checkout@v4
         with:

@@ -39,6 +39,7 @@ mod operators;
 mod platforms;
 mod proxied;
 mod quotas_and_snapshots;
+mod ranger_sources;
 mod readiness;
 mod recover_namespace;
 mod recovery;
