@@ -233,7 +233,10 @@ impl Conversion {
         let id = inode_id(inode.id);
         let attributes = match (&inode.file, &inode.directory, &inode.symlink) {
             (Some(file), ..) => self.file(id, file)?,
-            (_, Some(directory), _) => self.directory(id, directory)?,
+            (_, Some(directory), _) => {
+                self.check_reencryption(id, directory);
+                self.directory(id, directory)?
+            }
             (.., Some(link)) => {
                 self.report(
                     id,

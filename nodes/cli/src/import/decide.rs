@@ -235,7 +235,7 @@ pub(super) fn finalize(global: &Global, console: &Console, host: &Host, yes: boo
                 })
                 .await?;
             }
-            console.line("You cannot return to HDFS after finalizing. Finalizing permanently removes the data of deleted files, and of all files that --drop-unsupported left out, including those in encryption zones.");
+            console.line("You cannot return to HDFS after finalizing. Finalizing permanently removes the data of deleted files, and of all files that --drop-unsupported left out.");
             confirm(console, yes, "Give up the option of returning to HDFS?")?;
             for imported in all {
                 imported.dfs.finalize_import().await?;

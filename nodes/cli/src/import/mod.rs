@@ -42,7 +42,7 @@ pub(crate) enum Import {
         /// Only fence HDFS, because this NameNode will bootstrap from the one that converts
         #[arg(long)]
         standby: bool,
-        /// Leave out, and list, the files that cannot be imported, including encryption zones.
+        /// Leave out, and list, the files that cannot be imported.
         /// Finalizing deletes their data
         #[arg(long, conflicts_with = "standby")]
         drop_unsupported: bool,

@@ -2,8 +2,11 @@
 //! reported, and replaced as [`Problem::loss`] describes.
 
 use hadal_namesystem::Extras;
-use hadal_namesystem::import::{Attributes, BuildError, DELETED_BLOCK_LEN, FileAttributes, Owner};
+use hadal_namesystem::import::{
+    Attributes, BuildError, DELETED_BLOCK_LEN, FileAttributes, Owner, PackedKey,
+};
 use hadal_proto::client::{AclEntry, AclKind, XAttr};
+use hadal_proto::encryption::{FILE_XATTR, ZONE_XATTR, ZoneInfo};
 use hadal_proto::erasure::{
     Codec, EcPolicy, FileLayout, PolicyInfo, PolicyState, REPLICATION_POLICY,
 };
@@ -19,8 +22,6 @@ use super::{Conversion, NamespaceError, Problem, block};
 const STORAGE_POLICY_XATTR: &str = "system.hsm.block.storage.policy.id";
 /// Holds the name of a directory's erasure coding policy, after a four-byte length.
 const EC_POLICY_XATTR: &str = "system.hdfs.erasurecoding.policy";
-const ZONE_XATTR: &str = "raw.hdfs.crypto.encryption.zone";
-const ENCRYPTED_FILE_XATTR: &str = "raw.hdfs.crypto.file.encryption.info";
 
 /// HDFS's storage types, which an image numbers from 1.
 const STORAGE_TYPES: [&str; 6] = ["DISK", "SSD", "ARCHIVE", "RAM_DISK", "PROVIDED", "NVDIMM"];
@@ -78,7 +79,7 @@ impl Conversion {
                 block_size: file.preferred_block_size.max(1),
                 is_open: file.file_uc.is_some(),
                 blocks,
-                key: None,
+                key: self.key(id, file),
             }),
         })
     }
@@ -91,6 +92,14 @@ impl Conversion {
         let permission = Permission::from(directory.permission);
         let mut extras = self.extras(id, directory.acl.as_ref(), directory.xattrs.as_ref())?;
         extras.quota = self.quota(id, directory);
+        match self
+            .xattr(directory.xattrs.as_ref(), ZONE_XATTR)
+            .map(ZoneInfo::from_xattr)
+        {
+            Some(Ok(zone)) => extras.zone_key = Some(zone.key_name),
+            Some(Err(error)) => self.report(id, Problem::EncryptionZone(error)),
+            None => {}
+        }
         Ok(Attributes {
             owner: self.owner(id, permission)?,
             permission: permission.mode,
@@ -99,6 +108,29 @@ impl Conversion {
             extras,
             file: None,
         })
+    }
+
+    /// Checks a directory's current state. A snapshot can show a re-encryption that has since ended.
+    pub(super) fn check_reencryption(&mut self, id: InodeId, directory: &proto::InodeDirectory) {
+        if let Some(value) = self.xattr(directory.xattrs.as_ref(), ZONE_XATTR)
+            && ZoneInfo::from_xattr(value).is_ok_and(|zone| zone.is_reencrypting)
+        {
+            self.report(id, Problem::Reencryption);
+        }
+    }
+
+    fn key(&mut self, id: InodeId, file: &proto::InodeFile) -> Option<PackedKey> {
+        let value = self.xattr(file.xattrs.as_ref(), FILE_XATTR)?;
+        let key = self.builder.key(value);
+        key.inspect_err(|error| self.report(id, Problem::EncryptedFile(*error)))
+            .ok()
+    }
+
+    fn xattr<'a>(&self, xattrs: Option<&'a proto::XattrFeature>, name: &str) -> Option<&'a [u8]> {
+        let mut all = xattrs?.xattrs.iter();
+        let found =
+            all.find(|it| self.strings.full_xattr_name(it.name).as_deref() == Some(name))?;
+        Some(found.value.as_deref().unwrap_or_default())
     }
 
     fn owner(
@@ -153,8 +185,8 @@ impl Conversion {
             let size = name.split_once('.').map_or(0, |(_, short)| short.len()) + value.len();
             let fits = size <= XATTR_SIZE_MAX && extras.xattrs.len() < XATTRS_MAX;
             match (name.as_str(), value) {
-                (ZONE_XATTR, _) => self.report(id, Problem::EncryptionZone),
-                (ENCRYPTED_FILE_XATTR, _) => self.report(id, Problem::EncryptedFile),
+                // Decoded separately. HDFS ignores each of them on the wrong type of inode.
+                (ZONE_XATTR | FILE_XATTR, _) => {}
                 (STORAGE_POLICY_XATTR, [number]) => {
                     extras.storage_policy = self.storage_policy(id, (*number).into())
                 }

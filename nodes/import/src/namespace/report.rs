@@ -4,6 +4,7 @@ use std::fmt;
 
 use hadal_namesystem::import::{SnapshotProblem, Totals};
 use hadal_proto::client::NAME_LEN_MAX;
+use hadal_proto::encryption::EncryptionError;
 use hadal_proto::xattr::{XATTR_SIZE_MAX, XATTRS_MAX};
 use hadal_types::{BlockId, InodeId, TxId};
 use indicatif::HumanBytes;
@@ -19,10 +20,12 @@ pub enum Problem {
     UnknownSection(String),
     #[error("symbolic link to {0:?}")]
     Symlink(String),
-    #[error("encryption zone")]
-    EncryptionZone,
-    #[error("encrypted file")]
-    EncryptedFile,
+    #[error("encryption zone: {0}")]
+    EncryptionZone(EncryptionError),
+    #[error("encrypted file: {0}")]
+    EncryptedFile(EncryptionError),
+    #[error("the encryption zone is being re-encrypted")]
+    Reencryption,
     #[error("the name is longer than {max} bytes, is not UTF-8, or is reserved", max = NAME_LEN_MAX)]
     Name,
     #[error("a snapshot uses the name {0:?}, which is too long, is not UTF-8, or is reserved")]
@@ -67,8 +70,11 @@ impl Problem {
                 "turn off the feature that writes the section, and save the namespace again"
             }
             Self::Symlink(_) => "delete the link, or replace it with a copy of its target",
-            Self::EncryptionZone | Self::EncryptedFile => {
-                "copy the files out of the zone, which decrypts them, and delete the zone"
+            Self::EncryptionZone(_) | Self::EncryptedFile(_) => {
+                "copy the files into a zone that uses AES, and delete the originals"
+            }
+            Self::Reencryption => {
+                "wait until `hdfs crypto -listReencryptionStatus` shows Completed, and save the namespace again"
             }
             Self::Name => "rename it with `hdfs dfs -mv`",
             Self::NameInSnapshot(_) | Self::LostEntry(_) => {
@@ -103,7 +109,7 @@ impl Problem {
         match self {
             Self::Symlink(_) => Some("the link is omitted, also from snapshots"),
             // If the zone's directory were kept, its users would unknowingly store plaintext there.
-            Self::EncryptionZone | Self::EncryptedFile => Some(
+            Self::EncryptionZone(_) | Self::EncryptedFile(_) => Some(
                 "ENCRYPTED DATA is omitted, also from snapshots, and finalizing the import deletes it",
             ),
             Self::Name
@@ -124,6 +130,7 @@ impl Problem {
             // DataNodes would still report the replicas, which would look newer than the namespace.
             Self::LegacyBlock(_) => None,
             Self::RollingUpgrade
+            | Self::Reencryption
             | Self::UnknownSection(_)
             | Self::NameInSnapshot(_)
             | Self::Owner
@@ -136,8 +143,8 @@ impl Problem {
         matches!(
             self,
             Self::Symlink(_)
-                | Self::EncryptionZone
-                | Self::EncryptedFile
+                | Self::EncryptionZone(_)
+                | Self::EncryptedFile(_)
                 | Self::Name
                 | Self::StripedFile(_)
                 | Self::LegacyBlock(_)
@@ -253,8 +260,8 @@ impl fmt::Display for Report {
         let omitted = count(|it| {
             matches!(
                 it,
-                Problem::EncryptionZone
-                    | Problem::EncryptedFile
+                Problem::EncryptionZone(_)
+                    | Problem::EncryptedFile(_)
                     | Problem::Name
                     | Problem::InOmittedDirectory
                     | Problem::StripedFile(_)
@@ -264,8 +271,8 @@ impl fmt::Display for Report {
             writeln!(
                 f,
                 "\nWARNING: {omitted} dropped paths may hold data (encryption zones: {}, encrypted files: {}). Only a rollback brings them back. `hadal import finalize` DELETES THEIR DATA PERMANENTLY.",
-                count(|it| *it == Problem::EncryptionZone),
-                count(|it| *it == Problem::EncryptedFile)
+                count(|it| matches!(it, Problem::EncryptionZone(_))),
+                count(|it| matches!(it, Problem::EncryptedFile(_)))
             )?;
         }
         if totals.snapshots > 0 && !self.obstacles.is_empty() {

@@ -8,6 +8,7 @@ use data_encoding::HEXLOWER;
 use hadal_blocks::BlockConfig;
 use hadal_namesystem::{Answer, Caller, ImageSource, Namesystem, NamesystemConfig, Output};
 use hadal_proto::client::{AclEntry, ClientCall, Request, Response};
+use hadal_proto::encryption::{FILE_XATTR, WrappedKey, ZONE_XATTR};
 use hadal_types::{CallId, ClientId, Epoch, Tick};
 use prost::Message;
 use serde_json::{Value, json};
@@ -19,6 +20,8 @@ const DROP: Options = Options {
     imported_ms: 1,
 };
 const LINKS: [&str; 2] = ["/links/absolute", "/links/dangling"];
+/// The names that [`changed_image`] adds to the string table, and their serial numbers.
+const CRYPTO_NAMES: [(&str, u32); 2] = [(ZONE_XATTR, 1_000), (FILE_XATTR, 1_001)];
 
 fn sample(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -61,6 +64,17 @@ fn changed_image(change: impl Fn(&mut proto::Inode)) -> Image {
                 let mut inode = proto::Inode::decode_length_delimited(&mut input).unwrap();
                 change(&mut inode);
                 out.extend(inode.encode_length_delimited_to_vec());
+            }
+        }
+        if section.name == "STRING_TABLE" {
+            let mut header =
+                proto::StringTableSection::decode_length_delimited(&mut input).unwrap();
+            header.num_entry += 2;
+            out.extend(header.encode_length_delimited_to_vec());
+            for (name, serial) in CRYPTO_NAMES {
+                let id = serial | 3_u32.unbounded_shl(32 - header.mask_bits);
+                let text = name.replace("raw.", "");
+                out.extend(proto::StringTableEntry { id, text }.encode_length_delimited_to_vec());
             }
         }
         out.extend_from_slice(input);
@@ -365,6 +379,63 @@ fn unsafe_losses_cannot_be_accepted() {
         let Converted { report, view } = convert_image(&image, &DROP).unwrap();
         assert!(view.is_none());
         assert_eq!(paths_of(&report.obstacles), BTreeSet::from([path]));
+    }
+}
+
+fn sample_key() -> WrappedKey {
+    WrappedKey {
+        version: "k@3".into(),
+        iv: [1; 16],
+        material: vec![2; 32],
+    }
+}
+
+/// Returns an image whose root is a zone with this attribute, and whose files are all encrypted.
+fn encrypted_image(zone: &[u8]) -> Image {
+    const RAW: u32 = 1 << 5;
+    let feature = |index: usize, value| {
+        let name = CRYPTO_NAMES[index].1 << 6 | RAW;
+        Some(proto::XattrFeature {
+            xattrs: vec![proto::Xattr { name, value }],
+        })
+    };
+    changed_image(|inode| match (&mut inode.directory, &mut inode.file) {
+        (Some(root), _) if inode.name.is_empty() => root.xattrs = feature(0, Some(zone.to_vec())),
+        (_, Some(file)) => file.xattrs = feature(1, Some(sample_key().to_xattr().value)),
+        _ => {}
+    })
+}
+
+#[test]
+fn zones_and_keys_are_kept_even_in_snapshots() {
+    // The zone records a re-encryption that has a completion time.
+    let image = encrypted_image(b"\x08\x02\x10\x02\x1a\x01k\x22\x04\x10\x01\x30\x02");
+    let mut ns = load(convert_image(&image, &DROP).unwrap().view.unwrap());
+    for path in ["/snap/same", "/snap/.snapshot/s1/gone-dir/inner"] {
+        let Response::FileInfo { status } =
+            call(&mut ns, Request::GetFileInfo { path: path.into() })
+        else {
+            panic!("expected a status");
+        };
+        let found = *status.unwrap().encryption.expect(path);
+        assert_eq!((&*found.key_name, found.key), ("k", sample_key()));
+    }
+}
+
+#[test]
+fn sm4_and_unfinished_reencryption_stop_the_import() {
+    for (zone, text) in [
+        (&b"\x08\x03\x10\x02\x1a\x01k"[..], "SM4"),
+        (
+            &b"\x08\x02\x10\x02\x1a\x01k\x22\x02\x10\x01"[..],
+            "being re-encrypted",
+        ),
+    ] {
+        let Converted { report, view } = convert_image(&encrypted_image(zone), &DROP).unwrap();
+        assert!(
+            view.is_none() && report.to_string().contains(text),
+            "{report}"
+        );
     }
 }
 
