@@ -20,6 +20,7 @@ mod http;
 mod https;
 pub mod import;
 mod journalnode;
+mod kms;
 mod listed_names;
 mod namenode;
 mod probes;

@@ -7,7 +7,7 @@ use crate::process::{
 };
 use crate::security::NodeSecurity;
 use crate::{
-    NodeArgs, audit, bind, groups, hadoop, helpers, hosts, http, listed_names, proxy_users,
+    NodeArgs, audit, bind, groups, hadoop, helpers, hosts, http, kms, listed_names, proxy_users,
     service_acls,
 };
 use anyhow::{Result, bail};
@@ -145,6 +145,7 @@ fn namesystem_config(config: &Config) -> Result<NamesystemConfig> {
         protected_directories: protected.collect::<Result<_>>()?,
         protect_subdirectories: section.protect_subdirectories,
         kerberos: config.security.kerberos,
+        key_provider_uri: config.kms.uri.clone(),
         tokens: TokenConfig {
             renew_interval_ms: config.security.token_renew_interval.0,
             max_lifetime_ms: config.security.token_max_lifetime.0,
@@ -222,6 +223,7 @@ pub(crate) fn namenode_config(config: &Config, id: &str) -> Result<NamenodeConfi
         },
         namesystem: namesystem_config(config)?,
         blocks: block_config(config),
+        kms: Default::default(),
         token_life_ms: config.cluster.block_tokens.then_some(TOKEN_LIFETIME_MS),
         groups,
         group_threads: LookupPool::new("groups"),
@@ -366,6 +368,7 @@ pub fn namenode(args: &NodeArgs) -> Result<i32> {
     };
     settings.login_problem = Arc::new(security.watch()?);
     settings.refreshes.policies = crate::ranger::start(&config, member)?;
+    settings.kms = kms::for_namenode(&config, member)?;
     let mut front_ends = hadoop::namenode_front_ends(
         &config,
         member,

@@ -129,6 +129,7 @@ pub fn namenode_config(index: usize, namenodes: usize, journalnodes: usize) -> N
             safe_mode_extension_ms: 0,
             ..BlockConfig::default()
         },
+        kms: Default::default(),
         token_life_ms: Some(60_000),
         groups: Arc::new(|_| Ok(Vec::new())),
         group_threads: hadal_env::LookupPool::inline(),

@@ -62,6 +62,10 @@ wire_struct! {
         pub load_ms: Option<u64>,
         /// Milliseconds from startup until safe mode first ended. `None` until then.
         pub safe_mode_ms: Option<u64>,
+        /// Requests to the KMS for a batch of wrapped keys, each timed across all hosts it tried.
+        pub key_fetches: Timing,
+        /// Those of `key_fetches` that failed.
+        pub failed_key_fetches: u64,
     }
 }
 

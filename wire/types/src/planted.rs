@@ -245,6 +245,12 @@ faults! {
     /// A DataNode reopens a finalized replica without asking whether its block is being written.
     ReopenClosedBlocks,
 
+    // Keys for encryption zones.
+    /// A wrapped key stays in its queue after a file has received it.
+    ReuseFileKeys,
+    /// Wrapped keys never expire, so a key that was rolled stays in use.
+    KeepExpiredKeys,
+
     // Graceful restarts.
     /// A writer that needs a restarting DataNode is told that there is no replacement.
     IgnoreRestarts,

@@ -39,6 +39,7 @@
 //! Each module imports only the modules below it:
 //!
 //! * `checkpointer`: decides when to save an image, and where to send it.
+//! * `key_queues`: decides when to fetch wrapped keys from the KMS, and which call gets each.
 //! * `namesystem`: owns all state, and has the driver's entry points and the table of timers.
 //! * `jobs`: the active NameNode's background work.
 //! * `ops`: the operations, as functions of a `Reader` or a `Transaction`.
@@ -57,6 +58,7 @@ mod barrier;
 mod checkpointer;
 mod config;
 mod jobs;
+mod key_queues;
 mod namesystem;
 mod ops;
 mod output;
@@ -82,6 +84,7 @@ pub use hadal_namespace::import;
 pub use hadal_namespace::inode::extras::Extras;
 pub use hadal_namespace::lease::{IMPORT_HOLDER, NAMENODE_HOLDER, TRUNCATE_HOLDER};
 pub use hadal_namespace::state::View;
+pub use key_queues::{KMS_RETRY_MS, KeyFetch, KeyOutput, KeyQueues};
 pub use namesystem::{MemoryEstimate, Namesystem};
 pub use output::{Answer, Event, Limit, Output};
 pub use parked::keys::KeyRequest;

@@ -1,11 +1,14 @@
 //! NameNode settings.
 
 use crate::audit::{AuditLog, ContextLimits};
+use futures_util::future::{BoxFuture, FutureExt, ready};
 use hadal_admission::{Reloadable, ServiceAcls};
 use hadal_blocks::{BlockConfig, Helpers, HostLists};
 use hadal_env::{Address, LookupPool};
 use hadal_namesystem::authorizer::Authorizer;
-use hadal_namesystem::{CheckpointConfig, NamesystemConfig, ProxyUser};
+use hadal_namesystem::{CheckpointConfig, KeyFetch, NamesystemConfig, ProxyUser};
+use hadal_proto::encryption::WrappedKey;
+use hadal_proto::{Fault, FaultClass};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -86,6 +89,35 @@ pub struct Refreshes {
     pub hosts_changed: Option<Arc<dyn Fn() -> bool + Send + Sync>>,
 }
 
+/// Has the KMS generate between 1 and [`KeyFetch::count`] keys. Must not block, and must time out.
+pub type KeySource =
+    Arc<dyn Fn(&KeyFetch) -> BoxFuture<'static, Result<Vec<WrappedKey>, Fault>> + Send + Sync>;
+
+/// Where the keys for new encrypted files come from. By default, there is no KMS.
+#[derive(Clone)]
+pub struct KmsSettings {
+    /// Its faults are passed on to the clients that are waiting for a key.
+    pub source: KeySource,
+    /// The number of keys to keep ready for each zone key (`kms.queue_len`).
+    pub queue_len: usize,
+    /// How long to keep them (`kms.queue_expiry`).
+    pub expiry_ms: u64,
+}
+
+impl Default for KmsSettings {
+    fn default() -> Self {
+        let fault = Fault::new(
+            FaultClass::Unsupported,
+            "the NameNode has no KMS; set kms.uri",
+        );
+        Self {
+            source: Arc::new(move |_: &KeyFetch| ready(Err(fault.clone())).boxed()),
+            queue_len: 0,
+            expiry_ms: 0,
+        }
+    }
+}
+
 /// A measurement of the process's memory, in bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct MemoryUse {
@@ -123,6 +155,8 @@ pub struct NamenodeConfig {
     /// must be considered dead. Otherwise, clients could be sent to a DataNode that has never
     /// received the key that signed their tokens.
     pub token_life_ms: Option<u64>,
+    /// The source of keys for files in encryption zones.
+    pub kms: KmsSettings,
     /// Looks up a user's groups.
     pub groups: GroupLookup,
     /// The threads that run `groups`. Nothing else may use them.

@@ -50,8 +50,8 @@ pub use calls::log::CallNotes;
 pub use calls::log::ClientPeer;
 pub use checkpoint::{ImageContents, read_image};
 pub use config::{
-    GroupLookup, HaSettings, HostLookup, JournalnodePeer, MemoryUse, NamenodeConfig, NamenodePeer,
-    PolicySource, PolicyState, Refreshes,
+    GroupLookup, HaSettings, HostLookup, JournalnodePeer, KeySource, KmsSettings, MemoryUse,
+    NamenodeConfig, NamenodePeer, PolicySource, PolicyState, Refreshes,
 };
 pub use election::lease_keeper::LeaseKeeper;
 pub use election::stop::GracefulStop;

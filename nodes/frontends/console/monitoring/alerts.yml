@@ -136,6 +136,13 @@ groups:
         annotations:
           summary: "99th percentile call latency is {{ $value | humanizeDuration }} on {{ $labels.instance }}"
           description: Check the load on the NameNode's event loop and on the JournalNodes' disks.
+      - alert: HadalKmsFailing
+        expr: increase(hadal_namenode_failed_key_fetches_total[3m]) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot get keys from the KMS"
+          description: Files cannot be created in some or all encryption zones. Check the NameNode's log, and run `hadal doctor` on its host.
       - alert: HadalAuditLogIncomplete
         expr: increase(hadal_namenode_lost_audit_lines_total[10m]) > 0
         labels: {severity: warning}

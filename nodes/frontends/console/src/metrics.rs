@@ -150,6 +150,16 @@ impl Collector for NamenodeMetrics {
                 Gauge "namenode_ranger_policy_version" = version;
             }
         }
+        if let Some(activity) = &local.stats.activity {
+            metrics! { out;
+                /// Requests to the KMS for a batch of file keys
+                Counter "namenode_key_fetches" = activity.key_fetches.count;
+                /// Requests for file keys that no host of the KMS served
+                Counter "namenode_failed_key_fetches" = activity.failed_key_fetches;
+                /// Time that requests for file keys have taken
+                Counter "namenode_key_fetch" in Seconds = activity.key_fetches.total_us as f64 / 1e6;
+            }
+        }
         pauses(out, &local.stats.pauses)?;
         calls(out, &local.stats.calls)
     }

@@ -69,6 +69,7 @@ fn config(number: u8, bytes_per_second: u64) -> NamenodeConfig {
             ..NamesystemConfig::default()
         },
         blocks: BlockConfig::default(),
+        kms: Default::default(),
         token_life_ms: None,
         groups: Arc::new(|_| Ok(Vec::new())),
         group_threads: hadal_env::LookupPool::inline(),

@@ -8,6 +8,7 @@ pub(crate) mod dispatch;
 pub(crate) mod election;
 pub(crate) mod feed;
 pub(crate) mod health;
+mod keys;
 pub(crate) mod pauses;
 pub(crate) mod policies;
 pub(crate) mod segments;
@@ -25,7 +26,7 @@ use crate::journal::writer::SharedWriter;
 use hadal_blocks::HostLists;
 use hadal_env::{Env, Notify, within};
 use hadal_failover::Controller;
-use hadal_namesystem::Namesystem;
+use hadal_namesystem::{KeyQueues, Namesystem};
 use hadal_proto::{Fault, FaultClass, admin, image};
 use hadal_qjournal::writer::Writer;
 use hadal_types::{HaState, LogLimit, Tick, TxId};
@@ -54,6 +55,7 @@ pub(crate) struct Node<E: Env> {
     pub(crate) calls: Calls,
     activity: activity::Activity,
     feed: feed::Feed,
+    key_queues: RefCell<KeyQueues>,
     pub(crate) upgrade: Upgrade,
     pub(crate) policies: policies::Policies,
     /// Why `namenode.dir` is not writable, if its last check failed.
@@ -84,6 +86,7 @@ impl<E: Env> Node<E> {
             calls: Calls::new(&env, &config),
             activity: activity::Activity::new(env.now()),
             feed: feed::Feed::default(),
+            key_queues: RefCell::new(KeyQueues::new(config.kms.queue_len, config.kms.expiry_ms)),
             upgrade: Upgrade::default(),
             policies: policies::Policies::new(config.refreshes.policies.clone()),
             directory_problem: RefCell::default(),

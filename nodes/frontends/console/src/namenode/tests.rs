@@ -89,6 +89,7 @@ fn stats() -> NamenodeStats {
             total_us: 300,
             buckets,
         }],
+        activity: Some(Default::default()),
         ..NamenodeStats::default()
     }
 }
