@@ -37,6 +37,8 @@ pub enum Invariant {
     P14,
     /// Deleted data stays on its tier, and policy moves never fill a tier.
     P15,
+    /// Each file in an encryption zone has its own key, and keeps it.
+    P16,
 }
 
 impl fmt::Display for Invariant {

@@ -176,6 +176,7 @@ pub fn registry() -> &'static [&'static dyn Scenario] {
         &crate::scenarios::cluster::Liveness,
         &crate::scenarios::cluster::Erasure,
         &crate::scenarios::cluster::Tokens,
+        &crate::scenarios::cluster::Zones,
         &crate::scenarios::cluster::Tiers,
         &crate::scenarios::duel::Duel,
         &crate::scenarios::contention::SharedNames,

@@ -126,8 +126,10 @@ fn cluster_upholds_invariants() {
     // Deposed writers rarely get to write while leases are in effect, so `duel` covers that.
     events.retain(|event| *event != FENCED);
     events.extend(sim::nemesis::Fault::ALL.map(|fault| fault.counter()));
-    // Erasure coding and tokens need different clusters, so they have their own scenarios.
-    let mut sent_elsewhere = [scenario("erasure").floors(), scenario("tokens").floors()].concat();
+    // Erasure coding, tokens and zones need different clusters, so they have their own scenarios.
+    let mut sent_elsewhere = ["erasure", "tokens", "zones"]
+        .map(|name| scenario(name).floors())
+        .concat();
     // These need an imported cluster, which `ha/import.rs` provides.
     sent_elsewhere.extend(["FinalizeImport", "AbandonImport"]);
     // Every other mutation belongs in the workload and the model of `cluster`.
@@ -147,6 +149,11 @@ fn erasure_coded_files_survive_faults() {
 #[test]
 fn delegation_tokens_survive_faults() {
     assert_sweep_passes("tokens", 12, 1, &[]);
+}
+
+#[test]
+fn file_keys_survive_failovers_and_kms_outages() {
+    assert_sweep_passes("zones", 8, 1, &[]);
 }
 
 #[test]

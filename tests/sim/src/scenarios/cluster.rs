@@ -35,6 +35,7 @@ mod tokens;
 mod upgrades;
 mod workload;
 mod year;
+mod zones;
 
 use crate::nemesis::{Fault, Nemesis};
 use crate::node::NodeId;
@@ -57,6 +58,7 @@ use tempo::Intervals;
 pub(crate) use tiers::Tiers;
 pub(crate) use tokens::Tokens;
 pub(crate) use year::Year;
+pub(crate) use zones::Zones;
 
 /// The `cluster` scenario.
 pub(crate) struct WholeCluster;

@@ -18,7 +18,7 @@ use hadal_blockpool::{ActorConfig, ScannerConfig};
 use hadal_blocks::{BlockConfig, HostLists};
 use hadal_datanode::DatanodeConfig;
 use hadal_env::{Clock, Env, Random};
-use hadal_namenode::{AuditLog, AuditText, BootstrapError, NamenodeConfig, OnFull};
+use hadal_namenode::{AuditLog, AuditText, BootstrapError, KmsSettings, NamenodeConfig, OnFull};
 use hadal_types::{Planted, Role};
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -39,6 +39,7 @@ const AUDIT_LINES_MAX: usize = 4;
 pub(in crate::scenarios) struct Settings {
     pub(super) images: Images,
     pub(super) tempo: Intervals,
+    pub(super) kms: KmsSettings,
     /// The names of the DataNodes to decommission. NameNodes treat this set like the
     /// `dfs.hosts.exclude` file.
     pub(super) excluded: Arc<Mutex<BTreeSet<String>>>,
@@ -63,6 +64,7 @@ impl Settings {
         Self {
             images,
             tempo,
+            kms: KmsSettings::default(),
             excluded: Arc::default(),
             hung_logs: None,
             datanodes: (3, 4),
@@ -142,6 +144,7 @@ fn namenode_config(mut config: NamenodeConfig, settings: &Settings) -> NamenodeC
     config.checkpoint = images.checkpoint.clone();
     config.image_bytes_per_second = images.bytes_per_second;
     config.extra_edits_retained = images.extra_edits;
+    config.kms = settings.kms.clone();
     (settings.tune_namenode)(&mut config);
     config
 }
