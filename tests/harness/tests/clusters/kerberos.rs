@@ -7,6 +7,7 @@
 mod blocks;
 pub(crate) mod connection;
 mod keytab;
+mod kms;
 mod logins;
 mod native;
 pub(crate) mod rpc;
@@ -17,6 +18,7 @@ mod tokens;
 mod web;
 
 use crate::service_acls::PolicyFile;
+use harness::kms::FakeKms;
 use target::Target;
 
 #[test]
@@ -62,6 +64,16 @@ fn native_clients_act_as_the_owner_of_their_ticket() {
     native::users_and_roles(&target);
     native::foreign_realm(&target);
     native::unusable_tickets(&target);
+}
+
+#[test]
+#[ignore = "needs the MIT KDC and curl"]
+fn namenode_logs_in_to_the_kms() {
+    let server = FakeKms::start();
+    let uri = server.uri().replace("127.0.0.1", "localhost");
+    let target = Target::start(1, &[("HADAL_KMS__URI", uri.as_str())]);
+    kms::keytab_login_is_repeated_only_when_the_cookie_expires(&target, &server);
+    kms::server_must_have_a_trusted_certificate(&target);
 }
 
 #[test]

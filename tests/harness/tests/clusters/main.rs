@@ -24,6 +24,7 @@ mod identity;
 mod import;
 mod journal;
 mod kerberos;
+mod kms;
 mod large_trees;
 mod library;
 mod local_reads;
