@@ -6,10 +6,12 @@ import java.util.List;
 import org.apache.hadoop.cli.CLITestHelper;
 import org.apache.hadoop.cli.TestAclCLI;
 import org.apache.hadoop.cli.TestAclCLIWithPosixAclInheritance;
+import org.apache.hadoop.cli.TestCryptoAdminCLI;
 import org.apache.hadoop.cli.TestErasureCodingCLI;
 import org.apache.hadoop.cli.TestHDFSCLI;
 import org.apache.hadoop.cli.TestXAttrCLI;
 import org.apache.hadoop.cli.util.CLICommand;
+import org.apache.hadoop.cli.util.CLICommandCryptoAdmin;
 import org.apache.hadoop.cli.util.CLICommandDFSAdmin;
 import org.apache.hadoop.cli.util.CLICommandErasureCodingCli;
 import org.apache.hadoop.cli.util.CLITestData;
@@ -54,14 +56,21 @@ final class CliSuite {
           return executeWithHadal(command, conf);
         }
       };
+      case "hadal-shell-crypto" -> new TestCryptoAdminCLI() {
+        @Override
+        protected CommandExecutor.Result execute(CLICommand command) throws Exception {
+          return executeWithHadal(command, conf);
+        }
+      };
       default -> (CLITestHelper) Class.forName(Selection.PACKAGE + name).getConstructor().newInstance();
     };
   }
 
-  /** Runs a command through {@code hadal dfs}, {@code hadal dfsadmin} or {@code hadal ec}. */
+  /** Runs a command through {@code hadal dfs}, {@code hadal dfsadmin}, {@code hadal crypto} or {@code hadal ec}. */
   private static CommandExecutor.Result executeWithHadal(CLICommand command, Configuration conf) throws Exception {
     String namenode = conf.get("fs.defaultFS");
     String tool = command.getType() instanceof CLICommandDFSAdmin ? "dfsadmin"
+        : command.getType() instanceof CLICommandCryptoAdmin ? "crypto"
         : command.getType() instanceof CLICommandErasureCodingCli ? "ec" : "dfs";
     return new CommandExecutor() {
       @Override

@@ -11,6 +11,7 @@ import org.objectweb.asm.tree.AbstractInsnNode;
 import org.objectweb.asm.tree.ClassNode;
 import org.objectweb.asm.tree.InsnList;
 import org.objectweb.asm.tree.InsnNode;
+import org.objectweb.asm.tree.LdcInsnNode;
 import org.objectweb.asm.tree.MethodInsnNode;
 import org.objectweb.asm.tree.MethodNode;
 import org.objectweb.asm.tree.VarInsnNode;
@@ -31,6 +32,13 @@ public final class Instrument implements Opcodes {
     rewrite(args[0], "org/apache/hadoop/hdfs/protocolPB/ClientDatanodeProtocolTranslatorPB", method -> {
       if (method.name.equals("shutdownDatanode")) {
         method.instructions.insert(call("HadalCluster", "shutdownRequested", ""));
+      }
+    });
+    // Tests write their TLS settings next to their own class file, which fails inside a jar.
+    rewrite(args[0], "org/apache/hadoop/security/ssl/KeyStoreTestUtil", method -> {
+      if (method.name.equals("getClasspathDir")) {
+        method.instructions = code(new LdcInsnNode("."), new InsnNode(ARETURN));
+        method.localVariables = null;
       }
     });
     rewrite(args[0], UGI, method -> {

@@ -16,6 +16,7 @@ import org.apache.hadoop.fs.FSDataOutputStream;
 import org.apache.hadoop.fs.Path;
 import org.apache.hadoop.fs.SafeModeAction;
 import org.apache.hadoop.hdfs.DFSClient;
+import org.apache.hadoop.hdfs.DFSTestUtil;
 import org.apache.hadoop.hdfs.DistributedFileSystem;
 import org.apache.hadoop.hdfs.HdfsConfiguration;
 import org.apache.hadoop.hdfs.MiniDFSCluster;
@@ -53,7 +54,7 @@ final class MethodsSuite {
   private static final Set<String> NEED_OPEN_FILE = Set.of("addBlock", "abandonBlock", "complete", "fsync",
       "getAdditionalDatanode", "updateBlockForPipeline", "updatePipeline", "getReplicaVisibleLength");
   private static final Set<String> OPTIONAL_FIELDS_TO_SET =
-      Set.of("previous", "last", "username", "path", "src", "filename", "xAttr");
+      Set.of("previous", "last", "username", "path", "src", "filename", "xAttr", "keyName");
 
   private final Worker worker;
   private final Configuration conf = new HdfsConfiguration();
@@ -63,9 +64,12 @@ final class MethodsSuite {
   /** The only block of {@code f}. */
   private LocatedBlock block;
 
-  private MethodsSuite(Worker worker) throws IOException {
+  private MethodsSuite(Worker worker) throws Exception {
     this.worker = worker;
-    fs = new MiniDFSCluster.Builder(conf).numDataNodes(1).build().getFileSystem();
+    conf.set("hadoop.security.key.provider.path", "jceks://file" + System.getProperty("test.build.dir") + "/keys.jks");
+    MiniDFSCluster cluster = new MiniDFSCluster.Builder(conf).numDataNodes(1).build();
+    DFSTestUtil.createKey("x", cluster, conf);
+    fs = cluster.getFileSystem();
   }
 
   static void run(Worker worker) throws Exception {
@@ -95,6 +99,9 @@ final class MethodsSuite {
     }
     block = fs.getClient().getLocatedBlocks(dir + "/f", 0).get(0);
     block.getBlock().setNumBytes(FILE_LENGTH);
+    if (call.equals("createEncryptionZone")) {
+      fs.mkdirs(new Path(dir, "new"));
+    }
     if (call.matches("(?i).*snapshot.*")) {
       fs.allowSnapshot(new Path(dir));
     }
@@ -201,7 +208,7 @@ final class MethodsSuite {
   private String string(String field, String call) {
     return switch (field) {
       case "src" -> {
-        if (call.matches("create|mkdirs")) {
+        if (call.matches("create|mkdirs|createEncryptionZone")) {
           yield dir + "/new";
         }
         yield call.matches(".*(Erasure|Zone|Quota|Listing).*") ? dir : dir + "/f";

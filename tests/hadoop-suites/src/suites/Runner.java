@@ -242,7 +242,7 @@ public final class Runner {
         "java", "-ea", "-Xmx3g", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC",
         "-Djava.net.preferIPv4Stack=true",
         // Some tests need a default realm, which must not depend on the host's krb5.conf.
-        "-Djava.security.krb5.realm=EXAMPLE.COM", "-Djava.security.krb5.kdc=localhost",
+        "-Djava.security.krb5.conf=" + WORK.resolve("resources/krb5.conf"),
         "-Djava.io.tmpdir=" + scratch,
         "-Dlog4j.configuration=" + SOURCE.resolve("log4j.properties").toUri(),
         "-Dtest.build.dir=" + scratch,
@@ -252,6 +252,7 @@ public final class Runner {
         "-Dsuites.hdfs=" + hdfs,
         "-Dsuites.hadal=" + HADAL,
         "-Dsuites.tls=" + output.resolve("tls"),
+        "-Dsuites.kms=" + WORK.resolve("kms"),
         "-Dsuites.port=" + port,
         "-Dsuites.fresh=" + fresh,
         "-Dsuites.timeout=" + timeoutSeconds,
@@ -262,13 +263,14 @@ public final class Runner {
     }
     if (archiveReady) {
       command.add("-XX:SharedArchiveFile=" + archive);
-    } else if (selection.suite().equals("junit") && archiveWriter.compareAndSet(null, selection)) {
+    } else if (selection.className().startsWith("fs.") && archiveWriter.compareAndSet(null, selection)) {
+      // After some of the other classes, such as TestEncryptionZonesWithKMS, this crashes JDK 17.
       command.add("-XX:ArchiveClassesAtExit=" + archive);
     }
-    // Classes that come first in the class path shadow Hadoop's.
+    // Classes that come first in the class path shadow Hadoop's. See Instrument for the last entry.
     Stream<String> classPath = Stream.of("stand-in.jar", "classes.jar", "jars/*", "resources").skip(hdfs ? 1 : 0);
     command.addAll(List.of(
-        "-cp", String.join(":", classPath.map(name -> WORK.resolve(name).toString()).toList()),
+        "-cp", String.join(":", classPath.map(name -> WORK.resolve(name).toString()).toList()) + ":.",
         Worker.class.getName(), selection.className(), String.join(",", selection.tests()),
         String.join(",", excluded)));
     return command;

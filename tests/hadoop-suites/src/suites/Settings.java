@@ -38,7 +38,8 @@ public final class Settings {
    */
   public static Map<String, String> translate(Configuration conf, String superuser) throws IOException {
     Settings translation = new Settings(conf);
-    translation.rejectSecurity();
+    translation.translateSecurity();
+    translation.translateKeyProvider();
     translation.settings.put("cluster.superuser", quote(superuser));
     translation.translateNamespace();
     translation.translateProxyUsers();
@@ -51,11 +52,38 @@ public final class Settings {
     return translation.settings;
   }
 
-  private void rejectSecurity() throws IOException {
-    reject(!conf.get("hadoop.security.authentication").equals("simple"), "Kerberos");
+  private void translateSecurity() throws IOException {
     reject(conf.getBoolean("dfs.encrypt.data.transfer", false), "encrypted data transfer");
+    if (usesKerberos(conf)) {
+      // These tests turn on HTTPS only because HDFS's DataNode requires it for SASL.
+      translateKerberos();
+      return;
+    }
+    reject(!conf.get("hadoop.security.authentication").equals("simple"), "Kerberos without a keytab");
     reject(!conf.get("dfs.data.transfer.protection", "").isEmpty(), "SASL for data transfer");
     reject(conf.get("dfs.http.policy").equals("HTTPS_ONLY"), "HTTPS");
+  }
+
+  /** Returns whether the test runs a KDC, and has a keytab for the servers. */
+  public static boolean usesKerberos(Configuration conf) {
+    return "kerberos".equals(conf.get("hadoop.security.authentication")) && conf.get("dfs.namenode.keytab.file") != null;
+  }
+
+  private void translateKerberos() {
+    settings.put("security.kerberos", "true");
+    settings.put("security.krb5_conf", quote(System.getProperty("java.security.krb5.conf")));
+    map("dfs.namenode.keytab.file", "security.keytab", this::string);
+    map("dfs.namenode.kerberos.principal", "security.namenode_principal", this::string);
+    map("dfs.datanode.kerberos.principal", "security.datanode_principal", this::string);
+    map("dfs.web.authentication.kerberos.principal", "security.http_principal", this::string);
+    map("dfs.data.transfer.protection", "security.data_transfer_protection",
+        key -> list(conf.getTrimmedStringCollection(key)));
+    settings.put("security.rpc_protection", list(conf.getTrimmedStringCollection("hadoop.rpc.protection")));
+  }
+
+  private void translateKeyProvider() throws IOException {
+    KeyStoreKms keyStore = KeyStoreKms.of(conf);
+    map("hadoop.security.key.provider.path", "kms.uri", key -> keyStore == null ? string(key) : quote(keyStore.uri()));
   }
 
   private static void reject(boolean requested, String feature) throws IOException {

@@ -44,6 +44,11 @@ public final class TestUsers {
     }
   }
 
+  /** Makes {@code user} a member of the supergroup, and of no other group. */
+  public static void makeSuperuser(String user) {
+    GROUPS.put(user, List.of("supergroup"));
+  }
+
   /** Forgets users without groups, because the next test may install another group mapping. */
   public static void forgetUnknown() {
     GROUPS.values().removeIf(List::isEmpty);

@@ -23,6 +23,7 @@ import java.util.concurrent.atomic.AtomicInteger;
 import java.util.stream.IntStream;
 import javax.net.SocketFactory;
 import org.apache.hadoop.conf.Configuration;
+import org.apache.hadoop.crypto.key.kms.server.MiniKMS;
 import org.apache.hadoop.fs.FileSystem;
 import org.apache.hadoop.fs.QuotaUsage;
 import org.apache.hadoop.fs.StorageType;
@@ -46,6 +47,7 @@ import org.apache.hadoop.hdfs.server.namenode.NameNode;
 import org.apache.hadoop.hdfs.server.protocol.NamenodeProtocols;
 import org.apache.hadoop.ipc.RPC;
 import org.apache.hadoop.net.StaticMapping;
+import org.apache.hadoop.security.SecurityUtil;
 import org.apache.hadoop.security.UserGroupInformation;
 import suites.HadalCluster;
 import suites.Hints;
@@ -197,8 +199,7 @@ public class MiniDFSCluster implements AutoCloseable {
   private final int instanceId = INSTANCES.getAndIncrement();
   private final List<RemoteNameNode> nameNodes = new ArrayList<>();
   /** As in HDFS, the user who starts the NameNode is the superuser. */
-  private final UserGroupInformation superuser =
-      UserGroupInformation.createRemoteUser(UserGroupInformation.getCurrentUser().getShortUserName());
+  private final UserGroupInformation superuser;
   private final Configuration conf;
   /** Everything that the test requested, used to decide whether the next test can reuse this cluster. */
   private final List<Object> request;
@@ -211,6 +212,7 @@ public class MiniDFSCluster implements AutoCloseable {
 
   protected MiniDFSCluster(Builder builder) throws IOException {
     conf = builder.conf;
+    superuser = logIn(conf);
     waitSafeMode = builder.waitSafeMode;
     FileSystem.enableSymlinks();
     conf.setInt("dfs.replication", Math.min(conf.getInt("dfs.replication", 3), builder.numDataNodes));
@@ -246,6 +248,19 @@ public class MiniDFSCluster implements AutoCloseable {
     refreshGroups();
   }
 
+  /** With Kerberos, Hadoop's NameNode logs in the whole JVM, and tests rely on that. */
+  private static UserGroupInformation logIn(Configuration conf) throws IOException {
+    if (!Settings.usesKerberos(conf)) {
+      return UserGroupInformation.createRemoteUser(UserGroupInformation.getCurrentUser().getShortUserName());
+    }
+    SecurityUtil.login(conf, "dfs.namenode.keytab.file", "dfs.namenode.kerberos.principal");
+    UserGroupInformation user = UserGroupInformation.getLoginUser();
+    // SASL acts as this user. If it were unknown, connecting to refresh the groups would trigger
+    // another refresh, and deadlock.
+    TestUsers.makeSuperuser(user.getShortUserName());
+    return user;
+  }
+
   private void addNameNode(Configuration nodeConf) throws IOException {
     var nameNode = new RemoteNameNode(hadal, hadal.nameNodes().get(nameNodes.size()), nodeConf, superuser);
     nodeConf.set("fs.defaultFS", nameNode.uri().toString());
@@ -275,7 +290,14 @@ public class MiniDFSCluster implements AutoCloseable {
   }
 
   private Map<String, String> settings(Configuration conf) throws IOException {
-    return Settings.translate(conf, superuser.getUserName());
+    // Some tests change the JVM's login user, so that the NameNode calls the KMS under another name.
+    // Hadal's NameNode must have that name from the start.
+    String testUser = superuser.getShortUserName();
+    String nodeUser = MiniKMS.keyGenerator().orElse(testUser);
+    if (!nodeUser.equals(testUser)) {
+      TestUsers.makeSuperuser(testUser);
+    }
+    return Settings.translate(conf, nodeUser);
   }
 
   private HadalCluster obtainCluster(Builder builder, Map<String, String> settings) throws IOException {
@@ -309,6 +331,7 @@ public class MiniDFSCluster implements AutoCloseable {
       QuotaUsage quota = admin.getQuotaUsage("/");
       return root.getChildrenNum() == 0
           && !root.hasAcl()
+          && !root.isEncrypted()
           && !root.isSnapshotEnabled()
           && root.getStoragePolicy() == 0
           && admin.getErasureCodingPolicy("/") == null
@@ -318,7 +341,7 @@ public class MiniDFSCluster implements AutoCloseable {
           && quota.getSpaceQuota() < 0
           && !quota.isTypeQuotaSet()
           && root.getPermission().toShort() == 0755
-          && root.getOwner().equals(superuser.getUserName())
+          && root.getOwner().equals(superuser.getShortUserName())
           && root.getGroup().equals("supergroup")
           && dataNodes.stream().allMatch(dataNode -> hadal.isRunning(dataNode.node));
     } catch (IOException e) {

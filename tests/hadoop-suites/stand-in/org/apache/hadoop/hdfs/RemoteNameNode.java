@@ -9,6 +9,7 @@ import java.security.PrivilegedExceptionAction;
 import java.util.concurrent.atomic.LongAccumulator;
 import javax.net.SocketFactory;
 import org.apache.hadoop.conf.Configuration;
+import org.apache.hadoop.crypto.key.KeyProviderCryptoExtension;
 import org.apache.hadoop.ha.HAServiceProtocol;
 import org.apache.hadoop.ha.HAServiceProtocol.HAServiceState;
 import org.apache.hadoop.ha.protocolPB.HAServiceProtocolClientSideTranslatorPB;
@@ -22,6 +23,7 @@ import org.apache.hadoop.security.protocolPB.RefreshUserMappingsProtocolPB;
 import org.codehaus.jettison.json.JSONException;
 import org.codehaus.jettison.json.JSONObject;
 import suites.HadalCluster;
+import suites.KeyStoreKms;
 
 /** The stand-in's own connections to one of Hadal's NameNodes. They never fail over. */
 final class RemoteNameNode {
@@ -30,6 +32,8 @@ final class RemoteNameNode {
 
   static {
     ADMIN_CONF.setInt("ipc.client.connect.max.retries", 0);
+    ADMIN_CONF.set("dfs.namenode.kerberos.principal.pattern", "*");
+    ADMIN_CONF.set("hadoop.security.service.user.name.key.pattern", "*");
     RPC.setProtocolEngine(ADMIN_CONF, RefreshUserMappingsProtocolPB.class, ProtobufRpcEngine2.class);
   }
 
@@ -40,6 +44,8 @@ final class RemoteNameNode {
   final int httpPort;
   /** Makes calls as the superuser. */
   final ClientProtocol admin;
+  /** Null unless the test configures a key provider. */
+  final KeyProviderCryptoExtension keyProvider;
   private final HadalCluster hadal;
   private final UserGroupInformation superuser;
 
@@ -51,6 +57,9 @@ final class RemoteNameNode {
     port = hadal.port(id);
     httpPort = hadal.httpPort(id);
     admin = connect(superuser);
+    // HA tests create the same key once per NameNode, and then use only the first NameNode's.
+    KeyStoreKms keyStore = id.equals(hadal.nameNodes().get(0)) ? KeyStoreKms.of(conf) : null;
+    keyProvider = keyStore == null ? DFSUtil.createKeyProviderCryptoExtension(conf) : keyStore.provider;
   }
 
   InetSocketAddress address() { return new InetSocketAddress("localhost", port); }

@@ -49,6 +49,9 @@ import org.apache.hadoop.ipc.Client;
 import org.apache.hadoop.ipc.RPC;
 import org.apache.hadoop.ipc.RemoteException;
 import org.apache.hadoop.ipc.Server;
+import org.apache.hadoop.metrics2.MetricsSource;
+import org.apache.hadoop.metrics2.lib.DefaultMetricsSystem;
+import org.apache.hadoop.metrics2.lib.Interns;
 import org.apache.hadoop.security.UserGroupInformation;
 import org.objenesis.ObjenesisHelper;
 import suites.Hints.ServerInternals;
@@ -81,7 +84,7 @@ final class ServerStubs {
         return callOnce(nameNode.connectHa(), method, args);
       }
       if (method.getName().equals("rollEditLog")) {
-        nameNode.admin.rollEdits();
+        rpcServer().rollEdits();
         return null;
       }
       if (method.getDeclaringClass() != ClientProtocol.class) {
@@ -219,6 +222,8 @@ final class ServerStubs {
         .on("getBlockLocations",
             args -> rpcServer().getBlockLocations((String) args[1], (Long) args[2], (Long) args[3]))
         .on("getBlockPoolId", args -> nameNode.bean("NameNodeInfo").getString("BlockPoolId"))
+        .on("getProvider", args -> nameNode.keyProvider)
+        .on("getNumEncryptionZones", args -> publish("NumEncryptionZones"))
         .on("getBlocksTotal", gauge("BlocksTotal"))
         .on("getFilesTotal", gauge("FilesTotal"))
         .on("getLastWrittenTransactionId", gauge("LastWrittenTransactionId"))
@@ -230,6 +235,15 @@ final class ServerStubs {
 
   private Answer gauge(String name) {
     return args -> nameNode.bean("FSNamesystem").getLong(name);
+  }
+
+  /** Returns a gauge from JMX, and copies it to this JVM's metrics, where tests look next. */
+  private int publish(String gauge) throws Exception {
+    int value = nameNode.bean("FSNamesystem").getInt(gauge);
+    MetricsSource source = (collector, all) -> collector.addRecord("FSNamesystem").addGauge(Interns.info(gauge, ""), value);
+    DefaultMetricsSystem.instance().unregisterSource("FSNamesystem");
+    DefaultMetricsSystem.instance().register("FSNamesystem", "", source);
+    return value;
   }
 
   /** Tests only count these, so the type of the elements does not matter. */
