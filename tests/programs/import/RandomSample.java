@@ -32,7 +32,7 @@ final class RandomSample extends Case {
 
   private static void make(String[] args) throws Exception {
     Configuration conf = configuration();
-    NameNode namenode = start(conf, args[0]);
+    NameNode namenode = start(conf, args[0], DATANODES);
     var fs = (DistributedFileSystem) FileSystem.get(conf);
     List<String> policies = new ArrayList<>();
     for (var added : fs.addErasureCodingPolicies(new ErasureCodingPolicy[] {
@@ -86,7 +86,7 @@ final class RandomSample extends Case {
     return fields;
   }
 
-  private static Configuration configuration() {
+  static Configuration configuration() {
     Configuration conf = new HdfsConfiguration();
     conf.set("fs.defaultFS", "hdfs://127.0.0.1:0");
     for (String key : List.of("namenode.http-address", "datanode.address", "datanode.ipc.address", "datanode.http.address")) {
@@ -103,14 +103,15 @@ final class RandomSample extends Case {
     return conf;
   }
 
-  private static NameNode start(Configuration conf, String directory) throws Exception {
+  /** Formats and starts HDFS, laid out for {@code hadal dev --import-hdfs}, and points {@code conf} at it. */
+  static NameNode start(Configuration conf, String directory, int datanodeCount) throws Exception {
     DefaultMetricsSystem.setMiniClusterMode(true);
     EditLogFileOutputStream.setShouldSkipFsyncForTesting(true);
     conf.set("dfs.namenode.name.dir", "file://" + directory + "/nn");
     NameNode.format(conf);
     NameNode namenode = NameNode.createNameNode(new String[0], conf);
     conf.set("fs.defaultFS", "hdfs://127.0.0.1:" + namenode.getNameNodeAddress().getPort());
-    for (int n = 1; n <= DATANODES; n++) {
+    for (int n = 1; n <= datanodeCount; n++) {
       Configuration own = new Configuration(conf);
       own.set("dfs.datanode.data.dir", "%1$s/dn%2$d/1,%1$s/dn%2$d/2".formatted(directory, n));
       await("the DataNode to start", DataNode.createDataNode(new String[0], own)::isDatanodeFullyStarted);
