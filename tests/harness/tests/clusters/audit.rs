@@ -56,3 +56,45 @@ fn audit_log_records_user_operation_address_and_outcome() {
         }
     });
 }
+
+#[test]
+fn audit_log_and_explanations_name_the_deciding_policy() {
+    let _turn = take_turn();
+    let dir = tempfile::tempdir().unwrap();
+    let [policies, groups] = ["policies", "groups"].map(|it| dir.path().join(it));
+    let json = r#"{"policies": [{"id": 7, "name": "drop box",
+        "resources": {"path": {"values": ["/"]}},
+        "policyItems": [{"groups": ["staff"], "accesses": [{"type": "write"}]}],
+        "denyPolicyItems": [{"groups": ["staff"], "accesses": [{"type": "read"}]}]}]}"#;
+    std::fs::write(&policies, json).unwrap();
+    std::fs::write(&groups, "staff: ann\n").unwrap();
+    let settings = [
+        ("HADAL_RANGER__POLICY_FILE", policies.to_str().unwrap()),
+        ("HADAL_CLUSTER__GROUPS", groups.to_str().unwrap()),
+    ];
+    let cluster = TestCluster::start_with_environment(1, &settings);
+    // The NameNode has not seen this user yet, so it has to look up her groups.
+    let explained = cluster.run(&["access", "explain", "ann", "/"]).ok();
+    let line = "list     denied   needs r-x on /: denied by Ranger policy 7 (\"drop box\")";
+    assert!(explained.stdout.contains(line), "{}", explained.stdout);
+
+    for (request, status) in [
+        ("PUT /webhdfs/v1/new?op=MKDIRS", 200),
+        ("GET /webhdfs/v1/?op=LISTSTATUS", 403),
+    ] {
+        let response =
+            http_request(&cluster, "nn1", &format!("{request}&user.name=ann"), "").unwrap();
+        assert_eq!(response.0, status, "{}", response.1);
+    }
+    let path = cluster.root().join("logs/nn1-audit.log");
+    eventually("both lines name the policy", || {
+        let log = std::fs::read_to_string(&path).map_err(|error| error.to_string())?;
+        let has = |verdict: &str| {
+            log.lines()
+                .any(|it| it.contains(verdict) && it.ends_with("\tpolicy=7"))
+        };
+        (has("allowed=true") && has("allowed=false"))
+            .then_some(())
+            .ok_or(log)
+    });
+}
