@@ -9,6 +9,9 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 
+/// Bounds [`PolicySet::may_deny_below`], which a tree walk calls for every directory.
+const RULES_BELOW_MAX: usize = 256;
+
 /// The answer to a [`Request`]. If several policies agree, it names the one with the lowest ID.
 #[derive(Clone, Copy, Debug)]
 pub enum Verdict<'a> {
@@ -173,14 +176,10 @@ impl PolicySet {
         (!is_overridden).then(|| self.policy(rank))
     }
 
-    /// Iterates over every policy that might deny the user some access to a path below `path`,
-    /// whoever owns it. It may repeat a policy, and includes those that are overridden.
-    pub fn denials_below<'a>(
-        &'a self,
-        user: &'a str,
-        groups: &'a [String],
-        path: &'a str,
-    ) -> impl Iterator<Item = &'a Policy> {
+    /// Returns `false` only if no policy can deny the user any access to a path below `path`,
+    /// whoever owns it. If that would take long to establish, returns `true`.
+    #[must_use]
+    pub fn may_deny_below(&self, user: &str, groups: &[String], path: &str) -> bool {
         let request = Request {
             user,
             groups,
@@ -188,11 +187,9 @@ impl PolicySet {
             owner: None,
             access: Access::Read,
         };
-        let ranks = self.denials.below(&request).flat_map(|it| &it.ranks);
-        ranks.filter_map(move |&rank| {
-            let policy = self.policy(rank);
+        let may_apply = |&rank: &usize| {
             let denies = |access, owner| {
-                policy.effect(&Request {
+                self.policy(rank).effect(&Request {
                     access,
                     owner,
                     ..request
@@ -202,15 +199,10 @@ impl PolicySet {
                 .into_iter()
                 .any(|it| denies(it, None) || denies(it, Some(user)));
             // Ranger does not count the root as an ancestor when it matches recursive wildcards.
-            (applies && (path == "/" || !self.rules[rank].excludes(&request, true)))
-                .then_some(policy)
-        })
-    }
-
-    /// Returns whether [`Self::denials_below`] finds any policy.
-    #[must_use]
-    pub fn may_deny_below(&self, user: &str, groups: &[String], path: &str) -> bool {
-        self.denials_below(user, groups, path).next().is_some()
+            applies && (path == "/" || !self.rules[rank].excludes(&request, true))
+        };
+        let mut ranks = self.denials.below(&request).flat_map(|it| &it.ranks);
+        ranks.by_ref().take(RULES_BELOW_MAX).any(may_apply) || ranks.next().is_some()
     }
 
     fn policy(&self, rank: usize) -> &Policy {

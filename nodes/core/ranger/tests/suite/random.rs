@@ -193,11 +193,10 @@ fn indexes_and_shortcuts_miss_no_policy() {
             };
             for (end, _) in request.path.match_indices('/') {
                 let above = &request.path[..end.max(1)];
-                let mut below = set.denials_below(request.user, request.groups, above);
-                assert!(
-                    below.any(|it| it.id() == id),
-                    "{above} {question} {policies}"
-                );
+                for set in [&set, &singles[id as usize - 1].1] {
+                    let is_found = set.may_deny_below(request.user, request.groups, above);
+                    assert!(is_found, "{above} {question} {policies}");
+                }
             }
         }
     }
