@@ -171,17 +171,25 @@ fn require_support(context: Context<'_>, path: &Resolved<'_>) -> Result<(), Faul
 
 /// Checks that the client will apply the cipher when it reads or appends to the file at `path`.
 pub(super) fn check_cipher(context: Context<'_>, path: &Resolved<'_>) -> Result<(), Fault> {
-    if path.last().inode.key().is_none() || path.is_raw() {
+    if path.is_raw() {
         return Ok(());
     }
-    // Only a zone names the key that unwraps the file's key. HDFS would return ciphertext.
-    if Inherited::above(path).zone.is_none() {
-        return Err(refused(format!(
+    // With only one of the two, HDFS would return ciphertext and append plaintext.
+    match (
+        path.last().inode.key().is_some(),
+        Inherited::above(path).zone.is_some(),
+    ) {
+        (false, false) => Ok(()),
+        (true, true) => require_support(context, path),
+        (true, false) => Err(refused(format!(
             "{path} is encrypted, but is not in an encryption zone. Copy it through \
              /.reserved/raw into a zone that has the original key"
-        )));
+        ))),
+        (false, true) => Err(refused(format!(
+            "{path} is in an encryption zone, but has no key. If it is an unfinished raw copy, \
+             copy it again. If it is not encrypted, read it through /.reserved/raw"
+        ))),
     }
-    require_support(context, path)
 }
 
 /// Completes the status that a writer gets. The retry cache holds no keys, so a retry fails if its
