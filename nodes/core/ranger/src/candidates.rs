@@ -22,8 +22,7 @@ struct Index {
 
 impl Index {
     fn add(&mut self, rank: usize, item: &Item) {
-        // Listing a role's members for each of its rules could take gigabytes.
-        if item.members.has_everyone || item.has_owner || !item.roles.is_empty() {
+        if may_match_anyone(item) {
             return self.anyone.push(rank);
         }
         for user in &item.members.users {
@@ -35,9 +34,31 @@ impl Index {
     }
 }
 
+fn may_match_anyone(item: &Item) -> bool {
+    // Listing a role's members for each of its rules could take gigabytes.
+    item.members.has_everyone || item.has_owner || !item.roles.is_empty()
+}
+
+/// Returns the bit for a user or a group in [`Candidates::names`].
+fn filter_bit(name: &str) -> u64 {
+    let mix = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    1 << (name.bytes().fold(0, mix) >> 58)
+}
+
+fn filter_bits(item: &Item) -> u64 {
+    if may_match_anyone(item) {
+        return u64::MAX;
+    }
+    let names = item.members.users.iter().chain(&item.members.groups);
+    names.fold(0, |bits, name| bits | filter_bit(name))
+}
+
 #[derive(Default, Debug)]
 pub(crate) struct Candidates {
     pub(crate) ranks: Ranks,
+    /// A Bloom filter of the users and groups that the rules name. Most denials are for somebody
+    /// else, and learning that from the policy would take half a dozen cache misses.
+    names: u64,
     /// Indexed by [`Access`].
     indexes: Option<Box<[Index; 3]>>,
 }
@@ -47,6 +68,11 @@ impl Candidates {
     pub(crate) fn index<'a>(&mut self, required_items: impl Fn(usize) -> Option<&'a [Item]>) {
         debug_assert!(self.ranks.is_sorted());
         self.ranks.dedup();
+        for &rank in &self.ranks {
+            self.names |= required_items(rank).map_or(u64::MAX, |items| {
+                items.iter().fold(0, |bits, item| bits | filter_bits(item))
+            });
+        }
         if self.ranks.len() <= UNINDEXED_MAX {
             return;
         }
@@ -67,6 +93,10 @@ impl Candidates {
 
     /// Calls `visit` with ascending lists that together hold every rule that applies.
     pub(crate) fn for_each_list(&self, request: &Request<'_>, mut visit: impl FnMut(&[usize])) {
+        let may_be_named = |name: &str| self.names & filter_bit(name) != 0;
+        if !may_be_named(request.user) && !request.groups.iter().any(|it| may_be_named(it)) {
+            return;
+        }
         let Some(indexes) = &self.indexes else {
             return visit(&self.ranks);
         };
