@@ -179,7 +179,7 @@ impl Fixture {
 
     fn shell(&self) {
         let copies = self.cluster.script(&format!(
-            "hadal dfs -mkdir /zone/inner
+            "hadal dfs -mkdir -p /zone/inner /plain/inner/old
              hadal crypto -createZone -keyName key -path /zone/inner >&2
              printf {SECRET} >secret
              hadal dfs -put secret /zone/note
@@ -202,6 +202,11 @@ impl Fixture {
                 "dfs -cp /.reserved/raw/zone/keyless /.reserved/raw/backup",
                 1,
                 "would stay unencrypted",
+            ),
+            (
+                "dfs -cp /.reserved/raw/zone/inner /.reserved/raw/plain",
+                1,
+                "would become unreadable",
             ),
             (
                 "dfs -mv /zone/note /",

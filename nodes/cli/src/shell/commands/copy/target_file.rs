@@ -119,23 +119,14 @@ impl Attributes {
                 }
             }
         }
-        let has_key = attributes
-            .raw_xattrs
-            .iter()
-            .any(|(name, _)| name == FILE_XATTR);
-        if is_raw && !status.is_dir && !has_key {
-            let zone = target
-                .dfs_for("getEZForPath")?
-                .encryption_zone(&target.path)
-                .await;
-            if zone.at(&target.display_path)?.is_some() {
-                let problem = "would stay unencrypted in an encryption zone; omit /.reserved/raw";
-                return Err(Failure::between(
-                    &source.display_path,
-                    &target.display_path,
-                    problem,
-                ));
-            }
+        let is_plain_file = !status.is_dir && !attributes.has_raw(FILE_XATTR);
+        if is_raw && is_plain_file && zone_key(target).await?.is_some() {
+            let problem = "would stay unencrypted in an encryption zone; omit /.reserved/raw";
+            return Err(Failure::between(
+                &source.display_path,
+                &target.display_path,
+                problem,
+            ));
         }
         if !attributes.acl.is_empty() || !attributes.xattrs.is_empty() {
             target.dfs_for("preserving ACLs and extended attributes")?;
@@ -162,6 +153,10 @@ impl Attributes {
             times: self.times.filter(|_| preserve.times),
             ..self
         }
+    }
+
+    pub(super) fn has_raw(&self, name: &str) -> bool {
+        self.raw_xattrs.iter().any(|(it, _)| it == name)
     }
 
     /// Applies the `raw.*` attributes, if there are any, to a path in `/.reserved/raw`.
@@ -238,6 +233,15 @@ pub(super) fn is_raw_copy(source: &PathData, target: &PathData) -> Result<bool, 
          must be in '/.reserved/raw' or neither."
     );
     Err(Failure::path(&path.display_path, &problem))
+}
+
+/// Returns the key name of the encryption zone that contains `path`, if there is one.
+pub(super) async fn zone_key(path: &PathData) -> Result<Option<String>, Failure> {
+    let dfs = path.dfs_for("getEZForPath")?;
+    let zone = dfs.encryption_zone(&path.path).await;
+    Ok(zone
+        .at(&path.display_path)?
+        .map(|zone| zone.key_name().into()))
 }
 
 /// A file that is open for writing.

@@ -4,7 +4,7 @@
 use super::jobs::Jobs;
 use super::progress::Progress;
 use super::source::local_argument;
-use super::target_file::{Attributes, CopyFlags, Preserve, TargetFile, is_raw_copy};
+use super::target_file::{Attributes, CopyFlags, Preserve, TargetFile, is_raw_copy, zone_key};
 use crate::common::session;
 use crate::shell::commands::namespace::{check_destination, check_not_into_itself, target_of};
 use crate::shell::commands::read;
@@ -14,6 +14,7 @@ use crate::shell::fs::Reader;
 use crate::shell::fs::path::{Kind, PathData};
 use bytes::Bytes;
 use hadal_client::Order;
+use hadal_proto::encryption::ZONE_XATTR;
 use std::sync::Arc;
 
 /// Maximum number of concurrent local-to-local copies. Each copy needs a reader thread and a writer
@@ -203,8 +204,22 @@ impl Copier {
             None => target.mkdir(false).await?,
         }
         if is_raw {
+            let attributes = self.preserved(transfer).await?;
+            if attributes.has_raw(ZONE_XATTR)
+                && target.status.is_some()
+                && zone_key(source).await? != zone_key(&target).await?
+                && !self.shell.children(&target).await?.is_empty()
+            {
+                let problem = "the files that are already there would become unreadable; copy the \
+                               encryption zone to a new directory";
+                return Err(Failure::between(
+                    &source.display_path,
+                    &target.display_path,
+                    problem,
+                ));
+            }
             // Create a zone before its files, which would otherwise be read as ciphertext.
-            self.preserved(transfer).await?.apply_raw(&target).await?;
+            attributes.apply_raw(&target).await?;
         }
         let transfer = |source: PathData| Transfer {
             target: target.child(source.name()),
