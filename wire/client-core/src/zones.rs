@@ -85,9 +85,16 @@ impl<R: Runtime> DistributedFileSystem<R> {
     pub(crate) async fn parent_zone(&self, path: &str) -> Result<Option<String>, ClientError> {
         let mut rest = path;
         while let Some((parent, _)) = rest.rsplit_once('/') {
-            let zone = self
+            let mut zone = self
                 .encryption_zone(if parent.is_empty() { "/" } else { parent })
                 .await;
+            if zone
+                .as_ref()
+                .is_err_and(|it| it.class() == Some(FaultClass::AccessDenied))
+            {
+                // The root of a zone may be unreadable, but everyone can read its trash.
+                zone = self.encryption_zone(&zone_trash(parent)).await;
+            }
             match zone.as_ref().map_err(ClientError::class) {
                 // A rename needs no read access, so ask further up. If that skips the root of a
                 // zone, the NameNode refuses the rename.

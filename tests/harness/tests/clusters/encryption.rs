@@ -275,6 +275,12 @@ impl Fixture {
         );
         let refusal = self.web("PUT", "/zone/note", "MOVETOTRASH", "bob", 403);
         assert_contains(&refusal, &["belongs to eve"]);
+
+        // The trash also works in a zone that the user cannot list.
+        cluster.hadal("dfs -chmod 733 /zone").ok();
+        self.web("PUT", "/zone/dropped", "MKDIRS", "ann", 200);
+        self.web("PUT", "/zone/dropped", "MOVETOTRASH", "ann", 200);
+        cluster.hadal("dfs -chmod 777 /zone").ok();
     }
 
     /// Calls WebHDFS on the node that serves `op`, and returns the body. Uploads send [`SECRET`].
