@@ -119,6 +119,42 @@ impl FileCipher {
         Ok(Self { key, iv })
     }
 
+    /// Unwraps the key of the file at `path`. Keys are not cached, so that the KMS authorizes and
+    /// audits every open.
+    pub(crate) async fn fetch<R: Runtime>(
+        dfs: &DistributedFileSystem<R>,
+        path: &str,
+        file: &FileEncryption,
+    ) -> Result<Self, ClientError> {
+        // Bypass the cached defaults, so that a long-lived client notices when the KMS moves.
+        let request = Request::GetServerDefaults;
+        let defaults = call!(dfs, request, Response::Defaults { defaults } => defaults)?;
+        let options = &dfs.shared.options;
+        let do_as = options.proxied.as_ref().map(|user| user.name.as_str());
+        let key = match &options.keys {
+            KeySource::Provider(keys) => {
+                keys.unwrap_key(&defaults.key_provider_uri, file, do_as)
+                    .await
+            }
+            KeySource::SimpleKms(_) => Err(KmsError::Config("this client has no KMS login".into())),
+            KeySource::Unavailable(reason) => Err(KmsError::Config(reason.clone())),
+        };
+        key.and_then(|key| Self::new(key, file.key.iv))
+            .map_err(|error| {
+                let message = format!(
+                    "cannot unwrap the key of {path} with {}: {error}",
+                    file.key.version
+                );
+                ClientError::Fault(match error {
+                    KmsError::Denied(_) => Fault::new(FaultClass::AccessDenied, message),
+                    KmsError::Unavailable(_) => Fault::new(FaultClass::Retry, message),
+                    // A missing key must not look like a missing file.
+                    _ => Fault::new(FaultClass::InvalidArgument, message)
+                        .thrown_as(JavaException::Io),
+                })
+            })
+    }
+
     /// Encrypts or decrypts the bytes at `offset` in the file.
     pub(crate) fn apply(&self, offset: u64, mut bytes: Vec<u8>) -> Bytes {
         let mut stream = AesCtr::new(&self.key, &self.iv).expect("the key's length was checked");
@@ -135,44 +171,6 @@ impl FileCipher {
         if !joined.is_empty() {
             pieces.push_back(self.apply(offset, joined));
         }
-    }
-}
-
-impl<R: Runtime> DistributedFileSystem<R> {
-    /// Unwraps the key of the file at `path`. Keys are not cached, so that the KMS authorizes and
-    /// audits every open.
-    pub(crate) async fn cipher(
-        &self,
-        path: &str,
-        file: &FileEncryption,
-    ) -> Result<FileCipher, ClientError> {
-        // Bypass the cached defaults, so that a long-lived client notices when the KMS moves.
-        let request = Request::GetServerDefaults;
-        let defaults = call!(self, request, Response::Defaults { defaults } => defaults)?;
-        let options = &self.shared.options;
-        let do_as = options.proxied.as_ref().map(|user| user.name.as_str());
-        let key = match &options.keys {
-            KeySource::Provider(keys) => {
-                keys.unwrap_key(&defaults.key_provider_uri, file, do_as)
-                    .await
-            }
-            KeySource::SimpleKms(_) => Err(KmsError::Config("this client has no KMS login".into())),
-            KeySource::Unavailable(reason) => Err(KmsError::Config(reason.clone())),
-        };
-        key.and_then(|key| FileCipher::new(key, file.key.iv))
-            .map_err(|error| {
-                let message = format!(
-                    "cannot unwrap the key of {path} with {}: {error}",
-                    file.key.version
-                );
-                ClientError::Fault(match error {
-                    KmsError::Denied(_) => Fault::new(FaultClass::AccessDenied, message),
-                    KmsError::Unavailable(_) => Fault::new(FaultClass::Retry, message),
-                    // A missing key must not look like a missing file.
-                    _ => Fault::new(FaultClass::InvalidArgument, message)
-                        .thrown_as(JavaException::Io),
-                })
-            })
     }
 }
 

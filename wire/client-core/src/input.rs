@@ -85,7 +85,9 @@ impl<R: Runtime> DfsInputStream<R> {
         let located = located.await?;
         let mut stream = Self::new(dfs, path, Arc::new(located));
         if let Some(encryption) = &stream.located.encryption {
-            stream.cipher = Some(Arc::new(stream.dfs.cipher(path, encryption).await?));
+            stream.cipher = Some(Arc::new(
+                FileCipher::fetch(&stream.dfs, path, encryption).await?,
+            ));
         }
         // A striped file cannot be flushed, so nothing past its recorded length is visible.
         if stream.located.under_construction && stream.located.ec_policy.is_none() {

@@ -43,7 +43,6 @@ mod tokio_runtime;
 mod trash;
 mod writers;
 mod xattr;
-mod zones;
 
 pub use attributes::AclStatus;
 pub use background::Background;

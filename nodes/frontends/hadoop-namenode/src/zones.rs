@@ -1,6 +1,7 @@
 //! Calls for encryption zones.
 
 use crate::answer::{CallResult, Failure, parts, response};
+use crate::default_state::empty_batch;
 use crate::rpc_call::RpcCall;
 use hadal_env::Sockets;
 use hadal_hadoop::client::{
@@ -60,5 +61,11 @@ impl<E: Sockets> RpcCall<'_, E> {
                 }
             }
         }
+    }
+
+    pub(crate) async fn list_reencryption_status(&self) -> CallResult {
+        self.forward(Request::CheckSuperuser { request: None })
+            .await?;
+        empty_batch()
     }
 }

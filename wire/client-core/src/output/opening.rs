@@ -2,6 +2,7 @@
 
 use super::{BlockCursor, DfsOutputStream, Lease};
 use crate::dfs::{DistributedFileSystem, unexpected};
+use crate::encryption::FileCipher;
 use crate::error::ClientError;
 use crate::file_handle::FileHandle;
 use crate::input::DfsInputStream;
@@ -105,7 +106,7 @@ impl<R: Runtime> DfsOutputStream<R> {
         let Some(encryption) = &status.encryption else {
             return Ok(());
         };
-        let cipher = self.dfs.cipher(&self.file.path, encryption).await;
+        let cipher = FileCipher::fetch(&self.dfs, &self.file.path, encryption).await;
         if cipher.is_err() {
             // The missing key is the error to report. Boxed, to keep the usual future small.
             drop(Box::pin(self.close()).await);

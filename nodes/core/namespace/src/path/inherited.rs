@@ -6,7 +6,6 @@ use super::Resolved;
 use crate::inode::page::InodeRef;
 use crate::tree::{Entry, Tree};
 use alloc::boxed::Box;
-use hadal_proto::client::PATH_DEPTH_MAX;
 use hadal_proto::encryption::FileEncryption;
 use hadal_proto::erasure::{ConversionRule, EcPolicy, FileLayout};
 use hadal_proto::storage::StoragePolicy;
@@ -134,21 +133,5 @@ impl<'a> Inherited<'a> {
             is_raw: path.is_raw,
             ..Self::along(entries.iter().rev().map(|it| (it.id, it.inode)))
         }
-    }
-}
-
-impl Tree {
-    /// Returns the storage policy in effect at an inode. Every write needs it, so this skips the
-    /// lookup in a namespace that uses only the other attributes, and stops at the first policy.
-    pub fn storage_policy(&self, id: InodeId) -> Option<StoragePolicy> {
-        let mut lineage = self.has_storage_policies().then(|| self.lineage(id))?;
-        lineage.find_map(|(_, inode)| inode.extras().storage_policy)
-    }
-
-    /// Iterates over an inode and those that it inherits from, nearest first.
-    pub(crate) fn lineage(&self, id: InodeId) -> impl Iterator<Item = (InodeId, InodeRef<'_>)> {
-        let find = |id| Some((InodeId(id), self.inode(id)?));
-        core::iter::successors(find(id.0), move |(_, inode)| find(inode.parent()))
-            .take(PATH_DEPTH_MAX + 1)
     }
 }

@@ -6,8 +6,10 @@
 
 use super::Tree;
 use super::snapshot::Snapshot;
+use crate::inode::page::InodeRef;
 use alloc::string::String;
 use hadal_proto::client::{PATH_DEPTH_MAX, PATH_LEN_MAX};
+use hadal_proto::storage::StoragePolicy;
 use hadal_proto::{inode_path, trash};
 use hadal_types::InodeId;
 use smallvec::SmallVec;
@@ -155,5 +157,19 @@ impl Tree {
                 trash::split(&path).is_some()
                     || zones.any(|it| trash::split_in_zone(&self.path_of(it), &path).is_some())
             })
+    }
+
+    /// Returns the storage policy in effect at an inode. Every write needs it, so this skips the
+    /// lookup in a namespace that uses only the other attributes, and stops at the first policy.
+    pub fn storage_policy(&self, id: InodeId) -> Option<StoragePolicy> {
+        let mut lineage = self.has_storage_policies().then(|| self.lineage(id))?;
+        lineage.find_map(|(_, inode)| inode.extras().storage_policy)
+    }
+
+    /// Iterates over an inode and those that it inherits from, nearest first.
+    pub(crate) fn lineage(&self, id: InodeId) -> impl Iterator<Item = (InodeId, InodeRef<'_>)> {
+        let find = |id| Some((InodeId(id), self.inode(id)?));
+        core::iter::successors(find(id.0), move |(_, inode)| find(inode.parent()))
+            .take(PATH_DEPTH_MAX + 1)
     }
 }
