@@ -177,7 +177,7 @@ impl PolicySet {
     }
 
     /// Returns `false` only if no policy can deny the user any access to a path below `path`,
-    /// whoever owns it. If that would take long to establish, returns `true`.
+    /// regardless of its owner. If that would take long to establish, returns `true`.
     #[must_use]
     pub fn may_deny_below(&self, user: &str, groups: &[String], path: &str) -> bool {
         let request = Request {

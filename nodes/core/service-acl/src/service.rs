@@ -14,7 +14,7 @@ pub enum Service {
     GetUserMappings,
     /// `haadmin`.
     Ha,
-    /// The balancer.
+    /// `getBlocks`, with which the balancer lists the blocks of a DataNode.
     Namenode,
     /// `dfsadmin -reconfig`.
     Reconfiguration,
