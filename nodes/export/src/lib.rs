@@ -1,0 +1,2 @@
+//! Turns a stopped Hadal cluster into directories on which Apache HDFS starts.
+#![forbid(unsafe_code)]
