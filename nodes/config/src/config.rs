@@ -220,6 +220,10 @@ section! {
         /// Ignore the client's umask in directories that have a default ACL, as POSIX requires.
         #[hadoop("dfs.namenode.posix.acl.inheritance.enabled", Flag)]
         pub posix_acl_inheritance: bool = true,
+        /// Maximum length in bytes of a new file, directory or snapshot name. 0 means no limit
+        /// other than that on paths. Lowering it does not affect existing names.
+        #[hadoop("dfs.namenode.fs-limits.max-component-length", Number)]
+        pub max_component_length: u32 = 255,
         /// Maximum number of `user` and `trusted` extended attributes per file or directory, up to
         /// 128.
         #[hadoop("dfs.namenode.fs-limits.max-xattrs-per-inode", UpTo(128))]

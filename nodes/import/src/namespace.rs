@@ -16,7 +16,7 @@ use std::path::Path;
 pub use hadal_namesystem::import::Totals;
 use hadal_namesystem::import::{BuildError, Builder, Owner};
 use hadal_namesystem::{LastIds, View};
-use hadal_proto::client::NAME_LEN_MAX;
+use hadal_proto::client::COMPONENT_LEN_MAX;
 use hadal_proto::erasure::EcPolicy;
 use hadal_proto::snapshot::SNAPSHOT_DIR;
 use hadal_types::{Block, BlockId, GenerationStamp, InodeId, TxId};
@@ -193,7 +193,7 @@ fn block(block: &proto::Block) -> Block {
 fn valid_name(name: &[u8]) -> Option<&str> {
     let name = str::from_utf8(name).ok()?;
     let is_reserved = matches!(name, "" | "." | ".." | SNAPSHOT_DIR);
-    (name.len() <= NAME_LEN_MAX && !is_reserved && !name.contains('/')).then_some(name)
+    (name.len() <= COMPONENT_LEN_MAX && !is_reserved && !name.contains('/')).then_some(name)
 }
 
 /// A conversion in progress.

@@ -164,6 +164,7 @@ fn namesystem_config(config: &Config) -> Result<NamesystemConfig> {
         block_tokens: config.cluster.block_tokens,
         permissions_enabled: section.permissions_enabled,
         posix_acl_inheritance: section.posix_acl_inheritance,
+        max_component_length: section.max_component_length as usize,
         max_xattrs_per_inode: at_most(
             "max_xattrs_per_inode",
             section.max_xattrs_per_inode.into(),

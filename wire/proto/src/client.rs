@@ -36,9 +36,12 @@ use hadal_types::{
 
 /// The maximum length of a new path, in UTF-16 code units (HDFS: `MAX_PATH_LENGTH`).
 pub const PATH_LEN_MAX: usize = 8000;
-/// The maximum length of a path component, in bytes (HDFS:
-/// `dfs.namenode.fs-limits.max-component-length`).
+/// The maximum length of a user or group name, in bytes. It is also the default limit for a path
+/// component, and the most that format version 6 can store.
 pub const NAME_LEN_MAX: usize = 255;
+/// The maximum length of a path component under any configuration, in bytes. A UTF-16 code unit
+/// takes at most three bytes, so no valid path has a longer one.
+pub const COMPONENT_LEN_MAX: usize = 3 * PATH_LEN_MAX;
 /// The maximum number of path components (HDFS: 1000).
 pub const PATH_DEPTH_MAX: usize = 1000;
 /// The maximum number of files in one `RenewLease`. A client with more open files splits them

@@ -33,7 +33,7 @@ use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use hadal_proto::client::NAME_LEN_MAX;
+use hadal_proto::client::{COMPONENT_LEN_MAX, NAME_LEN_MAX};
 use hadal_proto::encryption::{EncryptionError, WrappedKey};
 use hadal_proto::erasure::PolicyInfo;
 use hadal_proto::import::{ImportInfo, ImportPhase};
@@ -261,7 +261,7 @@ impl Builder {
             "has an ID that was never allocated",
         )?;
         require(self.tree.inode(id.0).is_none(), id, "occurs twice")?;
-        let is_valid = name.len() <= NAME_LEN_MAX && name.is_empty() == (id == InodeId::ROOT);
+        let is_valid = name.len() <= COMPONENT_LEN_MAX && name.is_empty() == (id == InodeId::ROOT);
         require(is_valid, id, "has an invalid name")?;
         if attributes.file.as_ref().is_some_and(|file| file.is_open) {
             self.leases.add(id, IMPORT_HOLDER);

@@ -13,7 +13,7 @@ use crate::tree::{Entry, Tree};
 use alloc::format;
 use alloc::string::String;
 use core::fmt;
-use hadal_proto::client::{NAME_LEN_MAX, PATH_DEPTH_MAX, PATH_LEN_MAX};
+use hadal_proto::client::{PATH_DEPTH_MAX, PATH_LEN_MAX};
 use hadal_proto::snapshot::SNAPSHOT_DIR;
 use hadal_proto::{Fault, FaultClass, JavaException};
 use hadal_types::InodeId;
@@ -72,12 +72,17 @@ pub fn check_length(operation: &str, path: &str) -> Result<(), Fault> {
     Err(too_long(operation))
 }
 
-/// Checks the name of a new inode or snapshot. `directory` returns the path for error messages.
-pub fn check_component(name: &str, directory: impl FnOnce() -> String) -> Result<(), Fault> {
-    if name.len() > NAME_LEN_MAX {
+/// Checks the name of a new inode or snapshot, which may have up to `len_max` bytes. `directory`
+/// returns the path for error messages.
+pub fn check_component(
+    name: &str,
+    len_max: usize,
+    directory: impl FnOnce() -> String,
+) -> Result<(), Fault> {
+    if name.len() > len_max {
         let message = format!(
             "The maximum path component name limit of {name} in directory {} is exceeded: \
-                 limit={NAME_LEN_MAX} length={}",
+                 limit={len_max} length={}",
             directory(),
             name.len()
         );
@@ -376,14 +381,15 @@ impl<'a> Resolved<'a> {
         self.prefix(self.components.len().saturating_sub(1))
     }
 
-    /// Checks that the component at `depth` is a valid name for a new inode.
-    pub fn check_new_name(&self, depth: usize) -> Result<(), Fault> {
+    /// Checks that the component at `depth` is a valid name for a new inode, of up to `len_max`
+    /// bytes.
+    pub fn check_new_name(&self, depth: usize, len_max: usize) -> Result<(), Fault> {
         let name = self.components[depth];
         if depth == 0 && name == RESERVED {
             let message = format!("File name \"{name}\" is reserved and cannot be created.");
             return invalid_name(JavaException::HadoopIllegalArgument, message);
         }
-        check_component(name, || self.prefix(depth))?;
+        check_component(name, len_max, || self.prefix(depth))?;
         // Earlier checks reject these two cases for ordinary paths, so they can occur here only if
         // the path starts with an inode ID.
         if name == ".." {

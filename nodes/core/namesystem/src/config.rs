@@ -39,6 +39,9 @@ pub struct NamesystemConfig {
     /// Whether a default ACL overrides the client's umask
     /// (`dfs.namenode.posix.acl.inheritance.enabled`).
     pub posix_acl_inheritance: bool,
+    /// Maximum length of a new name in bytes, or 0 for no limit
+    /// (`dfs.namenode.fs-limits.max-component-length`).
+    pub max_component_length: usize,
     /// Maximum number of `user` and `trusted` extended attributes per inode
     /// (`dfs.namenode.fs-limits.max-xattrs-per-inode`).
     pub max_xattrs_per_inode: usize,
@@ -162,6 +165,7 @@ impl Default for NamesystemConfig {
             block_tokens: true,
             permissions_enabled: true,
             posix_acl_inheritance: true,
+            max_component_length: hadal_proto::client::NAME_LEN_MAX,
             max_xattrs_per_inode: 32,
             max_xattr_size: 16 << 10,
             protected_directories: BTreeSet::new(),

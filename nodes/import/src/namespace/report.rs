@@ -3,7 +3,7 @@
 use std::fmt;
 
 use hadal_namesystem::import::{SnapshotProblem, Totals};
-use hadal_proto::client::NAME_LEN_MAX;
+use hadal_proto::client::{COMPONENT_LEN_MAX, NAME_LEN_MAX};
 use hadal_proto::encryption::EncryptionError;
 use hadal_proto::xattr::{XATTR_SIZE_MAX, XATTRS_MAX};
 use hadal_types::{BlockId, InodeId, TxId};
@@ -26,7 +26,7 @@ pub enum Problem {
     EncryptedFile(EncryptionError),
     #[error("the encryption zone is being re-encrypted")]
     Reencryption,
-    #[error("the name is longer than {max} bytes, is not UTF-8, or is reserved", max = NAME_LEN_MAX)]
+    #[error("the name is longer than {max} bytes, is not UTF-8, or is reserved", max = COMPONENT_LEN_MAX)]
     Name,
     #[error("a snapshot uses the name {0:?}, which is too long, is not UTF-8, or is reserved")]
     NameInSnapshot(String),

@@ -316,8 +316,23 @@ fn symbolic_links_stop_the_import_unless_they_are_dropped() {
 }
 
 #[test]
+fn names_beyond_the_default_limit_are_kept() {
+    let long = "x".repeat(1_000);
+    let image = changed_image(|inode| {
+        if matches!(inode.name.as_slice(), b"gone-dir" | b"same") {
+            inode.name = format!("{long}{}", inode.id).into_bytes();
+        }
+    });
+    let Converted { report, view } = convert_image(&image, &DROP).unwrap();
+    assert_eq!(paths_of(&report.dropped), BTreeSet::from(LINKS));
+    let paths = all_paths(&load(view.unwrap()).view());
+    assert!(paths.contains(&format!("/snap/{long}16423")));
+    assert!(paths.contains(&format!("/snap/.snapshot/s1/{long}16433/inner")));
+}
+
+#[test]
 fn losses_are_listed_by_path_even_inside_snapshots() {
-    let long = "x".repeat(256);
+    let long = "x".repeat(hadal_proto::client::COMPONENT_LEN_MAX);
     let image = changed_image(|inode| match inode.name.as_slice() {
         b"gone-dir" | b"same" => inode.name = format!("{long}{}", inode.id).into_bytes(),
         b"denied" => inode.file.as_mut().unwrap().modification_time = -5,

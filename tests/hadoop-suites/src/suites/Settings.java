@@ -122,6 +122,7 @@ public final class Settings {
     map("dfs.protected.subdirectories.enable", "namenode.protect_subdirectories", conf::getTrimmed);
     map("dfs.namenode.accesstime.precision", "namenode.access_time_precision", this::millis);
     map("dfs.namenode.posix.acl.inheritance.enabled", "namenode.posix_acl_inheritance", conf::getTrimmed);
+    map("dfs.namenode.fs-limits.max-component-length", "namenode.max_component_length", conf::getTrimmed);
     map("dfs.namenode.fs-limits.max-xattrs-per-inode", "namenode.max_xattrs_per_inode", conf::getTrimmed);
     map("dfs.namenode.fs-limits.max-xattr-size", "namenode.max_xattr_size", this::size);
     // Always set, because the trash is on by default in Hadal and off in HDFS.

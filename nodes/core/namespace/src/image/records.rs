@@ -11,7 +11,7 @@ use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
 use hadal_blocks::{DiscardedMetadata, Lineage, PIPELINE_MAX};
-use hadal_proto::client::NAME_LEN_MAX;
+use hadal_proto::client::{COMPONENT_LEN_MAX, NAME_LEN_MAX};
 use hadal_proto::datanode::{Newest, StampRange};
 use hadal_proto::edit::PipelineMember;
 use hadal_proto::upgrade::OpenUpgrade;
@@ -19,9 +19,6 @@ use hadal_types::{
     Block, BlockId, CallId, ClientId, DatanodeUuid, Epoch, FormatVersion, GenerationStamp, InodeId,
     StorageUuid, TxId, U48,
 };
-
-/// Maximum length of a string in a record. User and group names have the same limit as file names.
-const TEXT_MAX: usize = NAME_LEN_MAX;
 
 /// Appends a varint.
 pub(crate) fn put(out: &mut Vec<u8>, mut value: u64) {
@@ -288,12 +285,16 @@ impl<'a> Reader<'a> {
         ))
     }
 
-    /// Reads a length-prefixed string.
+    /// Reads a length-prefixed string other than a file name.
     pub(crate) fn text(&mut self) -> Result<&'a str, ImageError> {
+        self.text_up_to(NAME_LEN_MAX)
+    }
+
+    fn text_up_to(&mut self, len_max: usize) -> Result<&'a str, ImageError> {
         let length = self.number()?;
         let length = usize::try_from(length)
             .ok()
-            .filter(|length| *length <= TEXT_MAX)
+            .filter(|length| *length <= len_max)
             .ok_or_else(|| self.malformed("text length"))?;
         let bytes = self.take(length)?;
         core::str::from_utf8(bytes).map_err(|_| self.malformed("text"))
@@ -311,7 +312,7 @@ impl<'a> Reader<'a> {
     pub(crate) fn inode(&mut self, owners: usize) -> Result<(Inode, &'a str), ImageError> {
         let kind = self.number()?;
         let parent = self.number48()?;
-        let name = self.text()?;
+        let name = self.text_up_to(COMPONENT_LEN_MAX)?;
         let permission = self.number16()?;
         let owner = self.number()?;
         let owner = u32::try_from(owner)
@@ -453,7 +454,7 @@ impl<'a> Reader<'a> {
             1 => Outcome::Recovering,
             tag @ (2 | 5) => Outcome::Created(Box::new(CreatedFile {
                 inode: InodeId(self.number()?),
-                name: String::from(self.text()?),
+                name: String::from(self.text_up_to(COMPONENT_LEN_MAX)?),
                 permission: self.number16()?,
                 owner: String::from(self.text()?),
                 group: String::from(self.text()?),

@@ -8,6 +8,7 @@
 
 mod change;
 mod keys;
+mod name_lens;
 mod saved;
 
 pub(crate) use change::{FileMut, InodeMut};
@@ -24,6 +25,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::hint::black_box;
 use hadal_types::{Block, BlockId, GenerationStamp, U48};
+use name_lens::NameLens;
 
 const SLOTS: usize = PAGE_IDS as usize;
 
@@ -99,11 +101,10 @@ impl PageExtras {
 }
 
 /// A page of inodes and their names.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(crate) struct InodePage {
     present: u64,
-    /// Length of each slot's name.
-    name_lens: [u8; SLOTS],
+    name_lens: NameLens,
     /// One record per inode, in slot order.
     records: Vec<Record>,
     names: Vec<u8>,
@@ -115,21 +116,6 @@ pub(crate) struct InodePage {
     extras: Option<Box<PageExtras>>,
     /// The keys of the encrypted files, in record order.
     keys: Box<[keys::KeyEntry]>,
-}
-
-impl Default for InodePage {
-    fn default() -> Self {
-        Self {
-            present: 0,
-            name_lens: [0; SLOTS],
-            records: Vec::new(),
-            names: Vec::new(),
-            common: Vec::new(),
-            overflow: Vec::new(),
-            extras: None,
-            keys: Box::default(),
-        }
-    }
 }
 
 impl Page for InodePage {
@@ -377,25 +363,8 @@ impl InodePage {
         }
     }
 
-    /// Returns the offset of a slot's name, which is the total length of the names in earlier
-    /// slots.
-    fn name_offset(&self, slot: u32) -> usize {
-        // Sum eight lengths at a time in 16-bit lanes. Even 64 names of 255 bytes cannot overflow a
-        // lane.
-        const LANES: u64 = 0x00ff_00ff_00ff_00ff;
-        let lanes = |word: u64| (word & LANES) + (word >> 8 & LANES);
-        let (words, _) = self.name_lens.as_chunks::<8>();
-        let (full_words, rest) = (slot as usize / 8, slot % 8);
-        let mut sum = lanes(u64::from_le_bytes(words[full_words]) & ((1 << (8 * rest)) - 1));
-        for word in &words[..full_words] {
-            sum += lanes(u64::from_le_bytes(*word));
-        }
-        (sum.wrapping_mul(0x0001_0001_0001_0001) >> 48) as usize
-    }
-
     fn name_of(&self, slot: u32) -> &[u8] {
-        let at = self.name_offset(slot);
-        &self.names[at..at + usize::from(self.name_lens[slot as usize])]
+        &self.names[self.name_lens.range(slot)]
     }
 
     /// Returns the inode in `slot`, without its name.
@@ -463,8 +432,8 @@ impl InodePage {
             self.records.push(record);
         }
         self.names.extend_from_slice(&other.names);
-        for (len, other) in self.name_lens.iter_mut().zip(other.name_lens) {
-            *len = (*len).max(other);
+        for (slot, _) in other.inodes() {
+            self.name_lens.set(slot, other.name_lens.get(slot));
         }
         self.present |= other.present;
     }
@@ -580,7 +549,7 @@ impl InodePage {
     }
 
     fn write_name(&mut self, slot: u32, name: &[u8]) {
-        let at = self.name_offset(slot);
+        let at = self.name_lens.range(slot).start;
         let len = self.names.len();
         if self.names.capacity() < len + name.len() {
             // Grow in small steps instead of doubling, because names account for a quarter of the
@@ -593,14 +562,12 @@ impl InodePage {
         } else {
             self.names.splice(at..at, name.iter().copied());
         }
-        self.name_lens[slot as usize] =
-            u8::try_from(name.len()).expect("names are at most 255 bytes");
+        self.name_lens.set(slot, name.len());
     }
 
     fn drop_name(&mut self, slot: u32) {
-        let at = self.name_offset(slot);
-        let len = core::mem::take(&mut self.name_lens[slot as usize]);
-        self.names.drain(at..at + usize::from(len));
+        self.names.drain(self.name_lens.range(slot));
+        self.name_lens.set(slot, 0);
     }
 
     /// Releases unused capacity once a page is not expected to grow again. This copies the buffers,
@@ -621,7 +588,7 @@ impl InodePage {
     pub(crate) fn iter(&self) -> impl Iterator<Item = (u32, InodeRef<'_>, &str)> {
         let mut from = 0;
         self.inodes().map(move |(slot, inode)| {
-            let to = from + usize::from(self.name_lens[slot as usize]);
+            let to = from + self.name_lens.get(slot);
             let name = text(&self.names[from..to]);
             from = to;
             (slot, inode, name)
@@ -647,6 +614,7 @@ impl InodePage {
         let page = size_of::<Self>() + 2 * size_of::<usize>();
         page + self.records.capacity() * size_of::<Record>()
             + self.names.capacity()
+            + self.name_lens.heap_bytes()
             + self.common.capacity() * size_of::<Common>()
             + self.overflow.capacity() * size_of::<Overflow>()
             + blocks.sum::<usize>()
@@ -668,7 +636,7 @@ pub(crate) struct PageBuilder {
 }
 
 impl PageBuilder {
-    /// Adds the next inode. The name must be at most 255 bytes long.
+    /// Adds the next inode.
     pub(crate) fn push(&mut self, slot: u32, inode: Inode, name: &[u8]) {
         let page = &mut self.page;
         assert!(
@@ -677,8 +645,7 @@ impl PageBuilder {
         );
         let record = page.new_record(inode);
         page.present |= 1 << slot;
-        page.name_lens[slot as usize] =
-            u8::try_from(name.len()).expect("names are at most 255 bytes");
+        page.name_lens.set(slot, name.len());
         page.names.extend_from_slice(name);
         page.records.push(record);
     }
@@ -692,7 +659,7 @@ impl PageBuilder {
         }
         let taken = InodePage {
             present,
-            name_lens: core::mem::replace(&mut page.name_lens, [0; SLOTS]),
+            name_lens: core::mem::take(&mut page.name_lens),
             records: page.records.as_slice().into(),
             names: page.names.as_slice().into(),
             common: page.common.as_slice().into(),

@@ -51,7 +51,7 @@ pub(super) fn create(
     let (missing, parent_permission, name, replaced, ec_policy, key_name) = {
         let (resolved, ec_policy) = check_create(tx.reader(), context, path, new)?;
         (
-            MissingDirectories::of(&resolved, resolved.components.len() - 1),
+            MissingDirectories::of(tx.reader(), &resolved, resolved.components.len() - 1),
             // Implicitly created directories inherit their parent's mode.
             implicit_permission(resolved.last().inode.permission()),
             resolved.name().to_string(),

@@ -27,6 +27,8 @@ const BATCH_PATHS_MAX: usize = 100;
 const PAGE_BLOCKS_FACTOR: usize = 25;
 /// Keeps pages short if the maximum blocks per file has been raised.
 const PAGE_BLOCKS_MAX: usize = 250_000;
+/// A longer name counts as several entries, which keeps pages short if names have no limit.
+const NAME_BYTES_PER_ENTRY: usize = 1_024;
 
 /// The highest number of remaining entries that a listing in a snapshot reports.
 const SNAPSHOT_REMAINING_MAX: usize = 1_000;
@@ -279,7 +281,8 @@ fn list_entries<'a>(
     let mut page = Vec::with_capacity(budget.entries.min(available));
     for entry in entries {
         let mut status = status_in(path.tree, entry, path.snapshot(), above);
-        budget.entries -= 1;
+        let cost = 1 + status.name.len() / NAME_BYTES_PER_ENTRY;
+        budget.entries = budget.entries.saturating_sub(cost);
         if let Some(file) = entry.inode.file() {
             budget.blocks = budget.blocks.saturating_sub(file.blocks.len());
             if let Some(replicas) = &mut budget.replicas {

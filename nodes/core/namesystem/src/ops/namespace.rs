@@ -42,12 +42,12 @@ pub(super) struct MissingDirectories {
 
 impl MissingDirectories {
     /// Finds the missing directories among the first `depth` components.
-    pub(super) fn of(resolved: &Resolved<'_>, depth: usize) -> Self {
+    pub(super) fn of(ns: Reader<'_>, resolved: &Resolved<'_>, depth: usize) -> Self {
         let existing = (resolved.entries.len() - 1).min(depth);
         let parent = resolved.entries[existing];
         let (mut names, mut name_error) = (SmallVec::new(), None);
         for index in existing..resolved.components.len() {
-            name_error = resolved.check_new_name(index).err();
+            name_error = ns.check_new_name(resolved, index).err();
             if name_error.is_some() || index == depth {
                 break;
             }
@@ -104,7 +104,7 @@ pub(super) fn mkdirs(
         if !create_parent && resolved.parent().is_none() {
             return Err(parent_missing(&resolved));
         }
-        MissingDirectories::of(&resolved, resolved.components.len())
+        MissingDirectories::of(tx.reader(), &resolved, resolved.components.len())
     };
     let unmasked = unmasked_mode(tx.reader(), &missing.default_acl, unmasked);
     make_directories(

@@ -68,7 +68,7 @@ pub(crate) fn rename(
         let moved = movable(&source)?;
         (
             moved.id,
-            plan_rename2(&checker, &source, &target, options.overwrite),
+            plan_rename2(tx.reader(), &checker, &source, &target, options.overwrite),
         )
     };
     // HDFS reports the source's snapshots before any problem with the destination.
@@ -107,7 +107,7 @@ pub(super) fn move_path(
         let Ok(moved) = movable(&source) else {
             return respond(false);
         };
-        (moved.id, plan_move(&source, &target))
+        (moved.id, plan_move(tx.reader(), &source, &target))
     };
     let moves_snapshottable = require_no_snapshots(tx, context, moved)?;
     match plan? {
@@ -227,6 +227,7 @@ fn movable<'a>(source: &Resolved<'a>) -> Result<Entry<'a>, Fault> {
 
 /// Checks the destination of `rename2`. The source must be [`movable`].
 fn plan_rename2(
+    ns: Reader<'_>,
     checker: &Checker<'_>,
     source: &Resolved<'_>,
     target: &Resolved<'_>,
@@ -242,11 +243,12 @@ fn plan_rename2(
     let parent = new_parent(source, target, overwrite)?;
     // Overwriting removes the target, so the sticky bit applies. HDFS does not check it here.
     checker.check(target, Access::REMOVE)?;
-    plan_rename(source.last(), parent, target)
+    plan_rename(ns, source.last(), parent, target)
 }
 
 /// Checks the destination of the original `rename`. Breaks with the call's result if nothing moves.
 fn plan_move(
+    ns: Reader<'_>,
     source: &Resolved<'_>,
     target: &Resolved<'_>,
 ) -> Result<ControlFlow<bool, Plan>, Fault> {
@@ -259,7 +261,7 @@ fn plan_move(
         return Ok(ControlFlow::Break(false));
     };
     check_same_zone(source, target)?;
-    plan_rename(source.last(), parent, target).map(ControlFlow::Continue)
+    plan_rename(ns, source.last(), parent, target).map(ControlFlow::Continue)
 }
 
 fn reject_reserved(target: &Resolved<'_>) -> Result<(), Fault> {
@@ -309,12 +311,17 @@ fn new_parent<'a>(
     })
 }
 
-fn plan_rename(moved: Entry<'_>, parent: Entry<'_>, target: &Resolved<'_>) -> Result<Plan, Fault> {
+fn plan_rename(
+    ns: Reader<'_>,
+    moved: Entry<'_>,
+    parent: Entry<'_>,
+    target: &Resolved<'_>,
+) -> Result<Plan, Fault> {
     debug_assert!(
         parent.inode.is_dir(),
         "traversal checked that the parent is a directory"
     );
-    target.check_new_name(target.components.len() - 1)?;
+    ns.check_new_name(target, target.components.len() - 1)?;
     Ok(Plan {
         inode: moved.id,
         to_parent: parent.id,

@@ -15,7 +15,7 @@ use hadal_namespace::access::{Access, Intent};
 use hadal_namespace::inode::children::name_order;
 use hadal_namespace::path::inherited::Inherited;
 use hadal_namespace::path::status::{inode_status, status_in};
-use hadal_namespace::path::{Resolved, check_component, check_length, invalid_path};
+use hadal_namespace::path::{Resolved, check_length, invalid_path};
 use hadal_namespace::tree::snapshot::{Snapshot, SnapshotId};
 use hadal_namespace::walk::diff::Diff;
 use hadal_proto::client::Response;
@@ -96,7 +96,8 @@ pub(super) fn create_snapshot(
 ) -> Result<Response, Fault> {
     check_length("createSnapshot", path)?;
     let name = name_or_default(name, tx.wall_ms);
-    let inode = resolve_own_snapshots(tx.reader(), context, path, check_name(&name, path))?;
+    let checked = check_name(tx.reader(), &name, path);
+    let inode = resolve_own_snapshots(tx.reader(), context, path, checked)?;
     let snapshots = tx.tree().snapshots();
     let refusal = if snapshots.next_id == ID_MAX {
         "Failed to create the snapshot. The FileSystem has run out of snapshot IDs".into()
@@ -133,8 +134,8 @@ pub(super) fn rename_snapshot(
     // HDFS accepts names here that no path can reach, such as `..`. We check them as on creation.
     let checked = match to.contains('/') {
         true => Err(illegal("Snapshot name cannot contain \"/\"".into())),
-        false if to == SNAPSHOT_DIR => check_component(&to, || path.into()),
-        false => check_name(&to, path),
+        false if to == SNAPSHOT_DIR => tx.reader().check_component(&to, path),
+        false => check_name(tx.reader(), &to, path),
     };
     let inode = resolve_own_snapshots(tx.reader(), context, path, checked)?;
     let snapshots = tx.tree().snapshots();
@@ -421,11 +422,11 @@ fn expose_file_in_path(mut fault: Fault) -> Fault {
     fault
 }
 
-fn check_name(name: &str, directory: &str) -> Result<(), Fault> {
+fn check_name(ns: Reader<'_>, name: &str, directory: &str) -> Result<(), Fault> {
     if matches!(name, "." | ".." | SNAPSHOT_DIR) || name.contains([':', '/']) {
         return Err(invalid_path(format!("Invalid snapshot name: {name}")));
     }
-    check_component(name, || directory.into())
+    ns.check_component(name, directory)
 }
 
 /// Builds the fault for HDFS's `SnapshotException`.

@@ -9,8 +9,10 @@ use hadal_blocks::BlockManager;
 use hadal_namespace::access::Checker;
 use hadal_namespace::access::authorizer::Authorizer;
 use hadal_namespace::access::modes::Modes;
+use hadal_namespace::path::{Resolved, check_component};
 use hadal_namespace::state::State;
 use hadal_namespace::tree::Tree;
+use hadal_proto::client::{COMPONENT_LEN_MAX, NAME_LEN_MAX};
 use hadal_proto::{Fault, FaultClass, JavaException};
 use hadal_types::{Epoch, FormatVersion, HaState, TxId};
 
@@ -137,6 +139,34 @@ impl<'a> Reader<'a> {
             true => fault.thrown_as(JavaException::SafeMode),
             false => fault,
         }
+    }
+
+    /// Checks that the component of `path` at `depth` is a valid name for a new inode. Existing
+    /// names are never checked, so they stay usable if the limit is lowered.
+    pub(crate) fn check_new_name(self, path: &Resolved<'_>, depth: usize) -> Result<(), Fault> {
+        path.check_new_name(depth, self.component_len_max())?;
+        self.require_format_for(path.components[depth])
+    }
+
+    /// Like [`Self::check_new_name`], for a snapshot of `directory`.
+    pub(crate) fn check_component(self, name: &str, directory: &str) -> Result<(), Fault> {
+        check_component(name, self.component_len_max(), || directory.into())?;
+        self.require_format_for(name)
+    }
+
+    fn component_len_max(self) -> usize {
+        match self.config.max_component_length {
+            0 => COMPONENT_LEN_MAX,
+            limit => limit.min(COMPONENT_LEN_MAX),
+        }
+    }
+
+    fn require_format_for(self, name: &str) -> Result<(), Fault> {
+        if name.len() <= NAME_LEN_MAX {
+            return Ok(());
+        }
+        let feature = format!("a name of more than {NAME_LEN_MAX} bytes");
+        self.require_format(FormatVersion::V7, &feature)
     }
 
     /// Rejects an operation whose edit type does not exist in the namespace's format version. Older

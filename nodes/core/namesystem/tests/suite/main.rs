@@ -25,6 +25,7 @@ mod kept_stamp;
 mod leases;
 mod loading;
 mod locations;
+mod long_names;
 mod outage;
 mod permissions;
 mod quotas;

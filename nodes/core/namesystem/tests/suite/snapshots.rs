@@ -17,7 +17,7 @@ fn allow(path: &str) -> Request {
     Request::AllowSnapshot { path: path.into() }
 }
 
-fn create_snapshot(path: &str, name: &str) -> Request {
+pub(crate) fn create_snapshot(path: &str, name: &str) -> Request {
     Request::CreateSnapshot {
         path: path.into(),
         name: name.into(),

@@ -4,6 +4,8 @@ use hadal_proto::client::NAME_LEN_MAX;
 
 /// The same suffix that Hadoop uses.
 const SUFFIX: &str = "._COPYING_";
+/// A length in bytes that any cluster is assumed to allow.
+const SHORT_LEN: usize = 64;
 
 /// Returns a unique temporary name for `name`, in the form `.NAME.RANDOM._COPYING_`. The leading
 /// dot makes Spark and Hive skip the file. A long `name` is truncated so that the result is always
@@ -11,7 +13,9 @@ const SUFFIX: &str = "._COPYING_";
 pub(super) fn temporary_name(name: &str) -> String {
     let random = getrandom::u64().expect("the operating system provides random numbers");
     let random = format!(".{random:016x}{SUFFIX}");
-    let prefix_len = name.floor_char_boundary(NAME_LEN_MAX - 1 - random.len());
+    // The cluster's limit may be below the default, so do not make a long name any longer.
+    let len_max = name.len().clamp(SHORT_LEN, NAME_LEN_MAX);
+    let prefix_len = name.floor_char_boundary(len_max - 1 - random.len());
     format!(".{}{random}", &name[..prefix_len])
 }
 

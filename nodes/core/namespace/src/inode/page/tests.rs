@@ -113,7 +113,7 @@ fn page_matches_model_under_random_operations() {
     for round in 0..20_000u64 {
         let slot = random_below(64) as u32;
         let value = random_below(1 << 20);
-        let name = alloc::format!("n{round:0width$}", width = random_below(200) as usize);
+        let name = alloc::format!("n{round:0width$}", width = random_below(600) as usize);
         let choice = random_below(16);
         let Some(modeled) = model.get_mut(&slot) else {
             let is_dir = choice % 3 == 0;
