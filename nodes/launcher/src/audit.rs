@@ -42,6 +42,19 @@ pub(crate) fn start(settings: &Audit, id: &str) -> Result<Option<AuditWriter>> {
     }))
 }
 
+/// Fails if NameNode `id` could not open its audit log.
+pub(crate) fn check(settings: &Audit, id: &str) -> Result<()> {
+    if settings.enabled {
+        let files =
+            AuditLines::new(AuditLog::new(EVENTS_MAX, settings.on_full), settings, id).files;
+        let path = files.path.display();
+        files
+            .open()
+            .with_context(|| format!("cannot write to {path} (see audit.dir)"))?;
+    }
+    Ok(())
+}
+
 /// Writes lines from an audit log's queue to its files.
 pub struct AuditLines {
     log: AuditLog,

@@ -261,6 +261,13 @@ fn settings(
     })
 }
 
+/// Fails if the DataNode would reject its settings, or could not determine its rack.
+pub(crate) fn check_settings(config: &Config, id: &str) -> Result<()> {
+    let shards = datanode_shards(&config.datanode)?;
+    pins(&config.datanode, shards)?;
+    settings(config, config, id, shards, &ServiceAcls::default()).map(drop)
+}
+
 /// Runs `hadal datanode`.
 pub fn datanode(args: &NodeArgs) -> Result<i32> {
     let config = load(args)?;

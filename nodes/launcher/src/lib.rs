@@ -23,6 +23,7 @@ mod journalnode;
 mod kms;
 mod listed_names;
 mod namenode;
+mod preflight;
 mod probes;
 mod process;
 mod proxy_users;
@@ -40,6 +41,7 @@ pub use datanode::{accept_volumes, datanode, datanode_shards};
 pub use hadal_client_core::principal::{default_realm, host_name};
 pub use journalnode::journalnode;
 pub use namenode::namenode;
+pub use preflight::preflight;
 pub use process::{apply_disk_backend, endpoint, transport};
 pub use rack::datanode_rack;
 pub use security::{

@@ -55,6 +55,23 @@ pub(crate) fn start(config: &Config, member: &Member) -> Result<Option<PolicySou
     Ok(Some(Arc::new(move || lock(&state).clone())))
 }
 
+/// Loads the policies once, without the cache, if Ranger is configured.
+pub(crate) fn check(config: &Config, member: &Member) -> Result<()> {
+    if !config.ranger.is_enabled() {
+        return Ok(());
+    }
+    let mut loader = Loader {
+        settings: config.ranger.clone(),
+        state: Arc::default(),
+        sets: Vec::new(),
+    };
+    if config.ranger.admin_urls.is_empty() {
+        return loader.load(&config.ranger.policy_file);
+    }
+    Admin::new(config, &member.id, namenode_login(config, member)?)
+        .poll(|set, _| loader.publish(set))
+}
+
 fn lock(state: &Mutex<PolicyState>) -> MutexGuard<'_, PolicyState> {
     state.lock().unwrap_or_else(PoisonError::into_inner)
 }

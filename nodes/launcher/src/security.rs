@@ -70,15 +70,8 @@ impl NodeSecurity {
 
     /// A DataNode serves blocks to the holders of tokens, so it can run without a keytab.
     pub(crate) fn for_datanode(config: &Config) -> Self {
-        let (settings, datanode) = (&config.security, &config.datanode);
-        let rpc = optional(config, "Hadoop's dfsadmin", || {
-            let principal = datanode_principal(config)?;
-            acceptor(
-                config,
-                settings.keytab_or_default(&settings.datanode_keytab),
-                Service::Principal(principal),
-            )
-        });
+        let datanode = &config.datanode;
+        let rpc = optional(config, "Hadoop's dfsadmin", || datanode_acceptor(config));
         Self {
             rpc,
             ..Self::for_web_ui(config, &datanode.http, &datanode.address)
@@ -120,7 +113,17 @@ pub fn reachable<'a>(http: &'a Address, node: &'a Address) -> &'a Address {
     }
 }
 
-fn http_acceptor(config: &Config, address: &Address) -> Result<Acceptor> {
+pub(crate) fn datanode_acceptor(config: &Config) -> Result<Acceptor> {
+    let security = &config.security;
+    let keytab = security.keytab_or_default(&security.datanode_keytab);
+    acceptor(
+        config,
+        keytab,
+        Service::Principal(datanode_principal(config)?),
+    )
+}
+
+pub(crate) fn http_acceptor(config: &Config, address: &Address) -> Result<Acceptor> {
     let keytab = config
         .security
         .keytab_or_default(&config.security.http_keytab);

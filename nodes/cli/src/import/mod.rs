@@ -9,6 +9,7 @@ mod verify;
 use crate::common::console::Console;
 use crate::common::global::Global;
 use crate::dev::ImportedCluster;
+use crate::setup::doctor;
 use crate::setup::takeover::LocalNode;
 use anyhow::Result;
 use clap::Subcommand;
@@ -23,6 +24,8 @@ pub(crate) enum Import {
     /// Report what would be imported and every obstacle, and generate Hadal's configuration. HDFS
     /// can keep running
     Check(check::CheckArgs),
+    /// Check that a node could start with this user, sandbox and network. HDFS can keep running
+    Preflight(doctor::PreflightArgs),
     /// Fence this host's HDFS JournalNode
     Journalnode,
     /// Fence this host's HDFS DataNode and index its blocks
@@ -172,6 +175,7 @@ pub(crate) fn run(global: &Global, console: &Console, command: Import) -> Result
     let no_pools = PoolChoice::default();
     let result = match command {
         Import::Check(args) => check::run(global, console, &args),
+        Import::Preflight(args) => doctor::preflight(global, console, &args),
         Import::Journalnode => host()?.import(global, Role::JournalNode, false, &no_pools, console),
         Import::Datanode { pool, ignore_pool } => {
             let pools = PoolChoice {

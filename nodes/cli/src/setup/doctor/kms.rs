@@ -28,6 +28,17 @@ pub(super) fn check(config: &Config) -> Vec<Finding> {
     })
 }
 
+/// Like [`check`], but a refused login is an error, because it is the NameNode's and not a user's.
+pub(super) fn check_namenode(config: &Config) -> Vec<Finding> {
+    let mut findings = check(config);
+    if findings.iter().all(|it| it.verdict != Verdict::Good)
+        && let Some(first) = findings.first_mut()
+    {
+        first.verdict = Verdict::Bad;
+    }
+    findings
+}
+
 fn probe(config: &Config) -> Result<Vec<Finding>> {
     let kms = Kms::new(&config.kms.uri, &config.kms, login(config)?)?;
     let probes = kms.hosts().map(|(url, host)| async move {

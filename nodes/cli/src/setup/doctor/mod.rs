@@ -2,6 +2,7 @@
 
 mod certificates;
 mod cluster;
+mod echo;
 mod exposure;
 mod interface;
 mod kerberos;
@@ -9,8 +10,11 @@ mod kinit;
 mod kms;
 mod machine;
 mod network;
+mod preflight;
 mod service_acls;
 mod storage;
+
+pub(crate) use preflight::{PreflightArgs, preflight};
 
 use crate::common::console::Console;
 use crate::common::global::Global;
@@ -45,6 +49,11 @@ pub(crate) fn run(global: &Global, console: Arc<Console>, args: &DoctorArgs) -> 
     findings.extend(kms::check(config));
     findings.extend(service_acls::check(config));
     findings.extend(cluster.findings);
+    Ok(report(&console, &findings))
+}
+
+/// Prints the findings, and returns the exit code.
+fn report(console: &Console, findings: &[Finding]) -> i32 {
     let has_errors = findings
         .iter()
         .any(|finding| finding.verdict == Verdict::Bad);
@@ -52,10 +61,10 @@ pub(crate) fn run(global: &Global, console: Arc<Console>, args: &DoctorArgs) -> 
         let rows: Vec<_> = findings.iter().map(to_json).collect();
         console.json(&json!({ "healthy": !has_errors, "findings": rows }));
     } else {
-        findings.iter().for_each(|finding| print(&console, finding));
+        findings.iter().for_each(|finding| print(console, finding));
     }
     console.flush();
-    Ok(i32::from(has_errors))
+    i32::from(has_errors)
 }
 
 /// Explains why this user cannot keep a node's files in `dir`, if that is so.

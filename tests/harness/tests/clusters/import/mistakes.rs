@@ -143,3 +143,27 @@ fn offline_rollback_can_be_undone_until_hdfs_runs() {
         .run("nn1", "import resume --yes")
         .refused(&["HDFS has used"]);
 }
+
+#[test]
+fn preflight_names_what_would_keep_a_node_from_starting() {
+    let _turn = take_turn();
+    let hosts = Hosts::new(|_| vec!["dn1a".into()]);
+    for (role, id, mistake, expected) in [
+        ("namenode", "nn1", "namenode.hosts=/missing", "/missing"),
+        ("journalnode", "jn1", "tls.key_file=lost.pem", "lost.pem"),
+        (
+            "datanode",
+            "dn1",
+            "datanode.rack_script=/bin/false",
+            "rack_script",
+        ),
+    ] {
+        let command = format!("import preflight {role} --id {id}");
+        hosts.run(id, &command).ok();
+        let output = hosts.run(id, &format!("{command} -D {mistake}"));
+        assert!(
+            output.code == 1 && output.stdout.contains(expected),
+            "{output:?}"
+        );
+    }
+}
