@@ -2,10 +2,11 @@
 #![forbid(unsafe_code)]
 
 mod disks;
-pub mod durable;
 mod executor;
 pub mod index;
 pub mod namespace;
 pub mod site;
 pub mod takeover;
 pub mod verify;
+
+pub use store_hdfs::durable;

@@ -1,14 +1,14 @@
-//! Errors, worded for the operator who runs the import.
+//! Errors, worded for the operator who runs an import or an export.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::storage::Role;
 
-/// The result of reading or fencing HDFS's files.
+/// The result of reading, writing or fencing HDFS's files.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// A failure to read or fence HDFS's files.
+/// A failure to read, write or fence HDFS's files.
 #[derive(Debug, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum Error {
@@ -86,6 +86,8 @@ pub enum Error {
          start the Hadal cluster that took them over"
     )]
     Finalized { path: PathBuf },
+    #[error("{path} shows that HDFS has already used this directory; export into a new one")]
+    AlreadyUsed { path: PathBuf },
 }
 
 impl Error {

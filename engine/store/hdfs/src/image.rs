@@ -1,4 +1,4 @@
-//! A streaming reader for the images of Hadoop 2.7 to 3.5.
+//! A streaming reader and writer for the images of Hadoop 2.7 to 3.5.
 //!
 //! An image consists of [`MAGIC`], the sections, a [`proto::FileSummary`], and the summary's length
 //! as a big-endian `u32`. A section is a sequence of messages, compressed as a whole. Every message
@@ -14,6 +14,7 @@ mod source;
 mod strings;
 #[cfg(test)]
 mod tests;
+mod writer;
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -25,7 +26,10 @@ use prost::Message;
 use self::codec::Codec;
 pub use self::sections::{Cache, Diffs, DirectoryDiff, InodeDiffs, Inodes, Snapshots};
 use self::source::Source;
-pub use self::strings::{AclEntry, AclKind, Permission, StringTable, XattrName};
+pub use self::strings::{
+    AclEntry, AclKind, Permission, StringTable, StringTableBuilder, XattrName,
+};
+pub use self::writer::ImageWriter;
 use crate::error::{IoContext, invalid};
 use crate::files::read_small_file;
 use crate::storage::Role;
@@ -35,6 +39,14 @@ use crate::{Error, Result};
 pub const MAGIC: &[u8; 8] = b"HDFSIMG1";
 /// The inode ID of `/`.
 pub const ROOT_INODE_ID: u64 = 16385;
+
+/// Holds a directory's storage policy, as a single byte.
+pub const STORAGE_POLICY_XATTR: &str = "system.hsm.block.storage.policy.id";
+/// Holds the name of a directory's erasure coding policy, after a four-byte length.
+pub const EC_POLICY_XATTR: &str = "system.hdfs.erasurecoding.policy";
+
+/// HDFS's storage types, which an image numbers from 1.
+pub const STORAGE_TYPES: [&str; 6] = ["DISK", "SSD", "ARCHIVE", "RAM_DISK", "PROVIDED", "NVDIMM"];
 
 const MAX_SUMMARY_LEN: u64 = 1 << 20;
 /// HDFS writes an empty compressed stream between the last section and the summary.

@@ -3,6 +3,7 @@
 //! Opening a directory changes nothing, and works while HDFS is running and after it was fenced.
 //! To take a directory over, [lock](StorageDir::lock) it and then [fence](Lock::fence) it.
 
+mod create;
 mod fence;
 #[cfg(test)]
 mod tests;
@@ -11,9 +12,11 @@ mod version;
 
 use std::path::{Path, PathBuf};
 
+pub use self::create::{Identity, create_journal, create_name_dirs, image_name, write_version};
 pub use self::fence::Lock;
 pub use self::upgrade::check_no_upgrade;
 use self::version::Version;
+pub use self::version::version_text;
 use crate::edits::{self, EditsSummary};
 use crate::error::IoContext;
 use crate::files::{list, read_small_file};

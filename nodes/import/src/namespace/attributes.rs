@@ -14,17 +14,11 @@ use hadal_proto::quota::{Quota, TypeQuota};
 use hadal_proto::storage::{StoragePolicy, StorageType};
 use hadal_proto::xattr::{XATTR_SIZE_MAX, XATTRS_MAX};
 use hadal_types::{InodeId, U48};
-use store_hdfs::image::{self, Permission, proto};
+use store_hdfs::image::{
+    self, EC_POLICY_XATTR, Permission, STORAGE_POLICY_XATTR, STORAGE_TYPES, proto,
+};
 
 use super::{Conversion, NamespaceError, Problem, block};
-
-/// Holds a directory's storage policy, as a single byte.
-const STORAGE_POLICY_XATTR: &str = "system.hsm.block.storage.policy.id";
-/// Holds the name of a directory's erasure coding policy, after a four-byte length.
-const EC_POLICY_XATTR: &str = "system.hdfs.erasurecoding.policy";
-
-/// HDFS's storage types, which an image numbers from 1.
-const STORAGE_TYPES: [&str; 6] = ["DISK", "SSD", "ARCHIVE", "RAM_DISK", "PROVIDED", "NVDIMM"];
 
 fn unknown_name(inode: InodeId) -> BuildError {
     let problem = "refers to a name that is not in the string table";

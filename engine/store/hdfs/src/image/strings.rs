@@ -1,6 +1,9 @@
 //! The string table, and the bit fields that refer to it.
 
 use std::collections::HashMap;
+use std::io;
+
+use super::{ImageWriter, proto};
 
 const SERIAL_MASK: u32 = (1 << 24) - 1;
 
@@ -42,6 +45,42 @@ impl StringTable {
     }
 }
 
+/// Numbers the names in a new image. It uses no mask bits, because every release can read that.
+#[derive(Debug, Default)]
+pub struct StringTableBuilder {
+    serials: HashMap<String, u32>,
+}
+
+impl StringTableBuilder {
+    /// Returns a name's serial number, or `None` if the numbers have run out.
+    pub fn serial(&mut self, name: &str) -> Option<u32> {
+        if let Some(serial) = self.serials.get(name) {
+            return Some(*serial);
+        }
+        // Zero means "no name". Hadoop 2 loads the table into an array, so there can be no gaps.
+        let serial = self.serials.len() as u32 + 1;
+        if serial > SERIAL_MASK {
+            return None;
+        }
+        self.serials.insert(name.into(), serial);
+        Some(serial)
+    }
+
+    /// Writes the `STRING_TABLE` section.
+    pub fn write(self, out: &mut ImageWriter<'_>) -> io::Result<()> {
+        let mut entries = Vec::from_iter(self.serials);
+        entries.sort_unstable_by_key(|(_, id)| *id);
+        out.section("STRING_TABLE");
+        out.message(&proto::StringTableSection {
+            num_entry: entries.len() as u32,
+            mask_bits: 0,
+        })?;
+        entries
+            .into_iter()
+            .try_for_each(|(text, id)| out.message(&proto::StringTableEntry { id, text }))
+    }
+}
+
 /// The owner, group and mode of an inode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Permission {
@@ -60,6 +99,12 @@ impl From<u64> for Permission {
             group: (packed >> 16) as u32 & SERIAL_MASK,
             mode: packed as u16,
         }
+    }
+}
+
+impl From<Permission> for u64 {
+    fn from(Permission { user, group, mode }: Permission) -> Self {
+        (Self::from(user) << 40) | (Self::from(group) << 16) | Self::from(mode)
     }
 }
 
@@ -99,6 +144,15 @@ impl From<u32> for AclEntry {
     }
 }
 
+impl From<AclEntry> for u32 {
+    fn from(entry: AclEntry) -> Self {
+        (entry.name.unwrap_or(0) << 6)
+            | (Self::from(entry.is_default) << 5)
+            | ((entry.kind as Self) << 3)
+            | Self::from(entry.rights & 7)
+    }
+}
+
 /// The name of an extended attribute.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct XattrName {
@@ -123,5 +177,11 @@ impl From<u32> for XattrName {
             namespace: ((packed >> 30) | ((packed >> 3) & 4)) as u8,
             name: (packed >> 6) & SERIAL_MASK,
         }
+    }
+}
+
+impl From<XattrName> for u32 {
+    fn from(XattrName { namespace, name }: XattrName) -> Self {
+        (Self::from(namespace & 3) << 30) | (name << 6) | (Self::from(namespace & 4) << 3)
     }
 }

@@ -1,6 +1,7 @@
 //! `current/VERSION`: Java properties in ISO 8859-1, one per line.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
@@ -93,6 +94,22 @@ impl Version {
         }
         Ok(())
     }
+}
+
+/// Formats the properties of a `VERSION` file.
+pub fn version_text(properties: &[(&str, &dyn Display)]) -> String {
+    let mut text = String::new();
+    for (key, value) in properties {
+        text.extend([*key, "="]);
+        for unit in value.to_string().encode_utf16() {
+            match u8::try_from(unit) {
+                Ok(byte) if byte.is_ascii_graphic() && byte != b'\\' => text.push(byte.into()),
+                _ => text += &format!("\\u{unit:04x}"),
+            }
+        }
+        text.push('\n');
+    }
+    text
 }
 
 /// Operators choose cluster IDs freely, and a pool ID can contain the colons of an IPv6 address.

@@ -5,7 +5,8 @@ use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::Path;
 
-pub(crate) fn create_dir(dir: &Path) -> io::Result<()> {
+/// Creates a directory and its missing ancestors.
+pub fn create_dir(dir: &Path) -> io::Result<()> {
     let dir = std::path::absolute(dir)?;
     let new_dirs = dir.ancestors().take_while(|it| !it.exists()).count();
     fs::create_dir_all(&dir)?;
