@@ -10,6 +10,7 @@ pub mod striping;
 use alloc::vec::Vec;
 use hadal_types::Block;
 use packed::PackedBlock;
+pub use page::InodeRef;
 
 /// The stored permission bits: rwx for user, group and other, plus the sticky bit (as in HDFS's
 /// `FsPermission`).

@@ -68,6 +68,15 @@ pub struct Leases {
 }
 
 impl Leases {
+    /// The inverse of [`Self::view`], without the renewal times.
+    pub(crate) fn from_view(open: &OpenFiles) -> Self {
+        let mut leases = Self::default();
+        for (inode, lease) in open.range(0) {
+            leases.insert(InodeId(inode), lease.clone());
+        }
+        leases
+    }
+
     /// Sets the start time for leases created by subsequent edits.
     #[inline]
     pub fn set_now(&mut self, now: Tick) {

@@ -5,6 +5,7 @@
 //!
 //! Each module imports only the modules below it:
 //!
+//! * `export`: prepares a namespace to be written as an HDFS image.
 //! * `import`: builds a namespace from the inodes of an HDFS image.
 //! * `image`: saves, loads and inspects images.
 //! * `state`: everything that edits determine, and the function that applies them.
@@ -20,6 +21,7 @@
 extern crate alloc;
 
 pub mod access;
+pub mod export;
 pub mod image;
 pub mod import;
 pub mod inode;

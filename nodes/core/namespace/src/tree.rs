@@ -61,7 +61,7 @@ impl Counts {
 pub(crate) struct FeatureCounts {
     pub(crate) extras: i64,
     pub(crate) inheritable: i64,
-    ec_policies: i64,
+    pub(crate) ec_policies: i64,
     quotas: i64,
     storage_policies: i64,
 }

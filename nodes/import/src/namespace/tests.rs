@@ -1,5 +1,7 @@
 //! Converts images that HDFS wrote, and compares the result with what HDFS itself reported.
 
+mod round_trip;
+
 use std::fs;
 use std::path::PathBuf;
 use std::process::Command;

@@ -682,7 +682,7 @@ impl State {
         }
     }
 
-    fn tree_and_cleanup<'a>(
+    pub(crate) fn tree_and_cleanup<'a>(
         &'a mut self,
         effects: &'a mut Vec<Effect>,
     ) -> (&'a mut Tree, Cleanup<'a>) {

@@ -17,7 +17,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use hadal_proto::decode_versioned;
 use hadal_proto::edit::{Edit, EditOp};
-use hadal_types::{FormatRange, InodeId, TxId};
+use hadal_types::{FormatRange, TxId};
 
 /// Number of edits between snapshots. A larger value slows the first read of an outage and retains
 /// more copied pages. A smaller value copies pages more often.
@@ -43,13 +43,9 @@ impl Snapshot {
     }
 
     fn state(&self) -> State {
-        let mut leases = Leases::default();
-        for (inode, lease) in self.open.range(0) {
-            leases.insert(InodeId(inode), lease.clone());
-        }
         State {
             tree: self.tree.clone(),
-            leases,
+            leases: Leases::from_view(&self.open),
             // Reads never use the retry cache.
             retry: RetryCache::new(1, 1),
             counters: self.counters,
