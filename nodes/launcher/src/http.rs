@@ -12,6 +12,7 @@ use hadal_config::hadoop_site;
 use hadal_hadoop::access::Access;
 use hadal_http::{ConnectionLimits, Kerberos, Server};
 use hadal_kms::Login;
+use hadal_namenode::ViewBorrower;
 use hadal_quic::Identity;
 use hadal_webhdfs::DataPath;
 use std::net::SocketAddr;
@@ -24,6 +25,7 @@ pub(crate) fn start_for_namenode(
     member: &Member,
     identity: &Identity,
     security: &NodeSecurity,
+    views: ViewBorrower,
 ) -> Result<()> {
     let (hadoop, console) = (config.hadoop.enabled, config.console.enabled);
     let Some(http) = member.http.as_ref().filter(|_| hadoop || console) else {
@@ -61,15 +63,27 @@ pub(crate) fn start_for_namenode(
         DataPath::Datanodes
     };
     if hadoop {
+        let images = hadal_console::image_transfer(ui.clone(), namespace_source(views));
         server.data_routes(move |authenticator| {
             web.authenticator = authenticator;
-            hadal_webhdfs::namenode(web, namenode, data)
+            Ok(hadal_webhdfs::namenode(web, namenode, data)?.merge(images))
         });
     }
     if console {
         server.control_routes(|| hadal_console::namenode(ui, local_member, cluster));
     }
     server.start(&member.id).map(drop).context(CANNOT_SERVE)
+}
+
+fn namespace_source(views: ViewBorrower) -> hadal_console::NamespaceSource {
+    Box::new(move || {
+        let (contents, loan) = views.view()?;
+        Ok(hadal_console::BorrowedNamespace {
+            info: contents.namespace,
+            view: contents.view,
+            is_revoked: Box::new(move || loan.is_revoked()),
+        })
+    })
 }
 
 /// Serves WebHDFS and the web UI for a DataNode.

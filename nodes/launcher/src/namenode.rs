@@ -18,7 +18,7 @@ use hadal_env::{LookupPool, Net};
 use hadal_import::takeover;
 use hadal_namenode::{
     Arrival, ContextLimits, HaSettings, JournalKeeper, JournalnodePeer, LeaseKeeper, MemoryUse,
-    NamenodeConfig, Refreshes, Start, StartFrontEnd, Threads,
+    NamenodeConfig, Refreshes, Start, StartFrontEnd, Threads, ViewBorrower,
 };
 use hadal_namesystem::{CheckpointConfig, NamesystemConfig, TokenConfig};
 use hadal_proto::xattr::{XATTR_SIZE_MAX, XATTRS_MAX};
@@ -401,11 +401,13 @@ pub fn namenode(args: &NodeArgs) -> Result<i32> {
     };
     let lease = thread("lease").start(|keeper: LeaseKeeper, env| keeper.run(env));
     let journal = thread("journal").start(|keeper: JournalKeeper, env| keeper.run(env));
+    let (views, view_requests) = ViewBorrower::channel();
     let mut threads = Threads {
         // A single NameNode has no lease to renew.
         lease: Some(lease).filter(|_| !settings.peers.is_empty()),
         journal: Some(journal).filter(|_| arrivals.is_some()),
         arrivals: arrivals.clone(),
+        views: Some(view_requests),
         ..Threads::default()
     };
     hadal_shard::register_disk(&config.namenode.dir);
@@ -419,7 +421,7 @@ pub fn namenode(args: &NodeArgs) -> Result<i32> {
         |env| async {
             service_acls::handle_hangups(&env, &settings.service_acls)?;
             reload_on_hangup(&env, &settings.proxy_users)?;
-            http::start_for_namenode(&config, member, &endpoints.identity, &security)?;
+            http::start_for_namenode(&config, member, &endpoints.identity, &security, views)?;
             // If there are no network shards, one front end is left over and runs on this shard.
             threads.front_end = front_ends.pop().map(|front_end| on_shard(front_end, &env));
             Ok(hadal_namenode::run_with(env, settings, threads).await?)

@@ -48,6 +48,7 @@ pub use calls::groups::PROBE_USER_PREFIX;
 pub use calls::log::CallLog;
 pub use calls::log::CallNotes;
 pub use calls::log::ClientPeer;
+pub use checkpoint::lending::{Loan, ViewBorrower, ViewRequests};
 pub use checkpoint::{ImageContents, read_image};
 pub use config::{
     GroupLookup, HaSettings, HostLookup, JournalnodePeer, KeySource, KmsSettings, MemoryUse,

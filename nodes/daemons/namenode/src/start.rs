@@ -1,6 +1,7 @@
 //! Assembles a NameNode's components and starts the threads they run on.
 
 use crate::calls::groups;
+use crate::checkpoint::lending::{self, ViewRequests};
 use crate::checkpoint::{checkpointer, refetch, upgrade};
 use crate::config::NamenodeConfig;
 use crate::connection::NetConn;
@@ -42,6 +43,8 @@ pub struct Threads<C: Conn> {
     pub arrivals: Option<async_channel::Receiver<Arrival<C>>>,
     /// Starts a front end on the namespace thread, for a NameNode without network shards.
     pub front_end: Option<StartFrontEnd>,
+    /// Requests from threads that read the whole namespace.
+    pub views: Option<ViewRequests>,
     /// Lets another task on the namespace thread stop the NameNode.
     pub stop: GracefulStop,
 }
@@ -53,6 +56,7 @@ impl<C: Conn> Default for Threads<C> {
             journal: None,
             arrivals: None,
             front_end: None,
+            views: None,
             stop: GracefulStop::default(),
         }
     }
@@ -112,6 +116,9 @@ pub async fn run_with<E: Env>(
     }
     if node.config.refreshes.policies.is_some() {
         env.spawn("namenode policies", watch_policies(Rc::clone(&node)));
+    }
+    if let Some(requests) = threads.views {
+        env.spawn("namenode views", lending::run(Rc::clone(&node), requests));
     }
     pauses::observe(&node);
     dispatch::serve_queues(&node);

@@ -10,6 +10,7 @@
 //! | `/metrics` | OpenMetrics, for Prometheus |
 //! | `/jmx` | metrics under their HDFS names |
 //! | `/conf`, `/logLevel`, `/topology` | as in HDFS |
+//! | `/imagetransfer` | the namespace as an HDFS image, from [`image_transfer()`] |
 //! | `/isActive` | 200 on the active NameNode, 405 on the others |
 //! | `/healthz` | 200 if the node is healthy, 503 if it is not |
 //! | `/readyz` | 200 if a rolling restart can move on to the next node, 503 if it must wait |
@@ -44,3 +45,4 @@ pub use datanode::{ActivitySource, datanode};
 pub use journalnode::{DiskProblemSource, journalnode};
 pub use namenode::namenode;
 pub use options::{Cluster, Member, Options, Profile, Setting, SuperuserCheck};
+pub use servlets::image_transfer::{BorrowedNamespace, NamespaceSource, image_transfer};

@@ -1,16 +1,18 @@
 //! The URLs at which operators' scripts and bookmarks expect HDFS's servlets and pages.
 
 mod conf;
+pub(crate) mod image_transfer;
 mod log_level;
 pub(crate) mod topology;
 
 use crate::options::Options;
-use crate::session::for_superusers;
+use crate::session::{Session, for_superusers};
 use axum::Router;
 use axum::http::header::ACCEPT;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Html;
 use axum::routing::get;
+use hadal_hadoop::access::Origin;
 use std::sync::Arc;
 
 const BOOKMARK: Html<&str> = Html(include_str!("../assets/bookmark.html"));
@@ -29,7 +31,6 @@ const PAGES: &[&str] = &[
 
 /// The servlets that Hadal lacks, each with its replacement.
 const UNSUPPORTED: &[(&str, &str)] = &[
-    ("/imagetransfer", "`hadal dfsadmin -fetchImage`"),
     ("/prom", "/metrics"),
     ("/stacks", "a debugger"),
     ("/startupProgress", "/readyz"),
@@ -51,6 +52,20 @@ pub(crate) fn routes<S: Clone + Send + Sync + 'static>(options: &Options) -> Rou
         routes = routes.route(path, get((StatusCode::NOT_IMPLEMENTED, text)));
     }
     routes.with_state(Arc::new(options.clone()))
+}
+
+/// Without Kerberos, Hadoop's tools send no user name. This admits the clients that could claim the
+/// superuser's. [`for_superusers`] checks those that have logged in.
+fn require_login_or_trusted_host(
+    options: &Options,
+    session: &Session,
+    client: Origin,
+) -> Result<(), (StatusCode, String)> {
+    if session.is_none() && !client.is_here && !options.access.remote_superuser {
+        let reason = "Superuser privilege is required: connect from this node's host, or set hadoop.remote_superuser";
+        return Err((StatusCode::FORBIDDEN, reason.into()));
+    }
+    Ok(())
 }
 
 fn accepts_json(headers: &HeaderMap) -> bool {

@@ -25,9 +25,9 @@ pub(crate) fn http_request(
             stream,
             "{head} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\nContent-Length: {length}\r\n\r\n{body}"
         )?;
-        let mut response = String::new();
-        stream.read_to_string(&mut response)?;
-        Ok(response)
+        let mut response = Vec::new();
+        stream.read_to_end(&mut response)?;
+        Ok(String::from_utf8_lossy(&response).into())
     };
     let response = exchange().map_err(|error| format!("{id} at {address}: {error}"))?;
     let (head, body) = response

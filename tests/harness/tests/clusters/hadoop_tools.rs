@@ -56,6 +56,22 @@ fn servlets_serve_hdfs_operators() {
     );
     cluster.hadal("dfs -mkdir /logged").ok();
     cluster.await_log("nn1", "/logged");
+    fetched_images_are_current(&cluster);
+}
+
+fn fetched_images_are_current(cluster: &TestCluster) {
+    for name in ["before-first-fetch", "before-second-fetch"] {
+        cluster.hadal(&format!("dfs -mkdir /{name}")).ok();
+        let image = get(cluster, "nn1", "/imagetransfer?getimage=1&txid=latest");
+        assert_contains(&image, &["HDFSIMG1", name, "STRING_TABLE"]);
+    }
+    expect(
+        cluster,
+        "nn1",
+        "/imagetransfer?getedit=1",
+        501,
+        "UnsupportedOperation",
+    );
 }
 
 fn fsck_acts_as_its_caller(cluster: &TestCluster) {

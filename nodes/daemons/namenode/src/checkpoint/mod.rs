@@ -7,6 +7,7 @@
 //! belong to the same log as the image.
 
 pub(crate) mod checkpointer;
+pub(crate) mod lending;
 mod memory;
 pub(crate) mod refetch;
 mod source;

@@ -1,6 +1,6 @@
 //! `/logLevel`: shows and changes log levels for `hadoop daemonlog`.
 
-use super::escape;
+use super::{escape, require_login_or_trusted_host};
 use crate::access_control::origin_of;
 use crate::options::Options;
 use crate::session::Session;
@@ -45,10 +45,7 @@ pub(super) async fn reply(
 ) -> Result<Html<String>, (StatusCode, String)> {
     let forbidden = |reason| (StatusCode::FORBIDDEN, reason);
     let client = origin_of(request.extensions());
-    // Without Kerberos, the tool sends no user name, so admit those who could claim the superuser's.
-    if session.is_none() && !client.is_here && !options.access.remote_superuser {
-        return Err(forbidden("Superuser privilege is required: connect from this node's host, or set hadoop.remote_superuser".into()));
-    }
+    require_login_or_trusted_host(&options, &session, client)?;
     if log.is_empty() {
         return Ok(page(&[(
             "Usage:",

@@ -12,7 +12,7 @@ pub(super) const AS_ALICE: [&str; 3] = ["--negotiate", "--user", ":"];
 
 /// The routes of all three kinds of node. Authentication precedes routing, so each node must refuse
 /// them all, as well as a route that does not exist yet.
-const ROUTES: [&str; 29] = [
+const ROUTES: [&str; 30] = [
     "/",
     "/api/broken-files",
     "/api/calls",
@@ -32,6 +32,7 @@ const ROUTES: [&str; 29] = [
     "/conf",
     "/fsck?ugi=hdfs",
     "/healthz/../jmx",
+    "/imagetransfer?getimage=1&txid=latest",
     "/isActive",
     "/jmx",
     "/logLevel",
@@ -98,6 +99,8 @@ pub(super) fn anonymous_requests(target: &Target) {
     target.attack("proto=webhdfs", || {
         mkdirs(target, LOOT, "user.name=hdfs", &[])
     });
+    let image = "/imagetransfer?getimage=1&txid=latest&user.name=hdfs";
+    curl(target, &url(target, &target.active, image), &AS_ALICE).unwrap_err();
     for id in target.cluster.ids() {
         let base = url(target, &id, "");
         let output = run(command(target).args(ROUTES.map(|route| format!("{base}{route}"))));
