@@ -10,6 +10,7 @@
 //! The modules are listed from the highest layer to the lowest. A module imports only from modules
 //! listed below it.
 //!
+//! * `export`: presents replicas as the files that HDFS would have written.
 //! * `offline`: reads and verifies replica files without opening a store.
 //! * `store`: [`ReplicaStore`] and its operations, readers, and writers.
 //! * `recovery`: determines the state of each replica at startup.
@@ -25,6 +26,7 @@
 
 pub mod adopted;
 mod error;
+pub mod export;
 mod info;
 mod layout;
 mod offline;

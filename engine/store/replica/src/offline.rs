@@ -91,7 +91,7 @@ pub async fn compute_checksums<D: Disk>(
     Ok(Some(block_of(&replica.header)))
 }
 
-fn block_of(header: &FileHeader) -> Block {
+pub(crate) fn block_of(header: &FileHeader) -> Block {
     Block {
         id: header.id,
         generation_stamp: header.stamp,
@@ -110,7 +110,7 @@ fn outcome(verified_len: u64, length: u64, bytes_per_checksum: u32) -> VerifyOut
 }
 
 /// Reads `bytes` bytes, padding with zeros past the end of the file.
-async fn read<D: Disk>(
+pub(crate) async fn read<D: Disk>(
     disk: &D,
     file: &D::File,
     offset: u64,
@@ -362,7 +362,7 @@ async fn verify_adopted<D: Disk>(disk: &D, entry: IndexEntry) -> Result<StoredRe
 }
 
 /// Like [`read`], for a range that may not fit in a pooled buffer.
-async fn read_range<D: Disk>(
+pub(crate) async fn read_range<D: Disk>(
     disk: &D,
     file: &D::File,
     range: Range<u64>,

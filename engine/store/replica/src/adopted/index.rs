@@ -1,6 +1,6 @@
 //! The index of the replicas that HDFS left on one volume.
 
-use super::names::Layout;
+use super::names::{FileName, Layout};
 use bytes::{Buf, BufMut, TryGetError};
 use hadal_types::{Block, BlockId, GenerationStamp};
 use std::ffi::OsStr;
@@ -90,10 +90,18 @@ impl IndexEntry {
     /// Returns the paths of the data file and the meta file, relative to [`Index::root`].
     #[must_use]
     pub fn paths(&self, layout: Layout) -> (PathBuf, PathBuf) {
-        let (id, stamp) = (self.hdfs_id, self.stamp.0);
-        let dir = self.dir.clone().unwrap_or_else(|| layout.dir_of(id));
-        let meta = dir.join(format!("blk_{id}_{stamp}.meta"));
-        (dir.join(format!("blk_{id}")), meta)
+        let dir = self.dir_in(layout);
+        FileName::pair(self.hdfs_id, self.stamp)
+            .map(|name| dir.join(name))
+            .into()
+    }
+
+    /// Returns the directory of both files, relative to [`Index::root`].
+    #[must_use]
+    pub fn dir_in(&self, layout: Layout) -> PathBuf {
+        self.dir
+            .clone()
+            .unwrap_or_else(|| layout.dir_of(self.hdfs_id))
     }
 }
 

@@ -2,11 +2,9 @@
 
 use super::index::FormatError;
 use bytes::Buf;
-use hadal_types::CrcType;
-use store_record::checksum::crc32c;
-
-/// HDFS cannot have received a larger chunk, because its packets are limited to this size.
-const CHUNK_MAX: u32 = 16 << 20;
+use hadal_types::{CrcType, WriterCrc};
+use std::mem::take;
+use store_record::checksum::{crc32c, crc32c_append};
 
 /// The start of a meta file: version 1 (2 bytes), checksum type (1) and bytes per checksum (4).
 /// One CRC per chunk follows, unless the type is NULL. All numbers are big-endian.
@@ -21,6 +19,29 @@ pub struct MetaHeader {
 impl MetaHeader {
     /// The length of the header.
     pub const BYTES: usize = 7;
+    /// HDFS cannot have received a larger chunk, because its packets are limited to this size.
+    pub(crate) const CHUNK_MAX: u32 = 16 << 20;
+
+    /// Returns the settings that HDFS would have stored for a writer. If the writer chose none,
+    /// these are HDFS's defaults (`dfs.checksum.type` and `dfs.bytes-per-checksum`).
+    #[must_use]
+    pub fn for_writer(writer_crc: Option<WriterCrc>) -> Self {
+        Self {
+            crc_type: writer_crc.map_or(CrcType::Crc32c, |it| it.crc_type),
+            bytes_per_checksum: writer_crc.map_or(512, |it| it.bytes_per_crc),
+        }
+    }
+
+    pub(crate) fn encode(self) -> Vec<u8> {
+        let crc_type = match self.crc_type {
+            CrcType::Null => 0,
+            CrcType::Crc32 => 1,
+            CrcType::Crc32c => 2,
+        };
+        let mut bytes = vec![0, 1, crc_type];
+        bytes.extend(self.bytes_per_checksum.to_be_bytes());
+        bytes
+    }
 
     /// Parses the first [`Self::BYTES`] bytes of a meta file.
     pub fn decode(mut bytes: &[u8]) -> Result<Self, FormatError> {
@@ -33,7 +54,7 @@ impl MetaHeader {
             _ => return Err(FormatError("unknown checksum type in the meta file")),
         };
         let bytes_per_checksum = bytes.try_get_u32()?;
-        if !(1..=CHUNK_MAX).contains(&bytes_per_checksum) {
+        if !(1..=Self::CHUNK_MAX).contains(&bytes_per_checksum) {
             return Err(FormatError("invalid chunk size in the meta file"));
         }
         Ok(Self {
@@ -72,5 +93,58 @@ impl MetaHeader {
             .take_while(|&(chunk, crc)| compute(chunk).to_be_bytes() == *crc)
             .map(|(chunk, _)| chunk.len())
             .sum()
+    }
+}
+
+/// Computes HDFS's big-endian chunk checksums for data that arrives in pieces of any size.
+#[derive(Debug)]
+pub struct ChunkCrcs {
+    crc_type: CrcType,
+    chunk: u64,
+    crc: u32,
+    /// How many bytes `crc` covers so far.
+    filled: u64,
+}
+
+impl ChunkCrcs {
+    /// Each checksum covers `chunk` bytes, which must not be zero. The NULL type has no checksums.
+    #[must_use]
+    pub fn new(crc_type: CrcType, chunk: u64) -> Self {
+        assert!(chunk > 0, "chunks must not be empty");
+        Self {
+            crc_type,
+            chunk,
+            crc: 0,
+            filled: 0,
+        }
+    }
+
+    /// Calls `emit` with the checksum of each chunk that `data` completes.
+    pub fn update(&mut self, mut data: &[u8], mut emit: impl FnMut([u8; 4])) {
+        while !data.is_empty() {
+            let remaining = usize::try_from(self.chunk - self.filled).unwrap_or(usize::MAX);
+            let (piece, rest) = data.split_at(data.len().min(remaining));
+            self.crc = match self.crc_type {
+                CrcType::Crc32 => {
+                    let mut hasher = crc32fast::Hasher::new_with_initial(self.crc);
+                    hasher.update(piece);
+                    hasher.finalize()
+                }
+                CrcType::Crc32c => crc32c_append(self.crc, piece),
+                CrcType::Null => return,
+            };
+            self.filled += piece.len() as u64;
+            data = rest;
+            if self.filled == self.chunk
+                && let Some(crc) = self.finish()
+            {
+                emit(crc);
+            }
+        }
+    }
+
+    /// Ends the current chunk, and returns its checksum unless it is empty.
+    pub fn finish(&mut self) -> Option<[u8; 4]> {
+        (take(&mut self.filled) > 0).then(|| take(&mut self.crc).to_be_bytes())
     }
 }

@@ -9,7 +9,7 @@ mod names;
 pub(crate) mod tombstones;
 
 pub use index::{FormatError, Index, IndexEntry, Leftover};
-pub use meta::MetaHeader;
+pub use meta::{ChunkCrcs, MetaHeader};
 pub use names::{FileName, Layout};
 pub use tombstones::Tombstones;
 

@@ -21,7 +21,9 @@ impl Layout {
             .find(|it| it.version() == version)
     }
 
-    pub(super) fn version(self) -> i32 {
+    /// The inverse of [`Self::from_version`].
+    #[must_use]
+    pub fn version(self) -> i32 {
         match self {
             Self::Wide => -56,
             Self::Narrow => -57,
@@ -35,7 +37,9 @@ impl Layout {
         format!("current/finalized/subdir{outer}/subdir{inner}").into()
     }
 
-    pub(crate) fn subdirs(self, hdfs_id: i64) -> (i64, i64) {
+    /// Returns the two numbers in [`Self::dir_of`].
+    #[must_use]
+    pub fn subdirs(self, hdfs_id: i64) -> (i64, i64) {
         let mask = match self {
             Self::Wide => 255,
             Self::Narrow => 31,
@@ -54,6 +58,15 @@ pub enum FileName {
 }
 
 impl FileName {
+    /// Returns the names of a replica's data file and meta file.
+    #[must_use]
+    pub fn pair(hdfs_id: i64, stamp: GenerationStamp) -> [String; 2] {
+        [
+            format!("blk_{hdfs_id}"),
+            format!("blk_{hdfs_id}_{}.meta", stamp.0),
+        ]
+    }
+
     /// Returns `None` for any name that HDFS would not have given to a replica's file.
     #[must_use]
     pub fn parse(name: &str) -> Option<Self> {

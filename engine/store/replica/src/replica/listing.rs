@@ -119,7 +119,7 @@ impl Listing {
 }
 
 /// Returns the block ID in the name of a live replica's file, and whether it is the meta file.
-fn parse_name(name: &str) -> Option<(BlockId, bool)> {
+pub(crate) fn parse_name(name: &str) -> Option<(BlockId, bool)> {
     let data_name = name.strip_suffix(META_SUFFIX);
     let name = data_name.unwrap_or(name);
     let id = BlockId::from_signed(name.strip_prefix("blk_")?.parse().ok()?);

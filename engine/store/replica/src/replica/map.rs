@@ -167,6 +167,14 @@ impl<D: Disk> ReplicaMap<D> {
             .filter(|replica| replica.state() != ReplicaState::Finalized)
     }
 
+    /// Describes all replicas, in no particular order. None of them may have a writer.
+    pub(crate) fn at_rest(&self) -> impl Iterator<Item = IdleReplica> {
+        let inflated = self.inflated.values();
+        inflated
+            .map(|it| IdleReplica::deflate(it, position(&self.volumes, &it.volume)))
+            .chain(self.idle.iter_from(0))
+    }
+
     /// Like [`IdleTable::unindexed`], but also covers the inflated replicas in the same key range.
     pub(crate) fn unindexed(
         &self,

@@ -87,6 +87,19 @@ fn encode(storage: StorageUuid, number: u32, payload: &[u8]) -> [u8; ENTRY] {
     entry
 }
 
+/// Returns the payload of a valid entry.
+fn decode(storage: StorageUuid, number: u32, entry: &[u8]) -> Option<&[u8]> {
+    let (crc, payload) = entry.split_first_chunk::<CRC>()?;
+    (entry.len() == ENTRY && *crc == checksum(storage, number, payload)).then_some(payload)
+}
+
+/// Iterates over the payloads of the valid entries in a copy of the file.
+pub(crate) fn payloads(storage: StorageUuid, file: &[u8]) -> impl Iterator<Item = &[u8]> {
+    (0..)
+        .zip(file.chunks(ENTRY))
+        .filter_map(move |(number, entry)| decode(storage, number, entry))
+}
+
 fn offset(number: u32) -> u64 {
     u64::from(number) * ENTRY as u64
 }
@@ -148,9 +161,7 @@ impl<D: Disk> Index<'_, D> {
             let read = read?;
             for entry in buf.as_mut()[..read].chunks_mut(ENTRY) {
                 let number = found.count;
-                let is_valid = entry.len() == ENTRY
-                    && entry[..CRC] == checksum(volume.storage, number, &entry[CRC..]);
-                if !(is_valid && accept(number, &entry[CRC..])) {
+                if !decode(volume.storage, number, entry).is_some_and(|it| accept(number, it)) {
                     entry.fill(0);
                     found.blank.push(number);
                 }

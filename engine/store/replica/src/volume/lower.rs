@@ -20,7 +20,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// The limit for the index and for the log, which is enough for over 100 million replicas.
-const FILE_BYTES_MAX: u64 = 8 << 30;
+pub(crate) const FILE_BYTES_MAX: u64 = 8 << 30;
 const READ_BYTES: u64 = 1 << 20;
 /// The number of replicas that are unlinked between syncs.
 const UNLINK_BATCH: usize = 1024;
@@ -29,7 +29,7 @@ const UNLINK_BATCH: usize = 1024;
 #[derive(Debug)]
 pub(crate) struct LowerLayer {
     pub(crate) root: PathBuf,
-    layout: Layout,
+    pub(crate) layout: Layout,
     /// The few replicas whose paths do not follow from their block.
     exceptions: BTreeMap<BlockId, IndexEntry>,
     log_end: AtomicU64,
@@ -68,17 +68,21 @@ pub(crate) fn bytes_of(block: Block) -> u64 {
 }
 
 impl LowerLayer {
-    /// Returns the paths of a replica's data file and meta file.
-    pub(crate) fn paths(&self, block: Block) -> [PathBuf; 2] {
-        let usual = IndexEntry {
+    /// Rebuilds a replica's entry in the index.
+    pub(crate) fn entry(&self, block: Block) -> IndexEntry {
+        let exception = self.exceptions.get(&block.id).cloned();
+        exception.unwrap_or(IndexEntry {
             hdfs_id: block.id.signed(),
             stamp: block.generation_stamp,
             length: block.length,
             is_open: false,
             dir: None,
-        };
-        let entry = self.exceptions.get(&block.id).unwrap_or(&usual);
-        let (data, meta) = entry.paths(self.layout);
+        })
+    }
+
+    /// Returns the paths of a replica's data file and meta file.
+    pub(crate) fn paths(&self, block: Block) -> [PathBuf; 2] {
+        let (data, meta) = self.entry(block).paths(self.layout);
         [self.root.join(data), self.root.join(meta)]
     }
 

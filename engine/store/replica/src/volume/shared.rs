@@ -383,6 +383,10 @@ impl SharedVolumeState {
         self.trash().keys().copied().collect()
     }
 
+    pub(crate) fn trash_len(&self) -> usize {
+        self.trash().values().map(Vec::len).sum()
+    }
+
     // ---- space accounting
 
     /// Space accounting for the underlying disk.

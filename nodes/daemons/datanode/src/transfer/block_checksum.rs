@@ -13,15 +13,9 @@ use hadal_proto::{Fault, FaultClass};
 use hadal_types::{Block, CrcType, WriterCrc};
 use md5::{Digest, Md5};
 use std::rc::Rc;
-use store_record::checksum::{crc32c, crc32c_append};
+use store_record::checksum::crc32c;
+use store_replica::adopted::{ChunkCrcs, MetaHeader};
 use store_replica::{CachePolicy, ReadPart, StoreError};
-
-/// The HDFS defaults (`dfs.checksum.type`, `dfs.bytes-per-checksum`). Used when the writer did not
-/// choose any settings, so that file checksums match those in HDFS.
-const HDFS_DEFAULT: WriterCrc = WriterCrc {
-    crc_type: CrcType::Crc32c,
-    bytes_per_crc: 512,
-};
 
 /// The maximum number of cell CRCs, chosen so that they fit in a response.
 const CELLS_MAX: u64 = 1 << 20;
@@ -99,10 +93,10 @@ impl PrefixChecksum {
         kind: BlockChecksumKind,
         writer_crc: Option<WriterCrc>,
     ) -> Result<Self, Fault> {
-        let WriterCrc {
+        let MetaHeader {
             crc_type,
-            bytes_per_crc,
-        } = writer_crc.unwrap_or(HDFS_DEFAULT);
+            bytes_per_checksum: bytes_per_crc,
+        } = MetaHeader::for_writer(writer_crc);
         if bytes_per_crc == 0 || (crc_type == CrcType::Null && kind != BlockChecksumKind::Md5OfCrcs)
         {
             let message = format!(
@@ -164,14 +158,10 @@ struct BlockDigest {
     /// The MD5 of the chunk CRCs so far, or `None` for a composite CRC. HDFS builds a composite CRC
     /// from the chunk CRCs, which gives the same result as a single CRC over all the data.
     md5: Option<Md5>,
-    /// The finished CRCs, unless they go into `md5`.
+    /// The finished CRCs that have not gone into `md5`.
     crcs: Vec<u8>,
     crc_type: CrcType,
-    /// The number of bytes covered by each CRC.
-    span: u64,
-    crc: u32,
-    /// How many bytes `crc` covers so far.
-    filled: u64,
+    chunks: ChunkCrcs,
 }
 
 impl BlockDigest {
@@ -185,50 +175,21 @@ impl BlockDigest {
             md5,
             crcs: Vec::new(),
             crc_type,
-            span,
-            crc: 0,
-            filled: 0,
+            chunks: ChunkCrcs::new(crc_type, span),
         }
     }
 
-    fn update(&mut self, mut data: &[u8]) {
-        while !data.is_empty() {
-            let span_remaining = usize::try_from(self.span - self.filled).unwrap_or(usize::MAX);
-            let (piece, rest) = data.split_at(data.len().min(span_remaining));
-            self.crc = match self.crc_type {
-                CrcType::Crc32 => {
-                    let mut hasher = crc32fast::Hasher::new_with_initial(self.crc);
-                    hasher.update(piece);
-                    hasher.finalize()
-                }
-                CrcType::Crc32c => crc32c_append(self.crc, piece),
-                // HDFS hashes the stored checksums. The `Null` type stores none, so there is
-                // nothing to hash.
-                CrcType::Null => return,
-            };
-            self.filled += piece.len() as u64;
-            data = rest;
-            if self.filled == self.span {
-                self.end_span();
-            }
-        }
-    }
-
-    /// Records the current CRC and starts a new one.
-    fn end_span(&mut self) {
-        match &mut self.md5 {
-            Some(md5) => md5.update(self.crc.to_be_bytes()),
-            None => self.crcs.extend(self.crc.to_be_bytes()),
-        }
-        (self.crc, self.filled) = (0, 0);
+    fn update(&mut self, data: &[u8]) {
+        self.chunks.update(data, |crc| match &mut self.md5 {
+            Some(md5) => md5.update(crc),
+            None => self.crcs.extend(crc),
+        });
     }
 
     fn finish(mut self) -> Bytes {
-        if self.filled > 0 {
-            self.end_span();
-        }
+        self.crcs.extend(self.chunks.finish().into_iter().flatten());
         match self.md5 {
-            Some(md5) => Bytes::copy_from_slice(&md5.finalize()),
+            Some(md5) => Bytes::copy_from_slice(&md5.chain_update(&self.crcs).finalize()),
             None => self.crcs.into(),
         }
     }
