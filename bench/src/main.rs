@@ -105,12 +105,15 @@ enum BenchCommand {
         #[command(flatten)]
         plan: hdfs::Plan,
     },
-    /// Compare the downtime of switching to Hadal in place with that of restarting HDFS, and write
-    /// a report to `--out`. Requires root, iproute2, a JDK and Maven.
+    /// Compare the downtime of switching to Hadal in place and back with that of restarting HDFS,
+    /// and write a report to `--out`. Requires root, iproute2, a JDK and Maven.
     Import {
         /// Number of replicas on each DataNode.
         #[arg(long, default_value_t = 1_000_000)]
         replicas: usize,
+        /// Measure only the import, the export and the start of HDFS that follows it.
+        #[arg(long)]
+        round_trip_only: bool,
     },
     /// Measure CPU time per GiB between network namespaces and throughput on degraded links, and
     /// write a report to `--out`. Requires root, iproute2 and a C compiler.
@@ -355,10 +358,15 @@ fn run_backends(options: &Options, command: &str) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn run_import(options: &Options, replicas: usize, command: &str) -> Result<ExitCode> {
+fn run_import(
+    options: &Options,
+    replicas: usize,
+    round_trip_only: bool,
+    command: &str,
+) -> Result<ExitCode> {
     let settings = &options.settings;
     let environment = print_environment(options);
-    let tables = print_tables(&[hdfs::import::run(settings, replicas)?]);
+    let tables = print_tables(&[hdfs::import::run(settings, replicas, round_trip_only)?]);
     let title = "Switching to Hadal compared with restarting HDFS 3.5.0";
     let page = page(title, command, &environment, &tables);
     std::fs::create_dir_all(&options.out)?;
@@ -448,7 +456,10 @@ fn run(arguments: &Arguments, command: String) -> Result<ExitCode> {
         BenchCommand::Network { baseline } => {
             run_network(&arguments.options, baseline.as_deref(), &command)
         }
-        BenchCommand::Import { replicas } => run_import(&arguments.options, *replicas, &command),
+        BenchCommand::Import {
+            replicas,
+            round_trip_only,
+        } => run_import(&arguments.options, *replicas, *round_trip_only, &command),
         BenchCommand::LargeCluster { hdfs } => {
             let Options { settings, out, .. } = &arguments.options;
             print_environment(&arguments.options);

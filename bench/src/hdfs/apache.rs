@@ -69,11 +69,14 @@ pub(super) fn set_sync_on_close(datanodes: &mut [Process], syncs: bool) -> Resul
 }
 
 /// A configured cluster, whose daemons can be started separately and repeatedly.
+#[derive(Clone)]
 pub(super) struct Apache<'a> {
     hosts: &'a Hosts,
     java: &'a Java,
     release: &'static Source,
     spindles: Option<&'a Spindles>,
+    /// Overrides for the daemons on one host, as `NAME=VALUE`.
+    host_settings: Vec<(Host, String)>,
     pub(super) dir: PathBuf,
     pub(super) conf: PathBuf,
 }
@@ -107,6 +110,7 @@ impl<'a> Apache<'a> {
             java,
             release: &LATEST,
             spindles: None,
+            host_settings: Vec::new(),
             dir: dir.into(),
             conf,
         })
@@ -121,6 +125,14 @@ impl<'a> Apache<'a> {
             spindles,
             ..self
         })
+    }
+
+    /// Returns the same cluster with other settings on some hosts.
+    pub(super) fn with_host_settings(&self, host_settings: Vec<(Host, String)>) -> Self {
+        Self {
+            host_settings,
+            ..self.clone()
+        }
     }
 
     fn is_switchable(&self) -> bool {
@@ -167,6 +179,9 @@ impl<'a> Apache<'a> {
         }
         let mut command = self.command(host, jvm_options, class)?;
         command.args(["-D", &data, "-D", &setting]);
+        for (_, setting) in self.host_settings.iter().filter(|it| it.0 == host) {
+            command.args(["-D", setting]);
+        }
         Ok(command)
     }
 

@@ -1,4 +1,5 @@
-//! `import`: compares the downtime of switching to Hadal in place with that of restarting HDFS.
+//! `import`: compares the downtime of switching to Hadal in place, and of exporting it again, with
+//! that of restarting HDFS.
 //!
 //! Both systems use the same generated directories. Each run ends with a rollback, which returns
 //! them to HDFS for the next run.
@@ -15,6 +16,8 @@ use crate::report::{BenchmarkResult, Better, Row, Run};
 use crate::settings::Settings;
 use anyhow::{Context, Result, ensure};
 use nix::unistd::Pid;
+use serde::Deserialize;
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Instant;
 use std::{fs, thread};
@@ -70,6 +73,7 @@ impl Size {
             format!("data: {blocks} files have one replica of one sparse 4 KiB block, with valid checksums; the others have no blocks; HDFS itself saved the image"),
             "times: counted from the first command, with the page cache dropped; saving the namespace, stopping and adding a standby are not included".into(),
             "serving: out of safe mode with every replica reported, and Hadoop's client has read a generated file and written a new one".into(),
+            "export: the blocks are still the adopted ones, so each takes two hard links; the time includes syncing them".into(),
             "safe mode: the extension (30 s by default) is zero in both systems".into(),
             format!("HDFS: parallel image loading, no edits to replay, the parallel collector, and fixed heaps of {namenode_heap} MiB (NameNode) and {datanode_heap} MiB (DataNode)"),
             "HDFS's RSS depends on those heaps, and is not the minimum that it needs".into(),
@@ -130,6 +134,12 @@ impl<'a> Stopwatch<'a> {
     }
 }
 
+/// Part of the output of `hadal export host --json`.
+#[derive(Deserialize)]
+struct ExportedHost {
+    settings: BTreeMap<String, String>,
+}
+
 /// The running daemons of either system.
 struct Daemons {
     journalnodes: Vec<Process>,
@@ -152,12 +162,13 @@ impl Daemons {
     }
 }
 
-/// Runs the benchmark with `replicas` replicas on each DataNode.
+/// Runs the benchmark with `replicas` replicas on each DataNode. `round_trip_only` skips the
+/// restarts and the reads.
 ///
 /// # Errors
 /// Fails if the sizes are invalid, if a step of the import fails, and for the same reasons as
 /// [`super::run`].
-pub fn run(settings: &Settings, replicas: usize) -> Result<BenchmarkResult> {
+pub fn run(settings: &Settings, replicas: usize, round_trip_only: bool) -> Result<BenchmarkResult> {
     let size = Size {
         files: settings.files.unwrap_or(10_000_000),
         datanodes: settings.datanodes.unwrap_or(2),
@@ -175,6 +186,7 @@ pub fn run(settings: &Settings, replicas: usize) -> Result<BenchmarkResult> {
     let rows = in_scratch_dir(settings, |dir| {
         let bench = Bench {
             size,
+            round_trip_only,
             hosts: &hosts,
             java: &java,
             apache: Apache::configure(&hosts, &java, &dir.join("hdfs"), &HDFS_SETTINGS)?,
@@ -182,8 +194,15 @@ pub fn run(settings: &Settings, replicas: usize) -> Result<BenchmarkResult> {
         bench.generate()?;
         let mut figures = Figures::default();
         for _ in 0..settings.runs {
-            bench.run_hdfs(&mut figures, "restart HDFS", true)?;
-            bench.run_hdfs(&mut figures, "restart HDFS, replica cache", false)?;
+            if !round_trip_only {
+                bench.run_hdfs(&bench.apache, &mut figures, "restart HDFS", true)?;
+                bench.run_hdfs(
+                    &bench.apache,
+                    &mut figures,
+                    "restart HDFS, replica cache",
+                    false,
+                )?;
+            }
             bench.run_hadal(&mut figures, &dir.join("hadal"))?;
         }
         figures.into_rows()
@@ -197,6 +216,7 @@ pub fn run(settings: &Settings, replicas: usize) -> Result<BenchmarkResult> {
 
 struct Bench<'a> {
     size: Size,
+    round_trip_only: bool,
     hosts: &'a Hosts,
     java: &'a Java,
     apache: Apache<'a>,
@@ -217,7 +237,7 @@ impl Bench<'_> {
                 .args(self.hosts.datanodes.iter().map(|it| apache.data("dn", *it))),
         )?;
         // HDFS replaces the generated image with its own, whose inodes are not sorted.
-        self.run_hdfs(&mut Figures::default(), "warm-up", false)
+        self.run_hdfs(apache, &mut Figures::default(), "warm-up", false)
     }
 
     /// Runs a step of `Downtime.java`.
@@ -262,8 +282,13 @@ impl Bench<'_> {
     }
 
     /// Times a start of HDFS, then saves the namespace and stops it.
-    fn run_hdfs(&self, figures: &mut Figures, name: &str, leaves_cache: bool) -> Result<()> {
-        let apache = &self.apache;
+    fn run_hdfs(
+        &self,
+        apache: &Apache<'_>,
+        figures: &mut Figures,
+        name: &str,
+        leaves_cache: bool,
+    ) -> Result<()> {
         let mut client = self.client(&System {
             dir: apache.dir.clone(),
             conf: apache.conf.clone(),
@@ -296,7 +321,7 @@ impl Bench<'_> {
         daemons.stop()
     }
 
-    /// Times the switch, a restart and reads, and then rolls back.
+    /// Times the switch, a restart, reads and an export, and then rolls back.
     fn run_hadal(&self, figures: &mut Figures, dir: &Path) -> Result<()> {
         let section = |host: Host| {
             let [names, journal, data] =
@@ -321,8 +346,14 @@ impl Bench<'_> {
                 self.compare_reads(figures, &system, &daemons, client)?;
             }
             daemons.stop()?;
+            if self.round_trip_only {
+                break;
+            }
         }
+        let exported = self.export(figures, &cluster, dir)?;
+        self.run_hdfs(&exported, figures, "start HDFS on the export", false)?;
         for host in self.hosts.servers() {
+            finish(cluster.hadal(host).args(["export", "undo", "--yes"]))?;
             finish(
                 cluster
                     .hadal(host)
@@ -330,6 +361,60 @@ impl Bench<'_> {
             )?;
         }
         Ok(fs::remove_dir_all(dir)?)
+    }
+
+    /// Times the export of a stopped cluster, on all hosts at once, and returns the resulting HDFS.
+    fn export(
+        &self,
+        figures: &mut Figures,
+        cluster: &HostedCluster<'_>,
+        dir: &Path,
+    ) -> Result<Apache<'_>> {
+        let work_dir = |host: Host| dir.join(format!("export{}", host.0));
+        let step = |name: &str, host: Host| {
+            let mut command = cluster.hadal(host);
+            command.args(["export", name]).arg(work_dir(host));
+            command
+        };
+        let journalnodes = Host::SERVERS.map(|host| cluster.start_node("journalnode", host));
+        let journalnodes = journalnodes.into_iter().collect::<Result<Vec<_>>>()?;
+        let mut watch = Stopwatch::start(figures, "export to HDFS")?;
+        finish(step("prepare", Host::FIRST).args(["--id", "nn1"]))?;
+        watch.record("image written", Instant::now());
+        journalnodes.into_iter().try_for_each(Process::stop)?;
+        for host in self.hosts.servers().filter(|it| *it != Host::FIRST) {
+            fs::create_dir(work_dir(host))?;
+            for file in fs::read_dir(work_dir(Host::FIRST))? {
+                let file = file?;
+                fs::hard_link(file.path(), work_dir(host).join(file.file_name()))?;
+            }
+        }
+        let outputs: Result<Vec<String>> = thread::scope(|scope| {
+            let commands = self.hosts.servers().map(|host| step("host", host));
+            let threads: Vec<_> = commands
+                .map(|mut it| scope.spawn(move || finish(it.arg("--json"))))
+                .collect();
+            threads
+                .into_iter()
+                .map(|it| it.join().expect("the thread should not panic"))
+                .collect()
+        });
+        watch.record("all exported (total)", Instant::now());
+        let mut overrides = Vec::new();
+        for (host, output) in self.hosts.servers().zip(outputs?) {
+            let ExportedHost { settings } = serde_json::from_str(&output)?;
+            overrides.extend(
+                settings
+                    .iter()
+                    .map(|(name, value)| (host, format!("{name}={value}"))),
+            );
+            // The exported NameNode expects its JournalNodes on the ports that Hadal's had.
+            overrides.push((
+                host,
+                format!("dfs.journalnode.rpc-address={}:8485", host.ip()),
+            ));
+        }
+        Ok(self.apache.with_host_settings(overrides))
     }
 
     /// Starts the daemons in the order of the runbook. If `imports` is set, each daemon's import
