@@ -198,6 +198,8 @@ impl<'a> Encoder<'a> {
             Problem::UnfinishedTruncate
         } else if inode.extras().ec_policy().is_some() && !file.blocks.is_empty() {
             Problem::OpenStripedFile
+        } else if self.view.tree().is_detached(id) {
+            Problem::DeletedOpenFile
         } else {
             Problem::OpenFile
         };

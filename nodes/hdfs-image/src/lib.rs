@@ -10,6 +10,7 @@ mod encoder;
 mod identity;
 mod report;
 mod settings;
+mod snapshots;
 #[cfg(test)]
 mod tests;
 mod translate;

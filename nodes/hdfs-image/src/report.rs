@@ -34,6 +34,10 @@ pub enum Problem {
     OpenStripedFile,
     #[error("files that are being truncated, which HDFS would restore to their old length")]
     UnfinishedTruncate,
+    #[error("open files that only snapshots contain, which HDFS would never recover")]
+    DeletedOpenFile,
+    #[error("paths whose earlier blocks or locations do not fit into HDFS's snapshot diffs")]
+    SnapshotHistory,
     #[error("files with a replication factor above {}", REPLICATION_MAX)]
     Replication,
     #[error("files with more than {} blocks", BLOCKS_PER_FILE_MAX)]
@@ -60,6 +64,10 @@ pub enum Problem {
     EncryptionZone,
     #[error("conversion rules are not exported")]
     ConversionRule,
+    #[error(
+        "these moved directories get new inode IDs in older snapshots, so snapshot diffs show them as deleted and created"
+    )]
+    CopiedDirectory,
     #[error("the access times of directories are not exported")]
     DirectoryAccessTime,
     #[error("user-defined erasure coding policies are not exported to Hadoop 2")]
@@ -82,6 +90,7 @@ impl Problem {
                 | Self::UnverifiedParity
                 | Self::EncryptionZone
                 | Self::ConversionRule
+                | Self::CopiedDirectory
                 | Self::DirectoryAccessTime
                 | Self::UserDefinedPolicy
                 | Self::DisabledDefaultPolicy
@@ -111,7 +120,13 @@ impl Problem {
             Self::OpenStripedFile => {
                 "stop the writers, and run `hadal debug recoverLease -path FILE`"
             }
-            Self::UnfinishedTruncate => {
+            Self::SnapshotHistory => {
+                "copy what you need out of the snapshots that contain them, and delete those snapshots"
+            }
+            Self::CopiedDirectory => {
+                "none; the contents are the same, but `distcp -diff` copies them again"
+            }
+            Self::UnfinishedTruncate | Self::DeletedOpenFile => {
                 "run Hadal with all DataNodes until `hadal dfsadmin -listOpenFiles` no longer lists the files"
             }
             Self::Replication => {

@@ -1,5 +1,7 @@
 //! Covers the states that only Hadal can be in. `hadal-import` tests the round trip of real images.
 
+mod snapshots;
+
 use std::fs;
 
 use hadal_namespace::lease::TRUNCATE_HOLDER;
@@ -88,7 +90,11 @@ impl Namespace {
             ec_policy,
             key: None,
         });
-        let block = self.next_block(ec_policy.is_some());
+        (inode, self.add_block(inode, ec_policy.is_some()))
+    }
+
+    fn add_block(&mut self, inode: InodeId, is_group: bool) -> Block {
+        let block = self.next_block(is_group);
         self.apply(EditOp::AddBlock {
             inode,
             block: block.id,
@@ -96,7 +102,7 @@ impl Namespace {
             previous: None,
             pipeline: Vec::new(),
         });
-        (inode, block)
+        block
     }
 
     fn create_converted(&mut self, parent: InodeId) {

@@ -2,6 +2,7 @@
 
 use std::io::{self, Write};
 
+use hadal_namespace::export::snapshots::SnapshotPlan;
 use hadal_namespace::state::View;
 use hadal_namespace::tree::ec_policies::DEFAULT_POLICY;
 use hadal_proto::erasure::{EcPolicy, PolicyInfo, PolicyState};
@@ -14,6 +15,7 @@ use store_hdfs::image::{ImageWriter, proto};
 use crate::encoder::Encoder;
 use crate::report::{Problem, Report};
 use crate::settings::raise;
+use crate::snapshots;
 
 /// The value of HDFS's counter for legacy blocks in a cluster that never had any.
 const UNUSED_LEGACY_STAMP: u64 = 1000;
@@ -31,10 +33,15 @@ pub(crate) fn write(
     check_cluster(&mut encoder);
     counters(&encoder, namespace_id, &mut out)?;
     erasure_coding(&mut encoder, &mut out)?;
-    inodes(&mut encoder, &mut out)?;
-    directories(view, &mut out)?;
+    let plan = SnapshotPlan::new(
+        view.tree(),
+        view.last_ids().inode,
+        release.loads_blocks_late(),
+    );
+    inodes(&mut encoder, &plan, &mut out)?;
+    directories(view, &plan, &mut out)?;
     open_files(view, &mut out)?;
-    snapshots(view, &mut out)?;
+    snapshots::write(&mut encoder, &plan, &mut out)?;
     tokens_and_cache(view, &mut out)?;
     encoder.strings.write(&mut out)?;
 
@@ -147,30 +154,54 @@ fn ec_policy(PolicyInfo { policy, state }: PolicyInfo) -> proto::ErasureCodingPo
     }
 }
 
-fn inodes(encoder: &mut Encoder<'_>, out: &mut ImageWriter<'_>) -> io::Result<()> {
+fn inodes(
+    encoder: &mut Encoder<'_>,
+    plan: &SnapshotPlan<'_>,
+    out: &mut ImageWriter<'_>,
+) -> io::Result<()> {
     let view = encoder.view;
-    let counts = view.tree().counts();
+    let (counts, copies) = (view.tree().counts(), plan.copies.len() as u64);
     out.section("INODE");
     out.message(&proto::InodeSection {
-        last_inode_id: view.last_ids().inode.0,
-        num_inodes: counts.directories + counts.files,
+        last_inode_id: view.last_ids().inode.0 + copies,
+        num_inodes: counts.directories + counts.files + copies,
     })?;
     for entry in view.tree().entries_from(InodeId::ROOT) {
-        out.message(&encoder.inode(entry))?;
+        let mut inode = encoder.inode(entry);
+        if let Some(name) = plan.deleted_name(entry.id) {
+            inode.name = name.into();
+        }
+        if let Some(file) = &mut inode.file
+            && plan.blockless.contains(&entry.id)
+        {
+            file.blocks.clear();
+        }
+        out.message(&inode)?;
+    }
+    for (id, original) in &plan.copies {
+        encoder.findings.add(Problem::CopiedDirectory, original.id);
+        out.message(&proto::Inode {
+            id: id.0,
+            ..encoder.inode(*original)
+        })?;
     }
     Ok(())
 }
 
-fn directories(view: &View, out: &mut ImageWriter<'_>) -> io::Result<()> {
+fn directories(view: &View, plan: &SnapshotPlan<'_>, out: &mut ImageWriter<'_>) -> io::Result<()> {
     out.section("INODE_DIR");
     let entries = view.tree().entries_from(InodeId::ROOT);
     for directory in entries.filter(|it| it.inode.child_count() > 0) {
         // HDFS does not sort what it loads. Both systems order names as signed bytes.
-        out.message(&proto::DirEntry {
-            parent: directory.id.0,
-            children: view.children(directory.id).map(|id| id.0).collect(),
-            ref_children: Vec::new(),
-        })?;
+        let listed = view.children(directory.id).filter_map(|id| plan.child(id));
+        let (children, ref_children) = snapshots::by_kind(listed);
+        if !children.is_empty() || !ref_children.is_empty() {
+            out.message(&proto::DirEntry {
+                parent: directory.id.0,
+                children,
+                ref_children,
+            })?;
+        }
     }
     Ok(())
 }
@@ -182,15 +213,6 @@ fn open_files(view: &View, out: &mut ImageWriter<'_>) -> io::Result<()> {
             inode_id: id.0,
             full_path: view.path_of(id),
         })
-    })
-}
-
-fn snapshots(view: &View, out: &mut ImageWriter<'_>) -> io::Result<()> {
-    out.section("INODE_REFERENCE");
-    out.section("SNAPSHOT");
-    out.message(&proto::SnapshotSection {
-        snapshot_counter: view.next_snapshot_id(),
-        ..proto::SnapshotSection::default()
     })
 }
 

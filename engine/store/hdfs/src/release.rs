@@ -64,6 +64,12 @@ impl Release {
         }
     }
 
+    /// Returns whether the NameNode may register a file's blocks only when it loads the directory
+    /// entry or the snapshot diff that lists the file.
+    pub fn loads_blocks_late(self) -> bool {
+        self.namenode_layout > Self::LATEST.namenode_layout
+    }
+
     /// Returns whether the release has striped files, which came with Hadoop 3.
     pub fn has_erasure_coding(self) -> bool {
         self.namenode_layout <= Self::V3_0.namenode_layout

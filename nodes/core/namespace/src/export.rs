@@ -1,5 +1,7 @@
 //! Prepares a namespace to be written as an HDFS image.
 
+pub mod snapshots;
+
 use crate::lease::Leases;
 use crate::state::history::History;
 use crate::state::retry::RetryCache;

@@ -232,7 +232,8 @@ impl Snapshots {
             .map_or(0, |it| it.ids.size())
     }
 
-    pub(crate) fn get(&self, id: SnapshotId) -> Option<&Snapshot> {
+    /// Looks up a snapshot by ID.
+    pub fn get(&self, id: SnapshotId) -> Option<&Snapshot> {
         self.by_id.get(&id)
     }
 

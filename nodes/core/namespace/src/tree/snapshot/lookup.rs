@@ -96,7 +96,7 @@ impl Tree {
         self.newest_snapshot(parent, id, self.linked_from(id)..=SnapshotId::MAX)
     }
 
-    pub(super) fn linked_from(&self, id: InodeId) -> SnapshotId {
+    pub(crate) fn linked_from(&self, id: InodeId) -> SnapshotId {
         self.snapshots.past(id).map_or(0, Past::linked_from)
     }
 
@@ -189,11 +189,7 @@ impl Tree {
 
     /// Returns an inode's parent and name as of `snapshot`. The result is meaningful only if the
     /// snapshot contains that parent.
-    pub(crate) fn location_in(
-        &self,
-        id: InodeId,
-        snapshot: Option<&Snapshot>,
-    ) -> Option<(InodeId, &str)> {
+    pub fn location_in(&self, id: InodeId, snapshot: Option<&Snapshot>) -> Option<(InodeId, &str)> {
         if let Some(snapshot) = snapshot.filter(|snapshot| !self.is_linked_in(id, snapshot)) {
             let mut entries = self.snapshots.past(id)?.entries.iter();
             let entry = entries.find(|entry| entry.is_in(id, snapshot))?;
