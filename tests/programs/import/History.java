@@ -14,6 +14,8 @@ import org.apache.hadoop.fs.StorageType;
 import org.apache.hadoop.fs.permission.AclEntry;
 import org.apache.hadoop.fs.permission.FsPermission;
 import org.apache.hadoop.hdfs.DistributedFileSystem;
+import org.apache.hadoop.hdfs.protocol.ErasureCodingPolicy;
+import org.apache.hadoop.io.erasurecode.ECSchema;
 import org.apache.hadoop.util.DataChecksum;
 
 /**
@@ -22,6 +24,9 @@ import org.apache.hadoop.util.DataChecksum;
  * for calls that succeed and pile up in the image.
  */
 final class History {
+  /** The number of DataNodes that the widest erasure coding policy needs. */
+  static final int DATANODES = 5;
+
   private static final int BLOCK = 8192;
 
   private final DistributedFileSystem fs;
@@ -31,19 +36,22 @@ final class History {
   private final List<Case.Action> changes = new ArrayList<>();
   private final List<FileStatus> live = new ArrayList<>();
   private final List<Path> snapshots = new ArrayList<>();
+  private final StringBuilder line = new StringBuilder();
   private int step;
 
-  History(DistributedFileSystem fs, List<String> ecPolicies, int seed) {
+  /** If {@code firstStep} is not 0, this continues an earlier history with the same seed. */
+  History(DistributedFileSystem fs, List<String> ecPolicies, int seed, int firstStep) {
     this.fs = fs;
     this.ecPolicies = ecPolicies;
-    random = new Random(seed * 0x9e3779b97f4a7c15L);
+    random = new Random(seed * 0x9e3779b97f4a7c15L + firstStep);
+    step = firstStep;
     top = new Path("/" + seed);
     weigh(14, () -> fill(create(log("create", newPath()))).close());
-    weigh(7, () -> fs.mkdirs(log("mkdirs", newPath())));
-    weigh(renames(seed) ? oneOf(8, 16) : 0, () -> fs.rename(log("rename", movable()), log("to", newPath()), Options.Rename.OVERWRITE));
-    weigh(5, () -> fs.delete(log("delete", movable()), true));
+    weigh(7, this::mkdirs);
+    weigh(renames(seed) ? oneOf(8, 16) : 0, () -> rename(movable()));
+    weigh(5, this::delete);
     weigh(6, () -> fill(append()).close(), this::truncate);
-    weigh(9, () -> snapshots.add(log("snapshot", fs.createSnapshot(new Path(top, oneOf("a", "a", "b")), "s" + step))));
+    weigh(9, this::snapshot);
     weigh(3, this::deleteSnapshot);
     weigh(1, this::concat, this::renameSnapshot,
         () -> fs.setOwner(log("chown", any()), "user" + step, oneOf("staff", "analysts")),
@@ -65,6 +73,44 @@ final class History {
     }
   }
 
+  /** Adds policies with small cells, and returns their names. */
+  static List<String> addEcPolicies(DistributedFileSystem fs) throws IOException {
+    List<String> policies = new ArrayList<>();
+    for (var added : fs.addErasureCodingPolicies(new ErasureCodingPolicy[] {
+        new ErasureCodingPolicy(new ECSchema("rs", 3, 2), 1024), new ErasureCodingPolicy(new ECSchema("xor", 2, 1), 4096)})) {
+      policies.add(added.getPolicy().getName());
+      fs.enableErasureCodingPolicy(added.getPolicy().getName());
+    }
+    return policies;
+  }
+
+  /** Moves directories often, and takes snapshots of moved ones. HDFS would corrupt its own snapshots. */
+  History tangled() {
+    weigh(30, () -> rename(find(it -> it.isDirectory() && it.getPath().depth() > 2)));
+    weigh(25, this::snapshot);
+    weigh(10, this::mkdirs, () -> {
+      Path child = find(it -> it.isDirectory() && it.getPath().depth() > 3);
+      Path lifted = child.getParent().suffix("" + step);
+      fs.rename(log("swap with parent", child), lifted);
+      fs.rename(child.getParent(), new Path(lifted, "parent"));
+    });
+    weigh(4, () -> {
+      Path directory = log("allow snapshots", directory());
+      fs.allowSnapshot(directory);
+      snapshot(directory);
+    });
+    return this;
+  }
+
+  /** Changes only directory entries. */
+  History reorganizing() {
+    changes.clear();
+    // HDFS 3.5 cannot delete the snapshots of a striped file that it has moved and deleted.
+    weigh(3, () -> rename(find(it -> it.getPath().depth() > 2 && (it.isDirectory() || !it.isErasureCoded()))));
+    weigh(1, this::mkdirs, this::delete);
+    return this;
+  }
+
   /** Only some seeds rename or leave files open, so that the others can be compared exactly. */
   static boolean renames(int seed) {
     return seed % 3 != 0;
@@ -78,18 +124,45 @@ final class History {
     for (String name : List.of("a", "b", "outside")) {
       fs.mkdirs(new Path(top, name));
     }
-    fs.allowSnapshot(new Path(top, "a"));
-    fs.allowSnapshot(new Path(top, "b"));
-    for (step = 0; step < steps; step++) {
+    for (Path directory : List.of(new Path(top, "a"), new Path(top, "b"))) {
+      fs.allowSnapshot(directory);
+      for (FileStatus snapshot : fs.listStatus(new Path(directory, ".snapshot"))) {
+        snapshots.add(Path.getPathWithoutSchemeAndAuthority(snapshot.getPath()));
+      }
+    }
+    for (int end = step + steps; step < end; step++) {
       live.clear();
       list(top);
       try {
         pick(changes).run();
-        System.out.println();
       } catch (IOException | IllegalArgumentException e) {
-        System.out.println("refused: " + e.toString().lines().findFirst().orElseThrow());
+        log("refused:", e.toString().lines().findFirst().orElseThrow());
+      } finally {
+        // Histories may run in parallel, so print whole lines.
+        System.out.println(line);
+        line.setLength(0);
       }
     }
+  }
+
+  private void mkdirs() throws IOException {
+    fs.mkdirs(log("mkdirs", newPath()));
+  }
+
+  private void rename(Path path) throws IOException {
+    fs.rename(log("rename", path), log("to", newPath()), Options.Rename.OVERWRITE);
+  }
+
+  private void delete() throws IOException {
+    fs.delete(log("delete", movable()), true);
+  }
+
+  private void snapshot() throws IOException {
+    snapshot(new Path(top, oneOf("a", "a", "b")));
+  }
+
+  private void snapshot(Path directory) throws IOException {
+    snapshots.add(log("snapshot", fs.createSnapshot(directory, "s" + step)));
   }
 
   private FSDataOutputStream create(Path path) throws IOException {
@@ -208,8 +281,8 @@ final class History {
     return values.get(random.nextInt(values.size()));
   }
 
-  private static <T> T log(String label, T value) {
-    System.out.print(label + " " + value + " ");
+  private <T> T log(String label, T value) {
+    line.append(label + " " + value + " ");
     return value;
   }
 }

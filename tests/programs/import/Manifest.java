@@ -30,20 +30,27 @@ final class Manifest {
 
   private final DistributedFileSystem fs;
   private final DistributedFileSystem composite;
+  private final boolean isHadoop3;
   private final List<String> snapshottable = new ArrayList<>();
   private final Map<String, JsonObject> entries = new LinkedHashMap<>();
 
-  private Manifest(DistributedFileSystem fs, DistributedFileSystem composite) throws IOException {
+  private Manifest(DistributedFileSystem fs, DistributedFileSystem composite, boolean isHadoop3) throws IOException {
     this.fs = fs;
     this.composite = composite;
+    this.isHadoop3 = isHadoop3;
     Stream.ofNullable(fs.getSnapshottableDirListing()).flatMap(Stream::of)
         .forEach(it -> snapshottable.add(it.getFullPath().toUri().getPath()));
   }
 
   /** Returns the entries by path, in listing order. */
   static Map<String, JsonObject> of(DistributedFileSystem fs) throws Exception {
+    return of(fs, true);
+  }
+
+  /** Unless {@code isHadoop3} is set, leaves out the fields that Hadoop 2 does not have. */
+  static Map<String, JsonObject> of(DistributedFileSystem fs, boolean isHadoop3) throws Exception {
     try (var composite = Case.connect("fs.defaultFS", fs.getUri().toString(), "dfs.checksum.combine.mode", "COMPOSITE_CRC")) {
-      Manifest manifest = new Manifest(fs, composite);
+      Manifest manifest = new Manifest(fs, composite, isHadoop3);
       manifest.visit(fs.getFileStatus(path("/")));
       return manifest.entries;
     }
@@ -116,7 +123,7 @@ final class Manifest {
       fs.getXAttrs(path(prefix + name)).forEach((key, value) -> xattrs.put(key, hex(value)));
     }
     fields.put("xattrs_hex", xattrs.isEmpty() ? null : xattrs);
-    ErasureCodingPolicy policy = fs.getErasureCodingPolicy(path(name));
+    ErasureCodingPolicy policy = isHadoop3 ? fs.getErasureCodingPolicy(path(name)) : null;
     fields.put("ec_policy", policy == null ? null : policy.getName());
     return fields;
   }
@@ -136,7 +143,9 @@ final class Manifest {
       fields.put("read_error", e.getClass().getSimpleName());
     }
     addChecksum(fields, "checksum", fs, name);
-    addChecksum(fields, "composite_checksum", composite, name);
+    if (isHadoop3) {
+      addChecksum(fields, "composite_checksum", composite, name);
+    }
   }
 
   private static void addChecksum(Map<String, Object> fields, String key, DistributedFileSystem fs, String name) {

@@ -9,14 +9,8 @@ import org.apache.hadoop.conf.Configuration;
 import org.apache.hadoop.fs.FileSystem;
 import org.apache.hadoop.fs.SafeModeAction;
 import org.apache.hadoop.hdfs.DistributedFileSystem;
-import org.apache.hadoop.hdfs.HdfsConfiguration;
-import org.apache.hadoop.hdfs.protocol.ErasureCodingPolicy;
-import org.apache.hadoop.hdfs.server.datanode.DataNode;
-import org.apache.hadoop.hdfs.server.namenode.EditLogFileOutputStream;
 import org.apache.hadoop.hdfs.server.namenode.FSDirectory;
 import org.apache.hadoop.hdfs.server.namenode.NameNode;
-import org.apache.hadoop.io.erasurecode.ECSchema;
-import org.apache.hadoop.metrics2.lib.DefaultMetricsSystem;
 
 /**
  * Runs Apache HDFS in this JVM to make a sample that holds one {@link History} per seed.
@@ -24,24 +18,17 @@ import org.apache.hadoop.metrics2.lib.DefaultMetricsSystem;
  * <p>Usage: {@code RandomSample DIRECTORY MANIFEST FIRST_SEED LAST_SEED STEPS}
  */
 final class RandomSample extends Case {
-  private static final int DATANODES = 5;
-
   public static void main(String[] args) {
     run(new String[] {"make"}, Map.of("make", () -> make(args)));
   }
 
   private static void make(String[] args) throws Exception {
-    Configuration conf = configuration();
-    NameNode namenode = start(conf, args[0], DATANODES);
+    Configuration conf = LocalHdfs.configuration();
+    NameNode namenode = LocalHdfs.start(conf, args[0], History.DATANODES);
     var fs = (DistributedFileSystem) FileSystem.get(conf);
-    List<String> policies = new ArrayList<>();
-    for (var added : fs.addErasureCodingPolicies(new ErasureCodingPolicy[] {
-        new ErasureCodingPolicy(new ECSchema("rs", 3, 2), 1024), new ErasureCodingPolicy(new ECSchema("xor", 2, 1), 4096)})) {
-      policies.add(added.getPolicy().getName());
-      fs.enableErasureCodingPolicy(added.getPolicy().getName());
-    }
+    List<String> policies = History.addEcPolicies(fs);
     for (int seed = Integer.parseInt(args[2]); seed <= Integer.parseInt(args[3]); seed++) {
-      new History(fs, policies, seed).run(Integer.parseInt(args[4]));
+      new History(fs, policies, seed, 0).run(Integer.parseInt(args[4]));
     }
     fs.setSafeMode(SafeModeAction.ENTER);
     // HDFS's usage counters drift until it restarts, and the image does not store them.
@@ -49,8 +36,7 @@ final class RandomSample extends Case {
     recount.setAccessible(true);
     recount.invoke(namenode.getNamesystem().getFSDirectory());
     Map<String, JsonObject> manifest = Manifest.of(fs);
-    Set<Long> live = manifest.keySet().stream().filter(it -> !Manifest.isInSnapshot(it))
-        .map(it -> manifest.get(it).get("inode").getAsLong()).collect(Collectors.toSet());
+    Set<Long> live = liveInodes(manifest);
     manifest.forEach((path, entry) -> entry.add("unreliable", new Gson().toJsonTree(unreliableFields(path, entry, live))));
     Manifest.save(manifest, args[1]);
     fs.saveNamespace();
@@ -58,8 +44,13 @@ final class RandomSample extends Case {
     namenode.stop();
   }
 
+  static Set<Long> liveInodes(Map<String, JsonObject> manifest) {
+    return manifest.keySet().stream().filter(it -> !Manifest.isInSnapshot(it))
+        .map(it -> manifest.get(it).get("inode").getAsLong()).collect(Collectors.toSet());
+  }
+
   /** Returns the fields that depend on HDFS's bugs or on lease recovery, and are therefore not compared. */
-  private static List<String> unreliableFields(String path, JsonObject entry, Set<Long> liveInodes) {
+  static List<String> unreliableFields(String path, JsonObject entry, Set<Long> liveInodes) {
     if (path.equals("/")) {
       return List.of("count", "usage");
     }
@@ -84,40 +75,5 @@ final class RandomSample extends Case {
       fields.addAll(List.of("checksum", "composite_checksum"));
     }
     return fields;
-  }
-
-  static Configuration configuration() {
-    Configuration conf = new HdfsConfiguration();
-    conf.set("fs.defaultFS", "hdfs://127.0.0.1:0");
-    for (String key : List.of("namenode.http-address", "datanode.address", "datanode.ipc.address", "datanode.http.address")) {
-      conf.set("dfs." + key, "127.0.0.1:0");
-    }
-    conf.set("dfs.datanode.hostname", "127.0.0.1");
-    conf.set("dfs.heartbeat.interval", "50ms");
-    conf.setInt("dfs.client.block.write.locateFollowingBlock.initial.delay.ms", 5);
-    conf.setInt("dfs.client.block.write.locateFollowingBlock.retries", 14);
-    conf.set("dfs.client.block.write.replace-datanode-on-failure.policy", "NEVER");
-    conf.setLong("dfs.namenode.fs-limits.min-block-size", 1024);
-    conf.setBoolean("dfs.namenode.redundancy.considerLoad", false);
-    conf.setBoolean("fs.automatic.close", false);
-    return conf;
-  }
-
-  /** Formats and starts HDFS, laid out for {@code hadal dev --import-hdfs}, and points {@code conf} at it. */
-  static NameNode start(Configuration conf, String directory, int datanodeCount) throws Exception {
-    DefaultMetricsSystem.setMiniClusterMode(true);
-    EditLogFileOutputStream.setShouldSkipFsyncForTesting(true);
-    conf.set("dfs.namenode.name.dir", "file://" + directory + "/nn");
-    NameNode.format(conf);
-    NameNode namenode = NameNode.createNameNode(new String[0], conf);
-    conf.set("fs.defaultFS", "hdfs://127.0.0.1:" + namenode.getNameNodeAddress().getPort());
-    for (int n = 1; n <= datanodeCount; n++) {
-      Configuration own = new Configuration(conf);
-      own.set("dfs.datanode.data.dir", "%1$s/dn%2$d/1,%1$s/dn%2$d/2".formatted(directory, n));
-      await("the DataNode to start", DataNode.createDataNode(new String[0], own)::isDatanodeFullyStarted);
-    }
-    var datanodes = namenode.getNamesystem().getBlockManager().getDatanodeManager();
-    await("the first heartbeats", () -> datanodes.getDatanodes().stream().allMatch(it -> it.getRemaining() > 0));
-    return namenode;
   }
 }

@@ -50,7 +50,7 @@ final class ZoneSample extends Case {
   }
 
   private static void make(String directory, String keytabs, String kmsUri) throws Exception {
-    Configuration conf = RandomSample.configuration();
+    Configuration conf = LocalHdfs.configuration();
     conf.set("hadoop.security.authentication", "kerberos");
     conf.set("hadoop.security.key.provider.path", kmsUri);
     // The nodes share this JVM's login, and therefore one principal.
@@ -64,7 +64,7 @@ final class ZoneSample extends Case {
     conf.setBoolean("ignore.secure.ports.for.testing", true);
     conf.set("hadoop.user.group.static.mapping.overrides", "alice=supergroup");
     UserGroupInformation.setConfiguration(conf);
-    NameNode namenode = RandomSample.start(conf, directory, 3);
+    NameNode namenode = LocalHdfs.start(conf, directory, 3);
     PrivilegedExceptionAction<Void> populate = () -> {
       populate((DistributedFileSystem) FileSystem.get(conf), namenode);
       return null;

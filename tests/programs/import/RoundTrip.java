@@ -1,0 +1,238 @@
+import com.google.common.collect.Iterables;
+import com.google.common.collect.Maps;
+import com.google.gson.Gson;
+import com.google.gson.JsonObject;
+import java.io.IOException;
+import java.util.ArrayList;
+import java.util.Collections;
+import java.util.EnumSet;
+import java.util.List;
+import java.util.Map;
+import java.util.Random;
+import java.util.Set;
+import java.util.TreeMap;
+import java.util.function.IntFunction;
+import java.util.stream.Collectors;
+import java.util.stream.IntStream;
+import org.apache.commons.codec.digest.DigestUtils;
+import org.apache.commons.lang3.ArrayUtils;
+import org.apache.hadoop.fs.Path;
+import org.apache.hadoop.hdfs.DistributedFileSystem;
+import org.apache.hadoop.hdfs.protocol.HdfsFileStatus;
+import org.apache.hadoop.hdfs.protocol.HdfsLocatedFileStatus;
+import org.apache.hadoop.hdfs.protocol.OpenFilesIterator.OpenFilesType;
+
+/** The stages of a round trip from Apache HDFS to Hadal and back, with one {@link History} per seed. */
+final class RoundTrip extends Case {
+  private static final String MANIFEST = "logs/hadal.manifest.jsonl";
+  private static final boolean IS_HADOOP_3 = System.getProperty("release").startsWith("3.");
+  private static final String[] HISTORIES = System.getProperty("histories").split(" ");
+  private static final List<Integer> SEEDS =
+      IntStream.rangeClosed(Integer.parseInt(HISTORIES[0]), Integer.parseInt(HISTORIES[1])).boxed().toList();
+  private static final int STEPS = Integer.parseInt(HISTORIES[2]);
+
+  public static void main(String[] names) {
+    run(names, Map.of(
+        "write-to-hdfs", RoundTrip::writeToHdfs,
+        "write-to-hadal", RoundTrip::writeToHadal,
+        "delete-snapshots", RoundTrip::deleteSnapshots,
+        "reorganize", RoundTrip::reorganize));
+  }
+
+  static DistributedFileSystem client(String... settings) throws Exception {
+    return connect(ArrayUtils.addAll(settings, "fs.automatic.close", "false", "dfs.client.read.shortcircuit", "false",
+        "dfs.client.block.write.replace-datanode-on-failure.policy", "NEVER",
+        "dfs.client.block.write.locateFollowingBlock.initial.delay.ms", "20",
+        "dfs.client.block.write.locateFollowingBlock.retries", "12"));
+  }
+
+  private static void writeToHdfs() throws Exception {
+    try (var hdfs = new HdfsProcess("sample")) {
+      List<String> policies = ecPolicies(hdfs.fs);
+      runHistories(STEPS, seed -> new History(hdfs.fs, policies, seed, 0));
+      hdfs.save();
+    }
+  }
+
+  private static void writeToHadal() throws Exception {
+    DistributedFileSystem writer = client();
+    DistributedFileSystem fs = client();
+    List<String> policies = ecPolicies(fs);
+    closeFiles(fs);
+    runHistories(STEPS, seed -> {
+      History history = new History(writer, policies, seed, STEPS);
+      return seed % 3 == 2 ? history.tangled() : history;
+    });
+    crash(writer);
+    closeFiles(fs);
+    Map<String, JsonObject> manifest = Manifest.of(fs, IS_HADOOP_3);
+    manifest.forEach((path, entry) -> check(!entry.has("read_error"), "Hadal cannot read " + path));
+    Manifest.save(manifest, MANIFEST);
+  }
+
+  private static List<String> ecPolicies(DistributedFileSystem fs) throws IOException {
+    return IS_HADOOP_3 ? History.addEcPolicies(fs) : List.of();
+  }
+
+  /** Each truncate waits for a heartbeat, so the histories run in parallel. */
+  private static void runHistories(int steps, IntFunction<History> history) throws Exception {
+    var tasks = SEEDS.stream().map(seed -> inBackground(() -> {
+      history.apply(seed).run(steps);
+      return null;
+    }));
+    for (var task : tasks.toList()) {
+      task.get();
+    }
+  }
+
+  private static void closeFiles(DistributedFileSystem fs) throws Exception {
+    var all = EnumSet.of(OpenFilesType.ALL_OPEN_FILES);
+    for (var files = fs.listOpenFiles(all, "/"); files.hasNext();) {
+      String path = files.next().getFilePath();
+      if (!Manifest.isInSnapshot(path)) {
+        fs.recoverLease(new Path(path));
+      }
+    }
+    await("the open files to be recovered", () -> !fs.listOpenFiles(all, "/").hasNext());
+  }
+
+  /** HDFS shows what Hadal showed, and deletes the snapshots in any order without a loss or a leak. */
+  private static void deleteSnapshots() throws Exception {
+    Map<String, JsonObject> expected = Manifest.load(MANIFEST);
+    try (var hdfs = new HdfsProcess("exported")) {
+      hdfs.checkHealthy();
+      compare(Manifest.of(hdfs.fs, IS_HADOOP_3), Manifest.load(MANIFEST));
+      List<String> snapshots = snapshots(expected);
+      Collections.shuffle(snapshots, new Random(SEEDS.get(0)));
+      for (int remaining : List.of(snapshots.size() / 2, 0)) {
+        while (snapshots.size() > remaining) {
+          String deleted = deleteFirst(hdfs.fs, snapshots);
+          expected.keySet().removeIf(it -> it.equals(deleted) || it.startsWith(deleted + "/"));
+        }
+        hdfs.saveAndRestart();
+        hdfs.checkHealthy();
+        checkContents(hdfs.fs, expected);
+      }
+      long blocks = expected.values().stream().filter(it -> it.has("blocks")).mapToLong(it -> it.getAsJsonArray("blocks").size()).sum();
+      checkEquals((long) expected.size(), hdfs.metric("FilesTotal"), "inodes without snapshots");
+      checkEquals(blocks, hdfs.metric("BlocksTotal"), "blocks without snapshots");
+    }
+  }
+
+  /** HDFS keeps the exported snapshots intact while their files are moved and deleted. */
+  private static void reorganize() throws Exception {
+    List<String> snapshots = snapshots(Manifest.load(MANIFEST));
+    try (var hdfs = new HdfsProcess("exported")) {
+      Map<String, String> before = list(hdfs.fs, snapshots);
+      runHistories(STEPS / 8, seed -> new History(hdfs.fs, List.of(), seed, 2 * STEPS).reorganizing());
+      checkSame(before, list(hdfs.fs, snapshots), "moving and deleting files");
+      // When Hadoop 2 loads its own image, it can lose the replicas of a truncated file that it has deleted.
+      if (IS_HADOOP_3) {
+        hdfs.saveAndRestart();
+        checkSame(before, list(hdfs.fs, snapshots), "the restart");
+      }
+      Collections.shuffle(snapshots, new Random(-SEEDS.get(0)));
+      while (!snapshots.isEmpty()) {
+        deleteFirst(hdfs.fs, snapshots);
+      }
+      hdfs.saveAndRestart();
+      hdfs.checkHealthy();
+    }
+  }
+
+  private static void compare(Map<String, JsonObject> hdfs, Map<String, JsonObject> hadal) throws IOException {
+    Manifest.save(hdfs, "logs/exported.manifest.jsonl");
+    Set<Long> known = hadal.values().stream().map(RoundTrip::inode).collect(Collectors.toSet());
+    Set<String> copies = Maps.filterEntries(hdfs,
+        it -> Manifest.isInSnapshot(it.getKey()) && !it.getValue().has("block_size") && !known.contains(inode(it.getValue()))).keySet();
+    Set<String> withCopies = copies.stream().map(RoundTrip::historyOf).collect(Collectors.toSet());
+    Set<Long> live = RandomSample.liveInodes(hdfs);
+    hdfs.forEach((path, entry) -> {
+      check(!entry.has("read_error"), "HDFS cannot read " + path);
+      List<String> fields = new ArrayList<>(RandomSample.unreliableFields(path, entry, live));
+      // When HDFS loads a directory that has only type quotas, it adds the highest name quota.
+      if (!path.equals("/") && entry.has("name_quota") && entry.get("name_quota").getAsLong() == Long.MAX_VALUE) {
+        entry.remove("name_quota");
+      }
+      if (!IS_HADOOP_3) {
+        // Files that were truncated and deleted are exported with a final length of 0.
+        fields.add("count");
+      }
+      if (copies.contains(path)) {
+        fields.add("inode");
+      }
+      if (withCopies.contains(historyOf(path))) {
+        fields.add("diff_to_now");
+      } else if (entry.has("diff_to_now")) {
+        dropFalseModifications(entry.getAsJsonObject("diff_to_now"), hadal.get(path).getAsJsonObject("diff_to_now"));
+      }
+      entry.add("unreliable", new Gson().toJsonTree(fields));
+    });
+    List<String> differences = new Comparison(hdfs, hadal).differences();
+    differences.forEach(System.out::println);
+    checkEquals(0, differences.size(), "differences between HDFS (expected) and Hadal (found)");
+    System.out.printf("compared %d paths and %d snapshots; %d histories needed copies%n", hdfs.size(), snapshots(hdfs).size(), withCopies.size());
+  }
+
+  /** HDFS compares extended attributes by identity, so after loading an image it reports equal ones as modified. */
+  private static void dropFalseModifications(JsonObject hdfs, JsonObject hadal) {
+    for (String name : hdfs.keySet()) {
+      Iterables.removeIf(hdfs.getAsJsonArray(name), it -> it.getAsString().startsWith("M") && !hadal.getAsJsonArray(name).contains(it));
+    }
+  }
+
+  /** Deletes and returns the first snapshot, and checks that the rest of its history is unchanged. */
+  private static String deleteFirst(DistributedFileSystem fs, List<String> snapshots) throws IOException {
+    String name = snapshots.remove(0);
+    List<String> rest = new ArrayList<>(List.of(historyOf(name)));
+    snapshots.stream().filter(it -> historyOf(it).equals(historyOf(name))).forEach(rest::add);
+    Map<String, String> before = list(fs, rest);
+    System.out.println("delete exported snapshot " + name);
+    fs.deleteSnapshot(new Path(name).getParent().getParent(), new Path(name).getName());
+    checkSame(before, list(fs, rest), "deleting " + name);
+    return name;
+  }
+
+  /** Describes everything under some directories. This is much faster than a {@link Manifest}. */
+  private static Map<String, String> list(DistributedFileSystem fs, List<String> directories) throws IOException {
+    Map<String, String> entries = new TreeMap<>();
+    for (String directory : directories) {
+      for (HdfsFileStatus it : fs.getClient().listPaths(directory, HdfsFileStatus.EMPTY_NAME, true).getPartialListing()) {
+        // In HDFS, a new entry can change the modification time that snapshots show for its directory.
+        long modified = it.isDirectory() ? 0 : it.getModificationTime();
+        List<Object> fields = new ArrayList<>(List.of(it.getFileId(), it.getLen(), modified, it.getOwner(), it.getPermission(), it.getReplication()));
+        if (it.isDirectory() && it.getChildrenNum() > 0) {
+          entries.putAll(list(fs, List.of(it.getFullName(directory))));
+        } else if (it.getLen() > 0) {
+          ((HdfsLocatedFileStatus) it).getLocatedBlocks().getLocatedBlocks()
+              .forEach(block -> fields.add(block.getBlock().getBlockName() + (block.getLocations().length == 0 ? " is missing" : "")));
+        }
+        entries.put(it.getFullName(directory), fields.toString());
+      }
+    }
+    return entries;
+  }
+
+  private static void checkSame(Map<String, String> before, Map<String, String> after, String action) {
+    check(before.equals(after), "before and after " + action + ": " + Maps.difference(before, after));
+  }
+
+  private static void checkContents(DistributedFileSystem fs, Map<String, JsonObject> expected) throws IOException {
+    for (String name : Maps.filterValues(expected, it -> it.has("sha256")).keySet()) {
+      checkEquals(expected.get(name).get("sha256").getAsString(), DigestUtils.sha256Hex(read(fs, new Path(name))), "SHA-256 of " + name);
+    }
+  }
+
+  private static List<String> snapshots(Map<String, JsonObject> manifest) {
+    return new ArrayList<>(manifest.keySet().stream().filter(it -> it.matches(".*/\\.snapshot/[^/]+")).toList());
+  }
+
+  /** Returns the top directory of the history that a path belongs to. */
+  private static String historyOf(String path) {
+    return path.replaceFirst("^(/[^/]*).*", "$1");
+  }
+
+  private static long inode(JsonObject entry) {
+    return entry.get("inode").getAsLong();
+  }
+}
