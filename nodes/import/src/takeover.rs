@@ -8,6 +8,7 @@ mod advice;
 mod datanode;
 mod error;
 mod evidence;
+mod handover;
 mod journalnode;
 mod marker;
 mod namenode;
@@ -17,6 +18,7 @@ mod rollback;
 pub use datanode::{DatanodePlan, PoolChoice};
 pub use error::TakeoverError;
 pub use evidence::CurrentImport;
+pub use handover::{EXPORTED_DIR, Handover};
 pub use namenode::{NamenodePlan, convert_image};
 pub use rollback::Rollback;
 
@@ -42,7 +44,7 @@ pub struct Node {
     pub dirs: Vec<PathBuf>,
 }
 
-/// Prevents an import or a rollback for as long as a daemon holds it.
+/// Prevents an import, a rollback or an export for as long as a daemon holds it.
 #[derive(Debug)]
 pub struct Admission {
     _locks: Vec<File>,
@@ -135,7 +137,9 @@ impl Node {
 
     fn admit_dirs(&self, is_whole_node: bool) -> Result<Admission> {
         let mut locks = Vec::new();
-        for dir in self.dirs.iter().filter(|dir| marker::exists(dir)) {
+        let mut has_marker = false;
+        for dir in self.dirs.iter().filter(|dir| dir.is_dir()) {
+            has_marker |= marker::exists(dir);
             let locked = lock(dir, File::try_lock_shared).map(|lock| locks.push(lock));
             match locked.and_then(|()| marker::stage(dir)) {
                 Ok(Some(Stage::Importing)) => return Err(TakeoverError::Interrupted(dir.clone())),
@@ -143,6 +147,13 @@ impl Node {
                 Ok(_) | Err(TakeoverError::Io { .. }) => {}
                 Err(error) => return Err(error),
             }
+        }
+        let shared = &self.config.cluster.shared_edits_dir;
+        if self.role == Role::NameNode
+            && !shared.as_os_str().is_empty()
+            && let Err(error @ TakeoverError::Exported(_)) = marker::stage(shared)
+        {
+            return Err(error);
         }
         let roots = self.hdfs_roots()?;
         let mut denied = 0;
@@ -154,7 +165,7 @@ impl Node {
                 }
                 Ok(_) | Err(store_hdfs::Error::NotFormatted { .. }) => {}
                 // The directory may be unfenced, and no import has ever run here.
-                Err(error) if is_whole_node && locks.is_empty() => return Err(error.into()),
+                Err(error) if is_whole_node && !has_marker => return Err(error.into()),
                 Err(_) => {}
             }
         }

@@ -40,7 +40,9 @@ pub enum TakeoverError {
     Overlap { dir: PathBuf, root: PathBuf },
     #[error("{0} already holds data, which the import would overwrite: use an empty directory")]
     NotEmpty(PathBuf),
-    #[error("{0} is in use: stop the Hadal node or the other import on this host, and try again")]
+    #[error(
+        "{0} is in use: stop the Hadal node or the other import or export on this host, and try again"
+    )]
     InUse(PathBuf),
     #[error("{0} still belongs to HDFS: run `hadal import` for this node before starting it")]
     NotFenced(PathBuf),
@@ -72,6 +74,12 @@ pub enum TakeoverError {
         "the import into {0} was finalized, so the cluster cannot return to HDFS: start Hadal instead, after `hadal import resume` on any host that was rolled back"
     )]
     Finalized(PathBuf),
+    #[error(
+        "{0} was exported to HDFS: disable Hadal on this host, or stop HDFS and run `hadal export undo` on every host"
+    )]
+    Exported(PathBuf),
+    #[error("cannot find the HDFS volume that {0} took over: list it in import.datanode_dirs")]
+    NoOriginals(PathBuf),
     #[error(
         "HDFS has used {0} since the rollback, and resuming would hide any changes that it made. If the other hosts still run Hadal, repeat this node's import step while the cluster is up"
     )]

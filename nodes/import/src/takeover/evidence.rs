@@ -169,14 +169,18 @@ fn damaged(path: &Path, reason: impl std::fmt::Display) -> TakeoverError {
     }
 }
 
-fn volume_namespace(store: &Path) -> Result<Option<NamespaceInfo>> {
+pub(super) fn volume_identity(store: &Path) -> Result<Option<VolumeIdentity>> {
     let path = store.join(VERSION_FILE);
     let Some(bytes) = read(&path, IDENTITY_BYTES_MAX)? else {
         return Ok(None);
     };
     let identity = VolumeIdentity::decode(&String::from_utf8_lossy(&bytes));
-    let namespace = identity.map_err(|it| damaged(&path, it))?.namespace;
-    Ok(Some(namespace).filter(|it| it.namespace_id != NamespaceInfo::UNBOUND))
+    identity.map(Some).map_err(|it| damaged(&path, it))
+}
+
+fn volume_namespace(store: &Path) -> Result<Option<NamespaceInfo>> {
+    let namespace = volume_identity(store)?.map(|it| it.namespace);
+    Ok(namespace.filter(|it| it.namespace_id != NamespaceInfo::UNBOUND))
 }
 
 fn namenode_namespace(dir: &Path) -> Result<Option<NamespaceInfo>> {

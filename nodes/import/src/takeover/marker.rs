@@ -24,6 +24,8 @@ pub(super) enum Stage {
     Finalized,
     /// Hadal may not start on the directory, which still has its contents.
     RolledBack,
+    /// Neither Hadal nor an import may use the directory, because HDFS may be using its export.
+    Exported,
 }
 
 /// The contents of `import.json`, which is replaced atomically.
@@ -44,6 +46,9 @@ pub(super) struct Marker {
     /// On a DataNode: the namespace IDs of the last import that the volume served and then left.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) left: BTreeSet<u64>,
+    /// The stage that undoing the export restores. `None` if the directory had no marker.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) before_export: Option<Stage>,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
@@ -59,10 +64,19 @@ impl Marker {
             is_abandoned: false,
             set_aside: 0,
             left: BTreeSet::new(),
+            before_export: None,
         }
     }
 
+    /// Fails if the directory was exported, so that no step of an import can overlook that.
     pub(super) fn read(dir: &Path) -> Result<Option<Self>> {
+        match Self::read_any(dir)? {
+            Some(it) if it.stage == Stage::Exported => Err(TakeoverError::Exported(dir.into())),
+            other => Ok(other),
+        }
+    }
+
+    pub(super) fn read_any(dir: &Path) -> Result<Option<Self>> {
         let path = dir.join(NAME);
         let Some(file) = if_found(File::open(&path)).map_err(io_error(&path))? else {
             return Ok(None);
@@ -77,7 +91,7 @@ impl Marker {
         })
     }
 
-    fn write(&self, dir: &Path) -> Result<()> {
+    pub(super) fn write(&self, dir: &Path) -> Result<()> {
         let bytes = serde_json::to_vec_pretty(self).expect("all keys are strings or numbers");
         crate::durable::write(dir, NAME, &bytes).map_err(io_error(dir))
     }
@@ -85,6 +99,12 @@ impl Marker {
 
 pub(super) fn exists(dir: &Path) -> bool {
     dir.join(NAME).exists()
+}
+
+pub(super) fn remove(dir: &Path) -> Result<()> {
+    fs::remove_file(dir.join(NAME))
+        .and_then(|()| sync(dir))
+        .map_err(io_error(dir))
 }
 
 pub(super) fn stage(dir: &Path) -> Result<Option<Stage>> {
@@ -182,6 +202,7 @@ mod tests {
             (Stage::Imported, "imported"),
             (Stage::Finalized, "finalized"),
             (Stage::RolledBack, "rolled_back"),
+            (Stage::Exported, "exported"),
         ] {
             let text = r#"{"stage":"STAGE","last_changes":{"7":300},"pools":{"BP-1":"lake"}}"#;
             let text = text.replace("STAGE", name);

@@ -1,11 +1,11 @@
 //! Gives a host's directories back to HDFS.
 
 use super::marker::{self, Marker, Stage};
-use super::{CurrentImport, Node, Result, Role, TakeoverError, lock, lock_hdfs};
+use super::{CurrentImport, EXPORTED_DIR, Node, Result, Role, TakeoverError, lock, lock_hdfs};
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::path::{Path, PathBuf};
-use store_hdfs::storage::Lock;
+use store_hdfs::storage::{Lock, StorageDir};
 
 /// The rollback of all nodes on one host.
 #[derive(Debug)]
@@ -34,6 +34,10 @@ impl<'a> Rollback<'a> {
             for dir in found {
                 if dir.check_not_finalized().is_err() {
                     return Err(TakeoverError::Finalized(dir.root));
+                }
+                // The export outlives Hadal's directories. Once undone, it no longer opens.
+                if StorageDir::open(&dir.root.join(EXPORTED_DIR), node.role).is_ok() {
+                    return Err(TakeoverError::Exported(dir.root));
                 }
                 // HDFS may be running again in a directory that has already been returned.
                 if dir.is_fenced || !Lock::is_held(&dir.root)? {
