@@ -11,6 +11,7 @@ mod datanode;
 mod descriptors;
 mod disk_host;
 mod domain_socket;
+pub mod export;
 pub mod groups;
 mod hadoop;
 mod helpers;

@@ -264,6 +264,10 @@ faults! {
     CountCopiesAsOriginals,
     /// Only DataNodes know about a finalization that ran on another host.
     OverlookFinalization,
+    /// An export takes a NameNode's newest image without the edits that follow it.
+    ExportCheckpointOnly,
+    /// Undoing an export lets Hadal in without shutting HDFS out.
+    UndoExportWithoutFence,
 
     // Clients.
     /// Data is accepted without verifying its checksums.

@@ -76,6 +76,7 @@ pub use images::saving::ImageSaving;
 pub use journal::keeper::JournalKeeper;
 pub use setup::bootstrap::Bootstrapped;
 pub use setup::bootstrap::bootstrap_standby;
+pub use setup::export::{FinalNamespace, ReadNamespaceError, final_namespace, recent_namespace};
 pub use setup::first_start::{FirstStart, FirstStartError, first_start};
 pub use setup::format::FormatOptions;
 pub use setup::format::format;

@@ -53,7 +53,7 @@ pub(crate) async fn catch_up<E: Env>(
             });
         }
         let limit_ms = RESPONSE_TIMEOUT_MS << passes.min(TIMEOUT_DOUBLINGS);
-        let asked = match run_pass(node, digest, end, limit_ms).await? {
+        let asked = match run_pass(node, digest, Until::End(end), limit_ms).await? {
             Ok(()) => return Ok(()),
             Err(ReadError::Missing { asked, .. } | ReadError::NoMajority { reasons: asked }) => {
                 asked.join("; ")
@@ -81,10 +81,10 @@ pub(crate) async fn catch_up<E: Env>(
 }
 
 /// Runs one pass. Any edits it finds stay applied, even if the pass fails.
-async fn run_pass<E: Env>(
+pub(crate) async fn run_pass<E: Env>(
     node: &Rc<Node<E>>,
     digest: &mut LogDigest,
-    end: CommitMark,
+    goal: Until,
     limit_ms: u64,
 ) -> Result<Result<(), ReadError>, RunError> {
     let names = node.config.journalnodes.iter();
@@ -93,7 +93,7 @@ async fn run_pass<E: Env>(
         node.config.namesystem.info.history(),
         position(node),
         Some(*digest),
-        Until::End(end),
+        goal,
         log_digest,
     );
     let mut calls = FuturesUnordered::new();

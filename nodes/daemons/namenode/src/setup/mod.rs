@@ -1,6 +1,7 @@
 //! Startup options that prepare or repair a NameNode instead of running it, such as `-format`.
 
 pub(crate) mod bootstrap;
+pub(crate) mod export;
 pub(crate) mod first_start;
 pub(crate) mod format;
 pub(crate) mod history;

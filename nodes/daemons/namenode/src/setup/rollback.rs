@@ -83,7 +83,7 @@ pub async fn roll_back<E: Env>(
 
 /// Fails if another NameNode is running. A running peer would lose its journal, and would later
 /// upload images of the discarded state to this NameNode.
-async fn require_others_stopped<E: Env>(
+pub(super) async fn require_others_stopped<E: Env>(
     env: &E,
     config: &NamenodeConfig,
 ) -> Result<(), RollbackError> {
