@@ -240,6 +240,8 @@ wire_enum! {
         @since(7) 201 => EncryptionZones { zones: Vec<EncryptionZone>, next: Option<InodeId> },
         /// Response to `ListImportedFiles`. A page may be empty even though `next` is set.
         @since(7) 130 => ImportedFiles { files: Vec<ImportedFile>, next: Option<InodeId> },
+        /// Response to `LookUpBlock` if a file has the block. Otherwise, it is `Done`.
+        @since(7) 171 => StoredBlock { block: Block, is_open: bool },
         /// Response to `GetImportStatus`. There is no status if the cluster was not imported.
         52 => ImportStatus { status: Option<ImportStatus> },
         /// Response to `ListRollbackLosses`. A page may be empty even though `next` is set.

@@ -443,6 +443,7 @@ fn dispatch(
             start_after,
         } => snapshots::diff_snapshots(tx.reader(), context, &path, [&from, &to], &start_after),
         Request::GetImportStatus => import::import_status(tx.reader(), context),
+        Request::LookUpBlock { block } => import::look_up_block(tx.reader(), context, block),
         Request::FinalizeImport => import::end_import(tx, context, ImportPhase::Finalized),
         Request::AbandonImport => import::end_import(tx, context, ImportPhase::Abandoned),
         Request::ListImportedFiles { from } => {

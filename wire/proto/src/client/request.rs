@@ -15,7 +15,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::net::{IpAddr, SocketAddr};
-use hadal_types::{Block, DatanodeUuid, InodeId, TxId};
+use hadal_types::{Block, BlockId, DatanodeUuid, InodeId, TxId};
 
 const fn mutation(refusal: &'static str, retry: Retry) -> Kind {
     Kind::Mutation { refusal, retry }
@@ -634,6 +634,11 @@ calls! {
     /// Returns one page of the files with blocks that HDFS wrote, starting at inode `from`.
     @since(7) 130 => ListImportedFiles { from: InodeId }
     where kind = ActiveOnly, paths = [], audit = Audit::denials("listImportedFiles"),
+        cost = Listing;
+
+    /// Returns a block's length and generation stamp, so that a rehearsal can undo HDFS's appends.
+    @since(7) 171 => LookUpBlock { block: BlockId }
+    where kind = ActiveOnly, paths = [], audit = Audit::denials("lookUpBlock"),
         cost = Listing;
 
     // Cluster-wide calls.

@@ -14,7 +14,7 @@ use hadal_proto::edit::EditOp;
 use hadal_proto::import::{
     ImportInfo, ImportPhase, ImportedBlock, ImportedFile, ImportedPart, LossKind, RollbackLoss,
 };
-use hadal_types::{Block, InodeId};
+use hadal_types::{Block, BlockId, BlockState, InodeId};
 
 /// A page ends once its paths exceed this many bytes.
 const PAGE_BYTES: usize = 1 << 20;
@@ -29,6 +29,24 @@ fn import_as_superuser(ns: Reader<'_>, context: Context<'_>) -> Result<ImportInf
     ns.checker(context).superuser()?;
     let import = ns.tree().import();
     import.ok_or_else(|| refused("This cluster was not imported from HDFS".into()))
+}
+
+pub(super) fn look_up_block(
+    ns: Reader<'_>,
+    context: Context<'_>,
+    block: BlockId,
+) -> Result<Response, Fault> {
+    import_as_superuser(ns, context)?;
+    Ok(ns
+        .blocks
+        .stored(block)
+        .map_or(Response::Done, |it| Response::StoredBlock {
+            block: it.block,
+            is_open: matches!(
+                it.state,
+                BlockState::UnderConstruction | BlockState::UnderRecovery
+            ),
+        }))
 }
 
 /// Moves an open import to its final phase.

@@ -61,6 +61,7 @@ pub(crate) fn calls(path: &str, inode: InodeId, block: Block) -> Vec<Request> {
         Request::ListEncryptionZones { after: InodeId(0) },
         Request::CreateEncryptionZone { path: p(), key_name: s("k") },
         Request::ListImportedFiles { from: inode },
+        Request::LookUpBlock { block: hadal_types::BlockId(1) },
         Request::ListOpenFiles { after: InodeId(0), path: p() },
         Request::ListFilesBlockingDecommission { after: InodeId(0), path: p() },
         Request::ListCorruptFileBlocks { path: p(), cookie: 0 },
