@@ -5,6 +5,7 @@
 //! the rest (4), the txid (8), a body, and a CRC32 of all these (4). Numbers are big-endian.
 //! Preallocated space is filled with 0xff.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader};
 use std::ops::RangeInclusive;
@@ -22,6 +23,11 @@ const EDIT_LEN: RangeInclusive<u32> = 12..=(256 << 20);
 const SEGMENT_OPCODES: RangeInclusive<u8> = 23..=24;
 /// Delegation tokens and their keys are not imported, and an idle NameNode rotates the keys.
 const TOKEN_OPCODES: RangeInclusive<u8> = 18..=21;
+const TIMES_OPCODE: u8 = 13;
+/// Creating or closing a file, and creating a directory. An inode ID precedes the path.
+const INODE_ID_OPCODES: [u8; 3] = [0, 9, 3];
+/// Changes to ACLs and extended attributes are delimited messages whose first field is the path.
+const PROTOBUF_OPCODES: [u8; 3] = [40, 43, 44];
 
 /// What the edit log holds after a given txid.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -54,7 +60,7 @@ pub fn scan<'a>(
     let mut ranges = Vec::new();
     for segment in segments.iter().rev() {
         if segment.last.is_none_or(|last| last > floor) {
-            let summary = segment.read()?;
+            let summary = segment.read(|_, _, _| {})?;
             floor = floor.max(summary.last_change.unwrap_or(0));
             ranges.push((segment.first, summary.last_txid));
         }
@@ -72,6 +78,52 @@ pub fn scan<'a>(
         summary.last_txid = summary.last_txid.max(last);
     }
     Ok(summary)
+}
+
+/// Returns those of `paths` that an edit after txid `after` names, in the storage directories `roots`
+/// of a running cluster. A rename names only its source, and reads do not count.
+pub fn mentioned<'a>(
+    roots: &[PathBuf],
+    after: u64,
+    paths: &BTreeSet<&'a str>,
+) -> Result<BTreeSet<&'a str>> {
+    let mut found = BTreeSet::new();
+    for root in roots.iter().filter(|_| !paths.is_empty()) {
+        let files = list(&root.join("current"), "edits_")?.into_iter();
+        let segments = files.filter_map(|(range, path)| Segment::new(&range, path));
+        // The open segment is listed last. Read it first, before HDFS renames it.
+        for segment in segments
+            .rev()
+            .filter(|it| it.last.is_none_or(|last| last > after))
+        {
+            let outcome = segment.read(|txid, opcode, body| {
+                let path = path_of(opcode, body).filter(|_| txid > after);
+                found.extend(path.and_then(|it| paths.get(it).copied()));
+            });
+            if segment.path.exists() {
+                outcome?;
+            }
+        }
+    }
+    Ok(found)
+}
+
+/// Returns the first field of an edit that can be a path.
+fn path_of(opcode: u8, mut body: &[u8]) -> Option<&str> {
+    match opcode {
+        // A read sets the access time, and gives -1 as the modification time before it.
+        TIMES_OPCODE if body.last_chunk::<16>()?.starts_with(&[0xff; 8]) => return None,
+        _ if PROTOBUF_OPCODES.contains(&opcode) => {
+            prost::decode_length_delimiter(&mut body).ok()?;
+            body = body.get(1..)?;
+            let len = prost::decode_length_delimiter(&mut body).ok()?;
+            return str::from_utf8(body.get(..len)?).ok();
+        }
+        _ if INODE_ID_OPCODES.contains(&opcode) => body = body.get(8..)?,
+        _ => {}
+    }
+    let (len, rest) = body.split_first_chunk()?;
+    str::from_utf8(rest.get(..usize::from(u16::from_be_bytes(*len)))?).ok()
 }
 
 struct Segment {
@@ -105,13 +157,14 @@ impl Segment {
         })
     }
 
-    fn read(&self) -> Result<EditsSummary> {
+    /// Calls `visit` with the txid, the opcode and the body of each edit.
+    fn read(&self, visit: impl FnMut(u64, u8, &[u8])) -> Result<EditsSummary> {
         let file = File::open(&self.path).context("open", &self.path)?;
         let mut summary = EditsSummary {
             last_txid: self.first - 1,
             ..EditsSummary::default()
         };
-        let result = read_edits(BufReader::new(file), &mut summary);
+        let result = read_edits(BufReader::new(file), &mut summary, visit);
         let end = summary.last_txid;
         let damaged = |problem: String| Error::damaged(&self.path, problem);
         match (result, self.last) {
@@ -130,7 +183,11 @@ impl Segment {
     }
 }
 
-fn read_edits(mut input: impl BufRead, summary: &mut EditsSummary) -> io::Result<()> {
+fn read_edits(
+    mut input: impl BufRead,
+    summary: &mut EditsSummary,
+    mut visit: impl FnMut(u64, u8, &[u8]),
+) -> io::Result<()> {
     let mut rest = Vec::new();
     if !input.fill_buf()?.is_empty() {
         append_exact(&mut input, HEADER_LEN, &mut rest)?;
@@ -159,6 +216,7 @@ fn read_edits(mut input: impl BufRead, summary: &mut EditsSummary) -> io::Result
             return Err(invalid("txid out of sequence"));
         }
         summary.last_txid = txid;
+        visit(txid, opcode, &rest[8..]);
         if !SEGMENT_OPCODES.contains(&opcode) && !TOKEN_OPCODES.contains(&opcode) {
             summary.last_change = Some(txid);
         }
