@@ -4,7 +4,7 @@
 //! opened, because a seek per replica would take hours on a spinning disk. A replica that is short
 //! or has a stale stamp is indexed as it is, and the NameNode rejects it, as in HDFS.
 
-mod select;
+pub(crate) mod select;
 #[cfg(test)]
 pub(crate) mod tests;
 
@@ -219,7 +219,7 @@ async fn walk(root: &Path, layout: Layout) -> Result<Found> {
     Ok(all)
 }
 
-fn list(dir: &Path) -> io::Result<Listing> {
+pub(crate) fn list(dir: &Path) -> io::Result<Listing> {
     let entries = if_found(fs::read_dir(dir))?.into_iter().flatten();
     let mut entries = entries.collect::<io::Result<Vec<_>>>()?;
     // Names come in hash order, whereas inode order reads the inode table sequentially.

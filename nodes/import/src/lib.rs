@@ -5,6 +5,7 @@ mod disks;
 mod executor;
 pub mod index;
 pub mod namespace;
+pub mod rehearsal;
 pub mod site;
 pub mod takeover;
 pub mod verify;

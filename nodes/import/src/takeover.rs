@@ -241,6 +241,7 @@ impl Node {
         if !self.has_import_section() {
             return Err(TakeoverError::NotConfigured);
         }
+        self.check_no_rehearsal()?;
         self.dirs
             .iter()
             .try_for_each(|it| self.check_separate(it))?;

@@ -8,31 +8,32 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use store_replica::adopted::{IndexEntry, Layout};
 
-pub(super) const FINALIZED: &str = "current/finalized";
-const OPEN: &str = "current/rbw";
+pub(crate) const FINALIZED: &str = "current/finalized";
+pub(crate) const LAZY_PERSIST: &str = "current/lazypersist";
+pub(crate) const OPEN: &str = "current/rbw";
 const TEMPORARY: &str = "tmp";
 /// The trees that hold replicas. `lazypersist` has the saved copies of replicas on a RAM disk,
 /// which HDFS treats as finalized after a restart.
-pub(super) const ROOTS: [&str; 4] = [FINALIZED, "current/lazypersist", OPEN, TEMPORARY];
+pub(super) const ROOTS: [&str; 4] = [FINALIZED, LAZY_PERSIST, OPEN, TEMPORARY];
 
 /// The contents of one directory.
 #[derive(Default)]
-pub(super) struct Listing {
+pub(crate) struct Listing {
     /// The ID and length of each block file.
-    pub(super) data: Vec<(i64, u64)>,
+    pub(crate) data: Vec<(i64, u64)>,
     pub(super) metas: Vec<(i64, GenerationStamp)>,
-    pub(super) subdirs: Vec<OsString>,
+    pub(crate) subdirs: Vec<OsString>,
     pub(super) others: Vec<OsString>,
 }
 
 #[derive(Default)]
-pub(super) struct Found {
-    pub(super) replicas: Vec<IndexEntry>,
+pub(crate) struct Found {
+    pub(crate) replicas: Vec<IndexEntry>,
     pub(super) skipped: Vec<Skipped>,
 }
 
 /// Pairs each block file in `dir` with its newest meta file.
-pub(super) fn pair(dir: &Path, mut listing: Listing, layout: Layout) -> Found {
+pub(crate) fn pair(dir: &Path, mut listing: Listing, layout: Layout) -> Found {
     let (is_open, is_temporary) = (dir.starts_with(OPEN), dir.starts_with(TEMPORARY));
     let entry = |hdfs_id, stamp, length| IndexEntry {
         hdfs_id,

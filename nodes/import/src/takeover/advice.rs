@@ -1,6 +1,7 @@
 //! Inspects a host's directories while HDFS may still be running.
 
 use super::{Node, Result, Role, TakeoverError, io_error, marker};
+use crate::rehearsal::SCRATCH_DIR;
 use crate::site;
 use hadal_config::Config;
 use nix::sys::statvfs::statvfs;
@@ -13,8 +14,22 @@ const FREE_PERCENT_MIN: u64 = 10;
 const SANDBOXED: [&str; 6] = ["/home", "/root", "/tmp", "/var/tmp", "/usr", "/etc"];
 
 impl Node {
-    /// Fails if one of this host's HDFS directories is unreadable, fenced or being upgraded.
+    /// Like [`Self::check_belongs_to_hdfs`], but also fails if a rehearsal has not been removed.
     pub fn check_while_running(&self) -> Result<()> {
+        self.check_belongs_to_hdfs()
+            .and_then(|()| self.check_no_rehearsal())
+    }
+
+    /// A rehearsal's links would keep every imported block from ever being freed.
+    pub(super) fn check_no_rehearsal(&self) -> Result<()> {
+        let mut roots = self.hdfs_roots()?.into_iter();
+        roots
+            .find(|it| it.join(SCRATCH_DIR).exists())
+            .map_or(Ok(()), |root| Err(TakeoverError::Rehearsal(root)))
+    }
+
+    /// Fails if one of this host's HDFS directories is unreadable, fenced or being upgraded.
+    pub fn check_belongs_to_hdfs(&self) -> Result<()> {
         for dir in self.hdfs_dirs()? {
             dir.check_not_finalized()?;
             dir.check_no_upgrade()?;

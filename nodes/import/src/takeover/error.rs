@@ -44,6 +44,8 @@ pub enum TakeoverError {
         "{0} is in use: stop the Hadal node or the other import or export on this host, and try again"
     )]
     InUse(PathBuf),
+    #[error("{0} still holds a rehearsal: remove it with `hadal import rehearse clean`")]
+    Rehearsal(PathBuf),
     #[error("{0} still belongs to HDFS: run `hadal import` for this node before starting it")]
     NotFenced(PathBuf),
     #[error("{0} is already fenced by an import: see `hadal import status`")]

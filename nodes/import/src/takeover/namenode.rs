@@ -43,6 +43,20 @@ impl Node {
         Ok(NameDirs::open(&self.hdfs_roots()?)?)
     }
 
+    /// Returns the storage directories on this host that may have a NameNode's edits.
+    pub fn edits_dirs(&self) -> Result<Vec<PathBuf>> {
+        let names = self.name_dirs()?;
+        let journals = self
+            .journals()?
+            .into_iter()
+            .filter(|it| it.namespace_id == names.namespace_id);
+        Ok(journals
+            .map(|it| it.dir)
+            .chain(names.dirs)
+            .map(|it| it.root)
+            .collect())
+    }
+
     /// Checks HDFS's directories and converts the newest image. This changes nothing.
     pub fn plan_namenode(&self, drop_unsupported: bool) -> Result<NamenodePlan> {
         self.check()?;
