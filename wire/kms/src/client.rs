@@ -176,7 +176,7 @@ fn interpret<T>(
 ) -> Result<T, Failure> {
     use Failure::{Final, TryNext};
     use KmsError::{Config, Denied, Rejected, Unavailable};
-    let Response { status, body } = response.map_err(|error| {
+    let Response { status, body, .. } = response.map_err(|error| {
         let message = format!("cannot use the KMS at {host}: {error}");
         match error {
             Error::Url | Error::CaFile { .. } => Final(Config(message)),

@@ -5,7 +5,7 @@ use crate::error::Error;
 use crate::login::{Cookies, Login};
 use crate::server::{Origin, Request, Server};
 use http_body_util::Full;
-use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, COOKIE, HOST, USER_AGENT};
+use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, COOKIE, HOST, LOCATION, USER_AGENT};
 use hyper::{Method, StatusCode, Uri};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use std::collections::BTreeMap;
@@ -42,6 +42,8 @@ pub struct Options {
 pub struct Response {
     /// Any HTTP status. Redirects are not followed.
     pub status: u16,
+    /// The target of a redirect, which can contain a token.
+    pub location: Option<String>,
     /// Empty if the response has no body.
     pub body: Zeroizing<Vec<u8>>,
 }
@@ -157,6 +159,11 @@ impl Session {
         }
         Ok(Response {
             status: status.as_u16(),
+            location: response
+                .headers()
+                .get(LOCATION)
+                .and_then(|it| it.to_str().ok())
+                .map(str::to_owned),
             body: response.into_body(),
         })
     }

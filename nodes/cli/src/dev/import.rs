@@ -55,6 +55,36 @@ impl HdfsTree {
         Ok(())
     }
 
+    /// Returns the nodes that would import this tree, with their IDs. Their certificates are created
+    /// under `dir`, but no file there refers to the tree.
+    pub(crate) fn make_up_nodes(
+        &self,
+        dir: &Path,
+        port_base: u16,
+        settings: Vec<(String, String)>,
+    ) -> Result<Vec<(String, takeover::Node)>> {
+        let layout = Layout::prepare(&UpArgs {
+            dir: dir.join("template"),
+            namenodes: Some(1),
+            journalnodes: Some(1),
+            datanodes: Some(self.datanodes.len() as u16),
+            port_base: Some(port_base),
+            settings,
+            ..UpArgs::default()
+        })?;
+        // Otherwise, clients would take the nodes for those of a stopped development cluster.
+        std::fs::remove_file(layout.dir.join("cluster.json"))?;
+        let mut nodes = Vec::new();
+        for (LocalNode { mut node, .. }, NodeId { id, .. }) in
+            local_nodes(&layout)?.into_iter().zip(layout.nodes())
+        {
+            self.configure(&mut node.config)?;
+            self.configure_datanode(&id, &mut node.config);
+            nodes.push((id, hadal_launcher::import::node(&node.config, node.role)?));
+        }
+        Ok(nodes)
+    }
+
     /// Gives the DataNode `id` its volumes, unless it is a later addition to the cluster.
     pub(super) fn configure_datanode(&self, id: &str, config: &mut Config) {
         let mut numbered = self.datanodes.iter().zip(1..);

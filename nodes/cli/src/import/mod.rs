@@ -4,6 +4,7 @@ mod access;
 mod check;
 mod decide;
 mod losses;
+mod rehearse;
 mod verify;
 
 use crate::common::console::Console;
@@ -26,6 +27,8 @@ pub(crate) enum Import {
     Check(check::CheckArgs),
     /// Check that a node could start with this user, sandbox and network. HDFS can keep running
     Preflight(doctor::PreflightArgs),
+    /// Run a writable Hadal cluster on the data of a running HDFS, compare the two, and clean up
+    Rehearse(Box<rehearse::RehearseArgs>),
     /// Fence this host's HDFS JournalNode
     Journalnode,
     /// Fence this host's HDFS DataNode and index its blocks
@@ -60,7 +63,7 @@ pub(crate) enum Import {
     /// the NameNode
     Verify {
         /// Bytes to read per second from each disk, or 0 for no limit
-        #[arg(long, value_name = "SIZE", default_value = "100m", value_parser = parse_rate)]
+        #[arg(long, value_name = "SIZE", default_value = "100m", value_parser = parse_size)]
         rate: u64,
     },
     /// Give up the option of returning to HDFS, and free the space of deleted files
@@ -91,7 +94,7 @@ fn parse_assignment(text: &str) -> Result<(String, String), &'static str> {
     Ok((nameservice.into(), pool.into()))
 }
 
-fn parse_rate(text: &str) -> Result<u64, &'static str> {
+fn parse_size(text: &str) -> Result<u64, &'static str> {
     crate::common::humanize::parse_binary(text).ok_or("expected a size, such as 50m")
 }
 
@@ -176,6 +179,7 @@ pub(crate) fn run(global: &Global, console: &Console, command: Import) -> Result
     let result = match command {
         Import::Check(args) => check::run(global, console, &args),
         Import::Preflight(args) => doctor::preflight(global, console, &args),
+        Import::Rehearse(args) => rehearse::run(global, console, &args),
         Import::Journalnode => host()?.import(global, Role::JournalNode, false, &no_pools, console),
         Import::Datanode { pool, ignore_pool } => {
             let pools = PoolChoice {

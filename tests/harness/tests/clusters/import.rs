@@ -3,6 +3,7 @@
 mod hosts;
 mod mistakes;
 mod operator;
+mod rehearsal;
 
 use data_encoding::HEXLOWER;
 use harness::{TestClient, TestCluster, assert_contains, eventually, take_turn};

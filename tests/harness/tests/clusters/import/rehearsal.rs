@@ -1,0 +1,114 @@
+//! Rehearses on directories that HDFS wrote. `tests/programs/run rehearsal` has HDFS running.
+
+use super::{hashes, unpack};
+use harness::{Output, SmallDisk, TestCluster, assert_contains, eventually, may_mount, take_turn};
+
+fn rehearse(cluster: &TestCluster, options: &str) -> Output {
+    let port = cluster.ports().base();
+    // The test's reaper recognizes processes by the absolute path.
+    cluster.script(&format!(
+        "hadal import rehearse $PWD/hdfs --port-base {port} --min-free 1m {options}"
+    ))
+}
+
+fn in_rehearsal(cluster: &TestCluster, script: &str) -> Output {
+    cluster.script(&format!(
+        "export HADAL_CONFIG=hadal-rehearsal/client.toml\n{script}"
+    ))
+}
+
+/// Describes HDFS's directories, including anything that a rehearsal has left there.
+fn describe(cluster: &TestCluster) -> String {
+    let listing = "find hdfs -type f -printf '%p %i %n %m %U %T@\\n' -o -print | sort";
+    cluster.script(listing).ok().stdout + &hashes(cluster, "")
+}
+
+fn await_removal(cluster: &TestCluster) {
+    eventually("the rehearsal has removed itself", || {
+        (!cluster.local("hadal-rehearsal").exists())
+            .then_some(())
+            .ok_or_else(|| "its directory exists".to_owned())
+    });
+}
+
+#[test]
+fn nothing_done_to_a_rehearsal_reaches_hdfs() {
+    let _turn = take_turn();
+    let cluster = unpack("legacy", 1);
+    let original = describe(&cluster);
+    let report = rehearse(&cluster, "--no-compare --keep --json").ok().json();
+    assert_eq!(report["missing_blocks"], 0);
+    assert_eq!(report["measured_datanodes"], 3);
+    rehearse(&cluster, "--no-compare").refused(&["is running"]);
+    let check = cluster.script("hadal import check hdfs");
+    assert!(
+        check.code == 1 && check.stdout.contains("rehearse clean"),
+        "{}",
+        check.stdout
+    );
+
+    let changes = "hadal dfs -get /old/a a
+        echo more | hadal dfs -appendToFile - /old/a
+        echo more | cat a - | cmp - <(hadal dfs -cat /old/a)
+        hadal dfs -truncate -w 1 /old/b
+        hadal dfs -rm -r -skipTrash /old /new
+        for id in nn1 dn1; do hadal import finalize --yes --config hadal-rehearsal/$id.toml; done";
+    in_rehearsal(&cluster, changes).ok();
+    eventually("the DataNodes have unlinked the deleted blocks", || {
+        let links = cluster.script("find hdfs -type f -links +1").stdout;
+        links.is_empty().then_some(()).ok_or(links)
+    });
+    in_rehearsal(
+        &cluster,
+        "hadal import rehearse clean; hadal import rehearse clean",
+    )
+    .ok();
+    assert_eq!(cluster.script("ls | grep rehearsal").stdout, "");
+    assert_eq!(describe(&cluster), original);
+}
+
+#[test]
+fn killed_rehearsal_is_removed() {
+    let _turn = take_turn();
+    let cluster = unpack("legacy", 1);
+    let (original, port) = (describe(&cluster), cluster.ports().base());
+    let start = format!(
+        "hadal import rehearse run $PWD/hdfs --port-base {port} --min-free 1m >run.log 2>&1 &
+        hadal import rehearse status --dir hadal-rehearsal --wait"
+    );
+    cluster
+        .script(&format!("{start}; mkdir saved; cp -al hdfs/dn1/hadal-rehearsal/{{clone,*.lock}} saved; kill -9 $!"))
+        .ok();
+    await_removal(&cluster);
+    // After a power failure, no process is left to clean up. Here, the main directory is gone too.
+    let recovery = "mv saved hdfs/dn1/hadal-rehearsal
+        hadal import rehearse clean --dir hadal-rehearsal hdfs";
+    cluster.script(recovery).ok();
+    assert_eq!(describe(&cluster), original);
+}
+
+#[test]
+fn rehearsal_ends_at_its_limits() {
+    let _turn = take_turn();
+    let cluster = unpack("legacy", 1);
+    let original = describe(&cluster);
+    rehearse(&cluster, "--no-compare --max-memory 1m").refused(&["--max-memory"]);
+    assert_eq!(describe(&cluster), original);
+    if !may_mount() {
+        return;
+    }
+    let disk = SmallDisk::replacing(&cluster.local("hdfs/dn1"), 128);
+    let original = describe(&cluster);
+    rehearse(&cluster, "--no-compare --keep").ok();
+    let filler = disk.fill();
+    await_removal(&cluster);
+    std::fs::remove_file(filler).unwrap();
+    assert_eq!(describe(&cluster), original);
+    let reason = eventually("the status has the reason", || {
+        let text = cluster.script("hadal import rehearse status").stderr;
+        text.contains("--min-free")
+            .then(|| text.clone())
+            .ok_or(text)
+    });
+    assert_contains(&reason, &["hdfs/dn1", "must remain for HDFS"]);
+}
