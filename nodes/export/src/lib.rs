@@ -1,4 +1,12 @@
 //! Turns a stopped Hadal cluster into directories on which Apache HDFS starts.
 #![forbid(unsafe_code)]
 
+mod error;
+mod files;
+pub mod host;
+pub mod plan;
+mod target;
 pub mod volumes;
+
+pub use error::ExportError;
+pub use store_hdfs::Release;

@@ -1,0 +1,111 @@
+//! Inspects a host's directories while Hadal may be running.
+
+use super::part::Part;
+use super::write::layout;
+use super::{Directory, Host, State};
+use crate::error::{ExportError, Result, io_error};
+use crate::target::Target;
+use crate::volumes;
+use hadal_import::takeover::Role;
+use nix::sys::statvfs::statvfs;
+use nix::unistd::{AccessFlags, access};
+use serde::Serialize;
+use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
+use store_hdfs::Release;
+
+/// What the export needs of one file system, until it is finalized.
+#[derive(Debug, Serialize)]
+#[allow(missing_docs, reason = "the names say it all")]
+pub struct Space {
+    /// The first of the exported directories on the file system.
+    pub dir: PathBuf,
+    pub needed_bytes: u64,
+    pub free_bytes: u64,
+    pub needed_inodes: u64,
+    /// `None` if the file system has no fixed number.
+    pub free_inodes: Option<u64>,
+}
+
+/// The findings of [`Host::check`].
+#[derive(Debug, Default)]
+pub struct Check {
+    /// Where the export goes. A JournalNode's directory is used only if HDFS gets HA.
+    pub directories: Vec<Directory>,
+    /// By device number.
+    pub space: BTreeMap<u64, Space>,
+    /// How much data must be read to copy it or to compute its checksums, on all disks together.
+    pub bytes_to_read: u64,
+    /// Each includes its remedy.
+    pub obstacles: Vec<String>,
+}
+
+impl Host<'_> {
+    /// Finds what would stop [`Self::export`], given the size of HDFS's image. Changes nothing.
+    #[must_use]
+    pub fn check(&self, release: Release, image_bytes: u64) -> Check {
+        let mut check = Check::default();
+        if self.parts.is_empty() {
+            check.obstacles.push(ExportError::NoDirectories.to_string());
+        }
+        for part in self.parts.iter().filter(|it| !it.is_shared_edits()) {
+            if part.state() > State::Prepared {
+                check.directories.extend(part.exported_directories());
+            } else if let Err(error) = check.add(part, release, image_bytes) {
+                check.obstacles.push(error.to_string());
+            }
+        }
+        for it in check.space.values() {
+            if it.needed_bytes > it.free_bytes
+                || it.free_inodes.is_some_and(|free| it.needed_inodes > free)
+            {
+                check.obstacles.push(format!(
+                    "{} needs {} bytes and {} inodes, which its file system lacks: delete files, finalize the import, or move replicas to other disks",
+                    it.dir.display(), it.needed_bytes, it.needed_inodes
+                ));
+            }
+        }
+        check
+    }
+}
+
+impl Check {
+    fn add(&mut self, part: &Part<'_>, release: Release, image_bytes: u64) -> Result<()> {
+        part.hadal.check()?;
+        for dir in part.hdfs_dirs()? {
+            self.directories.push(part.directory(dir.clone()));
+            let home = crate::files::parent(&dir);
+            access(home, AccessFlags::W_OK).map_err(|it| io_error(home)(it.into()))?;
+            let (bytes, inodes) = match part.role() {
+                Role::JournalNode => continue,
+                // The plan's copy is usually on the same disk.
+                Role::NameNode => (2 * image_bytes, 0),
+                Role::DataNode => {
+                    let stores: Vec<_> = part.stores()?.into_iter().map(|it| it.1).collect();
+                    let estimate =
+                        volumes::estimate(&dir, &stores, layout(release)).map_err(Box::new)?;
+                    self.bytes_to_read += estimate.bytes_to_read;
+                    (estimate.bytes, estimate.inodes)
+                }
+            };
+            Target {
+                root: dir.clone(),
+                namespace: None,
+            }
+            .needs_contents(0)?;
+            let device = home.metadata().map_err(io_error(home))?.dev();
+            let stats = statvfs(home).map_err(|it| io_error(home)(it.into()))?;
+            let space = self.space.entry(device).or_insert(Space {
+                dir,
+                needed_bytes: 0,
+                free_bytes: stats.blocks_available() * stats.fragment_size(),
+                needed_inodes: 0,
+                free_inodes: (stats.files() > 0).then(|| stats.files_available()),
+            });
+            space.needed_bytes += bytes;
+            space.needed_inodes += inodes;
+        }
+        Ok(())
+    }
+}

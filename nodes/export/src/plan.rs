@@ -1,0 +1,246 @@
+//! What `hadal export prepare` tells the other hosts. The plan is a file, so that a host can be
+//! exported long after the rest of Hadal has stopped.
+
+use crate::error::{ExportError, Result, damaged, io_error};
+use crate::files;
+use hadal_config::config::Cluster;
+use hadal_hdfs_image::{Export, Report};
+use hadal_namesystem::View;
+use hadal_proto::qjournal::CommitMark;
+use hadal_types::{BlockPoolId, ClusterId, Epoch, NamespaceInfo};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::fs::{self, File, Permissions};
+use std::io::{self, Read};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use store_hdfs::Release;
+use store_hdfs::storage::{Identity, image_name};
+use xxhash_rust::xxh3::{Xxh3, xxh3_64};
+
+/// A namespace whose journal has been recovered and replayed.
+pub struct Source {
+    /// Hadal's identity of the namespace.
+    pub info: NamespaceInfo,
+    /// The namespace as of `end`.
+    pub view: View,
+    /// The last edit in the journal.
+    pub end: CommitMark,
+    /// The epoch in which the journal was recovered.
+    pub epoch: Epoch,
+}
+
+/// The export of one nameservice.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Plan {
+    /// The last edit in the image.
+    pub txid: u64,
+    /// The ID of the NameNode that prepared the export.
+    pub namenode: String,
+    /// Whether HDFS gets all NameNodes and JournalNodes. Otherwise, it gets only `namenode`.
+    pub is_ha: bool,
+    /// The properties that HDFS needs for this image. Numbers are minimums.
+    pub settings: BTreeMap<String, String>,
+    pub(crate) epoch: u64,
+    pub(crate) namespace_id: u64,
+    /// Changes whenever a NameNode has been active, but not when the step is merely repeated. This
+    /// is hexadecimal, like the other hashes.
+    fingerprint: String,
+    cluster_id: String,
+    block_pool_id: String,
+    created_ms: u64,
+    release: String,
+    image_xxh3: String,
+    /// The contents of the image's `.md5` file.
+    image_md5: String,
+}
+
+/// Returns the name of a nameservice in HDFS, which needs one for HA.
+#[must_use]
+pub fn hdfs_name(nameservice: &str) -> &str {
+    if nameservice.is_empty() {
+        "default"
+    } else {
+        nameservice
+    }
+}
+
+/// Returns the ID of a nameservice's journal in HDFS.
+#[must_use]
+pub fn journal_id(nameservice: &str) -> &str {
+    match hdfs_name(nameservice) {
+        // A later import needs this name for its own directory.
+        "hadal" => "hadal-edits",
+        name => name,
+    }
+}
+
+impl Plan {
+    /// Returns the paths of a nameservice's plan and image in `dir`.
+    #[must_use]
+    pub fn paths(dir: &Path, nameservice: &str) -> [PathBuf; 2] {
+        ["json", "fsimage"].map(|it| dir.join(format!("{}.{it}", hdfs_name(nameservice))))
+    }
+
+    /// Reads a nameservice's plan from `dir`, or fails with [`ExportError::NoPlan`].
+    pub fn read(dir: &Path, nameservice: &str) -> Result<Self> {
+        let [path, _] = Self::paths(dir, nameservice);
+        files::read_json(&path)?.ok_or(ExportError::NoPlan(path))
+    }
+
+    /// Writes HDFS's image to `path`, and returns its plan.
+    pub(crate) fn write_image(
+        path: &Path,
+        source: Source,
+        release: Release,
+        namenode: &str,
+        is_ha: bool,
+    ) -> Result<(Self, Report)> {
+        let Source {
+            info,
+            view,
+            end,
+            epoch,
+        } = source;
+        let (txid, history) = (view.txid().0, info.history());
+        let only_namenode = if is_ha { "" } else { namenode };
+        let text = format!("{history} {} {release} {only_namenode}", end.txid);
+        let fingerprint = format!(
+            "{:016x}",
+            xxh3_64(&[text.as_bytes(), &end.digest.0].concat())
+        );
+        // HDFS goes by the identity in `VERSION`, which differs from this one in a federation.
+        let identity = hadal_hdfs_image::identity(&info, xxh3_64(fingerprint.as_bytes()));
+        let scratch = path.with_extension("tmp");
+        files::remove(&scratch)?;
+        hadal_import::durable::create_dir(&scratch)
+            .and_then(|()| fs::set_permissions(&scratch, Permissions::from_mode(0o700)))
+            .map_err(io_error(&scratch))?;
+        let export = Export::new(view, release);
+        let report = export
+            .write_name_dirs(std::slice::from_ref(&scratch), &identity)
+            .map_err(Box::new)?;
+        let image = image_in(&scratch, txid);
+        let md5 = image.with_extension("md5");
+        let settings = report.settings.iter();
+        let plan = Self {
+            txid,
+            namenode: namenode.into(),
+            is_ha,
+            settings: settings
+                .map(|it| (it.property.into(), it.value.clone()))
+                .collect(),
+            epoch: epoch.0,
+            namespace_id: info.namespace_id,
+            fingerprint,
+            cluster_id: info.cluster_id.0,
+            block_pool_id: info.block_pool_id.0,
+            created_ms: info.created_ms,
+            release: release.to_string(),
+            image_xxh3: hash(&image).map_err(io_error(&image))?,
+            image_md5: fs::read_to_string(&md5).map_err(io_error(&md5))?,
+        };
+        fs::set_permissions(&image, Permissions::from_mode(0o600)).map_err(io_error(&image))?;
+        files::rename(&image, path)?;
+        files::remove(&scratch)?;
+        Ok((plan, report))
+    }
+
+    pub(crate) fn info(&self) -> NamespaceInfo {
+        NamespaceInfo {
+            namespace_id: self.namespace_id,
+            cluster_id: ClusterId(self.cluster_id.clone()),
+            block_pool_id: BlockPoolId(self.block_pool_id.clone()),
+            created_ms: self.created_ms,
+        }
+    }
+}
+
+/// The plans of all nameservices. They move together, because they share the DataNodes.
+#[derive(Debug)]
+pub struct Plans {
+    /// Identifies the export. HDFS's namespace IDs derive from it, so HDFS itself rejects the
+    /// directories of any other export.
+    pub id: u64,
+    /// The version of HDFS that will run.
+    pub release: Release,
+    /// The key is empty if the only nameservice has no name.
+    pub by_nameservice: BTreeMap<String, Plan>,
+    dir: PathBuf,
+}
+
+impl Plans {
+    /// Reads the plans from `dir`, and fails if one is missing or they disagree.
+    pub fn read(dir: &Path, cluster: &Cluster) -> Result<Self> {
+        let release = Plan::read(dir, &cluster.nameservice)?.release;
+        let mut by_nameservice = BTreeMap::new();
+        for view in cluster.nameservice_views() {
+            let plan = Plan::read(dir, &view.nameservice)?;
+            if plan.release != release {
+                return Err(ExportError::MixedReleases(release, plan.release));
+            }
+            by_nameservice.insert(view.nameservice, plan);
+        }
+        let fingerprints: String = by_nameservice.values().map(|it| &*it.fingerprint).collect();
+        Ok(Self {
+            id: xxh3_64(fingerprints.as_bytes()),
+            release: release.parse::<Release>().map_err(|it| damaged(dir, it))?,
+            by_nameservice,
+            dir: dir.into(),
+        })
+    }
+
+    pub(crate) fn identity(&self, nameservice: &str) -> Identity {
+        let mut info = self.by_nameservice[nameservice].info();
+        // HDFS's DataNodes serve only one cluster, even if the nameservices were formatted apart.
+        let first = self
+            .by_nameservice
+            .values()
+            .next()
+            .expect("there is a nameservice");
+        info.cluster_id = first.info().cluster_id;
+        hadal_hdfs_image::identity(&info, self.id)
+    }
+
+    /// Fails unless the nameservice's image is present and intact.
+    pub(crate) fn check_image(&self, nameservice: &str) -> Result<()> {
+        let [_, path] = Plan::paths(&self.dir, nameservice);
+        if !files::exists(&path)? {
+            return Err(ExportError::NoPlan(path));
+        }
+        if hash(&path).map_err(io_error(&path))? != self.by_nameservice[nameservice].image_xxh3 {
+            return Err(ExportError::WrongImage(path));
+        }
+        Ok(())
+    }
+
+    /// Durably copies the nameservice's image into the name directory `root`.
+    pub(crate) fn copy_image(&self, nameservice: &str, root: &Path) -> Result<()> {
+        let (plan, [_, source]) = (
+            &self.by_nameservice[nameservice],
+            Plan::paths(&self.dir, nameservice),
+        );
+        let copy = image_in(root, plan.txid);
+        files::write(&copy.with_extension("md5"), plan.image_md5.as_bytes())?;
+        fs::copy(source, &copy).map_err(io_error(&copy))?;
+        files::sync(&copy)?;
+        files::write(
+            &copy.with_file_name("seen_txid"),
+            format!("{}\n", plan.txid).as_bytes(),
+        )
+    }
+}
+
+fn image_in(root: &Path, txid: u64) -> PathBuf {
+    root.join("current").join(image_name(txid))
+}
+
+fn hash(path: &Path) -> io::Result<String> {
+    let (mut file, mut hasher, mut buffer) = (File::open(path)?, Xxh3::new(), vec![0; 1 << 20]);
+    loop {
+        match file.read(&mut buffer)? {
+            0 => return Ok(format!("{:016x}", hasher.digest())),
+            length => hasher.update(&buffer[..length]),
+        }
+    }
+}
