@@ -21,6 +21,7 @@ use crate::common::unsupported;
 use crate::common::wait::WaitArg;
 use crate::dev::demo::{self, DemoArgs};
 use crate::dev::{self, UpArgs};
+use crate::export::{self, Export};
 use crate::health::ok_to_stop::{self, OkToStopArgs};
 use crate::health::status;
 use crate::import::{self, Import};
@@ -100,6 +101,9 @@ pub(crate) enum Command {
     /// Take over an HDFS cluster in place, without copying its data
     #[command(subcommand)]
     Import(Import),
+    /// Return to Apache HDFS in place, with everything that was written
+    #[command(subcommand)]
+    Export(Export),
     /// Run a development cluster on this machine
     Dev(DevArgs),
     /// Start a cluster, kill its nodes during writes, and verify the data
@@ -437,6 +441,7 @@ pub(crate) fn run(cli: Cli) -> Result<i32> {
         Command::Doctor(args) => doctor::run(&global, console, &args),
         Command::Init(args) => init::run(&global, &console, &args),
         Command::Import(verb) => import::run(&global, &console, verb),
+        Command::Export(verb) => export::run(&global, &console, verb),
         Command::Dev(args) => run_dev(&global, args),
         Command::Demo(args) => demo::run(&DemoArgs {
             tree: args.tree,

@@ -9,6 +9,7 @@
 //! * `dialect`: converts Hadoop-style command lines into a form that clap can parse.
 //! * `admin`: the admin tools (`dfsadmin`, `haadmin`, `fsck`, `balancer` and `debug`).
 //! * `shell`: the file system shell (`dfs`).
+//! * `export`: turns a cluster into directories for HDFS.
 //! * `import`: takes over an HDFS cluster in place.
 //! * `dev`: the development cluster (`dev` and `demo`).
 //! * `setup`: the host setup commands (`tls`, `getconf`, `client-config` and `doctor`).
@@ -24,6 +25,7 @@ mod cli;
 mod common;
 mod dev;
 mod dialect;
+mod export;
 #[cfg(test)]
 mod handbook;
 mod health;

@@ -7,7 +7,10 @@ use std::path::Path;
 
 /// The sections of `hadal --help`. Any other command is listed last.
 const GROUPS: [(&str, &[&str]); 6] = [
-    ("Getting started", &["dev", "demo", "doctor", "import"]),
+    (
+        "Getting started",
+        &["dev", "demo", "doctor", "import", "export"],
+    ),
     (
         "Files and snapshots",
         &["dfs", "snapshotDiff", "lsSnapshottableDir", "lsSnapshot"],

@@ -137,11 +137,7 @@ pub(crate) struct ImportedCluster(Layout);
 impl ImportedCluster {
     /// Returns the cluster that has `config` as its client configuration, if there is one.
     pub(crate) fn of(config: &Path) -> Result<Option<Self>> {
-        let config = std::path::absolute(config)?;
-        let Some(dir) = config.parent().filter(|_| config.ends_with("client.toml")) else {
-            return Ok(None);
-        };
-        Ok(Layout::read(dir)?
+        Ok(Layout::of_client_config(config)?
             .filter(|it| it.shape.hdfs.is_some())
             .map(Self))
     }
@@ -179,7 +175,7 @@ impl ImportedCluster {
 }
 
 /// Returns the nodes in startup order.
-fn local_nodes(layout: &Layout) -> Result<Vec<LocalNode>> {
+pub(super) fn local_nodes(layout: &Layout) -> Result<Vec<LocalNode>> {
     let load = |NodeId { id, role }: NodeId| {
         let role = match role {
             Role::Namenode => takeover::Role::NameNode,
@@ -303,6 +299,8 @@ fn release(args: &UpArgs) -> Result<()> {
                 "the import was finalized and cannot be repeated: omit --fresh to start the existing cluster, or import a new copy of HDFS's directories"
             );
         }
+        // The original HDFS stays fenced, because the exported one has replaced it.
+        Err(TakeoverError::Exported(_)) => {}
         // This cluster does not hold the directories, so any fence on them is another one's.
         Ok(rollback) if rollback.hadal_dirs().is_empty() || rollback.is_decided()? => {}
         rollback => rollback?.finish()?,

@@ -48,6 +48,15 @@ impl Layout {
         Ok(shape.map(|shape| Self { dir, shape }))
     }
 
+    /// Returns the cluster that has `config` as its client configuration, if there is one.
+    pub(super) fn of_client_config(config: &Path) -> Result<Option<Self>> {
+        let config = std::path::absolute(config)?;
+        let Some(dir) = config.parent().filter(|_| config.ends_with("client.toml")) else {
+            return Ok(None);
+        };
+        Self::read(dir)
+    }
+
     /// Like [`Layout::read`], but returns an error if there is no cluster.
     pub(crate) fn require(dir: &Path) -> Result<Self> {
         Self::read(dir)?.with_context(|| {

@@ -4,6 +4,7 @@
 
 mod cluster;
 pub(crate) mod demo;
+mod export;
 mod import;
 pub(crate) mod kdc;
 mod kerberos;
@@ -14,6 +15,7 @@ mod shape;
 mod status;
 
 pub(crate) use cluster::{down, kill, logs, restart, start, stop, up};
+pub(crate) use export::DevCluster;
 pub(crate) use import::{HdfsTree, ImportedCluster};
 pub(crate) use kerberos::parse_protection;
 pub(crate) use prepare::prepare;

@@ -6,13 +6,13 @@ use crate::common::console::Console;
 use crate::common::global::Global;
 use crate::common::humanize::{report_size, report_time};
 use crate::common::session;
+use crate::setup::takeover::confirm;
 use anyhow::{Context, Result, bail, ensure};
 use hadal_client_core::{Dfs, Originals};
 use hadal_config::config::Cluster;
 use hadal_import::takeover::{CurrentImport, Role, Rollback, TakeoverError};
 use hadal_proto::import::{ImportPhase, ImportStatus};
 use serde_json::json;
-use std::io::IsTerminal;
 use std::time::Duration;
 
 const UNREACHABLE: &str =
@@ -198,15 +198,6 @@ fn print_status(imported: &Imported, console: &Console) {
     }
 }
 
-fn confirm(console: &Console, yes: bool, question: &str) -> Result<()> {
-    console.flush();
-    ensure!(
-        yes || (std::io::stdin().is_terminal() && hadal_launcher::prompt(question)?),
-        "nothing was changed: confirm at the prompt, or pass --yes"
-    );
-    Ok(())
-}
-
 /// Returns whether the decision is still open. Fails if any nameservice has gone the `other` way.
 fn is_open(all: &[Imported], other: ImportPhase) -> Result<bool> {
     if let Some(it) = all.iter().find(|it| it.phase() == other) {
@@ -235,8 +226,8 @@ pub(super) fn finalize(global: &Global, console: &Console, host: &Host, yes: boo
                 })
                 .await?;
             }
-            console.line("You cannot return to HDFS after finalizing. Finalizing permanently removes the data of deleted files, and of all files that --drop-unsupported left out.");
-            confirm(console, yes, "Give up the option of returning to HDFS?")?;
+            console.line("After finalizing, you can return to HDFS only with `hadal export`. Finalizing permanently removes the data of deleted files, and of all files that --drop-unsupported left out.");
+            confirm(console, yes, "Give up the option of rolling back?")?;
             for imported in all {
                 imported.dfs.finalize_import().await?;
             }

@@ -66,7 +66,7 @@ pub(crate) enum Import {
         #[arg(long, value_name = "SIZE", default_value = "100m", value_parser = parse_size)]
         rate: u64,
     },
-    /// Give up the option of returning to HDFS, and free the space of deleted files
+    /// Give up the option of rolling back, and free the space of deleted files
     Finalize {
         /// Skip the confirmation prompt
         #[arg(long)]

@@ -192,7 +192,7 @@ fn short_circuit(config: &Config, uses_shared_memory: bool) -> Properties {
     properties.into_iter().map(owned).collect()
 }
 
-fn document(properties: Properties) -> String {
+pub(crate) fn document(properties: Properties) -> String {
     let mut text = String::from("<?xml version=\"1.0\"?>\n<configuration>\n");
     for (name, value) in properties {
         let (name, value) = (escaped(&name), escaped(&value));

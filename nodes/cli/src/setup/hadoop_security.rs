@@ -10,7 +10,7 @@ use hadal_launcher::{default_realm, host_name};
 use std::net::{IpAddr, SocketAddr};
 
 /// Returns the properties that a client needs. There are none if security is off.
-pub(super) fn for_clients(security: &Security) -> Result<Vec<(String, String)>> {
+pub(crate) fn for_clients(security: &Security) -> Result<Vec<(String, String)>> {
     let mut selected = Vec::new();
     for Property {
         name,
@@ -61,7 +61,7 @@ pub(super) fn for_clients(security: &Security) -> Result<Vec<(String, String)>> 
 }
 
 /// Returns the NameNodes' realm.
-fn realm(security: &Security) -> Result<String> {
+pub(crate) fn realm(security: &Security) -> Result<String> {
     let principal = Principal::parse(&security.namenode_principal);
     match principal
         .context("security.namenode_principal is invalid")?
@@ -81,7 +81,7 @@ pub(super) fn reverse_lookup(ip: IpAddr) -> Option<String> {
 
 /// Replaces the NameNodes' IP addresses with host names, from which clients derive principals.
 /// Returns the addresses that have no name.
-pub(super) fn use_host_names(cluster: &mut Cluster) -> Vec<Address> {
+pub(crate) fn use_host_names(cluster: &mut Cluster) -> Vec<Address> {
     let others = cluster
         .nameservices
         .iter_mut()

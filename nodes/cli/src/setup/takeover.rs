@@ -7,13 +7,24 @@ use anyhow::{Result, ensure};
 use hadal_import::takeover::{DatanodePlan, NamenodePlan, Node, PoolChoice, Role};
 use hadal_launcher::NodeArgs;
 use hadal_launcher::import::{import_namenode, load_node};
+use std::io::IsTerminal;
+
+/// Fails unless the operator has passed `--yes` or agrees at the prompt.
+pub(crate) fn confirm(console: &Console, yes: bool, question: &str) -> Result<()> {
+    console.flush();
+    ensure!(
+        yes || (std::io::stdin().is_terminal() && hadal_launcher::prompt(question)?),
+        "nothing was changed: confirm at the prompt, or pass --yes"
+    );
+    Ok(())
+}
 
 /// A node on this host.
 pub(crate) struct LocalNode {
     pub(crate) node: Node,
     /// Whether this NameNode gets its namespace from another one.
     pub(crate) is_standby: bool,
-    args: NodeArgs,
+    pub(crate) args: NodeArgs,
 }
 
 /// A step that has passed its checks.

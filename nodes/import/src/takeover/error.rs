@@ -73,7 +73,7 @@ pub enum TakeoverError {
     )]
     RolledBack(PathBuf),
     #[error(
-        "the import into {0} was finalized, so the cluster cannot return to HDFS: start Hadal instead, after `hadal import resume` on any host that was rolled back"
+        "the import into {0} was finalized, so only `hadal export` can return the cluster to HDFS: start Hadal instead, after `hadal import resume` on any host that was rolled back"
     )]
     Finalized(PathBuf),
     #[error(

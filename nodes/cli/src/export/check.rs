@@ -1,0 +1,110 @@
+//! `hadal export check`.
+
+use super::machine::{Machine, directories_json};
+use super::site;
+use crate::common::console::Console;
+use crate::common::humanize::report_size;
+use anyhow::{Result, ensure};
+use hadal_export::host::State;
+use hadal_export::{ExportError, Release};
+use hadal_hdfs_image::{Export, Report};
+use hadal_launcher::export::recent_namespace;
+use serde_json::json;
+
+/// Checks the namespace of each of the machine's [readers](Machine::readers).
+fn namespaces(machine: &Machine, release: Release) -> Result<Vec<Report>> {
+    let readers = machine.readers();
+    ensure!(!readers.is_empty(), "--id must name this host's NameNode");
+    machine.with_journal(|| {
+        let views = readers.iter().map(|it| recent_namespace(&it.local.args));
+        views
+            .map(|view| Ok(Export::new(view?, release).check()))
+            .collect()
+    })
+}
+
+pub(super) fn run(console: &Console, machine: &Machine, release: Option<Release>) -> Result<i32> {
+    let (host, release) = (machine.host(None)?, machine.release(release)?);
+    let has_id = machine.locals[0].args.id.is_some();
+    let reports = if has_id && host.state() <= State::Prepared {
+        namespaces(machine, release)?
+    } else {
+        Vec::new()
+    };
+    let mut check = host.check(release, reports.iter().map(|it| it.image_bytes).sum());
+    let failed = host
+        .failed_disks
+        .iter()
+        .cloned()
+        .map(ExportError::FailedDisk);
+    let mut warnings: Vec<String> = failed.map(|it| it.to_string()).collect();
+    warnings.extend(site::advice(machine.config(), machine.dev.is_some()));
+    let is_ok = check.obstacles.is_empty() && reports.iter().all(|it| it.obstacles.is_empty());
+    if console.json {
+        for report in &reports {
+            for (texts, findings) in [
+                (&mut check.obstacles, &report.obstacles),
+                (&mut warnings, &report.notices),
+            ] {
+                texts.extend(findings.iter().map(|it| {
+                    format!(
+                        "{} ({}): {}. {}",
+                        it.description,
+                        it.count,
+                        it.remedy,
+                        it.paths.join(", ")
+                    )
+                }));
+            }
+        }
+        console.json(&json!({
+            "ok": is_ok,
+            "state": host.state(),
+            "hadoop": release.to_string(),
+            "obstacles": check.obstacles,
+            "warnings": warnings,
+            "namespaces": reports,
+            "bytes_to_read": check.bytes_to_read,
+            "directories": directories_json(&check.directories),
+            "space": check.space.values().collect::<Vec<_>>(),
+        }));
+        return Ok(i32::from(!is_ok));
+    }
+    for report in &reports {
+        console.line(report.to_string().trim_end());
+    }
+    // A development cluster's destination is not known yet.
+    for it in check.directories.iter().filter(|_| machine.dev.is_none()) {
+        console.line(format!(
+            "{:?}: {} becomes {}",
+            it.role,
+            it.hadal_dir.display(),
+            it.hdfs_dir.display()
+        ));
+    }
+    for it in check.space.values() {
+        let (needed, free) = (report_size(it.needed_bytes), report_size(it.free_bytes));
+        console.line(format!(
+            "Space on the disk of {}: {needed} needed, {free} free",
+            it.dir.display()
+        ));
+    }
+    console.line(format!(
+        "Data to read: {}",
+        report_size(check.bytes_to_read)
+    ));
+    for (kind, texts) in [("warning", &warnings), ("obstacle", &check.obstacles)] {
+        texts
+            .iter()
+            .for_each(|it| console.line(format!("{kind}: {it}")));
+    }
+    console.line(match host.state() {
+        _ if !is_ok => "Remove the obstacles, and check again.",
+        State::Exporting => "This host is partly exported: repeat `hadal export host`.",
+        State::Exported => "This host has been exported.",
+        State::Finalized => "This host's export has been finalized.",
+        _ if has_id => "Ready to export.",
+        _ => "This host's disks are ready. The namespace was NOT checked: pass --id on a NameNode.",
+    });
+    Ok(i32::from(!is_ok))
+}

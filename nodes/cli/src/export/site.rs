@@ -1,0 +1,170 @@
+//! HDFS's site files for an exported host: its own with new directories, or else generated ones.
+
+mod generate;
+mod patch;
+
+use anyhow::{Context, Result};
+use hadal_config::Config;
+use hadal_config::config::Cluster;
+use hadal_export::host::Directory;
+use hadal_export::plan::{Plans, journal_id};
+use hadal_import::durable;
+use hadal_import::takeover::Role;
+use hadal_proto::storage::StorageType;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use std::collections::BTreeMap;
+use std::path::Path;
+
+type Properties = BTreeMap<String, String>;
+
+const ESCAPED_IN_URIS: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'/')
+    .remove(b'-')
+    .remove(b'_')
+    .remove(b'.');
+
+pub(super) struct Site<'a> {
+    pub(super) config: &'a Config,
+    pub(super) plans: &'a Plans,
+    pub(super) directories: &'a [Directory],
+    /// The node's ID in a development cluster, whose nodes share a host.
+    pub(super) dev_id: Option<&'a str>,
+}
+
+/// Returns the directory of the site files that this host was imported with, if they still exist.
+fn original_dir(config: &Config) -> Option<&Path> {
+    let dir = config.import.hadoop_conf_dir.as_path();
+    (!dir.as_os_str().is_empty() && dir.join("hdfs-site.xml").exists()).then_some(dir)
+}
+
+/// Lists what the operator must still configure.
+pub(super) fn advice(config: &Config, is_dev: bool) -> Vec<String> {
+    let mut advice = match original_dir(config) {
+        Some(dir) => vec![format!(
+            "HDFS keeps its settings from {}. Carry over any later changes to Hadal's nodes, host lists and access rules",
+            dir.display()
+        )],
+        None => generate::advice(config, is_dev),
+    };
+    if !config.cluster.shared_edits_dir.as_os_str().is_empty() {
+        advice.push("a shared edits directory is not exported, so HDFS starts without HA, on the NameNode that prepares the export. Remove dfs.namenode.shared.edits.dir and the other NameNodes from existing site files".into());
+    }
+    advice
+}
+
+impl Site<'_> {
+    /// Writes the files into `conf`. Returns the properties that existing site files must take over.
+    pub(super) fn write(&self, conf: &Path) -> Result<Properties> {
+        let read = |path: &Path| {
+            std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))
+        };
+        let mut changes = self.locations()?;
+        let mut files = Vec::new();
+        let hdfs_site = match original_dir(self.config) {
+            Some(dir) => {
+                if dir.join("core-site.xml").exists() {
+                    files.push(("core-site.xml", read(&dir.join("core-site.xml"))?));
+                }
+                read(&dir.join("hdfs-site.xml"))?
+            }
+            None => {
+                let [core, hdfs] = generate::site_files(self)?;
+                files.push(("core-site.xml", core));
+                let policy = &self.config.hadoop.policy_file;
+                if policy.exists() {
+                    files.push(("hadoop-policy.xml", read(policy)?));
+                }
+                hdfs
+            }
+        };
+        let existing = patch::values(&hdfs_site)?;
+        for (name, value) in self
+            .plans
+            .by_nameservice
+            .values()
+            .flat_map(|it| &it.settings)
+        {
+            let old = changes
+                .get(name)
+                .or(existing.get(name))
+                .and_then(|it| it.parse::<u64>().ok());
+            if old
+                .zip(value.parse::<u64>().ok())
+                .is_none_or(|(old, minimum)| old < minimum)
+            {
+                changes.insert(name.clone(), value.clone());
+            }
+        }
+        let nameservices = self.config.cluster.nameservice_names();
+        files.push((
+            "hdfs-site.xml",
+            patch::apply(&hdfs_site, &changes, &nameservices)?,
+        ));
+        for (name, text) in files {
+            durable::write(conf, name, text.as_bytes())
+                .with_context(|| format!("cannot write to {}", conf.display()))?;
+        }
+        Ok(changes)
+    }
+
+    /// Returns the properties that name the exported directories and journals.
+    fn locations(&self) -> Result<Properties> {
+        let (dirs, types) = hadal_launcher::data_dirs(&self.config.datanode)?;
+        let mut lists: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        let mut add = |name: &str, value: String| lists.entry(name.into()).or_default().push(value);
+        for directory in self.directories {
+            let path = directory.hdfs_dir.display().to_string();
+            match directory.role {
+                Role::NameNode => {
+                    let uri = format!("file://{}", utf8_percent_encode(&path, ESCAPED_IN_URIS));
+                    add("dfs.namenode.name.dir", uri.clone());
+                    add("dfs.namenode.edits.dir", uri);
+                }
+                Role::JournalNode => add("dfs.journalnode.edits.dir", path),
+                Role::DataNode => {
+                    let position = dirs.iter().position(|it| *it == directory.hadal_dir);
+                    let tag = match position.map(|it| types[it]) {
+                        None | Some(StorageType::Disk) => String::new(),
+                        Some(other) => format!("[{}]", other.hdfs_name()),
+                    };
+                    // Unlike the NameNode, the DataNode takes its paths literally.
+                    add("dfs.datanode.data.dir", format!("{tag}file://{path}"));
+                }
+            }
+        }
+        // This is set even in existing files. HDFS must depend on the same JournalNodes as Hadal,
+        // or else both could run at once.
+        let views = self.config.cluster.nameservice_views();
+        for view in views
+            .iter()
+            .filter(|it| self.plans.by_nameservice[&it.nameservice].is_ha)
+        {
+            let name = match views.len() {
+                1 => "dfs.namenode.shared.edits.dir".into(),
+                _ => format!("dfs.namenode.shared.edits.dir.{}", view.nameservice),
+            };
+            add(&name, self.journal_uri(view));
+        }
+        Ok(lists
+            .into_iter()
+            .map(|(name, values)| (name, values.join(",")))
+            .collect())
+    }
+
+    fn journal_uri(&self, view: &Cluster) -> String {
+        // HDFS serves all of a JournalNode's journals on one port.
+        let addresses = view.journalnodes.iter().map(|member| {
+            let first = self
+                .config
+                .cluster
+                .all_journalnodes()
+                .find(|it| it.id == member.id);
+            first.unwrap_or(member).address.to_string()
+        });
+        format!(
+            "qjournal://{}/{}",
+            addresses.collect::<Vec<_>>().join(";"),
+            journal_id(&view.nameservice)
+        )
+    }
+}
