@@ -1,5 +1,6 @@
 //! Takes over directories that were written by Apache HDFS.
 
+mod export;
 mod hosts;
 mod mistakes;
 mod operator;
@@ -157,6 +158,12 @@ fn refused_imports_change_nothing() {
     }
 }
 
+fn build_killer(cluster: &TestCluster) {
+    // Rust links with `cc`, so every machine that runs this test has it.
+    cluster.write_local("kill.c", include_str!("kill_at_sync.c"));
+    cluster.script("cc -shared -fPIC -o kill.so kill.c").ok();
+}
+
 /// Runs `hadal`, and kills it when it calls `fsync` for the `step`th time. Returns whether the
 /// command finished before that.
 fn survives(cluster: &TestCluster, step: u32, arguments: &str) -> bool {
@@ -178,9 +185,7 @@ fn killing_the_import_at_any_step_leaves_hdfs_intact() {
     const ROLLBACK: &str = "import rollback --offline --yes";
     let _turn = take_turn();
     let cluster = unpack("b", 1);
-    // Rust links with `cc`, so every machine that runs this test has it.
-    cluster.write_local("kill.c", include_str!("kill_at_sync.c"));
-    cluster.script("cc -shared -fPIC -o kill.so kill.c").ok();
+    build_killer(&cluster);
     let (original, data) = (hashes(&cluster, ""), hashes(&cluster, DATA));
     // A run that is killed while it creates the cluster can leave keys without certificates.
     let keys = "mkdir -p ../cluster/tls; cd ../cluster/tls; touch ca-key.pem nn1-key.pem nn1.pem";

@@ -21,7 +21,9 @@ int fsync(int fd) {
     char link[32], path[4096] = "";
     snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
     if (readlink(link, path, sizeof path - 1) > 0 &&
-        (strstr(path, "/hdfs/") || strstr(path, "/cluster/data/")) && --remaining == 0) {
+        (strstr(path, "/hdfs/") || strstr(path, "/cluster/data/") ||
+         strstr(path, "/journal-") || strstr(path, "/plan")) &&
+        --remaining == 0) {
         raise(SIGKILL);
     }
     return syscall(SYS_fsync, fd);

@@ -5,13 +5,16 @@ use super::{SAMPLES, unpack};
 use hadal_client_core::{CreateOptions, Dfs};
 use harness::{Output, TestClient, TestCluster, eventually, eventually_within, run, write_file};
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 use std::time::Duration;
 
 pub(super) const DATANODES: [&str; 3] = ["dn1", "dn2", "dn3"];
+pub(super) const PREPARE: &str = "export prepare plan --id nn1 --hadoop 3.5";
+pub(super) const HOST: &str = "export host plan";
+pub(super) const UNDO: &str = "export undo --yes";
 
 /// Gives each DataNode two identical disks, adds a standby, and issues the certificates.
 const SETUP: &str = r#"
@@ -43,6 +46,8 @@ pub(super) struct Hosts {
     /// The disks in the configuration, such as `dn1a`.
     pub(super) disks: Vec<String>,
     pub(super) namenodes: usize,
+    /// Whether the configuration is that of a new import of the exported directories.
+    pub(super) uses_export: bool,
     pub(super) environment: Vec<(&'static str, &'static str)>,
 }
 
@@ -59,6 +64,7 @@ impl Hosts {
                 .map(|it| [format!("{it}a"), format!("{it}b")])
                 .concat(),
             namenodes: 1,
+            uses_export: false,
             environment: Vec::new(),
         };
         let names = fs::read_to_string(hosts.cluster.local("block-files")).unwrap();
@@ -131,7 +137,12 @@ impl Hosts {
         let member = |id| format!("{{ id = '{id}', {} }},", addresses(id));
         let namenodes = ["nn1", "nn2"].map(member)[..self.namenodes].concat();
         let (journalnode, datanode) = (member("jn1"), addresses(host));
-        let mut roots: Vec<PathBuf> = self.disks_of(host).iter().map(|it| self.dir(it)).collect();
+        let suffix = if self.uses_export { "/exported" } else { "" };
+        let mut roots: Vec<PathBuf> = self
+            .disks_of(host)
+            .iter()
+            .map(|it| self.dir(&format!("{it}{suffix}")))
+            .collect();
         if roots.is_empty() {
             roots.push(self.dir("absent"));
         }
@@ -140,13 +151,13 @@ impl Hosts {
         let text = format!(
             "cluster = {{ namenodes = [{namenodes}], journalnodes = [{journalnode}] }}
             datanode = {{ {datanode}, dirs = {dirs}, state_dir = '', shards = 2, heartbeat_interval = '100ms', handshake_retry = '100ms', delete_report_interval = '100ms', disk_timeout = '60s' }}
-            journalnode.dir = '{local}/journal-{host}'
-            import = {{ namenode_dirs = ['{local}/hdfs/{host}'], datanode_dirs = {roots} }}
+            journalnode.dir = '{local}/journal-{host}{suffix}'
+            import = {{ namenode_dirs = ['{local}/hdfs/{host}{suffix}'], datanode_dirs = {roots} }}
             tls = {{ dir = '{local}/tls', name = 'hdfs' }}
             hadoop.enabled = false
             audit.enabled = false
             [namenode]
-            dir = '{local}/hdfs/{host}/hadal'
+            dir = '{local}/hdfs/{host}{suffix}/hadal'
             hosts_exclude = '{local}/exclude'
             shards = 1
             safe_mode_threshold = 0.0
@@ -214,14 +225,67 @@ impl Hosts {
     }
 
     pub(super) fn start(&mut self, host: &'static str) {
+        self.spawn(host, &format!("{} --id {host}", role(host)));
+    }
+
+    /// Starts the host's part of a rehearsal, which [`Self::stop`] kills.
+    pub(super) fn rehearse(&mut self, host: &'static str) {
+        let options = "--datanodes 3 --port-offset 2 --min-free 1m";
+        let role = role(host);
+        self.spawn(
+            host,
+            &format!("import rehearse run --{role} {host} --dir rehearsal-{host} {options}"),
+        );
+    }
+
+    /// Returns whether the node exits because it was exported.
+    pub(super) fn refuses_to_start(&mut self, host: &'static str) -> bool {
+        self.start(host);
+        let child = self.running.get_mut(host).unwrap();
+        eventually("split brain: the node exits", || {
+            child.try_wait().unwrap().ok_or_else(String::new)
+        });
         self.stop(host);
-        let role = match &host[..2] {
-            "jn" => "journalnode",
-            "nn" => "namenode",
-            _ => "datanode",
-        };
+        self.log(host).contains("was exported")
+    }
+
+    /// Returns the namespace IDs of the exported name or data directories on which HDFS could start.
+    pub(super) fn exported_ids(&self, host: &str) -> BTreeSet<String> {
+        let mut ids = BTreeSet::new();
+        for name in self.disks_of(host).into_iter().chain([host.into()]) {
+            let root = self.dir(&name).join("exported");
+            // HDFS would format a data directory that has no `VERSION`.
+            let version = |dir: &Path| fs::read_to_string(dir.join("current/VERSION")).unwrap();
+            if !root.exists() || version(&root).contains("fenced") {
+                continue;
+            }
+            let mut entries = fs::read_dir(root.join("current"))
+                .unwrap()
+                .map(|it| it.unwrap().path());
+            let text = version(&entries.find(|it| it.is_dir()).unwrap_or(root));
+            ids.insert(
+                text.lines()
+                    .find(|it| it.starts_with("namespaceID"))
+                    .unwrap()
+                    .into(),
+            );
+        }
+        ids
+    }
+
+    /// Like [`Self::run`], but kills the command if it gets as far as its `step`th sync.
+    pub(super) fn run_killed(&self, step: u64, host: &str, arguments: &str) {
+        println!("kill at step {step}:");
+        let mut command = self.command(host, arguments);
+        command.env("LD_PRELOAD", self.cluster.local("kill.so"));
+        let output = command.env("KILL_AT", step.to_string()).output().unwrap();
+        assert!(matches!(output.status.code(), None | Some(0)), "{output:?}");
+    }
+
+    fn spawn(&mut self, host: &'static str, arguments: &str) {
+        self.stop(host);
         let log = File::create(self.cluster.local(&format!("{host}.log"))).unwrap();
-        let mut command = self.command(host, &format!("{role} --id {host}"));
+        let mut command = self.command(host, arguments);
         command.stdout(log.try_clone().unwrap()).stderr(log);
         self.running.insert(host, command.spawn().unwrap());
     }
@@ -270,10 +334,15 @@ impl Hosts {
 
     /// Connects anew, since the NameNode may have restarted.
     pub(super) fn client(&self) -> Client {
-        let runtime = TestClient::from_config(&self.configure("nn1"));
-        let dfs = runtime.dfs();
-        runtime.block_on(dfs.import_status()).unwrap();
-        Client { dfs, runtime }
+        Client::new(&self.configure("nn1"))
+    }
+}
+
+fn role(host: &str) -> &'static str {
+    match &host[..2] {
+        "jn" => "journalnode",
+        "nn" => "namenode",
+        _ => "datanode",
     }
 }
 
@@ -292,6 +361,13 @@ pub(super) struct Client {
 }
 
 impl Client {
+    pub(super) fn new(config: &Path) -> Self {
+        let runtime = TestClient::from_config(config);
+        let dfs = runtime.dfs();
+        runtime.block_on(dfs.import_status()).unwrap();
+        Self { dfs, runtime }
+    }
+
     pub(super) fn write(&self, path: &str, bytes: &[u8], replication: u16) {
         let options = CreateOptions {
             replication: Some(replication),

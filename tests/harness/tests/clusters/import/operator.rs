@@ -4,6 +4,9 @@
 //!
 //! The seed determines the operator's choices, but not the timing or the placement of replicas.
 
+mod migration;
+
+use super::build_killer;
 use super::hosts::{DATANODES, Hosts};
 use harness::{Rng, WAIT_LIMIT, await_text, eventually, take_turn};
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,6 +14,8 @@ use std::time::Duration;
 
 struct Operator {
     hosts: Hosts,
+    /// Also selects the optional stages, so that a few consecutive seeds cover them all.
+    seed: u64,
     random: Rng,
     /// The DataNodes that have not been decommissioned.
     datanodes: Vec<&'static str>,
@@ -32,8 +37,10 @@ impl Operator {
             let disk = |n| format!("dn{}{}", 1 + n % 3, ["a", "b"][random.below(2) as usize]);
             (first..first + count).map(disk).collect()
         });
+        build_killer(&hosts.cluster);
         Self {
             hosts,
+            seed,
             random,
             datanodes: DATANODES.into(),
             files: BTreeMap::new(),
@@ -43,14 +50,23 @@ impl Operator {
     }
 
     fn run(mut self) {
+        if self.seed % 2 == 1 {
+            self.rehearse();
+        }
         for _ in 0..=self.random.below(2) {
             self.import();
             self.work();
+            if self.one_in(3) {
+                self.export_and_undo();
+            }
             self.roll_back();
         }
         self.import();
         self.work();
-        self.finalize();
+        if self.seed % 4 != 3 {
+            self.finalize();
+        }
+        self.leave();
     }
 
     fn one_in(&mut self, count: u64) -> bool {
@@ -74,6 +90,17 @@ impl Operator {
     fn hosts_except(&mut self, down: &[&str]) -> Vec<&'static str> {
         let all = self.datanodes.iter().copied().chain(["nn1", "jn1"]);
         self.shuffled(all.filter(|it| !down.contains(it)).collect())
+    }
+
+    fn check_names(&self) {
+        let client = self.hosts.client();
+        for path in self.files.keys() {
+            let status = client
+                .runtime
+                .block_on(client.dfs.try_file_status(path))
+                .unwrap();
+            assert!(status.is_some(), "silent loss: {path} is gone");
+        }
     }
 
     fn check(&self) {
@@ -321,14 +348,7 @@ impl Operator {
             }
             self.hosts.start(host);
         }
-        let client = self.hosts.client();
-        for path in self.files.keys() {
-            let status = client
-                .runtime
-                .block_on(client.dfs.try_file_status(path))
-                .unwrap();
-            assert!(status.is_some(), "silent loss: {path} is gone");
-        }
+        self.check_names();
         for host in self.datanodes.clone() {
             self.bring_back(host);
         }
@@ -379,6 +399,16 @@ mod planted {
     #[test]
     fn reused_identity_is_detected() {
         assert_found("ReuseImportIdentity", "failed read");
+    }
+
+    #[test]
+    fn export_of_a_stale_image_is_detected() {
+        assert_found("ExportCheckpointOnly", "is gone");
+    }
+
+    #[test]
+    fn undo_that_leaves_hdfs_unfenced_is_detected() {
+        assert_found("UndoExportWithoutFence", "split brain");
     }
 
     #[test]

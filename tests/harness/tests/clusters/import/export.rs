@@ -1,0 +1,78 @@
+//! Exports of the clusters that the randomized operator does not have.
+
+use super::hosts::{HOST, Hosts, PREPARE, UNDO};
+use harness::{TestCluster, assert_contains, take_turn};
+
+#[test]
+fn hdfs_gets_no_journal_for_a_plan_that_lacks_edits() {
+    let _turn = take_turn();
+    let mut hosts = Hosts::new(|_| Vec::new());
+    hosts.namenodes = 2;
+    hosts.take_over(&["jn1", "nn1"]);
+    hosts.import("nn2").ok();
+    hosts.run("nn2", "namenode -bootstrapStandby --id nn2").ok();
+    hosts.run("nn1", PREPARE).refused(&["is in use"]);
+
+    // nn1 comes back after nn2, which has never run, has made a plan.
+    let prepare = PREPARE.replace("nn1", "nn2");
+    hosts.stop("nn1");
+    hosts.run("nn2", &prepare).ok();
+    hosts.start("nn1");
+    hosts.run("nn1", "dfs -mkdir /late").ok();
+    hosts.stop_all();
+    hosts.run("jn1", HOST).refused(&["out of date"]);
+
+    hosts.start("jn1");
+    hosts.run("nn2", &prepare).ok();
+    hosts.stop("jn1");
+    for host in ["nn1", "jn1", "nn2"] {
+        assert_contains(&hosts.run(host, HOST).ok().stdout, &["qjournal://"]);
+        assert!(hosts.refuses_to_start(host));
+    }
+    assert!(
+        hosts
+            .cluster
+            .local("journal-jn1/exported/default/current/VERSION")
+            .exists()
+    );
+    hosts
+        .run("nn1", "export finalize --yes")
+        .refused(&["HDFS is not running"]);
+    let checkpoint = "touch hdfs/nn2/exported/current/fsimage_0000000000099999999";
+    hosts.cluster.script(checkpoint).ok();
+    hosts
+        .run("nn2", "export undo")
+        .refused(&["HDFS has run", "--yes"]);
+    hosts.run("nn2", UNDO).ok();
+
+    hosts.uses_export = true;
+    hosts.import("nn2").refused(&["see hadal export"]);
+    hosts.take_over(&["jn1", "nn1"]);
+    hosts.run("nn1", "dfs -test -d /late").ok();
+}
+
+#[test]
+fn federated_cluster_that_never_was_hdfs_is_exported_in_one_command() {
+    let _turn = take_turn();
+    let cluster = TestCluster::start_federated(2, 1, 1);
+    cluster.script("echo kept | hadal dfs -put - /file").ok();
+    cluster
+        .script("hadal export check; hadal export host out; hadal export host out")
+        .ok();
+    let site = std::fs::read_to_string(cluster.local("out/conf/dn1/hdfs-site.xml")).unwrap();
+    assert_contains(&site, &["out/dn1</value>"]);
+    let start = format!(
+        "hadal datanode --id dn1 --config {}",
+        cluster.config_file("dn1").display()
+    );
+    cluster.script(&start).refused(&["was exported"]);
+    let ids = |dirs: &str| {
+        let script = format!("grep -h namespaceID out/{dirs}/current/VERSION | sort -u");
+        cluster.script(&script).ok().stdout
+    };
+    assert_eq!(ids("nn*").lines().count(), 2);
+    assert_eq!(ids("nn*"), ids("dn1/current/BP-*"));
+    cluster.hadal(UNDO).ok();
+    cluster.up().ok();
+    assert_eq!(cluster.dfs(&["-cat", "/file"]).ok().stdout, "kept\n");
+}
