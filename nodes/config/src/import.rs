@@ -23,6 +23,10 @@ section! {
         /// directories and access restrictions that would be left out. If this is empty, the steps
         /// use `HADOOP_CONF_DIR`, or warn that they cannot check.
         pub hadoop_conf_dir: PathBuf = PathBuf::new(),
+        /// The file from `hadal import survey`, which takes the place of `hadoop_conf_dir` for the
+        /// daemons that it describes. The import records its nodes and disks, and cannot be
+        /// finalized while any of them is unaccounted for.
+        pub survey: PathBuf = PathBuf::new(),
         /// The Hadoop properties whose access restrictions you accept losing. Any other restriction
         /// that Hadal cannot enforce stops the import.
         pub dropped_restrictions: Vec<String> = Vec::new(),

@@ -113,6 +113,8 @@ wire_enum! {
         /// DataNode: list one page of the replicas that it no longer serves, but holds for HDFS.
         /// The first `skip` are omitted, and an empty page ends the list.
         @since(7) 131 => HeldReplicas { pool: BlockPoolId, skip: u64 },
+        /// DataNode: list those of HDFS's data directories that it serves from healthy disks.
+        @since(7) 132 => AdoptedDisks { pool: BlockPoolId },
         /// DataNode: reload the configuration, and apply [`DATA_DIRS_SETTING`] in the background.
         @since(7) 170 => StartReconfiguration,
         /// DataNode: describe the latest reconfiguration.
@@ -266,6 +268,8 @@ wire_enum! {
         8 => Replicas { replicas: Vec<ReplicaStatus>, more: bool },
         /// Response to `AdoptedReplicas` and `HeldReplicas`.
         @since(7) 130 => Originals { replicas: Vec<Block> },
+        /// Response to `AdoptedDisks`.
+        @since(7) 132 => AdoptedDisks { paths: Vec<String> },
         /// Response to `CheckStop`.
         @since(7) 180 => StopCheck { step: StopStep },
         /// Response to `CheckHealth`.

@@ -123,6 +123,27 @@ wire_struct! {
         pub datanodes: Vec<DatanodeImport>,
         /// Distinguishes this import from others of the same HDFS cluster.
         @since(7, None) pub namespace: Option<Box<NamespaceInfo>>,
+        /// The nodes that HDFS had. Empty if none were recorded, or if the import is not open.
+        @since(7, Vec::new()) pub hdfs_nodes: Vec<HdfsNode>,
+    }
+}
+
+wire_enum! {
+    /// A node that HDFS had before the import. Each `name` is HDFS's `HOST:PORT`.
+    pub enum HdfsNode {
+        /// A NameNode.
+        0 => Namenode { name: String },
+        /// A JournalNode.
+        1 => Journalnode { name: String },
+        /// A DataNode that was not decommissioned.
+        2 => Datanode {
+            name: String,
+            /// Identifies the DataNode if HDFS did not report its UUID. May be empty.
+            ip: String,
+            uuid: Option<DatanodeUuid>,
+            /// The data directories, or `None` if the DataNode was down.
+            disks: Option<Vec<String>>,
+        },
     }
 }
 

@@ -18,6 +18,7 @@ use hadal_blocks::ConversionPhase;
 use hadal_proto::datanode::StampRange;
 use hadal_proto::edit::{Edit, EditOp};
 use hadal_proto::erasure::{BlockGroup, PolicyInfo, Verification};
+use hadal_proto::import::HdfsNode;
 use hadal_proto::upgrade::OpenUpgrade;
 use hadal_types::{Block, BlockId, FormatVersion, GenerationStamp, InodeId, Planted, TxId};
 use history::History;
@@ -138,6 +139,12 @@ pub struct View {
 }
 
 impl View {
+    /// Records the nodes that HDFS had. Call this before an import writes its first image.
+    pub fn set_hdfs_nodes(&mut self, nodes: Vec<HdfsNode>) {
+        assert!(self.tree.import.is_some(), "the namespace was not imported");
+        self.tree.hdfs_nodes = nodes.into();
+    }
+
     /// Returns the txid of the last edit included in the view.
     #[must_use]
     pub fn txid(&self) -> TxId {

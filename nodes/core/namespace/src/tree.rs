@@ -25,7 +25,7 @@ use effect::Effect;
 use encryption::KeyVersions;
 use groups::Groups;
 use hadal_proto::erasure::EcPolicy;
-use hadal_proto::import::ImportInfo;
+use hadal_proto::import::{HdfsNode, ImportInfo};
 use hadal_types::{InodeId, Planted};
 use node_records::NodeRecords;
 use owners::Owners;
@@ -91,6 +91,7 @@ pub struct Tree {
     pub(crate) tokens: TokenTable,
     pub(crate) node_records: NodeRecords,
     pub(crate) import: Option<ImportInfo>,
+    pub(crate) hdfs_nodes: Arc<Vec<HdfsNode>>,
     pub(crate) features: FeatureCounts,
     pub(crate) snapshots: Snapshots,
     pub(crate) counters: UsageCounters,
@@ -149,6 +150,11 @@ impl Tree {
     /// Returns the state of the import, if the namespace was imported from HDFS.
     pub fn import(&self) -> Option<ImportInfo> {
         self.import
+    }
+
+    /// Returns the nodes that HDFS had, if the import recorded them.
+    pub fn hdfs_nodes(&self) -> &[HdfsNode] {
+        &self.hdfs_nodes
     }
 
     /// Returns whether any directory has a quota.

@@ -7,6 +7,7 @@ use crate::{ReplicaInfo, ReplicaStore, StoreError};
 use futures_util::future::join_all;
 use hadal_env::{Disk, DiskHealth};
 use hadal_types::{Block, BlockId};
+use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -42,20 +43,26 @@ impl<D: Disk> ReplicaStore<D> {
     pub async fn held_replicas(&self, mut skip: usize, limit: usize) -> Vec<Block> {
         let mut page = Vec::new();
         for volume in self.imported_volumes() {
-            // Nothing reads these files, so the loss of their directory could go unnoticed.
-            let lower = volume.lower();
-            let has_files = lower.live.load(Relaxed) > 0 || lower.held_bytes.load(Relaxed) > 0;
-            if has_files
-                && volume.health() < DiskHealth::ReadsHang
-                && volume.check_lower().await.is_ok()
-            {
-                lower.with_held(|held| {
+            if is_intact(&volume).await {
+                volume.lower().with_held(|held| {
                     page.extend(held.iter().skip(skip).take(limit - page.len()));
                     skip = skip.saturating_sub(held.len());
                 });
             }
         }
         page
+    }
+
+    /// Returns those of HDFS's data directories that are served from healthy disks.
+    pub async fn adopted_dirs(&self) -> Vec<PathBuf> {
+        let mut dirs = Vec::new();
+        for volume in self.imported_volumes() {
+            if is_intact(&volume).await {
+                // The root is `DIR/current/POOL`.
+                dirs.extend(volume.lower().root.ancestors().nth(2).map(PathBuf::from));
+            }
+        }
+        dirs
     }
 
     /// Durably marks every imported volume as finalized, and then runs [`Self::free_held_bytes`].
@@ -132,6 +139,13 @@ impl<D: Disk> ReplicaStore<D> {
             Err(error) => copy.abort().await.and(Err(error)),
         }
     }
+}
+
+/// Nothing may be reading HDFS's files, so the loss of their directory could go unnoticed.
+async fn is_intact<D: Disk>(volume: &Volume<D>) -> bool {
+    let lower = volume.lower();
+    let has_files = lower.live.load(Relaxed) > 0 || lower.held_bytes.load(Relaxed) > 0;
+    volume.health() < DiskHealth::ReadsHang && (!has_files || volume.check_lower().await.is_ok())
 }
 
 async fn free_held_bytes<D: Disk>(volume: Rc<Volume<D>>) -> Result<(), StoreError> {

@@ -329,6 +329,7 @@ impl BlockManager {
             summary,
             datanodes,
             namespace: Some(Box::new(self.status.info().clone())),
+            hdfs_nodes: Vec::new(),
         })
     }
 }

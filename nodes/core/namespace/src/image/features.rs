@@ -15,7 +15,7 @@ use bytes::Bytes;
 use hadal_proto::delegation::TokenKey;
 use hadal_proto::encryption::WrappedKey;
 use hadal_proto::erasure::{PolicyInfo, Verification};
-use hadal_proto::import::ImportInfo;
+use hadal_proto::import::{HdfsNode, ImportInfo};
 use hadal_proto::nodes::NodeRecord;
 use hadal_proto::{Input, Output, Wire, wire_enum};
 use hadal_types::{Block, FormatVersion, InodeId, U48};
@@ -57,6 +57,8 @@ wire_enum! {
         /// Stored for the root, for each DataNode that `hadal nodes` has named.
         @since(7) 21 => Node { name: String, record: NodeRecord },
         @since(7) 22 => Key { key: WrappedKey },
+        /// Stored for the root, for each node that an import must account for.
+        @since(7) 23 => HdfsNode { node: HdfsNode },
     }
 }
 
@@ -184,6 +186,9 @@ impl<'a> FeatureWriter<'a> {
             if let Some(info) = self.tree.import {
                 self.put(id, &Fact::Import { info });
             }
+            for node in self.tree.hdfs_nodes.iter().cloned() {
+                self.put(id, &Fact::HdfsNode { node });
+            }
         }
         if inode.is_dir() && snapshots.is_allowed(id) {
             self.put(id, &Fact::Snapshottable);
@@ -260,6 +265,7 @@ pub(super) fn load(
             Fact::Key { key } if !is_dir && key.check().is_ok() => tree.set_key(id, Some(&key)),
             Fact::Policy { info } => tree.ec_policies.put(info),
             Fact::Import { info } => tree.import = Some(info),
+            Fact::HdfsNode { node } => Arc::make_mut(&mut tree.hdfs_nodes).push(node),
             Fact::Node { name, record } => tree.node_records.put(&[name], record),
             Fact::LastToken { sequence } => tree.tokens.last_sequence = sequence,
             Fact::TokenKey { key } => tree.tokens.insert_key(key),

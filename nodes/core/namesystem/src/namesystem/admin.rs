@@ -117,6 +117,7 @@ impl Namesystem {
             Request::JournalStats
             | Request::Replicas { .. }
             | Request::AdoptedReplicas { .. }
+            | Request::AdoptedDisks { .. }
             | Request::HeldReplicas { .. }
             | Request::TriggerBlockReport
             | Request::TriggerBlockReportTo { .. }

@@ -21,7 +21,12 @@ const PAGE_BYTES: usize = 1 << 20;
 
 pub(super) fn import_status(ns: Reader<'_>, context: Context<'_>) -> Result<Response, Fault> {
     ns.checker(context).superuser()?;
-    let status = ns.blocks.import_status();
+    let mut status = ns.blocks.import_status();
+    if let Some(status) = &mut status
+        && status.summary.info.phase == ImportPhase::Open
+    {
+        status.hdfs_nodes = ns.tree().hdfs_nodes().to_vec();
+    }
     Ok(Response::ImportStatus { status })
 }
 

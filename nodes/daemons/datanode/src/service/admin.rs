@@ -178,6 +178,12 @@ async fn answer<E: Env>(
             let replicas = import::find_adopted(&*service_of(service, &pool)?, blocks).await?;
             Ok(admin::Response::Originals { replicas })
         }
+        admin::Request::AdoptedDisks { pool } => {
+            let store = service_of(service, &pool)?.first.store()?;
+            let dirs = store.adopted_dirs().await;
+            let paths = dirs.iter().map(|it| it.display().to_string()).collect();
+            Ok(admin::Response::AdoptedDisks { paths })
+        }
         admin::Request::HeldReplicas { pool, skip } => {
             let store = service_of(service, &pool)?.first.store()?;
             let replicas = store.held_replicas(skip as usize, ORIGINALS_PAGE).await;
