@@ -1,6 +1,7 @@
 //! Takes over an HDFS cluster in place.
 #![forbid(unsafe_code)]
 
+pub mod accounting;
 mod disks;
 mod executor;
 pub mod index;

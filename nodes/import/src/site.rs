@@ -1,6 +1,8 @@
-//! Translates `core-site.xml` and `hdfs-site.xml` into one `hadal.toml` for all hosts. Names, hosts
-//! and ports are kept, so that clients and stored URIs need no change.
+//! Translates HDFS's configuration, from its site files or from a [`Survey`], into `hadal.toml`.
+//! Names, hosts and ports are kept, so that clients and stored URIs need no change.
 
+mod conf_dir;
+mod differences;
 mod hosts;
 mod identity;
 mod kms;
@@ -11,16 +13,22 @@ mod restrictions;
 mod security;
 mod service_acls;
 mod settings;
+mod survey;
 #[cfg(test)]
 mod tests;
 mod xml;
 
+pub use conf_dir::{Manager, role_dir};
+pub use differences::Impact;
+pub use hadal_rest::Login;
 pub use restrictions::Restriction;
 pub use service_acls::read_service_acls;
+pub use survey::{Access, SURVEY_FILE, Survey};
 
+use conf_dir::ConfDir;
 use hadal_config::{Config, ConfigError};
 use nix::unistd::{Uid, User};
-use properties::Properties;
+use properties::{Properties, Values};
 use std::collections::BTreeMap;
 use std::io::Read;
 use std::os::unix::fs::MetadataExt;
@@ -50,6 +58,14 @@ pub struct Options {
     pub environment: BTreeMap<String, String>,
     /// The value for `import.dropped_restrictions`.
     pub dropped_restrictions: Vec<String>,
+    /// The host, or the `HOST:PORT` of a daemon, to translate a survey for. The default is this host.
+    pub host: Option<String>,
+}
+
+impl Options {
+    fn files_dir(&self) -> &Path {
+        self.files_dir.as_deref().unwrap_or(Path::new("/etc/hadal"))
+    }
 }
 
 /// Hadal's configuration for an HDFS cluster.
@@ -66,11 +82,19 @@ pub struct Translation {
     pub warnings: Vec<Warning>,
     /// The access restrictions that would be lost, whether or not the operator accepts that.
     pub restrictions: Vec<Restriction>,
+    /// The properties that are not carried over, and are known to make no difference.
+    pub harmless: Vec<String>,
+    /// The keytabs that the operator must copy, as a map from the destination to the source.
+    pub copies: BTreeMap<PathBuf, PathBuf>,
+    /// The program that would restart HDFS, if one was recognized.
+    pub manager: Option<Manager>,
 }
 
 /// A difference from HDFS that the operator should know about before importing.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, serde::Serialize)]
 pub struct Warning {
+    /// What the difference affects.
+    pub impact: Impact,
     /// The Hadoop property or the topic that the warning is about.
     pub subject: String,
     /// The consequence and its remedy.
@@ -93,6 +117,38 @@ pub enum SiteError {
     Syntax { path: PathBuf, reason: String },
     #[error("{key} is not set: use the configuration directory of an HDFS NameNode")]
     Missing { key: String },
+    #[error(
+        "these settings lack {keys}, so they may be only for clients or for another role. Ask the running daemons with `hadal import survey {url}`, or pass each role's directory with --namenode-conf, --journalnode-conf and --datanode-conf. Cloudera Manager keeps those in /var/run/cloudera-scm-agent/process"
+    )]
+    Incomplete { keys: String, url: String },
+    #[error(
+        "the NameNode's settings are missing: pass the file from `hadal import survey`, or --namenode-conf"
+    )]
+    NoNamenode,
+    #[error("{0} depends on the user that HDFS runs as: name it with --hdfs-user")]
+    UnknownUser(String),
+    #[error(
+        "the value of {0} is redacted: pass that role's directory with --namenode-conf, --journalnode-conf or --datanode-conf"
+    )]
+    Redacted(String),
+    #[error("the survey has no daemon on {0}: use a name that `hadal import survey` prints")]
+    UnknownHost(String),
+    #[error("the survey does not cover the block pool {0}: set import.survey to this cluster's")]
+    OtherCluster(String),
+    #[error("cannot query {url}: {reason}")]
+    Fetch { url: String, reason: String },
+    #[error(
+        "{0}. Pass the URL of a running NameNode's web UI, and for HTTPS, its CA with --ca-file"
+    )]
+    NoResponse(String),
+    #[error(
+        "the nameservice `{nameservice}' has no active NameNode ({states}). If it belongs to another cluster, list this cluster's own with --nameservices"
+    )]
+    NoActive { nameservice: String, states: String },
+    #[error(
+        "the disks of {count} of the live DataNodes are unknown ({first}): try again, or pass --allow-unreachable"
+    )]
+    Unreachable { count: usize, first: String },
     #[error("cannot translate {key} = {value}: expected {expected}")]
     Value {
         key: String,
@@ -100,7 +156,7 @@ pub enum SiteError {
         expected: &'static str,
     },
     #[error(
-        "{key} uses ${{{variable}}}, which is undefined or circular: replace it with its value in a copy of the site files"
+        "{key} uses ${{{variable}}}, which is undefined or circular: ask the running daemons with `hadal import survey`, or replace it with its value in a copy of the site files"
     )]
     Variable { key: String, variable: String },
     #[error("the site files translate to an invalid configuration: {0}")]
@@ -114,72 +170,189 @@ type Result<T> = std::result::Result<T, SiteError>;
 /// # Errors
 /// Fails if a file cannot be read, or if a property that Hadal needs is missing or malformed.
 pub fn translate(conf_dir: &Path, options: &Options) -> Result<Translation> {
-    let conf_dir = std::path::absolute(conf_dir).map_err(read_error(conf_dir))?;
-    let mut output = Output::default();
-    let (site, nameservices) = load(&conf_dir, options, &mut output)?;
-    let name_dirs = nodes::directories(&site, &nameservices, &mut output)?;
-    output.set("import.hadoop_conf_dir", conf_dir.to_string_lossy());
-    if !options.dropped_restrictions.is_empty() {
-        output.set("import.dropped_restrictions", &options.dropped_restrictions);
-    }
-    output.restrictions = restrictions::find(&site);
-    let is_hadoop_2 = is_hadoop_2(options, &name_dirs, &conf_dir, &mut output);
-    let https = security::https(&site, &mut output)?;
-    nodes::addresses(&site, &nameservices, is_hadoop_2, https, &mut output)?;
-    let user = options.user.clone().or_else(|| owner(&name_dirs));
-    security::translate(&site, user, &mut output)?;
-    identity::translate(&site, &mut output)?;
-    settings::translate(&site, &mut output)?;
-    kms::translate(&site, &mut output)?;
-    ranger::translate(&site, &conf_dir, &options.dropped_restrictions, &mut output);
-    let files_dir = options
-        .files_dir
-        .as_deref()
-        .unwrap_or(Path::new("/etc/hadal"));
-    hosts::lists(&site, &conf_dir, files_dir, &mut output)?;
-    service_acls::translate(&site, &conf_dir, files_dir, &mut output);
-    hosts::racks(&site, &conf_dir, &mut output)?;
-    if nameservices.iter().any(nodes::Nameservice::has_standby) {
-        settings::recommend_for_clients(&site, &mut output);
-    }
-    settings::report_untranslated(&site, &mut output);
-    output.finish()
+    let (source, mut output) = (Source::open(conf_dir, options)?, Output::default());
+    output.set("import.hadoop_conf_dir", source.conf.path.to_string_lossy());
+    source.translate(options, output)
 }
 
-/// Translates only the directories, and finds the restrictions that a node with `config` would
-/// lose. Unlike [`translate`], this needs no files that only NameNodes have.
-pub(crate) fn inspect(
-    conf_dir: &Path,
-    options: &Options,
-    config: &Config,
-) -> Result<(Config, Vec<Restriction>)> {
-    let mut output = Output::default();
-    let (site, nameservices) = load(conf_dir, options, &mut output)?;
-    nodes::directories(&site, &nameservices, &mut output)?;
-    output.settings.retain(|key, _| key.starts_with("import."));
-    let mut lost = restrictions::find(&site);
-    lost.extend(service_acls::lost(&site, conf_dir, config));
-    Ok((output.finish()?.config, lost))
+/// What an import step compares its configuration with.
+pub(crate) struct Inspection {
+    /// Has only HDFS's directories and the DataNode's name.
+    pub(crate) config: Config,
+    /// The restrictions that the node would lose.
+    pub(crate) lost: Vec<Restriction>,
+    /// The roles whose directories the settings do not name.
+    pub(crate) unknown: Vec<Role>,
 }
 
-fn load(
-    conf_dir: &Path,
-    options: &Options,
-    output: &mut Output,
-) -> Result<(Properties, Vec<nodes::Nameservice>)> {
+/// Inspects the site files for a node that has `config`. Unlike [`translate`], this needs no files
+/// that only NameNodes have.
+pub(crate) fn inspect(conf_dir: &Path, options: &Options, config: &Config) -> Result<Inspection> {
+    Source::open(conf_dir, options)?.inspect(config)
+}
+
+/// Everything that is known about HDFS on one host.
+#[derive(Default)]
+struct Source {
+    site: Properties,
+    /// The complete settings of the roles that contributed only a part of `site`.
+    others: Vec<Properties>,
+    conf: ConfDir,
+    release: Option<Release>,
+    /// The account that the NameNode runs as.
+    user: Option<String>,
+    /// The defaults that the NameNode reported.
+    defaults: Values,
+    failed_disks: Vec<PathBuf>,
+    /// The racks that the NameNode reported, in the format of `datanode.rack_table`.
+    racks: Option<String>,
+}
+
+impl Source {
+    fn open(dir: &Path, options: &Options) -> Result<Self> {
+        let path = std::path::absolute(dir).map_err(read_error(dir))?;
+        let site = load_dir(&path, options)?;
+        let manager = Manager::detect(&site, &path);
+        let conf = ConfDir {
+            path,
+            manager,
+            ..ConfDir::default()
+        };
+        Ok(Self {
+            site,
+            conf,
+            ..Self::default()
+        })
+    }
+
+    fn nameservices(&mut self, output: &mut Output) -> Result<Vec<nodes::Nameservice>> {
+        let nameservices = nodes::nameservices(&self.site, output)?;
+        self.site
+            .set_suffixes(nodes::own_suffixes(&self.site, &nameservices));
+        Ok(nameservices)
+    }
+
+    fn restrictions(&self) -> Vec<Restriction> {
+        let mut all = restrictions::find(&self.site);
+        for found in self.others.iter().flat_map(restrictions::find) {
+            if !found.key.starts_with("dfs.namenode.") && !all.contains(&found) {
+                all.push(found);
+            }
+        }
+        all
+    }
+
+    fn translate(mut self, options: &Options, mut translation: Output) -> Result<Translation> {
+        let output = &mut translation;
+        let nameservices = self.nameservices(output)?;
+        let name_dirs = nodes::directories(&self, &nameservices, output)?;
+        let release = self
+            .release
+            .unwrap_or_else(|| Release::guess(options, &name_dirs, &self.conf.path, output));
+        let https = security::https(&self.site, output)?;
+        let mut missing = Vec::from_iter(output.unknown.iter().map(|it| nodes::directory_key(*it)));
+        missing.extend(
+            nameservices
+                .iter()
+                .any(nodes::Nameservice::lacks_journal)
+                .then_some(nodes::SHARED_EDITS),
+        );
+        if !missing.is_empty() {
+            let url = nameservices[0].namenodes[0].url(&self.site, release, https)?;
+            return Err(SiteError::Incomplete {
+                keys: missing.join(", "),
+                url,
+            });
+        }
+        if !options.dropped_restrictions.is_empty() {
+            output.set("import.dropped_restrictions", &options.dropped_restrictions);
+        }
+        let user = options
+            .user
+            .clone()
+            .or(self.user.take())
+            .or_else(|| owner(&name_dirs));
+        self.site
+            .define("user.name", user.as_deref().unwrap_or_default(), false);
+        output.restrictions.extend(self.restrictions());
+        differences::keep_defaults(&mut self.site, release, &self.defaults, output);
+        let (site, conf, files_dir) = (&self.site, &self.conf, options.files_dir());
+        nodes::addresses(site, &nameservices, release, https, output)?;
+        security::translate(site, user, output)?;
+        security::move_keytabs(conf, files_dir, output);
+        identity::translate(site, output)?;
+        settings::translate(site, output)?;
+        kms::translate(site, output)?;
+        ranger::translate(site, conf, &options.dropped_restrictions, output);
+        hosts::lists(site, conf, files_dir, output)?;
+        service_acls::translate(site, conf, files_dir, output);
+        hosts::racks(site, conf, self.racks, files_dir, output)?;
+        if nameservices.iter().any(nodes::Nameservice::has_standby) {
+            settings::recommend_for_clients(site, output);
+        }
+        let manager = conf.manager.inspect(|it| it.advise(output));
+        for other in &self.others {
+            self.site.fill_from(other);
+        }
+        differences::report(&self.site, release, &self.defaults, output);
+        Ok(Translation {
+            manager,
+            ..translation.finish()?
+        })
+    }
+
+    fn inspect(mut self, config: &Config) -> Result<Inspection> {
+        if !self.site.is_set("user.name") {
+            self.site.replace("user.name", &config.cluster.superuser);
+        }
+        let mut output = Output::default();
+        let nameservices = self.nameservices(&mut output)?;
+        nodes::directories(&self, &nameservices, &mut output)?;
+        output.settings.retain(|key, _| key.starts_with("import."));
+        if let Ok(Some(name)) = self.site.get("dfs.datanode.hostname") {
+            output.set("datanode.hostname", name);
+        }
+        let mut lost = self.restrictions();
+        lost.extend(service_acls::lost(&self.site, &self.conf, config));
+        Ok(Inspection {
+            unknown: output.unknown.clone(),
+            config: output.finish()?.config,
+            lost,
+        })
+    }
+}
+
+fn load_dir(dir: &Path, options: &Options) -> Result<Properties> {
     let mut site = Properties::new(options.environment.clone());
     for name in ["core-site.xml", "hdfs-site.xml"] {
-        xml::load(&conf_dir.join(name), &mut site)?;
+        xml::load(&dir.join(name), &mut site)?;
     }
-    // The default directories contain the user's name, so finding their owner takes a first guess.
-    let guess = options
-        .user
-        .clone()
-        .or_else(|| user_name(Uid::current().as_raw()));
-    site.define("user.name", guess.as_deref().unwrap_or("hdfs"), false);
-    let nameservices = nodes::nameservices(&site, output)?;
-    site.set_suffixes(nodes::own_suffixes(&nameservices));
-    Ok((site, nameservices))
+    site.set_conf_dir(dir);
+    guess_user(&mut site, options);
+    Ok(site)
+}
+
+/// Defines `user.name` if the operator has named the user, or if a likely user leads to one of
+/// HDFS's directories that is otherwise unknown.
+fn guess_user(site: &mut Properties, options: &Options) {
+    site.define(
+        "user.name",
+        options.user.as_deref().unwrap_or_default(),
+        false,
+    );
+    if site.is_set("user.name") {
+        return;
+    }
+    let roles = [Role::NameNode, Role::JournalNode, Role::DataNode].into_iter();
+    let roles = Vec::from_iter(roles.filter(|it| site.get(nodes::directory_key(*it)).is_err()));
+    let current = user_name(Uid::current().as_raw());
+    for user in current.as_deref().into_iter().chain(["hdfs", "hadoop"]) {
+        site.replace("user.name", user);
+        if roles.iter().any(|it| nodes::is_formatted(site, *it)) {
+            return;
+        }
+    }
+    site.remove("user.name");
 }
 
 pub(crate) fn user_name(uid: u32) -> Option<String> {
@@ -193,26 +366,43 @@ fn owner(name_dirs: &[PathBuf]) -> Option<String> {
         .find_map(|dir| user_name(fs::metadata(dir.join("current")).ok()?.uid()))
 }
 
-fn is_hadoop_2(
-    options: &Options,
-    name_dirs: &[PathBuf],
-    conf_dir: &Path,
-    output: &mut Output,
-) -> bool {
-    const LAST_LAYOUT_OF_HADOOP_2: i32 = -63;
-    let stored = || {
-        name_dirs
-            .iter()
-            .find_map(|dir| Some(StorageDir::open(dir, Role::NameNode).ok()?.layout_version))
-    };
-    if let Some(layout) = options.layout_version.or_else(stored) {
-        return layout >= LAST_LAYOUT_OF_HADOOP_2;
+/// Hadoop's major and minor version.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Release(u32, u32);
+
+impl Release {
+    const HADOOP_2: Self = Self(2, 7);
+    const LATEST: Self = Self(3, 5);
+
+    fn parse(version: &str) -> Option<Self> {
+        let mut numbers = version.split('.').map(|it| it.parse().ok());
+        Some(Self(numbers.next()??, numbers.next()??))
     }
-    // Hadoop 3 renamed this file.
-    let is_hadoop_2 = conf_dir.join("slaves").exists() && !conf_dir.join("workers").exists();
-    let release = if is_hadoop_2 { 2 } else { 3 };
-    output.warn("default ports", format!("assuming Hadoop {release}, because the NameNode's VERSION file cannot be read on this host. Check the HTTP ports in hadal.toml"));
-    is_hadoop_2
+
+    fn guess(
+        options: &Options,
+        name_dirs: &[PathBuf],
+        conf_dir: &Path,
+        output: &mut Output,
+    ) -> Self {
+        let stored = || {
+            name_dirs
+                .iter()
+                .find_map(|dir| Some(StorageDir::open(dir, Role::NameNode).ok()?.layout_version))
+        };
+        match options.layout_version.or_else(stored) {
+            Some(-63..) => Self::HADOOP_2,
+            Some(-65 | -64) => Self(3, 0),
+            Some(_) => Self::LATEST,
+            None => {
+                // Hadoop 3 renamed this file.
+                let is_old = conf_dir.join("slaves").exists() && !conf_dir.join("workers").exists();
+                let release = if is_old { Self::HADOOP_2 } else { Self::LATEST };
+                output.warn("defaults", format!("assuming those of Hadoop {}, because the NameNode's VERSION file cannot be read on this host. Check the HTTP ports in hadal.toml", release.0));
+                release
+            }
+        }
+    }
 }
 
 /// The translation so far.
@@ -223,6 +413,10 @@ struct Output {
     files: Vec<(PathBuf, String)>,
     warnings: Vec<Warning>,
     restrictions: Vec<Restriction>,
+    harmless: Vec<String>,
+    copies: BTreeMap<PathBuf, PathBuf>,
+    /// The roles whose directories are unknown.
+    unknown: Vec<Role>,
 }
 
 impl Output {
@@ -232,7 +426,23 @@ impl Output {
     }
 
     fn warn(&mut self, subject: &str, message: impl Into<String>) {
+        self.differ(Impact::of(subject), subject, message);
+    }
+
+    fn restrict(&mut self, key: &str, message: String) {
+        let key = key.into();
+        self.restrictions.push(Restriction { key, message });
+    }
+
+    /// Generates the file `path`, and points `setting` to it.
+    fn add_file(&mut self, setting: &str, path: PathBuf, text: String) {
+        self.set(setting, path.to_string_lossy());
+        self.files.push((path, text));
+    }
+
+    fn differ(&mut self, impact: Impact, subject: &str, message: impl Into<String>) {
         let warning = Warning {
+            impact,
             subject: subject.into(),
             message: message.into(),
         };
@@ -242,8 +452,7 @@ impl Output {
     }
 
     fn finish(self) -> Result<Translation> {
-        let mut toml =
-            String::from("# Written by `hadal import check`, for every host of the cluster.\n");
+        let mut toml = String::from("# Written by `hadal import check`.\n");
         let mut flags = Vec::new();
         let mut current_section = "";
         for (key, value) in &self.settings {
@@ -271,19 +480,26 @@ impl Output {
             files: self.files,
             warnings: self.warnings,
             restrictions: self.restrictions,
+            harmless: self.harmless,
+            copies: self.copies,
+            manager: None,
         })
     }
 }
 
 fn read(path: &Path) -> Result<String> {
+    read_up_to(path, FILE_MAX)
+}
+
+fn read_up_to(path: &Path, limit: u64) -> Result<String> {
     let mut bytes = Vec::new();
     fs::File::open(path)
-        .and_then(|file| file.take(FILE_MAX + 1).read_to_end(&mut bytes))
+        .and_then(|file| file.take(limit + 1).read_to_end(&mut bytes))
         .map_err(read_error(path))?;
-    if bytes.len() as u64 > FILE_MAX {
+    if bytes.len() as u64 > limit {
         return Err(syntax_error(
             path,
-            format!("it is larger than {FILE_MAX} bytes"),
+            format!("it is larger than {limit} bytes"),
         ));
     }
     // Old files are sometimes in Latin-1.

@@ -15,6 +15,7 @@ mod namenode;
 mod rejoin;
 mod rollback;
 
+pub(crate) use datanode::uuid;
 pub use datanode::{DatanodePlan, PoolChoice};
 pub use error::TakeoverError;
 pub use evidence::CurrentImport;

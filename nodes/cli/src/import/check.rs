@@ -1,27 +1,50 @@
 //! `hadal import check`.
 
+mod findings;
+
 use super::access::{self, Deployment};
+use super::survey::{self, AccessArgs, site_options};
 use super::{Host, ROLES};
 use crate::common::console::Console;
-use crate::common::exit::FAILED;
 use crate::common::global::Global;
 use crate::dev::HdfsTree;
-use anyhow::{Context, Result, bail};
-use clap::Args;
+use anyhow::{Context, Result};
+use clap::{ArgGroup, Args};
+use findings::Findings;
 use hadal_config::Config;
-use hadal_import::site;
+use hadal_import::site::{self, SURVEY_FILE, Survey};
 use hadal_import::takeover::{Node, Role, convert_image};
 use hadal_shard::{IoBackend, StartError, probe_ring};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-pub(super) const SITE_UNCHECKED: &str = "this host's Hadoop configuration was not checked for further directories or access restrictions: set import.hadoop_conf_dir";
+pub(super) const SITE_UNCHECKED: &str = "this host's Hadoop configuration was not checked for further directories or access restrictions: set import.survey, or set import.hadoop_conf_dir to the site files that this daemon runs with";
 
 #[derive(Args, Debug)]
+#[command(group(ArgGroup::new("settings").multiple(true)))]
 pub(crate) struct CheckArgs {
-    /// Hadoop's configuration directory, or a directory for `hadal dev --import-hdfs`. By default,
-    /// the directories in Hadal's configuration are checked
-    dir: Option<PathBuf>,
+    /// The file from `hadal import survey`, a NameNode's URL, Hadoop's configuration directory, or a
+    /// directory for `hadal dev --import-hdfs`. By default, Hadal's installed configuration is checked
+    #[arg(group = "settings")]
+    source: Option<PathBuf>,
+    /// The NameNode's configuration directory, or a saved copy of its /conf
+    #[arg(long, value_name = "PATH", group = "settings")]
+    namenode_conf: Option<PathBuf>,
+    /// The JournalNode's configuration directory, or a saved copy of its /conf
+    #[arg(long, value_name = "PATH", group = "settings")]
+    journalnode_conf: Option<PathBuf>,
+    /// The DataNode's configuration directory, or a saved copy of its /conf
+    #[arg(long, value_name = "PATH", group = "settings")]
+    datanode_conf: Option<PathBuf>,
+    /// This host's name in the survey, if its address does not identify it
+    #[arg(long, value_name = "HOST[:PORT]", requires = "settings")]
+    host: Option<String>,
+    /// The user that HDFS runs as, if neither the survey nor its directories show that
+    #[arg(long, value_name = "USER", requires = "settings")]
+    hdfs_user: Option<String>,
+    /// Directory in which you will install the generated files
+    #[arg(long, value_name = "DIR", default_value = "/etc/hadal")]
+    install_dir: PathBuf,
     /// Check this fsimage, for example from `hdfs dfsadmin -fetchImage`, instead of the newest one
     #[arg(long, value_name = "FILE")]
     image: Option<PathBuf>,
@@ -32,15 +55,76 @@ pub(crate) struct CheckArgs {
     #[arg(long)]
     drop_unsupported: bool,
     /// Accept that Hadal will not enforce the access restriction in this Hadoop property
-    #[arg(long, value_name = "PROPERTY", value_delimiter = ',', requires = "dir")]
+    #[arg(
+        long,
+        value_name = "PROPERTY",
+        value_delimiter = ',',
+        requires = "settings"
+    )]
     drop_restriction: Vec<String>,
+    #[command(flatten)]
+    access: AccessArgs,
+}
+
+impl CheckArgs {
+    fn role_confs(&self) -> [(Role, Option<PathBuf>); 3] {
+        [
+            (Role::NameNode, &self.namenode_conf),
+            (Role::JournalNode, &self.journalnode_conf),
+            (Role::DataNode, &self.datanode_conf),
+        ]
+        .map(|(role, path)| {
+            (
+                role,
+                path.clone()
+                    .or_else(|| site::role_dir(self.source.as_ref()?, role)),
+            )
+        })
+    }
+
+    fn has_role_confs(&self) -> bool {
+        self.role_confs().iter().any(|it| it.1.is_some())
+    }
+
+    /// Also returns the survey, unless a single directory holds the settings of all roles.
+    fn translate(&self, options: &site::Options) -> Result<(site::Translation, Option<Survey>)> {
+        let (mut survey, mut confs) = (Survey::default(), self.role_confs());
+        match &self.source {
+            Some(url) if url.to_string_lossy().contains("://") => {
+                survey = self.access.fetch(&url.to_string_lossy(), options)?
+            }
+            Some(file) if file.is_file() => {
+                survey = Survey::load(file).context("expected a survey, or the directory that holds the site files (for an fsimage, use --image)")?;
+                survey.save_files();
+            }
+            Some(dir) if !self.has_role_confs() => {
+                return Ok((site::translate(dir, options)?, None));
+            }
+            Some(dir) if ROLES.iter().all(|it| site::role_dir(dir, *it).is_none()) => {
+                for (_, path) in &mut confs {
+                    path.get_or_insert_with(|| dir.clone());
+                }
+            }
+            _ => {}
+        }
+        for (role, path) in confs {
+            if let Some(path) = path {
+                survey.supply(role, &path, options)?;
+            }
+        }
+        Ok((survey.translate(options)?, Some(survey)))
+    }
 }
 
 pub(super) fn run(global: &Global, console: &Console, args: &CheckArgs) -> Result<i32> {
-    // The nodes of a development cluster share directories, so findings can repeat.
-    let (mut warnings, mut obstacles) = (BTreeSet::new(), BTreeSet::new());
-    let (nodes, deployment): (Vec<Node>, _) = match &args.dir {
-        None => {
+    let mut findings = Findings::default();
+    let (nodes, deployment): (Vec<Node>, _) = match &args.source {
+        None if !args.has_role_confs() => {
+            let Findings {
+                warnings,
+                obstacles,
+                ..
+            } = &mut findings;
             let host = Host::load(global, None)?;
             for node in host.nodes().filter(|_| host.dev.is_none()) {
                 match check_site(node) {
@@ -56,21 +140,20 @@ pub(super) fn run(global: &Global, console: &Console, args: &CheckArgs) -> Resul
             };
             (host.nodes().cloned().collect(), deployment)
         }
-        Some(file) if file.is_file() => bail!(
-            "{} is a file: pass the directory that holds core-site.xml and hdfs-site.xml, or use --image for an fsimage",
-            file.display()
-        ),
         Some(dir) if dir.join("nn").is_dir() && !dir.join("hdfs-site.xml").exists() => {
             let (tree, mut config) = (HdfsTree::find(dir)?, Config::default());
             tree.configure(&mut config)?;
             config.import.datanode_dirs = tree.datanodes.concat();
             (nodes_of(&config)?, Deployment::Dev)
         }
-        Some(dir) => (
-            translate(global, console, dir, args, &mut warnings, &mut obstacles)?,
-            Deployment::Planned,
-        ),
+        _ => (translate(global, args, &mut findings)?, Deployment::Planned),
     };
+    let Findings {
+        report,
+        warnings,
+        obstacles,
+        ..
+    } = &mut findings;
     let config_file = hadal_config::search::daemon_config_path(global.config.as_deref());
     for node in &nodes {
         obstacles.extend(access::obstacles(node, deployment)?);
@@ -116,33 +199,27 @@ pub(super) fn run(global: &Global, console: &Console, args: &CheckArgs) -> Resul
     if !has_volumes {
         warnings.insert("free space was not checked, because this host has no data directories. Deleting imported files frees no space until the import is finalized, so run this check on the DataNodes too".into());
     }
-    match images(&nodes, args, console) {
-        Ok(Some(copies)) => obstacles.extend(check_image(&copies, args, console).err().map(|it| it.to_string())),
-        Ok(None) if has_volumes => console.line("This host has no fsimage, so only its disks were checked."),
-        Ok(None) => obstacles.extend(["no fsimage was found: run `hadal import check HADOOP_CONF_DIR` on a NameNode, or pass --image".to_owned()]),
+    let has_journal = nodes
+        .iter()
+        .any(|it| it.role == Role::JournalNode && it.hdfs_dirs().is_ok_and(|it| !it.is_empty()));
+    match images(&nodes, args, report) {
+        Ok(Some(copies)) => obstacles.extend(
+            check_image(&copies, args, report)
+                .err()
+                .map(|it| it.to_string()),
+        ),
+        Ok(None) if has_volumes || has_journal => {
+            report.push("This host has no fsimage, so only its disks were checked.".into())
+        }
+        Ok(None) => obstacles.extend([
+            "no fsimage was found: run this check on a NameNode, or pass --image".to_owned(),
+        ]),
         Err(error) => obstacles.extend([error.to_string()]),
     }
-    for warning in &warnings {
-        console.line(format!("warning: {warning}"));
-    }
-    for obstacle in &obstacles {
-        console.line(format!("error: {obstacle}"));
-    }
-    if !obstacles.is_empty() {
-        return Ok(FAILED);
-    }
-    console.line("No obstacles found. Save the namespace in safe mode before you stop HDFS.");
-    Ok(0)
+    Ok(findings.print(console))
 }
 
-fn site_options() -> site::Options {
-    site::Options {
-        environment: std::env::vars().collect(),
-        ..site::Options::default()
-    }
-}
-
-/// Compares a node with this host's site files. Returns `false` if their location is unknown.
+/// Compares a node with HDFS's settings on this host. Returns `false` if they are unknown.
 pub(super) fn check_site(node: &Node) -> Result<bool> {
     let configured = Some(node.config.import.hadoop_conf_dir.clone());
     let dir = configured
@@ -151,19 +228,16 @@ pub(super) fn check_site(node: &Node) -> Result<bool> {
             let dir = PathBuf::from(std::env::var_os("HADOOP_CONF_DIR")?);
             dir.join("hdfs-site.xml").exists().then_some(dir)
         });
-    let checked = dir.map(|dir| node.check_site(&dir, &site_options()));
-    Ok(checked.transpose()?.is_some())
+    Ok(node.check_site(dir.as_deref(), &site_options())?)
 }
 
-/// Generates Hadal's configuration from the site files in `dir`, and returns its nodes.
-fn translate(
-    global: &Global,
-    console: &Console,
-    dir: &Path,
-    args: &CheckArgs,
-    warnings: &mut BTreeSet<String>,
-    obstacles: &mut BTreeSet<String>,
-) -> Result<Vec<Node>> {
+/// Generates Hadal's configuration, and returns its nodes.
+fn translate(global: &Global, args: &CheckArgs, findings: &mut Findings) -> Result<Vec<Node>> {
+    let Findings {
+        warnings,
+        obstacles,
+        ..
+    } = findings;
     // The import will use the installed configuration, which may come from another host.
     let installed: Vec<Node> = match Host::load(global, None) {
         Ok(host) if host.dev.is_some() => Vec::new(),
@@ -181,9 +255,15 @@ fn translate(
     let accepted: BTreeSet<_> = accepted.chain(&args.drop_restriction).collect();
     let options = site::Options {
         dropped_restrictions: accepted.iter().copied().cloned().collect(),
+        host: args.host.clone(),
+        user: args.hdfs_user.clone(),
+        files_dir: Some(std::path::absolute(&args.install_dir)?),
         ..site_options()
     };
-    let translation = site::translate(dir, &options)?;
+    let (translation, survey) = args.translate(&options)?;
+    if !survey.as_ref().is_some_and(Survey::has_nodes) {
+        warnings.insert("these settings do not list the DataNodes, so finalizing will not notice one that was left out. To get that list, start from `hadal import survey`".into());
+    }
     for restriction in &translation.restrictions {
         let key = &restriction.key;
         if accepted.contains(key) {
@@ -195,18 +275,25 @@ fn translate(
         }
     }
     if obstacles.is_empty() {
-        write(
-            &args.out,
-            Path::new("hadal.toml"),
-            &translation.toml,
-            console,
-        )?;
+        write(args, Path::new("hadal.toml"), &translation.toml, findings)?;
         for (path, text) in &translation.files {
-            write(&args.out, path, text, console)?;
+            write(args, path, text, findings)?;
+        }
+        match &survey {
+            // An older list could lack nodes, so it is replaced.
+            Some(survey) if survey.has_nodes() => {
+                survey::save(survey, &args.out.join(SURVEY_FILE))?;
+                note_written(args, args.out.join(SURVEY_FILE), findings);
+            }
+            Some(survey) => write(args, Path::new(SURVEY_FILE), &survey.to_json(), findings)?,
+            None => {}
         }
     } else {
-        console.line("No configuration was written, because it would drop access restrictions.");
+        findings.report.push(
+            "No configuration was written, because it would drop access restrictions.".into(),
+        );
     }
+    let obstacles = &mut findings.obstacles;
     for node in &installed {
         obstacles.extend(access::obstacles(node, Deployment::Planned)?);
         let has_role = node.hdfs_dirs().is_ok_and(|it| !it.is_empty());
@@ -215,8 +302,10 @@ fn translate(
         }
     }
     let nodes = nodes_of(&translation.config)?;
-    warnings.extend(translation.warnings.iter().map(ToString::to_string));
-    warnings.extend(nodes.iter().flat_map(Node::sandbox_warnings));
+    findings
+        .warnings
+        .extend(nodes.iter().flat_map(Node::sandbox_warnings));
+    findings.add(translation);
     Ok(nodes)
 }
 
@@ -255,7 +344,11 @@ fn any_exists(dirs: &[PathBuf]) -> bool {
 }
 
 /// Returns the copies of the image to check, or `None` if this host has no NameNode.
-fn images(nodes: &[Node], args: &CheckArgs, console: &Console) -> Result<Option<Vec<PathBuf>>> {
+fn images(
+    nodes: &[Node],
+    args: &CheckArgs,
+    report: &mut Vec<String>,
+) -> Result<Option<Vec<PathBuf>>> {
     if let Some(image) = &args.image {
         return Ok(Some(vec![image.clone()]));
     }
@@ -265,39 +358,56 @@ fn images(nodes: &[Node], args: &CheckArgs, console: &Console) -> Result<Option<
         return Ok(None);
     };
     let names = node.name_dirs()?;
-    console.line(format!("Block pool: {}", names.block_pool_id));
+    report.push(format!("Block pool: {}", names.block_pool_id));
     // A running NameNode renames its segments, so the scan can fail. The import repeats it.
     if names
         .edits_after_image()
         .is_ok_and(|it| it.last_change.is_some())
     {
-        console.line("warning: HDFS has edits newer than the image, which this check does not cover. They stop the import until you run `hdfs dfsadmin -saveNamespace`");
+        report.push("warning: HDFS has edits newer than the image, which this check does not cover. They stop the import until you run `hdfs dfsadmin -saveNamespace`".into());
     }
     Ok(Some(names.images))
 }
 
-fn check_image(copies: &[PathBuf], args: &CheckArgs, console: &Console) -> Result<()> {
+fn check_image(copies: &[PathBuf], args: &CheckArgs, report: &mut Vec<String>) -> Result<()> {
     let converted = convert_image(copies, args.drop_unsupported)?;
-    console.line(converted.report.to_string().trim_end());
+    report.extend(
+        converted
+            .report
+            .to_string()
+            .trim_end()
+            .lines()
+            .map(str::to_owned),
+    );
     converted
         .view
         .map(drop)
         .context("the namespace has the obstacles listed above")
 }
 
-/// Writes a file to `dir`, unless that would overwrite what the operator may have edited.
-fn write(dir: &Path, file: &Path, text: &str, console: &Console) -> Result<()> {
+/// Writes a file to `--out`, unless that would overwrite what the operator may have edited.
+fn write(args: &CheckArgs, file: &Path, text: &str, findings: &mut Findings) -> Result<()> {
+    let dir = &args.out;
     let path = dir.join(file.file_name().unwrap_or_default());
     let shown = path.display();
     if std::fs::read(&path).is_ok_and(|old| old != text.as_bytes()) {
-        console.line(format!(
-            "warning: kept the existing {shown}, which does not match the site files: write a new one elsewhere with --out, and compare them"
+        findings.warnings.insert(format!(
+            "kept the existing {shown}, which does not match the site files: write a new one elsewhere with --out, and compare them"
         ));
         return Ok(());
     }
     std::fs::create_dir_all(dir)
         .and_then(|()| std::fs::write(&path, text))
         .with_context(|| format!("cannot write {shown}: choose another directory with --out"))?;
-    console.line(format!("Wrote {shown}, which belongs in /etc/hadal."));
+    note_written(args, path, findings);
     Ok(())
+}
+
+fn note_written(args: &CheckArgs, path: PathBuf, findings: &mut Findings) {
+    findings.report.push(format!(
+        "Wrote {}, which belongs in {}.",
+        path.display(),
+        args.install_dir.display()
+    ));
+    findings.files.push(path);
 }

@@ -1,18 +1,20 @@
 //! `hadal import status`, `finalize` and `rollback`. These cover all nameservices together, because
 //! a DataNode's disks can return to HDFS only as a whole.
 
-use super::{Host, losses};
+use super::{Host, accounting, losses};
 use crate::common::console::Console;
 use crate::common::global::Global;
 use crate::common::humanize::{report_size, report_time};
 use crate::common::session;
 use crate::setup::takeover::confirm;
 use anyhow::{Context, Result, bail, ensure};
+use futures_util::future::join_all;
 use hadal_client_core::{Dfs, Originals};
 use hadal_config::config::Cluster;
 use hadal_import::takeover::{CurrentImport, Role, Rollback, TakeoverError};
 use hadal_proto::import::{ImportPhase, ImportStatus};
 use serde_json::json;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 const UNREACHABLE: &str =
@@ -140,10 +142,13 @@ pub(super) fn status(global: &Global, console: &Console, at_risk: bool) -> Resul
     );
     with_cluster(global, console, async |all| {
         if console.json {
-            console.json(&all.iter().map(status_json).collect::<serde_json::Value>());
+            console.json(&join_all(all.iter().map(status_json)).await.into());
         } else {
             for imported in all {
                 print_status(imported, console);
+                if imported.phase() == ImportPhase::Open {
+                    accounting::list(imported, console).await;
+                }
                 if at_risk {
                     list_unreadable(imported, "would", console).await?;
                 }
@@ -154,8 +159,9 @@ pub(super) fn status(global: &Global, console: &Console, at_risk: bool) -> Resul
     Ok(0)
 }
 
-fn status_json(imported: &Imported) -> serde_json::Value {
+async fn status_json(imported: &Imported) -> serde_json::Value {
     let summary = &imported.status.summary;
+    let unaccounted = accounting::find(imported).await;
     json!({
         "nameservice": imported.name,
         "phase": summary.info.phase.to_string(),
@@ -164,6 +170,7 @@ fn status_json(imported: &Imported) -> serde_json::Value {
         "adopted_replicas": summary.adopted_replicas,
         "held_bytes": summary.held_bytes,
         "unfinalized_datanodes": summary.unfinalized_datanodes,
+        "unaccounted": unaccounted,
     })
 }
 
@@ -209,12 +216,22 @@ fn is_open(all: &[Imported], other: ImportPhase) -> Result<bool> {
     Ok(all.iter().any(|it| it.phase() == ImportPhase::Open))
 }
 
-pub(super) fn finalize(global: &Global, console: &Console, host: &Host, yes: bool) -> Result<i32> {
+pub(super) fn finalize(
+    global: &Global,
+    console: &Console,
+    host: &Host,
+    written_off: &[String],
+    yes: bool,
+) -> Result<i32> {
     let current = with_cluster(global, console, async |all| {
         if is_open(all, ImportPhase::Abandoned)? {
             check_no_leftovers(host, all)?;
+            let mut missing = BTreeSet::new();
             for imported in all {
                 print_status(imported, console);
+                if imported.phase() == ImportPhase::Open {
+                    missing.extend(accounting::list(imported, console).await);
+                }
                 losses::list_risks(imported, console, |file| match file.originals {
                     _ if file.is_served => None,
                     Originals::Missing => {
@@ -226,6 +243,7 @@ pub(super) fn finalize(global: &Global, console: &Console, host: &Host, yes: boo
                 })
                 .await?;
             }
+            accounting::require_written_off(&missing, written_off, console)?;
             console.line("After finalizing, you can return to HDFS only with `hadal export`. Finalizing permanently removes the data of deleted files, and of all files that --drop-unsupported left out.");
             confirm(console, yes, "Give up the option of rolling back?")?;
             for imported in all {

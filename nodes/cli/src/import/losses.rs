@@ -1,6 +1,7 @@
 //! Lists what a rollback would discard. The namespace shows new and modified paths. Deletions,
 //! renames and changes to attributes are only in the change feed.
 
+use super::accounting::ask;
 use super::decide::Imported;
 use crate::common::console::Console;
 use anyhow::Result;
@@ -13,10 +14,6 @@ use hadal_proto::feed::{Change, Event};
 use hadal_proto::import::{LossKind, RollbackLoss};
 use hadal_types::{Role, TxId};
 use std::collections::BTreeSet;
-use std::time::Duration;
-
-/// A NameNode or JournalNode that takes longer to respond is reported as down.
-const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Lists the imported files for which `fate` has a description, and names the nodes that are down.
 /// Returns the number of files.
@@ -55,8 +52,10 @@ pub(super) async fn list_risks(
         .map(|it| (Role::Journalnode, it));
     let probes = namenodes.chain(journalnodes).map(async |(role, member)| {
         let expect = Expect::node(role, member.id.clone());
-        let call = dfs.admin(&member.address, &expect, &Request::GetStatus);
-        if !matches!(tokio::time::timeout(STATUS_TIMEOUT, call).await, Ok(Ok(_))) {
+        if ask(dfs, &member.address, expect, Request::GetStatus)
+            .await
+            .is_err()
+        {
             console.line(format!("down: {} at {}", member.id, member.address));
         }
     });

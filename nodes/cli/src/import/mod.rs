@@ -1,10 +1,12 @@
 //! `hadal import`, which takes over an HDFS cluster in place.
 
 mod access;
+mod accounting;
 mod check;
 mod decide;
 mod losses;
 mod rehearse;
+mod survey;
 mod verify;
 
 use crate::common::console::Console;
@@ -22,9 +24,11 @@ const ROLES: [Role; 3] = [Role::JournalNode, Role::NameNode, Role::DataNode];
 /// The steps of an import, in order.
 #[derive(Subcommand, Debug)]
 pub(crate) enum Import {
+    /// Ask the running HDFS for its nodes, disks and settings, and save them for the other steps
+    Survey(survey::SurveyArgs),
     /// Report what would be imported and every obstacle, and generate Hadal's configuration. HDFS
     /// can keep running
-    Check(check::CheckArgs),
+    Check(Box<check::CheckArgs>),
     /// Check that a node could start with this user, sandbox and network. HDFS can keep running
     Preflight(doctor::PreflightArgs),
     /// Run a writable Hadal cluster on the data of a running HDFS, compare the two, and clean up
@@ -68,6 +72,9 @@ pub(crate) enum Import {
     },
     /// Give up the option of rolling back, and free the space of deleted files
     Finalize {
+        /// Proceed without this node or disk, as `hadal import status` names it
+        #[arg(long, value_name = "NAME", value_delimiter = ',')]
+        write_off: Vec<String>,
         /// Skip the confirmation prompt
         #[arg(long)]
         yes: bool,
@@ -177,6 +184,7 @@ pub(crate) fn run(global: &Global, console: &Console, command: Import) -> Result
     let host = || Host::load(global, None);
     let no_pools = PoolChoice::default();
     let result = match command {
+        Import::Survey(args) => survey::run(console, &args),
         Import::Check(args) => check::run(global, console, &args),
         Import::Preflight(args) => doctor::preflight(global, console, &args),
         Import::Rehearse(args) => rehearse::run(global, console, &args),
@@ -202,7 +210,9 @@ pub(crate) fn run(global: &Global, console: &Console, command: Import) -> Result
         Import::Resume { yes } => decide::resume(console, &host()?, yes),
         Import::Status { at_risk } => decide::status(global, console, at_risk),
         Import::Verify { rate } => verify::run(global, console, &host()?, rate),
-        Import::Finalize { yes } => decide::finalize(global, console, &host()?, yes),
+        Import::Finalize { write_off, yes } => {
+            decide::finalize(global, console, &host()?, &write_off, yes)
+        }
         Import::Rollback { yes, offline } => {
             decide::roll_back(global, console, &host()?, yes, offline)
         }

@@ -1,8 +1,13 @@
 //! Host lists and racks.
 
-use super::{Output, Properties, Result, local_path, read, syntax_error};
+use super::{ConfDir, Output, Properties, Result, syntax_error};
 use serde::Deserialize;
-use std::path::{Path, PathBuf};
+use std::path::Path;
+
+const SCRIPT: &str = "net.topology.script.file.name";
+const TABLE: &str = "net.topology.table.file.name";
+/// The file next to Cloudera Manager's script in which the script looks up racks.
+const RACK_MAP: &str = "topology.map";
 
 /// An entry in HDFS's JSON hosts file.
 #[derive(Deserialize)]
@@ -17,30 +22,58 @@ struct Host {
     maintenance_end_ms: Option<u64>,
 }
 
-fn file(site: &Properties, key: &str, conf_dir: &Path) -> Result<Option<PathBuf>> {
-    Ok(site.get(key)?.map(|path| conf_dir.join(local_path(&path))))
+/// Returns the readable files that the translation may need, by their property.
+pub(super) fn texts(site: &Properties, conf_dir: &ConfDir) -> Vec<(String, String)> {
+    let text = |key: &str| {
+        let mut path = conf_dir.file(site, key).ok()??;
+        if key == SCRIPT {
+            path.set_file_name(RACK_MAP);
+        }
+        Some((key.into(), conf_dir.read(key, &path).ok()?))
+    };
+    ["dfs.hosts", "dfs.hosts.exclude", SCRIPT, TABLE]
+        .into_iter()
+        .filter_map(text)
+        .collect()
 }
 
 pub(super) fn lists(
     site: &Properties,
-    conf_dir: &Path,
+    conf_dir: &ConfDir,
     files_dir: &Path,
     output: &mut Output,
 ) -> Result<()> {
     let provider = site.get("dfs.namenode.hosts.provider.classname")?;
     if provider.is_some_and(|class| class.ends_with(".CombinedHostFileManager")) {
-        return match file(site, "dfs.hosts", conf_dir)? {
-            Some(path) => convert_json(&path, files_dir, output),
+        return match conf_dir.file(site, "dfs.hosts")? {
+            Some(path) => convert_json(
+                &path,
+                &conf_dir.read("dfs.hosts", &path)?,
+                files_dir,
+                output,
+            ),
             None => Ok(()),
         };
     }
     // Hadal reads the same format, so whatever maintains these files keeps working.
-    for (key, setting) in [
-        ("dfs.hosts", "namenode.hosts"),
-        ("dfs.hosts.exclude", "namenode.hosts_exclude"),
+    for (key, setting, name) in [
+        ("dfs.hosts", "namenode.hosts", "include"),
+        ("dfs.hosts.exclude", "namenode.hosts_exclude", "exclude"),
     ] {
-        if let Some(path) = file(site, key, conf_dir)? {
-            if let Err(error) = read(&path) {
+        if let Some(path) = conf_dir.file(site, key)? {
+            let text = conf_dir.read(key, &path);
+            if conf_dir.is_transient(&path) {
+                output.add_file(setting, files_dir.join(name), text?);
+                output.warn(
+                    key,
+                    format!(
+                        "the list is copied to {}, which Cloudera Manager will not update",
+                        files_dir.join(name).display()
+                    ),
+                );
+                continue;
+            }
+            if let Err(error) = text {
                 output.warn(key, format!("{error}. NameNodes need this file to start"));
             }
             output.set(setting, path.to_string_lossy());
@@ -49,13 +82,12 @@ pub(super) fn lists(
     Ok(())
 }
 
-fn convert_json(path: &Path, files_dir: &Path, output: &mut Output) -> Result<()> {
-    let text = read(path)?;
+fn convert_json(path: &Path, text: &str, files_dir: &Path, output: &mut Output) -> Result<()> {
     // The original format is a sequence of objects without an enclosing array.
     let hosts: serde_json::Result<Vec<Host>> = if text.trim_start().starts_with('[') {
-        serde_json::from_str(&text)
+        serde_json::from_str(text)
     } else {
-        serde_json::Deserializer::from_str(&text)
+        serde_json::Deserializer::from_str(text)
             .into_iter::<Host>()
             .collect()
     };
@@ -75,7 +107,8 @@ fn convert_json(path: &Path, files_dir: &Path, output: &mut Output) -> Result<()
             _ => {}
         }
         if host.upgrade_domain.is_some() {
-            output.warn(
+            output.differ(
+                super::Impact::Durability,
                 "dfs.hosts",
                 "Hadal ignores upgrade domains, and places replicas by rack",
             );
@@ -86,26 +119,69 @@ fn convert_json(path: &Path, files_dir: &Path, output: &mut Output) -> Result<()
         ("namenode.hosts_exclude", "exclude", exclude),
         ("namenode.hosts_maintenance", "maintenance", maintenance),
     ] {
-        let path = files_dir.join(name);
-        output.set(setting, path.to_string_lossy());
-        output.files.push((path, contents));
+        output.add_file(setting, files_dir.join(name), contents);
     }
     output.warn("dfs.hosts", format!("the JSON file becomes the files include, exclude and maintenance in {}. Copy them to every NameNode", files_dir.display()));
     Ok(())
 }
 
-pub(super) fn racks(site: &Properties, conf_dir: &Path, output: &mut Output) -> Result<()> {
+/// Converts Cloudera Manager's [`RACK_MAP`] to a table.
+fn convert_map(conf_dir: &ConfDir, script: &Path) -> Result<String> {
+    let path = script.with_file_name(RACK_MAP);
+    let text = conf_dir.read(SCRIPT, &path)?;
+    let document = roxmltree::Document::parse(&text).map_err(|it| syntax_error(&path, it))?;
+    let lines = document.descendants().filter_map(|it| {
+        Some(format!(
+            "{} {}\n",
+            it.attribute("name")?,
+            it.attribute("rack")?
+        ))
+    });
+    Ok(lines.collect())
+}
+
+/// `reported` is a table of the racks that the NameNode has assigned.
+pub(super) fn racks(
+    site: &Properties,
+    conf_dir: &ConfDir,
+    reported: Option<String>,
+    files_dir: &Path,
+    output: &mut Output,
+) -> Result<()> {
     const MAPPING: &str = "net.topology.node.switch.mapping.impl";
+    let mut use_table = |key: &str, table: String| {
+        let path = files_dir.join("racks");
+        output.warn(
+            key,
+            format!(
+                "the current racks are copied to {}. Add new DataNodes there",
+                path.display()
+            ),
+        );
+        output.add_file("datanode.rack_table", path, table);
+    };
     let class = site.get(MAPPING)?.unwrap_or_default();
     let (key, setting) = if class.is_empty() || class.contains(".ScriptBasedMapping") {
-        ("net.topology.script.file.name", "datanode.rack_script")
+        (SCRIPT, "datanode.rack_script")
     } else if class.ends_with(".TableMapping") {
-        ("net.topology.table.file.name", "datanode.rack_table")
+        (TABLE, "datanode.rack_table")
     } else {
-        output.warn(MAPPING, format!("Hadal cannot run {class}, so all DataNodes will be in one rack. List the racks from `hdfs dfsadmin -printTopology` in datanode.rack_table"));
+        match reported {
+Some(table) => use_table(MAPPING, table),
+None => output.warn(MAPPING, format!("Hadal cannot run {class}, so all DataNodes will be in one rack. List the racks from `hdfs dfsadmin -printTopology` in datanode.rack_table")),
+}
         return Ok(());
     };
-    if let Some(path) = file(site, key, conf_dir)? {
+    if let Some(path) = conf_dir.file(site, key)? {
+        if conf_dir.is_transient(&path) {
+            let table = if key == SCRIPT {
+                convert_map(conf_dir, &path)
+            } else {
+                conf_dir.read(key, &path)
+            };
+            use_table(key, table.or_else(|error| reported.ok_or(error))?);
+            return Ok(());
+        }
         output.warn(
             key,
             format!(

@@ -1,7 +1,9 @@
 //! Nameservices, their nodes, and the nodes' addresses and directories.
 
 use super::properties::split_list;
-use super::{HADAL_DIR, Output, Properties, Result, SiteError, local_path, value_error};
+use super::{
+    HADAL_DIR, Output, Properties, Release, Result, SiteError, Source, local_path, value_error,
+};
 use hadal_config::Address;
 use hadal_config::config::{self, AdminPorts, Member};
 use hadal_proto::storage::StorageType;
@@ -9,20 +11,22 @@ use hadal_quic::host;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::PathBuf;
+use store_hdfs::storage::Role;
 
 const RPC_ADDRESS: &str = "dfs.namenode.rpc-address";
-const SHARED_EDITS: &str = "dfs.namenode.shared.edits.dir";
+pub(super) const SHARED_EDITS: &str = "dfs.namenode.shared.edits.dir";
 const NAME_DIR: &str = "dfs.namenode.name.dir";
-const DATA_DIR: &str = "dfs.datanode.data.dir";
+const JOURNAL_DIR: &str = "dfs.journalnode.edits.dir";
+pub(super) const DATA_DIR: &str = "dfs.datanode.data.dir";
 const NAMENODE_PORT: u16 = 8020;
 const ZKFC_PORT: u16 = 8019;
 const JOURNALNODE_PORT: u16 = 8485;
 
 pub(super) struct Nameservice {
     /// Empty if clients use the NameNode's address.
-    name: String,
+    pub(super) name: String,
     /// Never empty.
-    namenodes: Vec<Namenode>,
+    pub(super) namenodes: Vec<Namenode>,
     journal: Journal,
 }
 
@@ -30,13 +34,68 @@ impl Nameservice {
     pub(super) fn has_standby(&self) -> bool {
         self.namenodes.len() > 1
     }
+
+    pub(super) fn has_quorum(&self) -> bool {
+        matches!(self.journal, Journal::Quorum(_))
+    }
+
+    pub(super) fn lacks_journal(&self) -> bool {
+        self.has_standby() && matches!(self.journal, Journal::Local)
+    }
 }
 
-struct Namenode {
-    id: String,
-    address: Address,
+pub(super) struct Namenode {
+    pub(super) id: String,
+    pub(super) address: Address,
     /// The suffixes of this NameNode's properties, most specific first.
-    suffixes: Vec<String>,
+    pub(super) suffixes: Vec<String>,
+}
+
+impl Namenode {
+    fn http(&self, site: &Properties, release: Release, https: bool) -> Result<Address> {
+        let key = format!("dfs.namenode.{}-address", scheme(https));
+        let http = listener(site, &key, &self.suffixes, http_ports(release, https).0)?;
+        Ok(if http.is_wildcard() {
+            self.address.with_port(http.port())
+        } else {
+            http
+        })
+    }
+
+    pub(super) fn url(&self, site: &Properties, release: Release, https: bool) -> Result<String> {
+        Ok(format!(
+            "{}://{}",
+            scheme(https),
+            self.http(site, release, https)?
+        ))
+    }
+}
+
+pub(super) fn scheme(https: bool) -> &'static str {
+    if https { "https" } else { "http" }
+}
+
+/// Returns the default ports of the NameNodes and of the DataNodes.
+fn http_ports(release: Release, https: bool) -> (u16, u16) {
+    match (release.0, https) {
+        (2, false) => (50070, 50075),
+        (2, true) => (50470, 50475),
+        (_, false) => (9870, 9864),
+        (_, true) => (9871, 9865),
+    }
+}
+
+pub(super) fn journalnode_port(site: &Properties) -> Result<u16> {
+    Ok(listener(site, "dfs.journalnode.rpc-address", &[], JOURNALNODE_PORT)?.port())
+}
+
+pub(super) fn journalnode_http_port(site: &Properties, https: bool) -> Result<u16> {
+    let key = format!("dfs.journalnode.{}-address", scheme(https));
+    Ok(listener(site, &key, &[], if https { 8481 } else { 8480 })?.port())
+}
+
+pub(super) fn journalnode_id(index: usize) -> String {
+    format!("jn{}", index + 1)
 }
 
 /// Where HDFS keeps a nameservice's edits.
@@ -152,13 +211,35 @@ fn all_namenodes(nameservices: &[Nameservice]) -> impl Iterator<Item = &Namenode
     nameservices.iter().flat_map(|it| &it.namenodes)
 }
 
-/// Returns the suffixes of this host's NameNode, or else those of the first one.
-pub(super) fn own_suffixes(nameservices: &[Nameservice]) -> Vec<String> {
-    let local = all_namenodes(nameservices).find(|it| {
-        host::resolve(&it.address)
+/// Returns the suffixes of the NameNode that the settings say they belong to, if any.
+pub(super) fn declared_suffixes(site: &Properties) -> Vec<String> {
+    let Some(name) = site.raw("dfs.nameservice.id") else {
+        return Vec::new();
+    };
+    let own = site
+        .raw("dfs.ha.namenode.id")
+        .map(|id| format!(".{name}.{id}"));
+    own.into_iter().chain([format!(".{name}")]).collect()
+}
+
+pub(super) fn is_local(address: &Address) -> bool {
+    host::resolve(address)
+        .iter()
+        .any(|it| host::is_local(it.ip()))
+}
+
+/// Returns the suffixes of this host's NameNode, or else of one whose directory is known.
+pub(super) fn own_suffixes(site: &Properties, nameservices: &[Nameservice]) -> Vec<String> {
+    let declared = declared_suffixes(site);
+    let has_dir = |node: &&Namenode| {
+        node.suffixes
             .iter()
-            .any(|address| host::is_local(address.ip()))
-    });
+            .any(|it| site.is_set(&format!("{NAME_DIR}{it}")))
+    };
+    let local = all_namenodes(nameservices)
+        .find(|it| it.suffixes == declared)
+        .or_else(|| all_namenodes(nameservices).find(|it| is_local(&it.address)))
+        .or_else(|| all_namenodes(nameservices).find(has_dir));
     local
         .unwrap_or(&nameservices[0].namenodes[0])
         .suffixes
@@ -181,8 +262,95 @@ fn directory_list(site: &Properties, key: &str) -> Result<Vec<PathBuf>> {
     local.map(|entry| directory(key, entry)).collect()
 }
 
-/// Translates the directories of all roles, and returns the NameNode's.
+pub(super) fn directory_key(role: Role) -> &'static str {
+    match role {
+        Role::NameNode => NAME_DIR,
+        Role::JournalNode => JOURNAL_DIR,
+        Role::DataNode => DATA_DIR,
+    }
+}
+
+/// Splits an entry such as `[SSD]/data` into its storage type and the rest.
+fn split_tag(entry: &str) -> (&str, &str) {
+    entry
+        .strip_prefix('[')
+        .and_then(|rest| rest.split_once(']'))
+        .unwrap_or(("", entry))
+}
+
+pub(super) fn data_path(entry: &str) -> PathBuf {
+    local_path(split_tag(entry).1.trim()).components().collect()
+}
+
+/// Returns whether this host has one of the role's directories.
+pub(super) fn is_formatted(site: &Properties, role: Role) -> bool {
+    let has_version = |dir: PathBuf| dir.join("current/VERSION").exists();
+    let entries = site.list(directory_key(role)).unwrap_or_default();
+    entries
+        .iter()
+        .map(|it| data_path(it))
+        .any(|dir| match role {
+            Role::JournalNode => dir
+                .read_dir()
+                .into_iter()
+                .flatten()
+                .flatten()
+                .any(|it| has_version(it.path())),
+            _ => has_version(dir),
+        })
+}
+
+/// Returns whether the settings say where a role's directories are. A missing property usually
+/// means that they are a client's or another role's, so Hadoop's default needs further evidence.
+fn is_known(source: &Source, role: Role, output: &mut Output) -> bool {
+    let (site, key) = (&source.site, directory_key(role));
+    if site.is_configured(key) || is_formatted(site, role) {
+        return true;
+    }
+    // Small clusters often set nothing but the common parent.
+    let has_only_parent = role != Role::JournalNode
+        && source.conf.manager.is_none()
+        && site
+            .raw("hadoop.tmp.dir")
+            .is_some_and(|it| !local_path(it).starts_with("/tmp"))
+        && !site.is_configured(NAME_DIR)
+        && !site.is_configured(DATA_DIR);
+    if has_only_parent {
+        output.warn(key, "this is not set, so the directory is the default one under hadoop.tmp.dir, which this host does not have. Confirm it with `hadal import survey`");
+    } else {
+        output.unknown.push(role);
+    }
+    has_only_parent
+}
+
+/// Translates the directories of all roles, and returns the NameNode's. Adds the roles whose
+/// directories are not known to `output.unknown`.
 pub(super) fn directories(
+    source: &Source,
+    nameservices: &[Nameservice],
+    output: &mut Output,
+) -> Result<Vec<PathBuf>> {
+    let site = &source.site;
+    let mut name_dirs = Vec::new();
+    if is_known(source, Role::NameNode, output) {
+        name_dirs = name_directories(site, nameservices, output)?;
+    }
+    if nameservices.iter().any(Nameservice::has_quorum)
+        && is_known(source, Role::JournalNode, output)
+        && let Some(dir) = directory_list(site, JOURNAL_DIR)?.first()
+    {
+        output.set("import.journalnode_dir", dir);
+        output.set("journalnode.dir", dir.join(HADAL_DIR));
+    } else if let Some(first) = name_dirs.first() {
+        output.set("journalnode.dir", first.join("hadal-journal"));
+    }
+    if is_known(source, Role::DataNode, output) {
+        data_directories(site, &source.failed_disks, output)?;
+    }
+    Ok(name_dirs)
+}
+
+fn name_directories(
     site: &Properties,
     nameservices: &[Nameservice],
     output: &mut Output,
@@ -205,12 +373,8 @@ pub(super) fn directories(
         );
     }
     for namenode in all_namenodes(nameservices) {
-        for key in [
-            NAME_DIR,
-            "dfs.namenode.edits.dir",
-            "dfs.journalnode.edits.dir",
-        ] {
-            if site.get_for(key, &namenode.suffixes)? != site.get(key)? {
+        for key in [NAME_DIR, "dfs.namenode.edits.dir", JOURNAL_DIR] {
+            if site.get_for(key, &namenode.suffixes).ok() != site.get(key).ok() {
                 output.warn(key, format!("the value for {} differs from the one in hadal.toml. Adjust the directories in the file on the affected hosts", namenode.id));
             }
         }
@@ -219,28 +383,13 @@ pub(super) fn directories(
     edits_dirs.extend(directory_list(site, SHARED_EDITS)?);
     edits_dirs.retain(|dir| !name_dirs.contains(dir));
     output.set("import.namenode_edits_dirs", edits_dirs);
-
-    let has_quorum = nameservices
-        .iter()
-        .any(|it| matches!(it.journal, Journal::Quorum(_)));
-    match directory_list(site, "dfs.journalnode.edits.dir")?.first() {
-        Some(dir) if has_quorum => {
-            output.set("import.journalnode_dir", dir);
-            output.set("journalnode.dir", dir.join(HADAL_DIR));
-        }
-        _ => output.set("journalnode.dir", first.join("hadal-journal")),
-    }
-    data_directories(site, output)?;
     Ok(name_dirs)
 }
 
-fn data_directories(site: &Properties, output: &mut Output) -> Result<()> {
+fn data_directories(site: &Properties, failed: &[PathBuf], output: &mut Output) -> Result<()> {
     let (mut hdfs_dirs, mut hadal_dirs) = (Vec::new(), Vec::new());
     for entry in site.list(DATA_DIR)? {
-        let tagged = entry
-            .strip_prefix('[')
-            .and_then(|rest| rest.split_once(']'));
-        let (tag, path) = tagged.unwrap_or(("", entry.as_str()));
+        let (tag, path) = split_tag(&entry);
         let prefix = match tag.to_ascii_uppercase().as_str() {
             "" | "DISK" => String::new(),
             "RAM_DISK" | "PROVIDED" => {
@@ -255,6 +404,9 @@ fn data_directories(site: &Properties, output: &mut Output) -> Result<()> {
             _ => return Err(value_error(DATA_DIR, &entry, "one of HDFS's storage types")),
         };
         let dir = directory(DATA_DIR, path)?;
+        if failed.contains(&dir) || hdfs_dirs.contains(&dir) {
+            continue;
+        }
         hadal_dirs.push(format!("{prefix}{}", dir.join(HADAL_DIR).display()));
         hdfs_dirs.push(dir);
     }
@@ -286,7 +438,7 @@ impl Journalnodes {
             self.known.len() - 1
         };
         Member {
-            id: format!("jn{}", index + 1),
+            id: journalnode_id(index),
             address,
             http,
         }
@@ -321,18 +473,11 @@ fn listener(
 pub(super) fn addresses(
     site: &Properties,
     nameservices: &[Nameservice],
-    is_hadoop_2: bool,
+    release: Release,
     https: bool,
     output: &mut Output,
 ) -> Result<()> {
-    let scheme = if https { "https" } else { "http" };
-    let (namenode_http, datanode_http) = match (is_hadoop_2, https) {
-        (true, false) => (50070, 50075),
-        (true, true) => (50470, 50475),
-        (false, false) => (9870, 9864),
-        (false, true) => (9871, 9865),
-    };
-    let journalnode_key = format!("dfs.journalnode.{scheme}-address");
+    let (scheme, datanode_http) = (scheme(https), http_ports(release, https).1);
     let configured = nameservices.iter().flat_map(|it| match &it.journal {
         Journal::Quorum(addresses) => addresses.clone(),
         _ => Vec::new(),
@@ -340,30 +485,16 @@ pub(super) fn addresses(
     let mut journalnodes = Journalnodes {
         known: Vec::new(),
         taken: configured.collect(),
-        http_port: listener(site, &journalnode_key, &[], if https { 8481 } else { 8480 })?.port(),
+        http_port: journalnode_http_port(site, https)?,
     };
     let mut translated = Vec::new();
     for nameservice in nameservices {
         let mut namenodes = Vec::new();
-        for Namenode {
-            id,
-            address,
-            suffixes,
-        } in &nameservice.namenodes
-        {
-            let mut http = listener(
-                site,
-                &format!("dfs.namenode.{scheme}-address"),
-                suffixes,
-                namenode_http,
-            )?;
-            if http.is_wildcard() {
-                http = address.with_port(http.port());
-            }
+        for namenode in &nameservice.namenodes {
             namenodes.push(Member {
-                id: id.clone(),
-                address: address.clone(),
-                http: Some(http),
+                id: namenode.id.clone(),
+                address: namenode.address.clone(),
+                http: Some(namenode.http(site, release, https)?),
             });
         }
         let addresses = journal_addresses(nameservice, nameservices.len() > 1, output)?;
@@ -399,7 +530,7 @@ pub(super) fn addresses(
         (
             "datanode.address",
             "dfs.datanode.address",
-            if is_hadoop_2 { 50010 } else { 9866 },
+            if release.0 == 2 { 50010 } else { 9866 },
         ),
         ("datanode.http", http_key.as_str(), datanode_http),
     ] {
@@ -451,7 +582,7 @@ fn admin_ports(site: &Properties, nameservices: &[Nameservice], output: &mut Out
     Ok(())
 }
 
-fn journal_addresses(
+pub(super) fn journal_addresses(
     nameservice: &Nameservice,
     is_federated: bool,
     output: &mut Output,

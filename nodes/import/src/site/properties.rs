@@ -3,6 +3,12 @@
 use super::{Result, SiteError, value_error};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+pub(super) type Values = BTreeMap<String, String>;
+
+/// What `/conf` shows in JSON instead of a sensitive value. In XML, it shows asterisks.
+pub(super) const REDACTED: &str = "<redacted>";
 
 /// Limits the substitutions in one value, which also ends a cycle.
 const SUBSTITUTIONS_MAX: usize = 256;
@@ -24,6 +30,8 @@ const RENAMED: &[(&str, &str)] = &[
     ("dfs.umaskmode", "fs.permissions.umask-mode"),
     ("dfs.access.time.precision", "dfs.namenode.accesstime.precision"),
     ("dfs.replication.min", "dfs.namenode.replication.min"),
+    ("dfs.max.objects", "dfs.namenode.max.objects"),
+    ("dfs.https.need.client.auth", "dfs.client.https.need-auth"),
     ("dfs.safemode.extension", "dfs.namenode.safemode.extension"),
     ("dfs.safemode.threshold.pct", "dfs.namenode.safemode.threshold-pct"),
     ("dfs.balance.bandwidthPerSec", "dfs.datanode.balance.bandwidthPerSec"),
@@ -58,11 +66,13 @@ pub(super) struct Properties {
     environment: BTreeMap<String, String>,
     /// The suffixes that select this host's values, such as `.lake.nn1` and `.lake`.
     suffixes: Vec<String>,
+    /// The value of Cloudera Manager's `{{CMF_CONF_DIR}}`.
+    conf_dir: Option<String>,
     /// Lookups are recorded so that all other properties can be reported as untranslated.
     used: RefCell<BTreeSet<String>>,
 }
 
-fn current_name(key: &str) -> &str {
+pub(super) fn current_name(key: &str) -> &str {
     RENAMED
         .iter()
         .find(|(old, _)| *old == key)
@@ -98,6 +108,99 @@ impl Properties {
         if is_final {
             self.finals.insert(key.into());
         }
+    }
+
+    pub(super) fn extend(&mut self, values: &Values) {
+        for (key, value) in values {
+            self.define(key, value, false);
+        }
+    }
+
+    pub(super) fn remove(&mut self, key: &str) {
+        self.values.remove(key);
+        self.untrimmed.remove(key);
+        self.finals.remove(key);
+    }
+
+    pub(super) fn remove_family(&mut self, prefix: &str) {
+        self.values.retain(|key, _| !key.starts_with(prefix));
+        self.untrimmed.retain(|key, _| !key.starts_with(prefix));
+    }
+
+    /// Overrides even a final definition.
+    pub(super) fn replace(&mut self, key: &str, value: &str) {
+        self.remove(key);
+        self.define(key, value, false);
+    }
+
+    /// Copies the properties that start with one of `prefixes`.
+    pub(super) fn copy_from(&mut self, other: &Self, prefixes: &[&str]) {
+        for (key, value) in other.expanded() {
+            if prefixes.iter().any(|it| key.starts_with(it)) {
+                self.replace(&key, &value);
+            }
+        }
+    }
+
+    /// Copies the properties that are not set here.
+    pub(super) fn fill_from(&mut self, other: &Self) {
+        for (key, value) in &other.values {
+            if !self.is_set(key) {
+                self.replace(key, value);
+            }
+        }
+    }
+
+    pub(super) fn is_set(&self, key: &str) -> bool {
+        self.values.contains_key(key)
+    }
+
+    /// Returns whether `key` has a value other than Hadoop's default, with or without a suffix.
+    pub(super) fn is_configured(&self, key: &str) -> bool {
+        self.is_set(key)
+            || self
+                .suffixes
+                .iter()
+                .any(|it| self.is_set(&format!("{key}{it}")))
+    }
+
+    pub(super) fn unexpanded(self) -> Values {
+        self.untrimmed
+    }
+
+    /// Expands what it can. Any other value fails only if it is needed.
+    pub(super) fn expanded(&self) -> Values {
+        let exact = self.clone().untrimmed();
+        let expand = |key: &str, raw: &String| {
+            // Whitespace is significant only in service ACLs.
+            let site = if key.starts_with("security.") {
+                &exact
+            } else {
+                self
+            };
+            match site.expand(key, raw) {
+                // An empty value would select the default.
+                Ok(text) if text.is_empty() => " ".into(),
+                Ok(text) => text,
+                Err(_) => raw.clone(),
+            }
+        };
+        self.untrimmed
+            .iter()
+            .map(|(key, raw)| (key.clone(), expand(key, raw)))
+            .collect()
+    }
+
+    pub(super) fn final_rules(&self) -> BTreeSet<String> {
+        self.finals
+            .iter()
+            .filter(|it| it.starts_with("security."))
+            .cloned()
+            .collect()
+    }
+
+    pub(super) fn set_conf_dir(&mut self, dir: &Path) {
+        self.conf_dir = Some(dir.display().to_string());
     }
 
     /// Makes all lookups, including those of variables, return values exactly as written.
@@ -161,12 +264,28 @@ impl Properties {
                 .variable(&variable)
                 .filter(|_| substitutions <= SUBSTITUTIONS_MAX)
             else {
+                if variable == "user.name" {
+                    return Err(SiteError::UnknownUser(key.into()));
+                }
                 return Err(SiteError::Variable {
                     key: key.into(),
                     variable,
                 });
             };
             text.replace_range(start..=start + length, value);
+        }
+        if let Some(dir) = &self.conf_dir {
+            text = text.replace("{{CMF_CONF_DIR}}", dir);
+        }
+        if text.contains(REDACTED) || text.contains("******") {
+            return Err(SiteError::Redacted(key.into()));
+        }
+        if text.contains("{{") && text.contains("}}") {
+            return Err(value_error(
+                key,
+                &text,
+                "a value, not a template. Use the files that the daemon runs with",
+            ));
         }
         Ok(text)
     }

@@ -1,7 +1,7 @@
 //! Translates the settings of Ranger's HDFS plug-in.
 
 use super::properties::split_list;
-use super::{Output, Properties, Restriction, Result, SiteError, value_error, xml};
+use super::{ConfDir, Output, Properties, Restriction, Result, SiteError, value_error};
 use hadal_config::Duration;
 use hadal_ranger::{PolicySet, Reason};
 use std::fs;
@@ -28,7 +28,7 @@ fn key(name: &str) -> String {
 /// Replaces the restriction for [`PROVIDER`] with settings, or adds the reason why it remains.
 pub(super) fn translate(
     site: &Properties,
-    conf_dir: &Path,
+    conf_dir: &ConfDir,
     dropped: &[String],
     output: &mut Output,
 ) {
@@ -50,7 +50,20 @@ pub(super) fn translate(
     }
 }
 
-fn translate_plugin(site: &Properties, conf_dir: &Path, output: &mut Output) -> Result<()> {
+/// Returns the names of the plug-in's files, in the order in which it loads them.
+pub(super) fn files(site: &Properties, conf_dir: &ConfDir) -> Vec<String> {
+    let (mut names, mut plugin) = (vec!["ranger-hdfs-security.xml".to_owned()], site.clone());
+    if conf_dir.load(&names[0], &mut plugin).is_ok()
+        && let Ok(Some(service)) = plugin.get(&key("service.name"))
+    {
+        names.extend(
+            Some(format!("ranger-hdfs-{service}-security.xml")).filter(|it| conf_dir.has(it)),
+        );
+    }
+    names
+}
+
+fn translate_plugin(site: &Properties, conf_dir: &ConfDir, output: &mut Output) -> Result<()> {
     if site.flag("dfs.permissions.enabled")? == Some(false) {
         return Err(value_error("dfs.permissions.enabled", "false", "true"));
     }
@@ -60,12 +73,10 @@ fn translate_plugin(site: &Properties, conf_dir: &Path, output: &mut Output) -> 
             .ok_or_else(|| SiteError::Missing { key: key(name) })
     };
     let mut plugin = site.clone();
-    xml::load(&conf_dir.join("ranger-hdfs-security.xml"), &mut plugin)?;
-    let service = required(&plugin, "service.name")?;
-    let overrides = conf_dir.join(format!("ranger-hdfs-{service}-security.xml"));
-    if overrides.exists() {
-        xml::load(&overrides, &mut plugin)?;
+    for name in files(site, conf_dir) {
+        conf_dir.load(&name, &mut plugin)?;
     }
+    let service = required(&plugin, "service.name")?;
     plugin.parse(
         &key("policy.source.impl"),
         "RangerAdminRESTClient",

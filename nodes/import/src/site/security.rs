@@ -1,10 +1,11 @@
 //! Authentication, encryption and authorization. A malformed value is an error here, because
 //! falling back to a default could weaken the cluster's protection.
 
-use super::{Output, Properties, Result, SiteError, restrictions};
+use super::{ConfDir, Output, Properties, Result, SiteError, restrictions};
 use hadal_auth::{NameRules, Principal};
 use hadal_config::config::{Config, ProxyUser};
 use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
 
 /// The settings for principals and keytabs, each with the property to use if its own is not set.
 #[rustfmt::skip]
@@ -96,6 +97,14 @@ fn kerberos(site: &Properties, output: &mut Output) -> Result<Option<String>> {
             }
         }
     }
+    for setting in ["security.keytab", "security.datanode_principal"] {
+        if !output.settings.contains_key(setting) {
+            output.warn(
+                Config::hadoop_name(setting),
+                format!("this is not set, so check {setting}"),
+            );
+        }
+    }
     let levels = |key: &str| -> Result<Vec<String>> {
         Ok(site
             .list(key)?
@@ -139,6 +148,33 @@ fn kerberos(site: &Properties, output: &mut Output) -> Result<Option<String>> {
         );
         None
     }))
+}
+
+/// Gives a permanent place to keytabs that are relative, or in a process directory.
+pub(super) fn move_keytabs(conf: &ConfDir, files_dir: &Path, output: &mut Output) {
+    for &(setting, _) in CREDENTIALS.iter().filter(|it| it.0.ends_with("keytab")) {
+        let path = output
+            .settings
+            .get(setting)
+            .and_then(|it| it.as_str())
+            .map(PathBuf::from);
+        let Some(path) = path.filter(|it| it.is_relative() || conf.is_transient(it)) else {
+            continue;
+        };
+        let name = path.file_name().unwrap_or_default();
+        // The path may be another host's. Cloudera Manager gives each role the same keytab.
+        let dirs = conf.work_dirs.iter().chain([&conf.path]);
+        let mut candidates = dirs.flat_map(|dir| [dir.join(&path), dir.join(name)]);
+        let from = candidates
+            .find(|it| it.exists())
+            .unwrap_or_else(|| conf.path.join(&path));
+        let to = files_dir.join(name);
+        output.set(setting, to.to_string_lossy());
+        if !output.copies.contains_key(&to) {
+            output.warn(Config::hadoop_name(setting), format!("Hadal needs the keytab in a permanent place. Before you stop HDFS, copy each host's own {} to {}, readable only by HDFS's user", from.display(), to.display()));
+            output.copies.insert(to, from);
+        }
+    }
 }
 
 /// Rules are separated by optional whitespace, but can also contain spaces.

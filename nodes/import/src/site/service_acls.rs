@@ -1,6 +1,6 @@
 //! Reads `hadoop-policy.xml`, both for the import and for running nodes.
 
-use super::{Output, Properties, Restriction, Result, SiteError, read, xml};
+use super::{ConfDir, Output, Properties, Restriction, Result, SiteError, read, xml};
 use hadal_config::Config;
 use hadal_service_acl::{Policy, PolicyError, Properties as Rules};
 use std::io::ErrorKind;
@@ -8,9 +8,9 @@ use std::net::Ipv4Addr;
 use std::path::Path;
 
 const AUTHORIZATION: &str = "hadoop.security.authorization";
-const POLICY_FILE: &str = "hadoop-policy.xml";
+pub(super) const POLICY_FILE: &str = "hadoop-policy.xml";
 /// The Java option that selects another policy file.
-const FILE_OPTION: &str = "hadoop.policy.file";
+pub(super) const FILE_OPTION: &str = "hadoop.policy.file";
 
 /// The `NAME` in `security.NAME.protocol`, for Hadoop's protocols that have no ACL in Hadal.
 #[rustfmt::skip]
@@ -69,7 +69,7 @@ fn parse(key: &str, value: &str) -> std::result::Result<Policy, PolicyError> {
 
 /// Returns the rules that HDFS enforces, or `None` if they are off. Adds those that cannot be kept
 /// to `lost`.
-fn find(site: &Properties, conf_dir: &Path, lost: &mut Vec<Restriction>) -> Option<Rules> {
+fn find(site: &Properties, conf_dir: &ConfDir, lost: &mut Vec<Restriction>) -> Option<Rules> {
     if matches!(site.flag(AUTHORIZATION), Ok(None | Some(false))) {
         return None;
     }
@@ -79,7 +79,7 @@ fn find(site: &Properties, conf_dir: &Path, lost: &mut Vec<Restriction>) -> Opti
     };
     // Hadoop loads the policy on top of the site files, so rules can be in either.
     let mut policy = site.clone();
-    let loaded = xml::load(&conf_dir.join(POLICY_FILE), &mut policy);
+    let loaded = conf_dir.load(file_name(conf_dir), &mut policy);
     match loaded
         .and(site.flag(AUTHORIZATION))
         .and(selects_another_file(conf_dir))
@@ -107,8 +107,15 @@ fn find(site: &Properties, conf_dir: &Path, lost: &mut Vec<Restriction>) -> Opti
     Some(rules)
 }
 
-fn selects_another_file(conf_dir: &Path) -> Result<bool> {
-    let script = match read(&conf_dir.join("hadoop-env.sh")) {
+pub(super) fn file_name(conf_dir: &ConfDir) -> &str {
+    conf_dir.policy_file.as_deref().unwrap_or(POLICY_FILE)
+}
+
+fn selects_another_file(conf_dir: &ConfDir) -> Result<bool> {
+    if conf_dir.policy_file.is_some() {
+        return Ok(false);
+    }
+    let script = match read(&conf_dir.path.join("hadoop-env.sh")) {
         Err(SiteError::Read { error, .. }) if error.kind() == ErrorKind::NotFound => String::new(),
         other => other?,
     };
@@ -117,7 +124,12 @@ fn selects_another_file(conf_dir: &Path) -> Result<bool> {
 }
 
 /// Writes a policy file that does not depend on HDFS's other files or on its environment.
-pub(super) fn translate(site: &Properties, conf_dir: &Path, files_dir: &Path, output: &mut Output) {
+pub(super) fn translate(
+    site: &Properties,
+    conf_dir: &ConfDir,
+    files_dir: &Path,
+    output: &mut Output,
+) {
     let Some(rules) = find(site, conf_dir, &mut output.restrictions) else {
         return;
     };
@@ -135,14 +147,16 @@ pub(super) fn translate(site: &Properties, conf_dir: &Path, files_dir: &Path, ou
             "  <property>\n    <name>{key}</name>\n    <value>{value}</value>\n  </property>\n"
         );
     }
-    let path = files_dir.join(POLICY_FILE);
-    output.set("hadoop.policy_file", path.to_string_lossy());
     output.warn(AUTHORIZATION, format!("every NameNode and DataNode needs the generated {POLICY_FILE}. The rules for clients will also apply to WebHDFS and the web UI. Certificates replace the rules for traffic between nodes"));
-    output.files.push((path, text + "</configuration>\n"));
+    output.add_file(
+        "hadoop.policy_file",
+        files_dir.join(POLICY_FILE),
+        text + "</configuration>\n",
+    );
 }
 
 /// Returns this host's rules that a node with `config` would not enforce.
-pub(super) fn lost(site: &Properties, conf_dir: &Path, config: &Config) -> Vec<Restriction> {
+pub(super) fn lost(site: &Properties, conf_dir: &ConfDir, config: &Config) -> Vec<Restriction> {
     let mut lost = Vec::new();
     let rules = find(site, conf_dir, &mut lost).unwrap_or_default();
     let kept = match read_service_acls(config) {

@@ -6,19 +6,6 @@ use hadal_config::hadoop_clients::{BACKOFF, FAILOVER};
 use hadal_config::{Config, Duration, Notation, Size, Umask};
 use toml::Value;
 
-/// Prefixes of properties that only clients read, or that configure something Hadal does not need.
-const IRRELEVANT: &[&str] = &[
-    "dfs.client.",
-    "dfs.ha.fencing.",
-    "dfs.ha.zkfc.",
-    "dfs.journalnode.kerberos.",
-    "dfs.journalnode.keytab.",
-    "ha.zookeeper.",
-    "io.",
-    "ipc.client.",
-    "user.name",
-];
-
 /// The kernel's default limit on a listener's backlog, since Linux 5.4.
 const DEFAULT_SOMAXCONN: u32 = 4096;
 
@@ -35,6 +22,7 @@ pub(super) fn translate(site: &Properties, output: &mut Output) -> Result<()> {
         }
     }
     keep_sync_on_close(site, output);
+    limit_failed_volumes(site, output);
     // HDFS uses 0 for no minimum, but a block must hold at least one byte.
     if output
         .settings
@@ -82,6 +70,23 @@ pub(super) fn translate(site: &Properties, output: &mut Output) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// HDFS uses -1 for all but one. The limit can also be too high once failed disks are left out.
+fn limit_failed_volumes(site: &Properties, output: &mut Output) {
+    const SETTING: &str = "datanode.failed_volumes_tolerated";
+    let key = Config::hadoop_name(SETTING);
+    let dirs = output
+        .settings
+        .get("datanode.dirs")
+        .and_then(Value::as_array);
+    let most = dirs.map_or(0, |it| it.len().saturating_sub(1)) as i64;
+    if let Ok(Some(count)) = site.parse(key, "a number", |it| it.parse::<i64>().ok())
+        && (count == -1 || count > most)
+    {
+        output.warnings.retain(|it| it.subject != key);
+        output.set(SETTING, most);
+    }
 }
 
 /// HDFS and Hadal have opposite defaults, and the choice affects both durability and speed, so the
@@ -167,22 +172,5 @@ pub(super) fn recommend_for_clients(site: &Properties, output: &mut Output) {
     if !missing.is_empty() {
         let missing = missing.join(", ");
         output.warn("client failover", format!("clients can wait minutes for a NameNode that is frozen or unplugged. After the import, set these in their hdfs-site.xml, as `hadal client-config` does: {missing}"));
-    }
-}
-
-/// Lists the properties that nothing has looked up. Values are omitted, as they can be passwords.
-pub(super) fn report_untranslated(site: &Properties, output: &mut Output) {
-    let keys: Vec<&str> = site
-        .unused_keys()
-        .filter(|key| !IRRELEVANT.iter().any(|prefix| key.starts_with(prefix)))
-        .collect();
-    if !keys.is_empty() {
-        output.warn(
-            "not translated",
-            format!(
-                "these properties will have no effect on Hadal's nodes: {}",
-                keys.join(", ")
-            ),
-        );
     }
 }

@@ -18,7 +18,10 @@ fn run(layout_version: i32, lines: &str, extra: &str) -> Result<Translation> {
             None => xml += line,
         }
     }
-    write("core-site.xml", "<configuration/>");
+    let dirs = "<configuration><property name='dfs.name.dir' value='${hadoop.tmp.dir}/dfs/name'/>
+        <property name='dfs.data.dir' value='/dn'/>
+        <property name='dfs.journalnode.edits.dir' value='/jn'/></configuration>";
+    write("core-site.xml", dirs);
     write("hdfs-site.xml", &(xml + "</configuration>"));
     write("extra", extra);
     write("ranger-hdfs-security.xml", extra);
@@ -177,7 +180,7 @@ fn security_is_kept_or_warned_about() {
         dfs.datanode.address=0.0.0.0:1004
         hadoop.proxyuser.hive.svc.hosts=*
         dfs.namenode.inode.attributes.provider.class=com.example.Authorizer
-        ldap.password=hunter2";
+        hadoop.ldap.password=hunter2";
     let Translation {
         config,
         warnings,
@@ -364,7 +367,11 @@ fn service_acls_are_kept_in_one_file() {
     other.define("hadoop.security.authorization", "true", false);
     other.define("security.zkfc.protocol.hosts", "admin", false);
     std::fs::write(dir.path().join("hadoop-policy.xml"), text).unwrap();
-    let lost = super::service_acls::lost(&other, dir.path(), &config);
+    let conf = super::ConfDir {
+        path: dir.path().into(),
+        ..Default::default()
+    };
+    let lost = super::service_acls::lost(&other, &conf, &config);
     let keys: Vec<_> = lost.into_iter().map(|it| it.key).collect();
     assert_eq!(keys, ["security.zkfc.protocol.hosts"]);
 }
@@ -416,5 +423,43 @@ fn misspelled_service_acls_are_noticed() {
             is_unknown,
             "{key}"
         );
+    }
+}
+
+#[test]
+fn consequences_are_reported_one_by_one() {
+    use super::Impact::{Clients, Durability, Operations, Security, Unknown};
+    let site = "fs.defaultFS=hdfs://192.0.2.1
+        manage.include.files=false
+        dfs.block.access.token.enable=true
+        dfs.block.replicator.classname=org.BlockPlacementPolicyWithUpgradeDomain
+        dfs.namenode.handler.count=200
+        dfs.vendor.feature=true
+        ipc.8020.callqueue.impl=org.FairCallQueue";
+    for (layout, is_old) in [(-63, true), (-67, false)] {
+        let found = run(layout, site, "").unwrap();
+        for (subject, impact) in [
+            ("Ambari", Some(Operations)),
+            ("dfs.block.replicator.classname", Some(Durability)),
+            ("dfs.vendor.feature", Some(Unknown)),
+            ("ipc.8020.callqueue.impl", Some(Clients)),
+            ("dfs.namenode.snapshot.capture.openfiles", Some(Clients)),
+            ("dfs.namenode.acls.enabled", is_old.then_some(Security)),
+            (
+                "dfs.namenode.posix.acl.inheritance.enabled",
+                is_old.then_some(Security),
+            ),
+        ] {
+            let warning = found.warnings.iter().find(|it| it.subject == subject);
+            assert_eq!(warning.map(|it| it.impact), impact, "{subject}");
+        }
+        assert_eq!(
+            found.harmless,
+            [
+                "dfs.block.access.token.enable",
+                "dfs.namenode.handler.count"
+            ]
+        );
+        assert_eq!(found.config.namenode.posix_acl_inheritance, !is_old);
     }
 }

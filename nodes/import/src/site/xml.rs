@@ -62,7 +62,7 @@ fn child<'a, 'input>(node: Node<'a, 'input>, name: &str) -> Option<Node<'a, 'inp
 }
 
 /// A property's fields can be either child elements or attributes.
-fn field(property: Node<'_, '_>, name: &str) -> Option<String> {
+pub(super) fn field(property: Node<'_, '_>, name: &str) -> Option<String> {
     let text: String = match child(property, name) {
         // Comments split a value into several text nodes.
         Some(element) => element

@@ -2,7 +2,7 @@
 
 use super::{Node, Result, Role, TakeoverError, io_error, marker};
 use crate::rehearsal::SCRATCH_DIR;
-use crate::site;
+use crate::site::{self, Inspection, Survey};
 use hadal_config::Config;
 use nix::sys::statvfs::statvfs;
 use std::path::{Path, PathBuf};
@@ -52,19 +52,67 @@ impl Node {
         Ok(())
     }
 
-    /// Fails if the import would leave out a directory or an access restriction that this host's
-    /// site files have. `hadal.toml` is generated on one host, and the others may differ.
-    pub fn check_site(&self, conf_dir: &Path, options: &site::Options) -> Result<()> {
-        let (hdfs, restrictions) = site::inspect(conf_dir, options, &self.config)
-            .map_err(|it| TakeoverError::Site(Box::new(it)))?;
+    /// Calls `read` with the survey, if one is configured.
+    pub(super) fn with_survey<T>(
+        &self,
+        read: impl FnOnce(Survey) -> Result<T, site::SiteError>,
+    ) -> Result<Option<T>> {
+        let path = Some(&self.config.import.survey).filter(|it| !it.as_os_str().is_empty());
+        let result = path.map(|it| Survey::load(it).and_then(read)).transpose();
+        result.map_err(|it| TakeoverError::Survey(Box::new(it)))
+    }
+
+    /// Fails if the import would leave out a directory or an access restriction that HDFS has on
+    /// this host, according to the survey or else to the site files in `conf_dir`. `hadal.toml` may
+    /// come from another host. Returns `false` if neither names this role's directories.
+    pub fn check_site(&self, conf_dir: Option<&Path>, options: &site::Options) -> Result<bool> {
+        let roots = self.hdfs_roots()?;
+        let has_role = roots.iter().any(|it| it.join("current").exists());
+        let uuid = roots
+            .iter()
+            .find_map(|it| Some(DataDir::open(it).ok()?.datanode_uuid));
+        let surveyed = self.with_survey(|survey| {
+            if self.role == Role::NameNode
+                && let Ok(names) = self.name_dirs()
+            {
+                survey.nodes_of(&names.block_pool_id)?;
+            }
+            survey.inspect(self.role, uuid.as_deref(), options, &self.config)
+        })?;
+        let has_survey = surveyed.is_some();
+        let mut inspections = surveyed.unwrap_or_default();
+        let conf_dir =
+            conf_dir.filter(|it| !has_survey || (has_role && it.join("hdfs-site.xml").exists()));
+        if let Some(dir) = conf_dir
+            && inspections.is_empty()
+        {
+            inspections.push(
+                site::inspect(dir, options, &self.config)
+                    .map_err(|it| TakeoverError::Site(Box::new(it)))?,
+            );
+        }
+        let is_known = inspections
+            .iter()
+            .any(|it| !it.unknown.contains(&self.role));
+        inspections
+            .into_iter()
+            .try_for_each(|it| self.check_inspection(it))?;
+        if has_survey && has_role && !is_known && self.role == Role::DataNode {
+            return Err(TakeoverError::NotSurveyed);
+        }
+        Ok(is_known || !has_role)
+    }
+
+    fn check_inspection(&self, hdfs: Inspection) -> Result<()> {
         let dropped = &self.config.import.dropped_restrictions;
-        match restrictions
+        match hdfs
+            .lost
             .into_iter()
             .filter(|it| it.key != site::ranger::PROVIDER || !self.config.ranger.is_enabled())
             .find(|it| !dropped.contains(&it.key))
         {
             Some(restriction) => Err(TakeoverError::Restricted(restriction)),
-            None => self.check_covers(&hdfs),
+            None => self.check_covers(&hdfs.config),
         }
     }
 
@@ -92,7 +140,7 @@ impl Node {
                     Role::NameNode => "add it to import.namenode_dirs",
                     Role::JournalNode => "set import.journalnode_dir to its parent directory",
                     Role::DataNode => {
-                        "add it to import.datanode_dirs, and its subdirectory `hadal` to datanode.dirs at the same position. If the disk has failed, remove it from dfs.datanode.data.dir instead"
+                        "add it to import.datanode_dirs, and its subdirectory `hadal` to datanode.dirs at the same position. If the disk has failed, remove it from dfs.datanode.data.dir instead, both in the site files and in any import.survey"
                     }
                 };
                 return Err(TakeoverError::LeftOut { root, remedy });

@@ -169,7 +169,7 @@ impl Node {
 }
 
 /// IDs that date from Hadoop 1 are not UUIDs, so they are hashed.
-pub(super) fn uuid(id: &str) -> u128 {
+pub(crate) fn uuid(id: &str) -> u128 {
     let parsed = uuid::Uuid::try_parse(id.trim_start_matches("DS-"));
     parsed.map_or_else(
         |_| xxhash_rust::xxh3::xxh3_128(id.as_bytes()),

@@ -90,6 +90,12 @@ pub enum TakeoverError {
         "cannot check this host's Hadoop configuration: {0}. Set import.hadoop_conf_dir to its location, or to an empty string if Hadoop has been removed"
     )]
     Site(Box<SiteError>),
+    #[error("cannot use import.survey: {0}")]
+    Survey(Box<SiteError>),
+    #[error(
+        "import.survey has no settings for this DataNode, so a disk could be left out: run `hadal import check` here with the survey and --datanode-conf, or set import.hadoop_conf_dir to the DataNode's own site files"
+    )]
+    NotSurveyed,
     #[error("HDFS uses {root} on this host, but Hadal's configuration leaves it out: {remedy}")]
     LeftOut { root: PathBuf, remedy: &'static str },
     #[error(

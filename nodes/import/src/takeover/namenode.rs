@@ -66,10 +66,14 @@ impl Node {
         }
         let names = self.name_dirs()?;
         self.check_edits(&names, names.image_txid)?;
+        let nodes = self
+            .with_survey(|it| it.nodes_of(&names.block_pool_id))?
+            .unwrap_or_default();
         let Converted { report, view } = convert_image(&names.images, drop_unsupported)?;
-        let Some(view) = view else {
+        let Some(mut view) = view else {
             return Err(TakeoverError::Obstacles(Box::new(report)));
         };
+        view.set_hdfs_nodes(nodes);
         Ok(NamenodePlan {
             info: namespace_info(
                 &names.dirs[0],

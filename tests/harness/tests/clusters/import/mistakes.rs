@@ -2,6 +2,7 @@
 
 use super::hosts::Hosts;
 use harness::{WAIT_LIMIT, assert_contains, eventually, take_turn};
+use serde_json::json;
 
 const OFFLINE: &str = "import rollback --offline --yes";
 
@@ -51,6 +52,67 @@ fn left_out_disk_is_reported_and_can_be_added_after_finalizing() {
     hosts
         .client()
         .await_readable("/old/a", &hosts.originals["/old/a"].bytes, WAIT_LIMIT);
+}
+
+#[test]
+fn finalizing_requires_every_surveyed_node_and_disk() {
+    let _turn = take_turn();
+    let mut hosts = Hosts::new(|_| vec!["dn1a".into(), "dn1b".into()]);
+    let field = |dir: &str, name: &str| {
+        let text = std::fs::read_to_string(hosts.dir(dir).join("current/VERSION")).unwrap();
+        text.lines()
+            .find_map(|it| it.strip_prefix(name))
+            .unwrap()
+            .to_owned()
+    };
+    let datanodes = ["dn1", "dn2"].map(|host| {
+        let dirs = hosts.disks_of(host);
+        let disks = dirs
+            .iter()
+            .map(|it| json!({ "path": hosts.dir(it), "failed": false }));
+        json!({
+            "name": format!("{host}:1004"), "ip": "192.0.2.1", "nameservices": [""],
+            "uuid": field(&dirs[0], "datanodeUuid="), "disks": Vec::from_iter(disks),
+        })
+    });
+    let member = json!([{ "name": "127.0.0.1:1", "nameservices": [""] }]);
+    let survey = json!({
+        "nameservices": [{ "name": "", "block_pool": field("nn1", "blockpoolID=") }],
+        "namenodes": member, "journalnodes": member, "datanodes": datanodes,
+    });
+    hosts.cluster.write_local("survey", survey.to_string());
+    hosts.environment.push(("HADAL_IMPORT__SURVEY", "survey"));
+    hosts.take_over(&["jn1", "nn1"]);
+    hosts
+        .import("dn1")
+        .refused(&["no settings for this DataNode"]);
+
+    // From here on, the list is only in the namespace.
+    hosts.environment.clear();
+    hosts.take_over(&["dn1"]);
+    assert!(hosts.is_admitted("dn1"));
+    let status = hosts.run("dn1", "import status").ok().stdout;
+    assert_contains(&status, &["unaccounted for: dn2:1004"]);
+    hosts
+        .run("dn1", "import finalize --yes")
+        .refused(&["--write-off dn2:1004"]);
+
+    std::fs::remove_dir_all(hosts.dir("dn1b").join("current")).unwrap();
+    let disk = format!("dn1:1004:{}", hosts.dir("dn1b").display());
+    hosts.stop("dn1");
+    hosts.disks.retain(|it| it != "dn1b");
+    hosts.start("dn1");
+    let finalize = "import finalize --yes --write-off dn2:1004";
+    eventually("the lost disk is named", || {
+        let output = hosts.run("dn1", finalize);
+        assert_ne!(output.code, 0);
+        output
+            .stderr
+            .contains(&disk)
+            .then_some(())
+            .ok_or(output.stderr)
+    });
+    hosts.run("dn1", &format!("{finalize},{disk}")).ok();
 }
 
 #[test]

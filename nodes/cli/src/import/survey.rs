@@ -1,0 +1,95 @@
+//! `hadal import survey`.
+
+use crate::common::console::Console;
+use anyhow::{Context, Result};
+use clap::Args;
+use hadal_import::site::{self, Access, Login, SURVEY_FILE, Survey};
+use std::path::{Path, PathBuf};
+
+#[derive(Args, Debug)]
+pub(crate) struct SurveyArgs {
+    /// The HTTP or HTTPS URL of a NameNode, or a Hadoop configuration directory that names one
+    #[arg(value_name = "URL|DIR")]
+    start: String,
+    /// File to write or replace
+    #[arg(long, value_name = "FILE", default_value = SURVEY_FILE)]
+    out: PathBuf,
+    #[command(flatten)]
+    access: AccessArgs,
+}
+
+#[derive(Args, Debug)]
+pub(super) struct AccessArgs {
+    /// Log in to HDFS's daemons with this keytab, instead of the ticket from kinit
+    #[arg(long, value_name = "FILE", requires = "principal")]
+    keytab: Option<PathBuf>,
+    /// The principal in the keytab
+    #[arg(long, requires = "keytab")]
+    principal: Option<String>,
+    /// The user name for daemons that require one, but do not use Kerberos
+    #[arg(long, value_name = "USER", conflicts_with = "keytab")]
+    http_user: Option<String>,
+    /// Trust these CAs, in PEM format, instead of the system's
+    #[arg(long, value_name = "FILE")]
+    ca_file: Option<PathBuf>,
+    /// This cluster's nameservices, if dfs.nameservices also lists unreachable clusters
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    nameservices: Vec<String>,
+    /// Proceed without the disks and settings of live DataNodes that do not respond
+    #[arg(long)]
+    allow_unreachable: bool,
+}
+
+impl AccessArgs {
+    pub(super) fn fetch(&self, start: &str, options: &site::Options) -> Result<Survey> {
+        let login = match self.keytab.clone().zip(self.principal.clone()) {
+            Some((keytab, principal)) => Login::Keytab { keytab, principal },
+            None => self.http_user.clone().map_or(Login::Ticket, Login::User),
+        };
+        let access = Access {
+            login,
+            ca_file: self.ca_file.clone().unwrap_or_default(),
+            nameservices: self.nameservices.clone(),
+            allow_unreachable: self.allow_unreachable,
+        };
+        Ok(Survey::fetch(start, &access, options)?)
+    }
+}
+
+pub(super) fn site_options() -> site::Options {
+    site::Options {
+        environment: std::env::vars().collect(),
+        ..site::Options::default()
+    }
+}
+
+pub(super) fn save(survey: &Survey, path: &Path) -> Result<()> {
+    let context = || {
+        format!(
+            "cannot write {}: choose another place with --out",
+            path.display()
+        )
+    };
+    let absolute = std::path::absolute(path).with_context(context)?;
+    let (dir, name) = absolute
+        .parent()
+        .zip(absolute.file_name())
+        .with_context(context)?;
+    hadal_import::durable::write(dir, &name.to_string_lossy(), survey.to_json().as_bytes())
+        .with_context(context)
+}
+
+pub(super) fn run(console: &Console, args: &SurveyArgs) -> Result<i32> {
+    let survey = args.access.fetch(&args.start, &site_options())?;
+    save(&survey, &args.out)?;
+    if console.json {
+        console.json(&survey.summary());
+    } else {
+        survey.lines().iter().for_each(|it| console.entry(it));
+        let path = args.out.display();
+        console.line(format!(
+            "Wrote {path}. Copy it to every host, and run `hadal import check {path}` there."
+        ));
+    }
+    Ok(0)
+}
