@@ -10,12 +10,11 @@ use hadal_proto::qjournal::CommitMark;
 use hadal_types::{BlockPoolId, ClusterId, Epoch, NamespaceInfo};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::fs::{self, File, Permissions};
+use std::fs::File;
 use std::io::{self, Read};
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use store_hdfs::Release;
-use store_hdfs::storage::{Identity, image_name};
+use store_hdfs::storage::{Identity, create_name_dir};
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
 /// A namespace whose journal has been recovered and replayed.
@@ -51,7 +50,6 @@ pub struct Plan {
     created_ms: u64,
     release: String,
     image_xxh3: String,
-    /// The contents of the image's `.md5` file.
     image_md5: String,
 }
 
@@ -111,17 +109,9 @@ impl Plan {
         );
         // HDFS goes by the identity in `VERSION`, which differs from this one in a federation.
         let identity = hadal_hdfs_image::identity(&info, xxh3_64(fingerprint.as_bytes()));
-        let scratch = path.with_extension("tmp");
-        files::remove(&scratch)?;
-        hadal_import::durable::create_dir(&scratch)
-            .and_then(|()| fs::set_permissions(&scratch, Permissions::from_mode(0o700)))
-            .map_err(io_error(&scratch))?;
-        let export = Export::new(view, release);
-        let report = export
-            .write_name_dirs(std::slice::from_ref(&scratch), &identity)
+        let (report, image_md5) = Export::new(view, release)
+            .save(identity.namespace_id, path)
             .map_err(Box::new)?;
-        let image = image_in(&scratch, txid);
-        let md5 = image.with_extension("md5");
         let settings = report.settings.iter();
         let plan = Self {
             txid,
@@ -137,12 +127,9 @@ impl Plan {
             block_pool_id: info.block_pool_id.0,
             created_ms: info.created_ms,
             release: release.to_string(),
-            image_xxh3: hash(&image).map_err(io_error(&image))?,
-            image_md5: fs::read_to_string(&md5).map_err(io_error(&md5))?,
+            image_xxh3: hash(path).map_err(io_error(path))?,
+            image_md5,
         };
-        fs::set_permissions(&image, Permissions::from_mode(0o600)).map_err(io_error(&image))?;
-        files::rename(&image, path)?;
-        files::remove(&scratch)?;
         Ok((plan, report))
     }
 
@@ -220,19 +207,8 @@ impl Plans {
             &self.by_nameservice[nameservice],
             Plan::paths(&self.dir, nameservice),
         );
-        let copy = image_in(root, plan.txid);
-        files::write(&copy.with_extension("md5"), plan.image_md5.as_bytes())?;
-        fs::copy(source, &copy).map_err(io_error(&copy))?;
-        files::sync(&copy)?;
-        files::write(
-            &copy.with_file_name("seen_txid"),
-            format!("{}\n", plan.txid).as_bytes(),
-        )
+        Ok(create_name_dir(root, &source, plan.txid, &plan.image_md5)?)
     }
-}
-
-fn image_in(root: &Path, txid: u64) -> PathBuf {
-    root.join("current").join(image_name(txid))
 }
 
 fn hash(path: &Path) -> io::Result<String> {

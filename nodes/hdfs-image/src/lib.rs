@@ -16,23 +16,23 @@ mod tests;
 mod translate;
 
 use std::io::{self, Write};
-use std::path::PathBuf;
+use std::path::Path;
 
 use hadal_namespace::state::View;
 pub use store_hdfs::Release;
-use store_hdfs::storage::{Identity, create_name_dirs, image_name};
+use store_hdfs::storage::{image_name, save_image};
 
 pub use self::identity::identity;
 pub use self::report::{Finding, Problem, Report};
 pub use self::settings::Setting;
 
-/// A failure to write a NameNode's directories.
+/// A failure to save an image.
 #[derive(Debug, thiserror::Error)]
 pub enum ExportError {
     /// HDFS cannot represent the namespace. Nothing was written.
     #[error("the namespace cannot be exported yet\n{0}")]
     Obstacles(Box<Report>),
-    /// A directory could not be written.
+    /// The file could not be written.
     #[error(transparent)]
     Storage(#[from] store_hdfs::Error),
 }
@@ -78,19 +78,13 @@ impl Export {
         translate::write(&self.view, self.release, namespace_id, out)
     }
 
-    /// Durably fills a NameNode's directories, except for their `VERSION` files. This can be
-    /// repeated until HDFS has used them.
-    pub fn write_name_dirs(
-        &self,
-        roots: &[PathBuf],
-        identity: &Identity,
-    ) -> Result<Report, ExportError> {
+    /// Durably writes an image that HDFS can run on. Also returns its MD5 digest in hexadecimal.
+    pub fn save(&self, namespace_id: u32, path: &Path) -> Result<(Report, String), ExportError> {
         let report = self.check();
         if !report.obstacles.is_empty() {
             return Err(ExportError::Obstacles(Box::new(report)));
         }
-        Ok(create_name_dirs(roots, report.txid, |out| {
-            self.write(identity.namespace_id, out)
-        })?)
+        let md5 = save_image(path, |out| self.write(namespace_id, out).map(drop))?;
+        Ok((report, md5))
     }
 }

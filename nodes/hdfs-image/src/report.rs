@@ -243,6 +243,13 @@ impl fmt::Display for Report {
         for Setting { property, value } in &self.settings {
             writeln!(f, "  {property}={value}")?;
         }
+        if !self.excluded_datanodes.is_empty() {
+            writeln!(
+                f,
+                "HDFS must exclude these DataNodes: {}",
+                self.excluded_datanodes.join(", ")
+            )?;
+        }
         for notice in &self.notices {
             write!(f, "Note: {notice}")?;
         }

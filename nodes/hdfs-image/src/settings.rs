@@ -2,6 +2,7 @@
 //! refuses to change the inodes that exceed them.
 
 use serde::Serialize;
+use store_hdfs::Release;
 
 /// HDFS allows no higher limit, because it could not load such a directory from its own image.
 pub(crate) const DIRECTORY_ITEMS_MAX: usize = 6_400_000;
@@ -35,7 +36,7 @@ pub(crate) struct Needs {
 }
 
 impl Needs {
-    pub(crate) fn settings(&self) -> Vec<Setting> {
+    pub(crate) fn settings(&self, release: Release) -> Vec<Setting> {
         let features = [
             ("dfs.namenode.acls.enabled", self.acls),
             ("dfs.namenode.xattrs.enabled", self.xattrs_per_inode > 0),
@@ -45,6 +46,12 @@ impl Needs {
         // Directories and files need room to grow.
         let items = (2 * self.directory_items).min(DIRECTORY_ITEMS_MAX);
         let blocks = (2 * self.blocks_per_file).min(BLOCKS_PER_FILE_MAX);
+        // Hadoop 3 lowered this default.
+        let default_blocks = if release.has_erasure_coding() {
+            10_000
+        } else {
+            1 << 20
+        };
         // The last column is HDFS's default.
         let limits = [
             (
@@ -63,7 +70,11 @@ impl Needs {
                 255,
             ),
             ("dfs.namenode.fs-limits.max-directory-items", items, 1 << 20),
-            ("dfs.namenode.fs-limits.max-blocks-per-file", blocks, 10_000),
+            (
+                "dfs.namenode.fs-limits.max-blocks-per-file",
+                blocks,
+                default_blocks,
+            ),
             ("dfs.replication.max", self.replication, 512),
             (
                 "dfs.namenode.ec.policies.max.cellsize",

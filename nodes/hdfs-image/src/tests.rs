@@ -14,7 +14,9 @@ use hadal_types::{
     Block, BlockId, CallId, ClientId, ClusterId, FormatVersion, InodeId, NamespaceInfo,
 };
 use store_hdfs::image::Image;
-use store_hdfs::storage::{JournalDir, NameDirs, Role, create_journal, write_version};
+use store_hdfs::storage::{
+    Identity, JournalDir, NameDirs, Role, create_journal, create_name_dir, write_version,
+};
 
 use super::*;
 
@@ -166,9 +168,7 @@ fn obstacles_stop_an_export_but_not_a_viewer() {
     ns.apply(EditOp::StartUpgrade);
 
     let dir = tempfile::tempdir().unwrap();
-    let refused = ns
-        .export()
-        .write_name_dirs(&[dir.path().into()], &sample_identity(1));
+    let refused = ns.export().save(1, &dir.path().join("image"));
     let Err(ExportError::Obstacles(report)) = refused else {
         panic!("{refused:?}");
     };
@@ -223,13 +223,15 @@ fn deleted_trees_are_left_out_but_their_ids_stay_used() {
 }
 
 #[test]
-fn directories_can_be_rewritten_until_hdfs_has_used_them() {
+fn directories_are_unformatted_until_they_have_a_version() {
     let dir = tempfile::tempdir().unwrap();
     let roots = ["a", "b"].map(|name| dir.path().join(name));
     let (export, identity) = (Namespace::new().export(), sample_identity(1));
     assert_ne!(identity.namespace_id, sample_identity(2).namespace_id);
-    for _ in 0..2 {
-        export.write_name_dirs(&roots, &identity).unwrap();
+    let saved = dir.path().join("image");
+    for root in &roots {
+        let (report, md5) = export.save(identity.namespace_id, &saved).unwrap();
+        create_name_dir(root, &saved, report.txid, &md5).unwrap();
     }
     assert!(NameDirs::open(&roots).is_err());
 
@@ -255,12 +257,4 @@ fn directories_can_be_rewritten_until_hdfs_has_used_them() {
         JournalDir::open(&journal).unwrap().namespace_id,
         names.namespace_id
     );
-
-    fs::write(
-        roots[1].join("current/edits_inprogress_0000000000000000001"),
-        "",
-    )
-    .unwrap();
-    let refused = export.write_name_dirs(&roots, &identity).unwrap_err();
-    assert!(refused.to_string().contains("already used"), "{refused}");
 }

@@ -63,7 +63,7 @@ pub(crate) fn write(
         image_bytes: out.finish()?,
         obstacles,
         notices,
-        settings: encoder.needs.settings(),
+        settings: encoder.needs.settings(release),
         excluded_datanodes: excluded.map(|(name, _)| name.clone()).collect(),
     })
 }

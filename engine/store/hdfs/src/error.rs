@@ -86,8 +86,6 @@ pub enum Error {
          start the Hadal cluster that took them over"
     )]
     Finalized { path: PathBuf },
-    #[error("{path} shows that HDFS has already used this directory; export into a new one")]
-    AlreadyUsed { path: PathBuf },
 }
 
 impl Error {

@@ -12,7 +12,9 @@ mod version;
 
 use std::path::{Path, PathBuf};
 
-pub use self::create::{Identity, create_journal, create_name_dirs, image_name, write_version};
+pub use self::create::{
+    Identity, create_journal, create_name_dir, image_name, save_image, write_version,
+};
 pub use self::fence::Lock;
 pub use self::upgrade::check_no_upgrade;
 use self::version::Version;

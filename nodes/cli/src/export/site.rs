@@ -88,9 +88,10 @@ impl Site<'_> {
                 .get(name)
                 .or(existing.get(name))
                 .and_then(|it| it.parse::<u64>().ok());
+            // A limit of 0 is no limit.
             if old
                 .zip(value.parse::<u64>().ok())
-                .is_none_or(|(old, minimum)| old < minimum)
+                .is_none_or(|(old, minimum)| (1..minimum).contains(&old))
             {
                 changes.insert(name.clone(), value.clone());
             }

@@ -4,16 +4,15 @@
 use std::fmt::Display;
 use std::fs::{self, File};
 use std::io::{self, Write};
-use std::path::{Path, PathBuf};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
 
 use md5::{Digest, Md5};
 
 use super::{Role, version_text};
 use crate::error::IoContext;
-use crate::files::list;
-use crate::{Error, Release, Result, durable};
-
-const UNFINISHED_IMAGE: &str = "fsimage.tmp";
+use crate::files::if_found;
+use crate::{Release, Result, durable};
 
 /// What all directories of a nameservice must agree on.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -59,64 +58,51 @@ pub fn create_journal(root: &Path) -> Result<()> {
     durable::create_dir(&paxos).context("create", &paxos)
 }
 
-/// Stores the image that `write` produces in each of a NameNode's directories, along with its
-/// checksum and `seen_txid`. Fails with [`Error::AlreadyUsed`] if one has edits or a newer image.
-pub fn create_name_dirs<T>(
-    roots: &[PathBuf],
-    txid: u64,
-    write: impl FnOnce(&mut dyn Write) -> io::Result<T>,
-) -> Result<T> {
-    let mut dirs: Vec<PathBuf> = Vec::new();
-    for root in roots {
-        let dir = root.join("current");
-        check_unused(&dir, txid)?;
-        durable::create_dir(&dir).context("create", &dir)?;
-        dirs.push(dir.canonicalize().context("open", &dir)?);
-    }
-    dirs.sort();
-    dirs.dedup();
-    let Some(first) = dirs.first() else {
-        return Err(Error::NoImage { dirs });
-    };
-
-    let original = first.join(UNFINISHED_IMAGE);
+/// Atomically replaces `path` with the image that `write` produces, and returns its MD5 digest in
+/// hexadecimal. Only the file's owner can read it.
+pub fn save_image(
+    path: &Path,
+    write: impl FnOnce(&mut dyn Write) -> io::Result<()>,
+) -> Result<String> {
+    let path = std::path::absolute(path).context("create", path)?;
+    let dir = path.parent().unwrap_or(&path);
+    durable::create_dir(dir).context("create", dir)?;
+    let temporary = path.with_added_extension("tmp");
+    if_found(fs::remove_file(&temporary)).context("remove", &temporary)?;
+    let file = File::options()
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(&temporary);
     let mut out = DigestedFile {
-        file: File::create(&original).context("create", &original)?,
+        file: file.context("create", &temporary)?,
         md5: Md5::new(),
     };
-    let written = write(&mut out).context("write", &original)?;
-    out.file.sync_all().context("sync", &original)?;
-    for dir in &dirs[1..] {
-        let path = dir.join(UNFINISHED_IMAGE);
-        fs::copy(&original, &path)
-            .and_then(|_| File::open(&path)?.sync_all())
-            .context("write", &path)?;
-    }
+    write(&mut out)
+        .and_then(|()| out.file.sync_all())
+        .and_then(|()| fs::rename(&temporary, &path))
+        .and_then(|()| File::open(dir)?.sync_all())
+        // The disk may be full, and shared with a journal.
+        .inspect_err(|_| drop(fs::remove_file(&temporary)))
+        .context("write", &path)?;
+    Ok(format!("{:x}", out.md5.finalize()))
+}
 
-    let name = image_name(txid);
-    let checksum = format!("{:x} *{name}\n", out.md5.finalize());
-    for dir in &dirs {
-        let path = dir.join(&name);
-        fs::rename(dir.join(UNFINISHED_IMAGE), &path).context("create", &path)?;
-        write_file(dir, &format!("{name}.md5"), &checksum)?;
-        write_file(dir, "seen_txid", &format!("{txid}\n"))?;
-    }
-    Ok(written)
+/// Fills a NameNode's new directory with a copy of a [saved image](save_image).
+pub fn create_name_dir(root: &Path, image: &Path, txid: u64, md5: &str) -> Result<()> {
+    let (dir, name) = (root.join("current"), image_name(txid));
+    write_file(&dir, &format!("{name}.md5"), &format!("{md5} *{name}\n"))?;
+    let copy = dir.join(name);
+    fs::copy(image, &copy)
+        .and_then(|_| File::open(&copy)?.sync_all())
+        .context("write", &copy)?;
+    // This also syncs the directory entry of the copy.
+    write_file(&dir, "seen_txid", &format!("{txid}\n"))
 }
 
 /// Returns the name of the image that includes the edits up to `txid`.
 pub fn image_name(txid: u64) -> String {
     format!("fsimage_{txid:019}")
-}
-
-fn check_unused(dir: &Path, txid: u64) -> Result<()> {
-    let mut found = list(dir, "fsimage_")?;
-    found.retain(|(rest, _)| rest.parse::<u64>().is_ok_and(|other| other > txid));
-    found.extend(list(dir, "edits_")?);
-    match found.pop() {
-        Some((_, path)) => Err(Error::AlreadyUsed { path }),
-        None => Ok(()),
-    }
 }
 
 fn write_file(dir: &Path, name: &str, text: &str) -> Result<()> {
