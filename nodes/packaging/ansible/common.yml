@@ -10,6 +10,14 @@
         msg: The inventory has no hosts in the group `hadal`. See inventory.example.yml.
       when: groups.hadal | default([]) | length == 0
 
+- name: Add the hosts that came from HDFS
+  hosts: hadal
+  gather_facts: false
+  any_errors_fatal: true
+  tasks:
+    - name: Load the saved hosts
+      ansible.builtin.import_role: { name: hadal, tasks_from: load.yml }
+
 - name: Hadal
   hosts: hadal
   become: true

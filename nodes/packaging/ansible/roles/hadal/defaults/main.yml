@@ -44,6 +44,9 @@ hadal_keytab: ""
 # The absolute paths of files on the control machine to copy into /etc/hadal, such as
 # hadoop-policy.xml. All users of the host can read them. Changing one restarts no node.
 hadal_files: []
+# An existing user to run the nodes as, instead of `hadal`, and its groups, the primary one first.
+hadal_user: ""
+hadal_groups: []
 # Overrides `hadal_settings` for a host or a group.
 hadal_host_settings: {}
 
@@ -64,3 +67,46 @@ hadal_certificate_days: 365
 hadal_ignored_checks: []
 # A `hadal` binary for the control machine, if it cannot run the one in the package.
 hadal_local_binary: ""
+
+# --- Moving from or to HDFS
+
+# Required for a rehearsal or a takeover. The inventory name of any one of HDFS's NameNodes.
+hadal_hdfs_namenode: ""
+# The `hdfs` command on the hosts, and its configuration. Client settings are enough.
+hadal_hdfs_command: hdfs
+hadal_hdfs_conf_dir: /etc/hadoop/conf
+# A keytab of HDFS's superuser, on that NameNode's host. The default is the NameNode's own.
+hadal_hdfs_keytab: ""
+# The CAs of HDFS's HTTPS certificates, as a PEM file on the NameNodes. The default is the system's.
+hadal_hdfs_ca_file: ""
+# How HDFS is stopped and started: systemd, commands, manager or manual. In the unit's name and in
+# `commands`, ROLE stands for namenode, zkfc, secondarynamenode, journalnode or datanode.
+hadal_hdfs_control: systemd
+hadal_hdfs_unit: hadoop-hdfs-ROLE
+hadal_hdfs_stop: ""
+hadal_hdfs_start: ""
+# How long to wait for HDFS or for a rehearsal, in seconds.
+hadal_hdfs_timeout: 3600
+# The release to export for. The default is what `hdfs version` prints.
+hadal_hdfs_version: ""
+# More arguments for `hadal import survey`, `rehearse run` and `rehearse report`.
+hadal_survey_options: []
+hadal_rehearsal_options: []
+hadal_report_options: []
+# More lines for the rehearsal's unit, such as ["CPUQuota=200%", "IOReadBandwidthMax=/data/1 50M"].
+hadal_rehearsal_limits: []
+# Makes rehearse.yml end the rehearsal.
+hadal_clean_up: false
+# Without this, a rollback or a finalization only lists its consequences.
+hadal_confirm: false
+# Lets them proceed even if that could damage files from before the takeover.
+hadal_accept_damage: false
+# The options of `hadal import` and `hadal export` with the same names. Separate values by commas.
+hadal_drop_unsupported: false
+hadal_drop_restriction: ""
+hadal_write_off: ""
+hadal_offline: false
+hadal_skip_failed_disks: false
+# HDFS's settings, which a takeover writes to hosts.yml. `hadal_settings` overrides them.
+hadal_imported_settings: {}
+hadal_imported_host_settings: {}

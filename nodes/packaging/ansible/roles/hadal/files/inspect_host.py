@@ -5,6 +5,7 @@ The argument is the result of `hadal_host`, in Base64 because Ansible would expa
 
 import base64
 import glob
+import grp
 import hashlib
 import json
 import os
@@ -19,6 +20,7 @@ import time
 BINARY = "/usr/bin/hadal"
 CONFIG = "/etc/hadal/hadal.toml"
 TLS = "/etc/hadal/tls/"
+DROP_IN = "/etc/systemd/system/hadal-datanode@.service.d/ansible.conf"
 #: A file that shows that a node has used its directory.
 MARKERS = {"namenode": "VERSION", "journalnode": "promises", "datanode": "current/VERSION"}
 
@@ -96,7 +98,7 @@ def units():
         except (FileNotFoundError, ProcessLookupError):
             has_old_binary = False
         age = time.monotonic() - int(unit["ExecMainStartTimestampMonotonic"]) / 1e6
-        inputs = filter(os.path.exists, (CONFIG, f"/etc/hadal/{node}.env"))
+        inputs = filter(os.path.exists, (CONFIG, DROP_IN, f"/etc/hadal/{node}.env"))
         found[name] = {
             "id": node,
             "is_active": unit["ActiveState"] == "active",
@@ -121,7 +123,11 @@ def needs_creation(path, user):
     """A directory with contents keeps its owner, in case it belongs to another program."""
     if not os.path.isdir(path):
         return True
-    is_empty = set(os.listdir(path)) <= {"lost+found"}
+    try:
+        is_empty = set(os.listdir(path)) <= {"lost+found"}
+    except OSError:
+        # The doctor reports a failed disk.
+        return False
     owners = [it.pw_uid for it in pwd.getpwall() if it.pw_name == user]
     return is_empty and os.stat(path).st_uid not in owners
 
@@ -154,6 +160,12 @@ def obstacles(wanted):
                 )
         except socket.gaierror:
             yield f"{name} does not resolve. Add it to DNS, or set hadal_address on that host."
+    accounts = [(pwd.getpwnam, wanted["user"]), *((grp.getgrnam, it) for it in wanted["groups"])]
+    for find, name in accounts if wanted["user"] else []:
+        try:
+            find(name)
+        except KeyError:
+            yield f"{name} in hadal_user or hadal_groups does not exist. Create it."
     has_keytab = wanted["copies_keytab"] or os.path.exists(wanted["keytab"])
     if settings.get("security.kerberos") and "namenode" in roles.values() and not has_keytab:
         yield f"A NameNode needs {wanted['keytab']}. Set hadal_keytab."
@@ -161,7 +173,8 @@ def obstacles(wanted):
 
 def inspect(wanted):
     config, binary = configuration(), read(BINARY, "rb")
-    user = show("hadal-datanode@any").get("User") or "hadal"
+    unit = show("hadal-datanode@any")
+    user = wanted["user"] or unit.get("User") or "hadal"
     data = {}
     for role, marker in MARKERS.items():
         paths = config["directories"][role] if config else [f"/var/lib/hadal/{role}"]
@@ -169,11 +182,15 @@ def inspect(wanted):
         data[role] = sorted(it for it in paths if os.path.exists(f"{it}/{marker}"))
     keys = [it[len(TLS) : -len("-key.pem")] for it in glob.glob(TLS + "*-key.pem")]
     directories = sum(wanted["directories"].values(), [])
+    # Only an import may create its directories, because a missing one may be an unmounted disk.
+    imported = wanted["imported_directories"]
+    directories = [it for it in directories if it not in imported]
     return {
         "machine": socket.gethostname() + read("/proc/sys/kernel/random/boot_id"),
         "names": [socket.gethostname(), socket.getfqdn()],
         "obstacles": list(obstacles(wanted)),
         "user": user,
+        "has_drop_in": read(DROP_IN) == wanted["drop_in"] and unit.get("User") == user,
         "is_installed": is_installed(),
         "checksum": binary and hashlib.sha256(binary).hexdigest(),
         "version": binary and run(BINARY, "-V").split()[1],

@@ -62,14 +62,44 @@ class Host:
             if self[role]
         ]
 
-    @property
-    def overrides(self):
-        return {
+    def merge(self, *variables):
+        """Later variables take precedence, and null removes a setting."""
+        merged = {
             f"{section}.{key}": value
-            for sections in (self["settings"], self["host_settings"])
-            for section, values in sections.items()
+            for variable in variables
+            for section, values in self[variable].items()
             for key, value in values.items()
         }
+        return {key: value for key, value in merged.items() if value is not None}
+
+    @property
+    def overrides(self):
+        return self.merge("imported_settings", "imported_host_settings", "settings", "host_settings")
+
+    @property
+    def hdfs_roots(self):
+        settings = self.overrides
+        keys = ("namenode_dirs", "namenode_edits_dirs", "datanode_dirs")
+        roots = [it for key in keys for it in settings.get(f"import.{key}", [])]
+        return list(filter(None, [*roots, settings.get("import.journalnode_dir")]))
+
+    @property
+    def imported_directories(self):
+        roots = self.hdfs_roots
+        return [it for it in sum(self.directories.values(), []) if os.path.dirname(it) in roots]
+
+    @property
+    def drop_in(self):
+        """Gives the units `hadal_user`, and opens their sandbox as far as HDFS's directories need."""
+        lines = ["# Managed by Ansible.", "[Service]", f"User={self['user']}"]
+        lines += [f"Group={it}" for it in self["groups"][:1]]
+        lines += [f"SupplementaryGroups={it}" for it in self["groups"][1:]]
+        for root in filter(SANDBOXED.match, self.hdfs_roots):
+            if root.startswith(("/home", "/root")):
+                lines.append("ProtectHome=read-only")
+            is_temporary = root.startswith(("/tmp", "/var/tmp"))
+            lines.append("PrivateTmp=false" if is_temporary else f'ReadWritePaths="-{root}"')
+        return "\n".join(dict.fromkeys(lines)) + "\n"
 
     @property
     def superuser(self):
@@ -139,12 +169,19 @@ def value_problems(host):
         yield f"hadal_state_dir must be an absolute path, not {host['state_dir']}."
     if host["package"] and not host["package"].endswith((".deb", ".rpm")):
         yield f"hadal_package must be a .deb or an .rpm, not {host['package']}."
+    if bool(host["user"]) != bool(host["groups"]):
+        yield "hadal_user and hadal_groups must be set together."
+    if host["hdfs_control"] not in ("systemd", "commands", "manager", "manual"):
+        yield "hadal_hdfs_control must be systemd, commands, manager or manual."
+    for key in ("hdfs_stop", "hdfs_start"):
+        if not host[key] and host["hdfs_control"] in ("commands", "manager"):
+            yield f"hadal_hdfs_control is {host['hdfs_control']}, which needs hadal_{key}."
     if host["rack"] and not host["rack"].startswith("/"):
         yield f"hadal_rack must start with a slash, as in /{host['rack']}."
-    for key in filter(RESERVED.match, host.overrides):
+    for key in filter(RESERVED.match, host.merge("settings", "host_settings")):
         yield f"The role does not let you set {key}. See roles/hadal/defaults/main.yml."
     directories = [os.path.normpath(it) for it in sum(host.directories.values(), [])]
-    for path in directories:
+    for path in sorted(set(directories) - set(host.imported_directories)):
         if not os.path.isabs(path) or SANDBOXED.match(path):
             yield f"A node cannot keep its data in {path}. Use a path such as /data/1/hadal."
     for value in duplicates([*directories, *map(str, host.ports.values())]):
@@ -173,7 +210,7 @@ def cluster_problems(hosts):
     for role in ROLES:
         if not counts[role]:
             yield f"No host has hadal_{role}. A cluster needs at least one."
-    if counts["journalnode"] and counts["journalnode"] % 2 == 0:
+    if counts["journalnode"] and counts["journalnode"] % 2 == 0 and not first["imported_settings"]:
         yield f"Use an odd number of JournalNodes, usually 3, not {counts['journalnode']}."
     for name in duplicates([first.superuser, *(node["id"] for node in nodes)]):
         yield f"The ID {name} is used twice. Each node, and the superuser, needs its own."
@@ -261,6 +298,10 @@ def hadal_host(name, hostvars, cluster):
         "address": host.address,
         "nodes": host.nodes,
         "directories": host.directories,
+        "imported_directories": host.imported_directories,
+        "user": host["user"],
+        "groups": host["groups"],
+        "drop_in": host.drop_in,
         "certificates": certificates,
         "superuser": host.superuser,
         "keytab": settings.get("security.keytab", "/etc/hadal/hadal.keytab"),
@@ -271,6 +312,29 @@ def hadal_host(name, hostvars, cluster):
     }
 
 
+def hadal_survey_problems(names, hostvars, is_check_mode):
+    """Checks an inventory that does not have HDFS's hosts yet."""
+    hosts = [Host(name, hostvars) for name in names]
+    if is_check_mode:
+        return ["--check cannot survey HDFS. To try everything without stopping it, rehearse."]
+    problems = on_each(hosts, type_problems) or on_each(hosts, value_problems)
+    if hosts[0]["hdfs_namenode"] not in names:
+        problems.append("hadal_hdfs_namenode must be a host of the inventory, and within --limit.")
+    return problems
+
+
+def hadal_options(name, hostvars):
+    """Returns a host's simple variables without their prefix, for the module `hadal_migration`."""
+    host, options = Host(name, hostvars), {}
+    for variable, default in DEFAULTS.items():
+        key = variable[len("hadal_") :]
+        if isinstance(default, bool):
+            options[key] = str(host[key]).lower() == "true"
+        elif not isinstance(default, dict) and key != "state_dir":
+            options[key] = host[key]
+    return options
+
+
 class FilterModule:
     def filters(self):
-        return {"hadal_cluster": hadal_cluster, "hadal_host": hadal_host}
+        return {name: value for name, value in globals().items() if name.startswith("hadal_")}

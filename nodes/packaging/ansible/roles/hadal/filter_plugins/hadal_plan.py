@@ -11,6 +11,20 @@ from pathlib import Path
 
 #: The actions that apply the inventory's configuration.
 CONFIGURING = ("deploy", "add-nodes", "replace-host")
+IMPORTING = ("rehearse", "takeover")
+MIGRATING = (*IMPORTING, "rollback-takeover", "finalize-takeover", "export")
+#: For each phase of a migration, what it means and the actions that it allows. `*` stands for all
+#: that are not in MIGRATING. These are guard rails: the fences on the hosts protect the data.
+PHASES = {
+    "": ("No takeover has begun", (*IMPORTING, "export", "*")),
+    "hdfs": ("HDFS has the cluster", (*IMPORTING, "rollback-takeover", "renew-certificates")),
+    "takeover": ("A takeover is unfinished", ("takeover", "rollback-takeover")),
+    "hadal": ("Hadal has the cluster", (*MIGRATING[1:], "*")),
+    "rollback": ("A rollback is unfinished", ("rollback-takeover",)),
+    "finalized": ("The takeover is finalized", ("takeover", "finalize-takeover", "export", "*")),
+    "export": ("An export is unfinished", ("export",)),
+    "exported": ("The cluster was exported", ("export",)),
+}
 #: The checks of `hadal doctor` that concern other hosts. A failed node must not prevent its repair.
 CLUSTER_CHECKS = (
     r"(health of )?(name|journal|data)node/"
@@ -57,12 +71,28 @@ def version(text):
     return [int(it) for it in re.findall(r"\d+", text)[:3]]
 
 
+def hadal_progress(state_dir):
+    """Returns the `phase`, and during a takeover the `host` whose NameNode saved the image."""
+    phase, _, host = (read(Path(state_dir, "phase")) or "").strip().partition(" ")
+    return {"phase": phase, "host": host}
+
+
+def hadal_phase_problems(action, state_dir):
+    phase = hadal_progress(state_dir)["phase"]
+    meaning, allowed = PHASES.get(phase, (f"The phase {phase!r} is unknown", ()))
+    if action in allowed or ("*" in allowed and action not in MIGRATING):
+        return []
+    others = ", ".join(f"{it}.yml" for it in allowed if it != "*") or "none"
+    return [f"{meaning} (see {state_dir}/phase), so {action}.yml cannot run. These can: {others}."]
+
+
 class Plan:
     def __init__(self, names, hostvars, cluster, action, state_dir, packages, is_limited):
         self.hosts = [Host(name, hostvars) for name in sorted(names)]
         self.nodes = [node for host in self.hosts for node in host.nodes]
         self.cluster, self.selected, self.action = cluster, cluster["selected"], action
         self.state_dir, self.is_limited = Path(state_dir), is_limited
+        self.phase = hadal_progress(state_dir)["phase"]
         self.checksums = {it["item"]: it["stdout_lines"][1] for it in packages}
         self.versions = {it["item"]: it["stdout_lines"][2] for it in packages}
         # Any trace counts, because the disks that would show the cluster best may be the lost ones.
@@ -74,24 +104,28 @@ class Plan:
         ]
         if (self.state_dir / "formatted").exists():
             self.traces.append(str(self.state_dir / "formatted"))
+        if self.phase in ("hadal", "finalized", "export", "exported"):
+            self.traces.append(str(self.state_dir / "phase"))
 
     def has_package(self, host):
         return host.found["checksum"] == self.checksums[host.wanted["package"]]
 
     def problems(self):
         # The other checks would draw wrong conclusions from a partial view.
-        found = list(self.scope_problems())
+        found = hadal_phase_problems(self.action, self.state_dir) or list(self.scope_problems())
         if found:
             return found
         checks = [self.unit_problems, self.software_problems]
-        if self.traces:
+        if self.traces and self.phase != "hdfs":
             checks.append(self.membership_problems)
-        if self.action in CONFIGURING:
+        if self.action in IMPORTING:
+            checks += [self.configuration_problems, self.import_problems]
+        elif self.action in CONFIGURING:
             found += self.loss_problems()
             checks.append(self.configuration_problems)
         else:
             checks.append(self.deployment_problems)
-        if self.action in (*CONFIGURING, "renew-certificates"):
+        if self.action in (*CONFIGURING, *MIGRATING, "renew-certificates"):
             found += self.authority_problems()
         found += self.selection_problems()
         return found + [
@@ -100,11 +134,15 @@ class Plan:
 
     def scope_problems(self):
         required = set() if self.action == "renew-certificates" else {self.cluster["admin"]}
-        if self.action in (*CONFIGURING, "upgrade", "finalize"):
+        is_switching = self.action in IMPORTING and self.phase in ("hdfs", "takeover")
+        if is_switching or self.action in (*CONFIGURING, "upgrade", "finalize"):
             required |= {node["host"] for node in self.cluster["members"]}
         for name in sorted(required - {host.name for host in self.hosts}):
             yield f"{self.action}.yml needs {name}. Add it to --limit."
-        if not self.traces and (self.action != "deploy" or self.is_limited):
+        namenodes = [it["host"] for it in self.cluster["members"] if it["role"] == "namenode"]
+        if self.action in MIGRATING and self.cluster["admin"] not in namenodes:
+            yield f"{self.action}.yml needs a NameNode on hadal_admin_host."
+        if not (self.traces or self.phase) and (self.action != "deploy" or self.is_limited):
             yield "These hosts have no cluster yet. Run deploy.yml, without --limit."
         machines = {}
         for host in self.hosts:
@@ -221,8 +259,13 @@ class Plan:
             for key in set(host.config["explicit"]) - {"tls.dir", *host.wanted["settings"]}:
                 yield f"The handwritten hadal.toml sets {key}. Add it to hadal_settings."
 
+    def import_problems(self, host):
+        if self.phase == "hdfs" and host.nodes and not host.wanted["imported_directories"]:
+            yield "The host is not part of HDFS. Add it to the inventory after the takeover."
+
     def deployment_problems(self, host):
-        if host.name == self.cluster["admin"] and self.action != "renew-certificates":
+        needs_key = self.action not in (*MIGRATING, "renew-certificates")
+        if host.name == self.cluster["admin"] and needs_key:
             if host.wanted["superuser"] not in host.found["certificates"]:
                 yield "The host lacks the superuser's key. Set hadal_admin_host, or run deploy.yml."
         for node in host.nodes if self.action != "remove-nodes" else []:
@@ -237,6 +280,7 @@ def hadal_plan(names, hostvars, **options):
         "problems": list(dict.fromkeys(plan.problems())),
         "is_new": not plan.traces,
         "is_running": any(it["is_active"] for it in plan.nodes if it["role"] == "namenode"),
+        "datanodes": sum(it["role"] == "datanode" for it in plan.nodes),
         "has_old_binary": any(it["has_old_binary"] for it in plan.nodes),
         "to_install": [
             host.name

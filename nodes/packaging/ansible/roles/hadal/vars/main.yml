@@ -5,7 +5,8 @@ _hadal_is_admin: "{{ inventory_hostname == _hadal_cluster.admin }}"
 _hadal_local_binary: "{{ hadal_local_binary or _hadal_unpacked.results[0].stdout_lines[0] }}"
 # Naming the certificate keeps a Kerberos ticket of root's from taking precedence.
 _hadal_cli: "/usr/bin/hadal --config /etc/hadal/hadal.toml -D tls.name={{ _hadal_caller | default(_hadal.superuser) }}"
-_hadal_as_node: "runuser -u {{ _hadal_info.user }} -- /usr/bin/hadal"
+_hadal_as_node: >-
+  runuser -u {{ _hadal_info.user }} {% for group in hadal_groups %}-G {{ group | quote }} {% endfor %}-- /usr/bin/hadal
 _hadal_host_nodes: "{{ _hadal.nodes | hadal_node_states(_hadal_info) }}"
 # Use this on one host only, because it reads all of them.
 _hadal_all_nodes: "{{ ansible_play_hosts_all | hadal_all_nodes(hostvars) }}"
@@ -21,3 +22,20 @@ _hadal_reconfigured: >-
 # Whether this host has a NameNode that is not being replaced.
 _hadal_knows_old_nodes: >-
   {{ hadal_namenode not in [''] + _hadal_cluster.selected and _hadal_info.config is not none }}
+
+# --- Migrations
+
+_hadal_context:
+  options: "{{ inventory_hostname | hadal_options(hostvars) }}"
+  wanted: "{{ _hadal | default({}) }}"
+_hadal_phase: "{{ (hadal_state_dir | hadal_progress).phase }}"
+_hadal_has_image: "{{ (hadal_state_dir | hadal_progress).host == inventory_hostname }}"
+_hadal_is_import: "{{ _hadal_action in ['rehearse', 'takeover'] }}"
+_hadal_is_hdfs_up: >-
+  {{ _hadal_cluster.members | map(attribute='host') | hadal_hosts_with(hostvars, '_hadal_hdfs', 'has_namenode') | length > 0 }}
+_hadal_is_survey_new: "{{ 'summary' in hostvars[hadal_hdfs_namenode]._hadal_survey }}"
+# These files hold text from the hosts. Ansible evaluates no templates in the result of a lookup.
+_hadal_saved_survey: "{{ lookup('ansible.builtin.file', hadal_state_dir ~ '/survey.json') | from_json }}"
+_hadal_saved: >-
+  {{ lookup('ansible.builtin.file', hadal_state_dir ~ '/hosts.yml') | from_yaml
+     if (hadal_state_dir ~ '/hosts.yml') is exists else {} }}

@@ -54,5 +54,6 @@
 - name: Check the hosts
   ansible.builtin.fail:
     msg: "{{ _hadal_plan.problems }}"
-  when: _hadal_plan.problems | length > 0
+  # Ending a rehearsal must work on whichever hosts are up.
+  when: _hadal_plan.problems | length > 0 and not (_hadal_action == 'rehearse' and hadal_clean_up | bool)
   run_once: true

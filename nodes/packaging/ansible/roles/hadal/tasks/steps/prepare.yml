@@ -21,6 +21,21 @@
   ansible.builtin.include_tasks: install.yml
   when: inventory_hostname in _hadal_plan.to_install
 
+# The drop-in comes last, because it shows that this step is complete.
+- name: Run the nodes as hadal_user
+  ansible.builtin.shell: |
+    set -e
+    chown -R {{ hadal_user | quote }} /var/lib/hadal /var/log/hadal
+    chgrp {{ hadal_groups[0] | quote }} /etc/hadal/tls
+    find /etc/hadal/tls -type f ! -name {{ _hadal.superuser }}-key.pem -exec chown {{ hadal_user | quote }} {} +
+    for role in namenode journalnode datanode; do
+      mkdir -p /etc/systemd/system/hadal-$role@.service.d
+      printf %s {{ _hadal.drop_in | quote }} >/etc/systemd/system/hadal-$role@.service.d/ansible.conf
+    done
+    systemctl daemon-reload
+  changed_when: true
+  when: hadal_user != '' and not _hadal_info.has_drop_in
+
 # The `file` module would also give away the parents that it creates.
 - name: Create the data directories
   ansible.builtin.command:
@@ -68,6 +83,8 @@
 
 - name: Check the hosts with the staged files
   ansible.builtin.import_tasks: doctor.yml
+  # HDFS still has the ports, so an import has its own checks.
+  when: not _hadal_is_import
   vars:
     _hadal_doctor_options: >-
       --config /etc/hadal/hadal.toml{{ '' if _hadal_info.is_configured else '.new' }}

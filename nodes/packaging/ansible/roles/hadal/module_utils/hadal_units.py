@@ -1,0 +1,127 @@
+"""Runs `hadal` under copies of the nodes' units, with their user, groups, environment and sandbox."""
+
+import json
+import os
+import shutil
+import subprocess
+import time
+from pathlib import Path
+
+BINARY = "/usr/bin/hadal"
+RUNTIME = Path("/run/hadal-migration")
+UNITS = Path("/run/systemd/system")
+#: Turns a node's unit into one that runs a command once.
+RESET = (
+    "ExecStart= ExecStartPost= ExecReload= ExecStop= ExecStopPost= Restart=no WatchdogSec=0 "
+    "Type=simple"
+).split()
+
+
+class Failure(Exception):
+    """Ends a step with a message for the operator."""
+
+
+def attempt(*command, timeout=None):
+    pipes = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
+    command = list(map(str, command))
+    return subprocess.run(
+        command, cwd="/", timeout=timeout, encoding="utf-8", errors="replace", **pipes
+    )
+
+
+def output(result):
+    if result.returncode:
+        raise Failure(f"`{' '.join(result.args)}` failed:\n{result.stdout}{result.stderr}")
+    return result.stdout
+
+
+def run(*command, timeout=None):
+    return output(attempt(*command, timeout=timeout))
+
+
+def findings(result):
+    """Parses the JSON of a check, whose exit code is 1 if it found a problem."""
+    return json.loads(result.stdout or output(result))
+
+
+def show(unit, name):
+    return run("systemctl", "show", "--value", "--property", name, unit).strip()
+
+
+def active_units(pattern):
+    states = "--state=active,activating,deactivating"
+    lines = run("systemctl", "list-units", "--plain", "--no-legend", "--full", states, pattern)
+    return [line.split()[0] for line in lines.splitlines()]
+
+
+def log(unit):
+    return run("journalctl", "--unit", unit, "--lines=30", "--output=cat")
+
+
+def wait_until(what, condition, seconds):
+    deadline = time.monotonic() + seconds
+    while not condition():
+        if time.monotonic() > deadline:
+            raise Failure(f"Timed out waiting until {what}. Run this playbook again to continue.")
+        time.sleep(1)
+
+
+def write(path, data, mode=0o644, owner=(0, 0)):
+    """Replaces a file atomically and durably."""
+    new = f"{path}.hadal-new"
+    remove(Path(new))
+    # O_EXCL does not follow a link that the directory's owner may have planted.
+    with open(os.open(new, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
+        file.write(data.encode() if isinstance(data, str) else data)
+        os.fchown(file.fileno(), *owner)
+        os.fchmod(file.fileno(), mode)
+        file.flush()
+        os.fsync(file.fileno())
+    os.replace(new, path)
+    run("sync", path.parent)
+
+
+def remove(path):
+    if path.is_dir() and not path.is_symlink():
+        shutil.rmtree(path)
+    elif os.path.lexists(path):
+        path.unlink()
+
+
+def quote(word):
+    """Quotes a word for a unit file."""
+    return json.dumps(str(word), ensure_ascii=False).replace("%", "%%")
+
+
+def copy_unit(node, purpose, arguments, settings, directory=UNITS):
+    """Copies a node's unit and its drop-ins, with another command. Returns the copy's name."""
+    name = f"hadal-{purpose}@{node['id']}.service"
+    command = " ".join(map(quote, [BINARY, *arguments])).replace("$", "$$")
+    lines = [run("systemctl", "cat", node["unit"]), "[Unit]", f"Description=Hadal {purpose} %i"]
+    lines += ["[Service]", *RESET, f"ExecStart={command}", *settings, ""]
+    write(directory / name, "\n".join(lines))
+    run("systemctl", "daemon-reload")
+    return name
+
+
+def remove_units(purpose, directory=UNITS):
+    for path in directory.glob(f"hadal-{purpose}@*.service"):
+        run("systemctl", "disable", "--no-reload", "--now", path.name)
+        attempt("systemctl", "reset-failed", path.name)
+        path.unlink()
+
+
+def as_node(node, *arguments):
+    """Like `attempt`. If Ansible's connection drops, the command still runs to its end."""
+    files = [RUNTIME / "stdout", RUNTIME / "stderr"]
+    for path in files:
+        write(path, "", 0o600)
+    settings = ["Type=oneshot", f"StandardOutput=file:{files[0]}", f"StandardError=file:{files[1]}"]
+    unit = copy_unit(node, "step", arguments, settings)
+    result = attempt("systemctl", "start", unit)
+    result.args = ["hadal", *map(str, arguments)]
+    result.stdout, result.stderr = (it.read_text("utf-8", "replace") for it in files)
+    if result.returncode and not result.stdout + result.stderr:
+        result.stderr = log(unit)
+    remove_units("step")
+    return result
