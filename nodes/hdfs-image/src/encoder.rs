@@ -29,6 +29,8 @@ pub(crate) struct Encoder<'a> {
     pub(crate) strings: StringTableBuilder,
     pub(crate) findings: Findings,
     pub(crate) needs: Needs,
+    /// The previous inode's user and group, and their serial numbers. Neighbors usually share them.
+    last_owner: Option<([&'a str; 2], [u32; 2])>,
 }
 
 impl<'a> Encoder<'a> {
@@ -39,6 +41,7 @@ impl<'a> Encoder<'a> {
             strings: StringTableBuilder::default(),
             findings: Findings::default(),
             needs: Needs::default(),
+            last_owner: None,
         }
     }
 
@@ -218,10 +221,15 @@ impl<'a> Encoder<'a> {
     }
 
     fn permission(&mut self, id: InodeId, inode: InodeRef<'_>) -> u64 {
-        let (user, group) = self.view.tree().owner(inode);
+        let names: [&str; 2] = self.view.tree().owner(inode).into();
+        let [user, group] = match self.last_owner {
+            Some((last, serials)) if last == names => serials,
+            _ => names.map(|name| self.serial(id, name)),
+        };
+        self.last_owner = Some((names, [user, group]));
         u64::from(Permission {
-            user: self.serial(id, user),
-            group: self.serial(id, group),
+            user,
+            group,
             mode: inode.permission(),
         })
     }

@@ -29,7 +29,7 @@ pub use self::settings::Setting;
 /// A failure to save an image.
 #[derive(Debug, thiserror::Error)]
 pub enum ExportError {
-    /// HDFS cannot represent the namespace. Nothing was written.
+    /// HDFS cannot represent the namespace. No file was saved.
     #[error("the namespace cannot be exported yet\n{0}")]
     Obstacles(Box<Report>),
     /// The file could not be written.
@@ -80,11 +80,18 @@ impl Export {
 
     /// Durably writes an image that HDFS can run on. Also returns its MD5 digest in hexadecimal.
     pub fn save(&self, namespace_id: u32, path: &Path) -> Result<(Report, String), ExportError> {
-        let report = self.check();
-        if !report.obstacles.is_empty() {
+        let mut report = None;
+        let md5 = save_image(path, |out| {
+            let report = report.insert(self.write(namespace_id, out)?);
+            // Failing here discards the file, which is cheaper than always checking first.
+            let is_usable = report.obstacles.is_empty();
+            is_usable
+                .then_some(())
+                .ok_or(io::ErrorKind::InvalidData.into())
+        });
+        if let Some(report) = report.take_if(|it| !it.obstacles.is_empty()) {
             return Err(ExportError::Obstacles(Box::new(report)));
         }
-        let md5 = save_image(path, |out| self.write(namespace_id, out).map(drop))?;
-        Ok((report, md5))
+        Ok(md5.map(|md5| (report.expect("the image was written"), md5))?)
     }
 }
