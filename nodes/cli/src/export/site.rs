@@ -1,5 +1,6 @@
 //! HDFS's site files for an exported host: its own with new directories, or else generated ones.
 
+mod adapt;
 mod generate;
 mod patch;
 
@@ -78,6 +79,16 @@ impl Site<'_> {
             }
         };
         let existing = patch::values(&hdfs_site)?;
+        adapt::to_directories(&existing, &mut changes);
+        for (name, plan) in self.plans.by_nameservice.iter().filter(|it| !it.1.is_ha) {
+            let shared_edits = self.shared_edits_key(name);
+            changes.extend(adapt::without_ha(
+                &existing,
+                name,
+                &plan.namenode,
+                shared_edits,
+            ));
+        }
         for (name, value) in self
             .plans
             .by_nameservice
@@ -140,16 +151,22 @@ impl Site<'_> {
             .iter()
             .filter(|it| self.plans.by_nameservice[&it.nameservice].is_ha)
         {
-            let name = match views.len() {
-                1 => "dfs.namenode.shared.edits.dir".into(),
-                _ => format!("dfs.namenode.shared.edits.dir.{}", view.nameservice),
-            };
-            add(&name, self.journal_uri(view));
+            add(
+                &self.shared_edits_key(&view.nameservice),
+                self.journal_uri(view),
+            );
         }
         Ok(lists
             .into_iter()
             .map(|(name, values)| (name, values.join(",")))
             .collect())
+    }
+
+    fn shared_edits_key(&self, nameservice: &str) -> String {
+        match self.plans.by_nameservice.len() {
+            1 => "dfs.namenode.shared.edits.dir".into(),
+            _ => format!("dfs.namenode.shared.edits.dir.{nameservice}"),
+        }
     }
 
     fn journal_uri(&self, view: &Cluster) -> String {
