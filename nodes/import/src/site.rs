@@ -175,6 +175,14 @@ pub fn translate(conf_dir: &Path, options: &Options) -> Result<Translation> {
     source.translate(options, output)
 }
 
+/// Returns what the site files in `conf_dir` and their includes define, under the current names.
+///
+/// # Errors
+/// Fails if a file cannot be read or parsed.
+pub fn read_properties(conf_dir: &Path) -> Result<BTreeMap<String, String>> {
+    Ok(load_dir(conf_dir, &Options::default())?.expanded())
+}
+
 /// What an import step compares its configuration with.
 pub(crate) struct Inspection {
     /// Has only HDFS's directories and the DataNode's name.

@@ -3,6 +3,9 @@
 mod adapt;
 mod generate;
 mod patch;
+mod protections;
+
+pub(super) use protections::lost_protections;
 
 use anyhow::{Context, Result};
 use hadal_config::Config;
@@ -14,6 +17,8 @@ use hadal_import::takeover::Role;
 use hadal_proto::storage::StorageType;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use std::collections::BTreeMap;
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 type Properties = BTreeMap<String, String>;
@@ -112,6 +117,10 @@ impl Site<'_> {
             "hdfs-site.xml",
             patch::apply(&hdfs_site, &changes, &nameservices)?,
         ));
+        // HDFS's own files may hold passwords and cloud credentials.
+        durable::create_dir(conf)
+            .and_then(|()| std::fs::set_permissions(conf, Permissions::from_mode(0o700)))
+            .with_context(|| format!("cannot create {}", conf.display()))?;
         for (name, text) in files {
             durable::write(conf, name, text.as_bytes())
                 .with_context(|| format!("cannot write to {}", conf.display()))?;

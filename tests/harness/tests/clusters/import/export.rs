@@ -61,6 +61,10 @@ fn federated_cluster_that_never_was_hdfs_is_exported_in_one_command() {
         .ok();
     let site = std::fs::read_to_string(cluster.local("out/conf/dn1/hdfs-site.xml")).unwrap();
     assert_contains(&site, &["out/dn1</value>"]);
+    assert_eq!(
+        cluster.script("stat -c %a out/conf/dn1").ok().stdout,
+        "700\n"
+    );
     let start = format!(
         "hadal datanode --id dn1 --config {}",
         cluster.config_file("dn1").display()
