@@ -4,7 +4,7 @@ use super::part::Part;
 use super::{Directory, Host, State};
 use crate::error::{ExportError, Result};
 use crate::plan::{Plans, journal_id};
-use crate::target::Target;
+use crate::target::{Condition, Target};
 use crate::volumes::{self, Layout, Pool, Summary, Volume};
 use store_hdfs::Release;
 use store_hdfs::storage::{Role, create_journal, write_version};
@@ -256,6 +256,12 @@ impl Part<'_> {
         self.enter(self.state().max(State::Exporting))?;
         for target in &self.record.targets {
             if !target.needs_contents(plans.id)? {
+                if target.condition()? == Condition::Undone {
+                    warnings.push(format!(
+                        "{} is reopened as HDFS left it, including any deletions. For a fresh export, undo this one everywhere and run Hadal once",
+                        target.root.display()
+                    ));
+                }
                 continue;
             }
             if let Some(old) = target.begin(plans.id)? {

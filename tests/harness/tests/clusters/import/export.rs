@@ -77,6 +77,9 @@ fn federated_cluster_that_never_was_hdfs_is_exported_in_one_command() {
     assert_eq!(ids("nn*").lines().count(), 2);
     assert_eq!(ids("nn*"), ids("dn1/current/BP-*"));
     cluster.hadal(UNDO).ok();
+    let again = cluster.hadal("export host out").ok();
+    assert_contains(&again.stderr, &["nn is reopened as HDFS left it"]);
+    cluster.hadal(UNDO).ok();
     cluster.up().ok();
     assert_eq!(cluster.dfs(&["-cat", "/file"]).ok().stdout, "kept\n");
 }
