@@ -44,6 +44,8 @@ pub enum RehearsalError {
     Io { path: PathBuf, error: io::Error },
     #[error("{0} holds files that are not a rehearsal's, and was left alone: check --dir")]
     Foreign(PathBuf),
+    #[error("the cleanup would delete {0}, which the real import will use: choose another --dir")]
+    Overlap(PathBuf),
     #[error(
         "a rehearsal is running in {0}: end it with `hadal import rehearse clean`, using the same --dir"
     )]

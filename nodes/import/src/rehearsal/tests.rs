@@ -7,6 +7,7 @@ use hadal_proto::import::ImportInfo;
 use hadal_types::{Block, BlockId, GenerationStamp};
 use std::fs;
 use std::num::NonZeroU32;
+use std::os::unix::fs::{PermissionsExt, symlink};
 
 const FINALIZED: &str = "current/finalized/subdir0/subdir0";
 const OPEN: &str = "current/rbw";
@@ -193,4 +194,29 @@ fn other_directories_are_neither_used_nor_removed() {
         Err(RehearsalError::Foreign(_))
     ));
     assert_eq!(dir.path().read_dir().unwrap().count(), 1);
+}
+
+#[test]
+fn directory_must_not_contain_the_real_ones() {
+    let root = tempfile::tempdir().unwrap();
+    let path = |name: &str| root.path().join(name);
+    symlink(root.path(), path("link")).unwrap();
+    for (dir, is_safe) in [
+        ("lib", false),
+        ("lib/nn", false),
+        ("link/lib", false),
+        ("lib/n", true),
+    ] {
+        let outcome = Workspace::check_excludes(&path(dir), &path("lib/nn"));
+        assert_eq!(outcome.is_ok(), is_safe, "{dir}");
+    }
+}
+
+#[test]
+fn existing_directory_becomes_private() {
+    let dir = tempfile::tempdir().unwrap();
+    fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o777)).unwrap();
+    let _workspace = Workspace::create(dir.path(), &[]).unwrap();
+    let mode = dir.path().metadata().unwrap().permissions().mode();
+    assert_eq!(mode & 0o777, 0o700);
 }

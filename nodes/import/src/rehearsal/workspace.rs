@@ -4,9 +4,9 @@ use super::{RehearsalError, Result, SCRATCH_DIR, STORE_DIR, in_parallel, io_erro
 use crate::disks::if_found;
 use nix::fcntl::OFlag;
 use std::collections::BTreeSet;
-use std::fs::{self, DirBuilder, File, TryLockError};
+use std::fs::{self, DirBuilder, File, Permissions, TryLockError};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -29,6 +29,19 @@ pub struct Workspace {
 }
 
 impl Workspace {
+    /// Fails if `real`, which need not exist yet, would be removed along with a rehearsal in `dir`.
+    pub fn check_excludes(dir: &Path, real: &Path) -> Result<()> {
+        let resolve = |path: &Path| {
+            let path = std::path::absolute(path).ok()?;
+            path.ancestors()
+                .find_map(|it| Some(it.canonicalize().ok()?.join(path.strip_prefix(it).ok()?)))
+        };
+        match (resolve(dir), resolve(real)) {
+            (Some(dir), Some(real)) if real.starts_with(&dir) => Err(RehearsalError::Overlap(real)),
+            _ => Ok(()),
+        }
+    }
+
     /// Creates the directories, after removing what an earlier rehearsal left in them.
     pub fn create(dir: &Path, volumes: &[PathBuf]) -> Result<Self> {
         let main = Claim::take(dir, CLAIM_TIMEOUT)?;
@@ -45,6 +58,9 @@ impl Workspace {
     fn occupy(&mut self, volumes: &[PathBuf]) -> Result<()> {
         let dir = &self.main.dir;
         release_volumes(dir, volumes)?;
+        // Anyone who could replace a node's configuration could run commands as HDFS's user. This
+        // also fails if the directory belongs to someone else.
+        fs::set_permissions(dir, Permissions::from_mode(0o700)).map_err(io_error(dir))?;
         let list = serde_json::to_vec(volumes).map_err(io::Error::from);
         self.main
             .empty()

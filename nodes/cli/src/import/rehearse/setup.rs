@@ -8,7 +8,9 @@ use crate::import::{check, parse_size};
 use anyhow::{Context, Result, ensure};
 use clap::Args;
 use hadal_config::Config;
-use hadal_import::rehearsal::{Isolation, SpaceGuard, SpaceLimits, copy_host_lists, is_rehearsal};
+use hadal_import::rehearsal::{
+    Isolation, SpaceGuard, SpaceLimits, Workspace, copy_host_lists, is_rehearsal,
+};
 use hadal_import::takeover::{Node, Role, TakeoverError};
 use std::fs::{self, Permissions};
 use std::num::NonZeroU32;
@@ -121,6 +123,15 @@ impl Source {
                 "this is a rehearsal's configuration: use the one from `hadal import check`"
             );
             node.check_owner()?;
+            let config = &node.config;
+            for real in node.dirs.iter().chain([
+                &config.namenode.dir,
+                &config.journalnode.dir,
+                &config.datanode.state_dir,
+                &config.audit.dir,
+            ]) {
+                Workspace::check_excludes(dir, real)?;
+            }
             if !check::check_site(&node)? {
                 console.error(format!("warning: {}", check::SITE_UNCHECKED));
             }
