@@ -220,3 +220,21 @@ fn existing_directory_becomes_private() {
     let mode = dir.path().metadata().unwrap().permissions().mode();
     assert_eq!(mode & 0o777, 0o700);
 }
+
+#[test]
+fn cleaning_a_volume_stops_the_rehearsal() {
+    let volume = tempfile::tempdir().unwrap();
+    let root = volume.path();
+    let workspace = Workspace::create(&root.join("main"), &[root.into()]).unwrap();
+    assert!(!workspace.is_asked_to_stop());
+    let scratch = root.join(SCRATCH_DIR);
+    let lock = scratch.join("rehearsal.lock");
+    let cleaner = std::thread::spawn(move || Workspace::clean(&scratch, &[]));
+    while lock.metadata().unwrap().len() == 0 && !cleaner.is_finished() {
+        std::thread::yield_now();
+    }
+    assert!(workspace.is_asked_to_stop());
+    workspace.remove().unwrap();
+    cleaner.join().unwrap().unwrap();
+    assert_eq!(root.read_dir().unwrap().count(), 0);
+}

@@ -83,7 +83,9 @@ impl Workspace {
     /// Returns whether [`Self::clean`] is waiting, or someone has deleted the main directory.
     pub fn is_asked_to_stop(&self) -> bool {
         let path = self.main.dir.join(LOCK_FILE);
-        !path.metadata().is_ok_and(|it| it.len() == 0)
+        // Run from a volume, `clean` takes the directory that it finds there for the main one.
+        let is_asked = |claim: &Claim| claim.lock.metadata().is_ok_and(|it| it.len() > 0);
+        !path.metadata().is_ok_and(|it| it.len() == 0) || self.volumes.iter().any(is_asked)
     }
 
     /// Removes everything. The nodes must have been killed.
