@@ -367,4 +367,6 @@ fn is_secret(key: &str) -> bool {
         .iter()
         .any(|it| last.contains(it))
         || ["auth", "key", "pass", "token"].contains(&last.as_str())
+        // A fencing command often includes the password of a host's power controller.
+        || key.starts_with("dfs.ha.fencing.")
 }

@@ -225,7 +225,8 @@ fn running_hadoop_2_cluster_is_surveyed() {
             "FSDatasetState": { "name": format!("FSDatasetState-{port}"), "FailedStorageLocations": failed },
         });
         let site = format!(
-            "fs.defaultFS=hdfs://192.0.2.1 dfs.datanode.data.dir={dirs} fs.s3a.secret.key=hunter2"
+            "fs.defaultFS=hdfs://192.0.2.1 dfs.datanode.data.dir={dirs} fs.s3a.secret.key=hunter2
+            dfs.ha.fencing.methods=shell(ipmitool,-Phunter2)"
         );
         json!({ "xferaddr": format!("127.0.0.1:{port}"), "infoAddr": serve(&site, "", beans) })
     };
