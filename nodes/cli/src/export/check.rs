@@ -88,7 +88,11 @@ pub(super) fn run(console: &Console, machine: &Machine, release: Option<Release>
         let (needed, free) = (report_size(it.needed_bytes), report_size(it.free_bytes));
         console.line(format!(
             "Space on the disk of {}: {needed} needed, {free} free",
-            it.dir.display()
+            machine
+                .dev
+                .as_ref()
+                .map_or(it.dir.as_path(), |dev| dev.dir())
+                .display()
         ));
     }
     console.line(format!(

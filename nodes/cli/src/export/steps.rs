@@ -119,6 +119,17 @@ fn prepare_dev(
         dir.display(),
         dev.dir().display()
     );
+    if let Ok(existing) = dir.join("nn").canonicalize() {
+        let mut originals = machine
+            .locals
+            .iter()
+            .flat_map(|it| &it.node.config.import.namenode_dirs);
+        ensure!(
+            !originals.any(|it| it.canonicalize().is_ok_and(|it| it.starts_with(&existing))),
+            "{} holds the imported originals, which Hadal still uses: choose a new directory",
+            dir.display()
+        );
+    }
     let release = machine.release(release)?;
     dev.stop()?;
     if machine.host(None)?.state() > State::Prepared {
@@ -250,6 +261,13 @@ pub(super) fn undo(console: &Console, machine: &Machine, yes: bool, force: bool)
         "fenced, and holds space until you delete it",
         &fenced,
     );
+    if !returned.is_empty() {
+        let next = match machine.dev {
+            Some(_) => "Run `hadal dev` to start the cluster again.",
+            None => "Run this on the other hosts too, and then start Hadal.",
+        };
+        say(console, next);
+    }
     Ok(0)
 }
 
