@@ -101,9 +101,12 @@ pub(super) async fn find(imported: &Imported) -> Option<Vec<Unaccounted>> {
 }
 
 /// Prints what an open import has not accounted for, and returns the names.
-pub(super) async fn list(imported: &Imported, console: &Console) -> Vec<String> {
+pub(super) async fn list(imported: &Imported, is_dev: bool, console: &Console) -> Vec<String> {
     let Some(found) = find(imported).await else {
-        console.line(format!("warning: {NO_LIST}"));
+        // A development cluster has no survey step.
+        if !is_dev {
+            console.line(format!("warning: {NO_LIST}"));
+        }
         return Vec::new();
     };
     if found.is_empty() {

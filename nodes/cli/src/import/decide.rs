@@ -133,7 +133,9 @@ fn check_no_leftovers(host: &Host, all: &[Imported]) -> Result<()> {
 pub(super) fn status(global: &Global, console: &Console, at_risk: bool) -> Result<i32> {
     ensure!(!(at_risk && console.json), "--at-risk has no JSON output");
     // The status is also available to users who cannot read the nodes' directories.
-    let is_rolled_back = Host::load(global, None).is_ok_and(|host| {
+    let host = Host::load(global, None);
+    let is_dev = host.as_ref().is_ok_and(|it| it.dev.is_some());
+    let is_rolled_back = host.is_ok_and(|host| {
         Rollback::plan(host.nodes()).is_ok_and(|it| it.is_finished().unwrap_or(false))
     });
     ensure!(
@@ -147,7 +149,7 @@ pub(super) fn status(global: &Global, console: &Console, at_risk: bool) -> Resul
             for imported in all {
                 print_status(imported, console);
                 if imported.phase() == ImportPhase::Open {
-                    accounting::list(imported, console).await;
+                    accounting::list(imported, is_dev, console).await;
                 }
                 if at_risk {
                     list_unreadable(imported, "would", console).await?;
@@ -230,7 +232,7 @@ pub(super) fn finalize(
             for imported in all {
                 print_status(imported, console);
                 if imported.phase() == ImportPhase::Open {
-                    missing.extend(accounting::list(imported, console).await);
+                    missing.extend(accounting::list(imported, host.dev.is_some(), console).await);
                 }
                 losses::list_risks(imported, console, |file| match file.originals {
                     _ if file.is_served => None,

@@ -134,6 +134,10 @@ fn run_and_report(console: &Console, dir: &Path, args: &RehearseArgs) -> Result<
         !Workspace::is_running(dir)?,
         RehearsalError::Running(dir.into())
     );
+    if let Some(tree) = &args.run.tree {
+        // The supervisor checks this too, but its failure would read as a rehearsal that has ended.
+        HdfsTree::find(tree)?;
+    }
     // What a dead rehearsal left must not pass for the new one's progress.
     Workspace::clean(dir, &[])?;
     remove_stderr_file(dir)?;
