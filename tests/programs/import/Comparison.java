@@ -62,7 +62,7 @@ record Comparison(Map<String, JsonObject> hdfs, Map<String, JsonObject> hadal) {
   }
 
   /** Recovery closes a file with all the bytes that readers saw, and with a new generation stamp. */
-  private void recover(String path) {
+  void recover(String path) {
     JsonObject file = hdfs.get(path);
     long readable = file.get("readable").getAsLong();
     for (String key : List.of("count", "live_count")) {

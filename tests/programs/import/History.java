@@ -5,6 +5,7 @@ import java.util.EnumSet;
 import java.util.List;
 import java.util.Random;
 import java.util.function.Predicate;
+import org.apache.hadoop.crypto.key.KeyProvider;
 import org.apache.hadoop.fs.CreateFlag;
 import org.apache.hadoop.fs.FSDataOutputStream;
 import org.apache.hadoop.fs.FileStatus;
@@ -15,6 +16,7 @@ import org.apache.hadoop.fs.permission.AclEntry;
 import org.apache.hadoop.fs.permission.FsPermission;
 import org.apache.hadoop.hdfs.DistributedFileSystem;
 import org.apache.hadoop.hdfs.protocol.ErasureCodingPolicy;
+import org.apache.hadoop.hdfs.protocol.HdfsConstants;
 import org.apache.hadoop.io.erasurecode.ECSchema;
 import org.apache.hadoop.util.DataChecksum;
 
@@ -28,9 +30,11 @@ final class History {
   static final int DATANODES = 5;
 
   private static final int BLOCK = 8192;
+  private static final List<Integer> KEY_BITS = List.of(128, 256);
 
   private final DistributedFileSystem fs;
   private final List<String> ecPolicies;
+  private final int seed;
   private final Random random;
   private final Path top;
   private final List<Case.Action> changes = new ArrayList<>();
@@ -43,6 +47,7 @@ final class History {
   History(DistributedFileSystem fs, List<String> ecPolicies, int seed, int firstStep) {
     this.fs = fs;
     this.ecPolicies = ecPolicies;
+    this.seed = seed;
     random = new Random(seed * 0x9e3779b97f4a7c15L + firstStep);
     step = firstStep;
     top = new Path("/" + seed);
@@ -53,7 +58,7 @@ final class History {
     weigh(6, () -> fill(append()).close(), this::truncate);
     weigh(9, this::snapshot);
     weigh(3, this::deleteSnapshot);
-    weigh(1, this::concat, this::renameSnapshot,
+    weigh(1, this::concat, this::renameSnapshot, this::unset,
         () -> fs.setOwner(log("chown", any()), "user" + step, oneOf("staff", "analysts")),
         () -> fs.setPermission(log("chmod", any()), new FsPermission((short) random.nextInt(02000))),
         () -> fs.setTimes(log("touch", file()), random.nextLong(1L << 40), random.nextLong(1L << 40)),
@@ -82,6 +87,40 @@ final class History {
       fs.enableErasureCodingPolicy(added.getPolicy().getName());
     }
     return policies;
+  }
+
+  /** Creates the keys for zones, or gives them new versions. */
+  static void rollKeys(DistributedFileSystem fs) throws Exception {
+    KeyProvider kms = fs.getKeyProvider();
+    for (int bits : KEY_BITS) {
+      if (kms.getKeys().contains("aes" + bits)) {
+        kms.rollNewVersion("aes" + bits);
+      } else {
+        kms.createKey("aes" + bits, KeyProvider.options(fs.getConf()).setBitLength(bits));
+      }
+    }
+  }
+
+  /** Adds zones above, at or below the snapshottable directories. Zones restrict renames, so some seeds get none. */
+  History withZones() throws IOException {
+    if (seed % 5 < 2 && !fs.exists(top)) {
+      createZone(seed % 5 == 0 ? top : new Path(top, "a"));
+    }
+    if (seed % 5 < 3) {
+      weigh(2, () -> createZone(newPath()), () -> createZone(directory()));
+      weigh(renames(seed) ? 4 : 0, () -> {
+        Path path = log("rename", find(it -> it.isEncrypted() && it.getPath().depth() > 2));
+        fs.rename(path, log("to", path.suffix("" + step)), Options.Rename.NONE);
+      });
+    }
+    return this;
+  }
+
+  /** Also writes with Hadal's own client, whose checksums an export has to compute again. */
+  History withNativeWrites() {
+    weigh(3, () -> log("exit code", Case.shell("seq %d | \"$hadal\" dfs -D dfs.blocksize=%d -put -f - %s; echo $?"
+        .formatted(random.nextInt(5000), BLOCK, log("put", new Path(directory(), "native"))))));
+    return this;
   }
 
   /** Moves directories often, and takes snapshots of moved ones. HDFS would corrupt its own snapshots. */
@@ -147,6 +186,32 @@ final class History {
 
   private void mkdirs() throws IOException {
     fs.mkdirs(log("mkdirs", newPath()));
+  }
+
+  private void createZone(Path path) throws IOException {
+    fs.mkdirs(log("zone", path));
+    fs.createEncryptionZone(path, "aes" + pick(KEY_BITS));
+  }
+
+  /** Removes an attribute from all directories, because a random one would rarely have it. */
+  private void unset() throws IOException {
+    String attribute = log("unset", oneOf("quota", "policy", "ec policy", "xattrs"));
+    for (Path path : live.stream().filter(FileStatus::isDirectory).map(FileStatus::getPath).toList()) {
+      switch (attribute) {
+        case "quota" -> fs.setQuota(path, HdfsConstants.QUOTA_RESET, HdfsConstants.QUOTA_RESET);
+        case "policy" -> fs.unsetStoragePolicy(path);
+        case "ec policy" -> {
+          if (fs.getFileStatus(path).isErasureCoded()) {
+            fs.unsetErasureCodingPolicy(path);
+          }
+        }
+        default -> {
+          for (String name : fs.listXAttrs(path)) {
+            fs.removeXAttr(path, name);
+          }
+        }
+      }
+    }
   }
 
   private void rename(Path path) throws IOException {

@@ -41,6 +41,7 @@ final class LocalHdfs extends Case {
       conf = withSiteFiles(conf, directory + "/conf/nn1");
       namenode = start(conf, datanodes);
     } else {
+      conf.set("hadoop.security.key.provider.path", System.getenv("HADAL_KMS__URI"));
       conf.setBoolean("dfs.namenode.acls.enabled", true);
       conf.setLong("dfs.namenode.accesstime.precision", 3_600_000);
       namenode = start(conf, directory, datanodeCount);

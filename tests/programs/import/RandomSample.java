@@ -36,12 +36,16 @@ final class RandomSample extends Case {
     recount.setAccessible(true);
     recount.invoke(namenode.getNamesystem().getFSDirectory());
     Map<String, JsonObject> manifest = Manifest.of(fs);
-    Set<Long> live = liveInodes(manifest);
-    manifest.forEach((path, entry) -> entry.add("unreliable", new Gson().toJsonTree(unreliableFields(path, entry, live))));
+    markUnreliableFields(manifest);
     Manifest.save(manifest, args[1]);
     fs.saveNamespace();
     // The DataNodes die with the JVM, in the middle of writing the open files.
     namenode.stop();
+  }
+
+  static void markUnreliableFields(Map<String, JsonObject> manifest) {
+    Set<Long> live = liveInodes(manifest);
+    manifest.forEach((path, entry) -> entry.add("unreliable", new Gson().toJsonTree(unreliableFields(path, entry, live))));
   }
 
   static Set<Long> liveInodes(Map<String, JsonObject> manifest) {

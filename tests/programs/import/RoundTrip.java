@@ -4,6 +4,7 @@ import com.google.gson.Gson;
 import com.google.gson.JsonObject;
 import java.io.IOException;
 import java.util.ArrayList;
+import java.util.Collection;
 import java.util.Collections;
 import java.util.EnumSet;
 import java.util.List;
@@ -11,7 +12,6 @@ import java.util.Map;
 import java.util.Random;
 import java.util.Set;
 import java.util.TreeMap;
-import java.util.function.IntFunction;
 import java.util.stream.Collectors;
 import java.util.stream.IntStream;
 import org.apache.commons.codec.digest.DigestUtils;
@@ -20,10 +20,14 @@ import org.apache.hadoop.fs.Path;
 import org.apache.hadoop.hdfs.DistributedFileSystem;
 import org.apache.hadoop.hdfs.protocol.HdfsFileStatus;
 import org.apache.hadoop.hdfs.protocol.HdfsLocatedFileStatus;
+import org.apache.hadoop.hdfs.protocol.OpenFileEntry;
 import org.apache.hadoop.hdfs.protocol.OpenFilesIterator.OpenFilesType;
+import org.apache.hadoop.util.functional.FunctionRaisingIOE;
+import org.apache.hadoop.util.functional.RemoteIterators;
 
 /** The stages of a round trip from Apache HDFS to Hadal and back, with one {@link History} per seed. */
 final class RoundTrip extends Case {
+  private static final String ORIGINAL_MANIFEST = "logs/original.manifest.jsonl";
   private static final String MANIFEST = "logs/hadal.manifest.jsonl";
   private static final boolean IS_HADOOP_3 = System.getProperty("release").startsWith("3.");
   private static final String[] HISTORIES = System.getProperty("histories").split(" ");
@@ -34,7 +38,9 @@ final class RoundTrip extends Case {
   public static void main(String[] names) {
     run(names, Map.of(
         "write-to-hdfs", RoundTrip::writeToHdfs,
+        "compare-import", RoundTrip::compareImport,
         "write-to-hadal", RoundTrip::writeToHadal,
+        "describe-hadal", RoundTrip::describeHadal,
         "delete-snapshots", RoundTrip::deleteSnapshots,
         "reorganize", RoundTrip::reorganize));
   }
@@ -48,36 +54,76 @@ final class RoundTrip extends Case {
 
   private static void writeToHdfs() throws Exception {
     try (var hdfs = new HdfsProcess("sample")) {
-      List<String> policies = ecPolicies(hdfs.fs);
-      runHistories(STEPS, seed -> new History(hdfs.fs, policies, seed, 0));
+      List<String> policies = IS_HADOOP_3 ? History.addEcPolicies(hdfs.fs) : List.of();
+      History.rollKeys(hdfs.fs);
+      runHistories(STEPS, seed -> new History(hdfs.fs, policies, seed, 0).withZones());
       hdfs.save();
+      Manifest.save(describe(hdfs.fs), ORIGINAL_MANIFEST);
     }
+  }
+
+  private static void compareImport() throws Exception {
+    DistributedFileSystem fs = client();
+    await("the open files to be recovered", () -> openFiles(fs).isEmpty());
+    Map<String, JsonObject> hdfs = Manifest.load(ORIGINAL_MANIFEST);
+    RandomSample.markUnreliableFields(hdfs);
+    // HDFS's usage counters drift until it restarts.
+    hdfs.values().forEach(it -> it.remove("usage"));
+    checkNoDifferences(hdfs, describe(fs));
   }
 
   private static void writeToHadal() throws Exception {
     DistributedFileSystem writer = client();
     DistributedFileSystem fs = client();
-    List<String> policies = ecPolicies(fs);
-    closeFiles(fs);
+    List<String> policies = History.addEcPolicies(fs);
+    History.rollKeys(fs);
     runHistories(STEPS, seed -> {
-      History history = new History(writer, policies, seed, STEPS);
+      History history = new History(writer, IS_HADOOP_3 ? policies : List.of(), seed, STEPS).withZones().withNativeWrites();
       return seed % 3 == 2 ? history.tangled() : history;
     });
     crash(writer);
-    closeFiles(fs);
-    Map<String, JsonObject> manifest = Manifest.of(fs, IS_HADOOP_3);
+    // Open files are obstacles only if they are deleted or striped.
+    await("the deleted files to be recovered", () -> openFiles(fs).stream().noneMatch(Manifest::isInSnapshot));
+    for (String path : openFiles(fs)) {
+      if (fs.getFileStatus(new Path(path)).isErasureCoded()) {
+        recover(fs, List.of(path));
+      }
+    }
+  }
+
+  private static void describeHadal() throws Exception {
+    Map<String, JsonObject> manifest = describe(client());
     manifest.forEach((path, entry) -> check(!entry.has("read_error"), "Hadal cannot read " + path));
     Manifest.save(manifest, MANIFEST);
   }
 
-  private static List<String> ecPolicies(DistributedFileSystem fs) throws IOException {
-    return IS_HADOOP_3 ? History.addEcPolicies(fs) : List.of();
+  /** Returns a {@link Manifest} that also has the keys of zones and files, and the states of the erasure coding policies. */
+  private static Map<String, JsonObject> describe(DistributedFileSystem fs) throws Exception {
+    Map<String, JsonObject> manifest = Manifest.of(fs, IS_HADOOP_3);
+    for (String path : manifest.keySet()) {
+      JsonObject entry = manifest.get(path);
+      var zone = fs.getEZForPath(new Path(path));
+      if (zone != null && entry.has("block_size")) {
+        entry.addProperty("file_key", fs.getFileEncryptionInfo(new Path(path)).toStringStable());
+      } else if (zone != null) {
+        entry.addProperty(zone.getId() == inode(entry) ? "zone_key" : "inherited_key", zone.getKeyName());
+      }
+    }
+    if (IS_HADOOP_3) {
+      fs.getAllErasureCodingPolicies().forEach(it -> manifest.get("/").addProperty(it.getPolicy().getName(), it.toString()));
+    }
+    return manifest;
   }
 
   /** Each truncate waits for a heartbeat, so the histories run in parallel. */
-  private static void runHistories(int steps, IntFunction<History> history) throws Exception {
-    var tasks = SEEDS.stream().map(seed -> inBackground(() -> {
-      history.apply(seed).run(steps);
+  private static void runHistories(int steps, FunctionRaisingIOE<Integer, History> history) throws Exception {
+    // These create the first zones. Hadoop 2 can fail if its first calls to the KMS are concurrent.
+    List<History> histories = new ArrayList<>();
+    for (int seed : SEEDS) {
+      histories.add(history.apply(seed));
+    }
+    var tasks = histories.stream().map(it -> inBackground(() -> {
+      it.run(steps);
       return null;
     }));
     for (var task : tasks.toList()) {
@@ -85,23 +131,29 @@ final class RoundTrip extends Case {
     }
   }
 
-  private static void closeFiles(DistributedFileSystem fs) throws Exception {
-    var all = EnumSet.of(OpenFilesType.ALL_OPEN_FILES);
-    for (var files = fs.listOpenFiles(all, "/"); files.hasNext();) {
-      String path = files.next().getFilePath();
-      if (!Manifest.isInSnapshot(path)) {
-        fs.recoverLease(new Path(path));
-      }
+  private static Set<String> openFiles(DistributedFileSystem fs) throws IOException {
+    var files = RemoteIterators.toList(fs.listOpenFiles(EnumSet.of(OpenFilesType.ALL_OPEN_FILES), "/"));
+    return files.stream().map(OpenFileEntry::getFilePath).collect(Collectors.toSet());
+  }
+
+  private static void recover(DistributedFileSystem fs, Collection<String> paths) throws Exception {
+    for (String path : paths) {
+      fs.recoverLease(new Path(path));
     }
-    await("the open files to be recovered", () -> !fs.listOpenFiles(all, "/").hasNext());
+    for (String path : paths) {
+      await("the recovery of " + path, () -> fs.isFileClosed(new Path(path)));
+    }
   }
 
   /** HDFS shows what Hadal showed, and deletes the snapshots in any order without a loss or a leak. */
   private static void deleteSnapshots() throws Exception {
     Map<String, JsonObject> expected = Manifest.load(MANIFEST);
     try (var hdfs = new HdfsProcess("exported")) {
+      checkEquals(pathsWith("open", expected), openFiles(hdfs.fs), "open files");
+      // After any restart, HDFS counts the last block of an open file as missing from its snapshots.
+      recover(hdfs.fs, openFiles(hdfs.fs));
       hdfs.checkHealthy();
-      compare(Manifest.of(hdfs.fs, IS_HADOOP_3), Manifest.load(MANIFEST));
+      compare(describe(hdfs.fs), Manifest.load(MANIFEST));
       List<String> snapshots = snapshots(expected);
       Collections.shuffle(snapshots, new Random(SEEDS.get(0)));
       for (int remaining : List.of(snapshots.size() / 2, 0)) {
@@ -116,6 +168,18 @@ final class RoundTrip extends Case {
       long blocks = expected.values().stream().filter(it -> it.has("blocks")).mapToLong(it -> it.getAsJsonArray("blocks").size()).sum();
       checkEquals((long) expected.size(), hdfs.metric("FilesTotal"), "inodes without snapshots");
       checkEquals(blocks, hdfs.metric("BlocksTotal"), "blocks without snapshots");
+      checkZones(hdfs.fs, pathsWith("zone_key", expected));
+    }
+  }
+
+  /** HDFS lists exactly these zones, and encrypts new files in them with the KMS from the exported site files. */
+  private static void checkZones(DistributedFileSystem fs, Set<String> zones) throws IOException {
+    checkEquals(zones, RemoteIterators.toList(fs.listEncryptionZones()).stream().map(it -> it.getPath()).collect(Collectors.toSet()), "zones");
+    for (String zone : zones) {
+      Path path = new Path(zone, "new");
+      write(fs, path, 100);
+      check(fs.getFileEncryptionInfo(path) != null, path + " is not encrypted");
+      checkContent(fs, path, 100);
     }
   }
 
@@ -123,6 +187,9 @@ final class RoundTrip extends Case {
   private static void reorganize() throws Exception {
     List<String> snapshots = snapshots(Manifest.load(MANIFEST));
     try (var hdfs = new HdfsProcess("exported")) {
+      // HDFS can also checkpoint the open files before it recovers them.
+      hdfs.saveAndRestart();
+      recover(hdfs.fs, openFiles(hdfs.fs));
       Map<String, String> before = list(hdfs.fs, snapshots);
       runHistories(STEPS / 8, seed -> new History(hdfs.fs, List.of(), seed, 2 * STEPS).reorganizing());
       checkSame(before, list(hdfs.fs, snapshots), "moving and deleting files");
@@ -146,6 +213,9 @@ final class RoundTrip extends Case {
     Set<String> copies = Maps.filterEntries(hdfs,
         it -> Manifest.isInSnapshot(it.getKey()) && !it.getValue().has("block_size") && !known.contains(inode(it.getValue()))).keySet();
     Set<String> withCopies = copies.stream().map(RoundTrip::historyOf).collect(Collectors.toSet());
+    Set<String> open = pathsWith("open", hadal);
+    // In this direction, Hadal shows the files before their recovery.
+    open.forEach(new Comparison(hadal, hdfs)::recover);
     Set<Long> live = RandomSample.liveInodes(hdfs);
     hdfs.forEach((path, entry) -> {
       check(!entry.has("read_error"), "HDFS cannot read " + path);
@@ -158,6 +228,10 @@ final class RoundTrip extends Case {
         // Files that were truncated and deleted are exported with a final length of 0.
         fields.add("count");
       }
+      if (open.contains(path)) {
+        // HDFS sets it when it closes the file.
+        fields.add("mtime");
+      }
       if (copies.contains(path)) {
         fields.add("inode");
       }
@@ -168,10 +242,16 @@ final class RoundTrip extends Case {
       }
       entry.add("unreliable", new Gson().toJsonTree(fields));
     });
+    checkNoDifferences(hdfs, hadal);
+    System.out.printf("HDFS recovered %d open files; %d histories needed copies%n", open.size(), withCopies.size());
+  }
+
+  private static void checkNoDifferences(Map<String, JsonObject> hdfs, Map<String, JsonObject> hadal) {
     List<String> differences = new Comparison(hdfs, hadal).differences();
     differences.forEach(System.out::println);
     checkEquals(0, differences.size(), "differences between HDFS (expected) and Hadal (found)");
-    System.out.printf("compared %d paths and %d snapshots; %d histories needed copies%n", hdfs.size(), snapshots(hdfs).size(), withCopies.size());
+    System.out.printf("compared %d paths, including %d snapshots, %d zones and %d encrypted files%n",
+        hdfs.size(), snapshots(hdfs).size(), pathsWith("zone_key", hdfs).size(), pathsWith("file_key", hdfs).size());
   }
 
   /** HDFS compares extended attributes by identity, so after loading an image it reports equal ones as modified. */
@@ -218,9 +298,13 @@ final class RoundTrip extends Case {
   }
 
   private static void checkContents(DistributedFileSystem fs, Map<String, JsonObject> expected) throws IOException {
-    for (String name : Maps.filterValues(expected, it -> it.has("sha256")).keySet()) {
+    for (String name : pathsWith("sha256", expected)) {
       checkEquals(expected.get(name).get("sha256").getAsString(), DigestUtils.sha256Hex(read(fs, new Path(name))), "SHA-256 of " + name);
     }
+  }
+
+  private static Set<String> pathsWith(String field, Map<String, JsonObject> manifest) {
+    return Set.copyOf(Maps.filterValues(manifest, it -> it.has(field)).keySet());
   }
 
   private static List<String> snapshots(Map<String, JsonObject> manifest) {
