@@ -4,6 +4,7 @@ use crate::volumes::VolumeError;
 use hadal_import::takeover::TakeoverError;
 use std::io;
 use std::path::{Path, PathBuf};
+use store_replica::StoreError;
 
 pub(crate) type Result<T, E = ExportError> = std::result::Result<T, E>;
 
@@ -33,6 +34,10 @@ pub enum ExportError {
     Unused(PathBuf),
     #[error("{0}. If the disk has failed or is not mounted, leave it out with --skip-failed-disks")]
     FailedDisk(String),
+    #[error(
+        "not enough space: {0}. Free some and repeat this command, or run `hadal export undo` on every host and make room in Hadal"
+    )]
+    NoSpace(String),
     #[error(
         "{0} is missing: copy it from the NameNode that ran `hadal export prepare` for that nameservice"
     )]
@@ -88,6 +93,9 @@ impl ExportError {
             Self::Io { error, .. } | Self::Takeover(TakeoverError::Io { error, .. }) => error,
             Self::Volume(volume) => match &**volume {
                 VolumeError::Io { error, .. } | VolumeError::Link { error, .. } => error,
+                // Opening a store copies the replicas that HDFS had left open.
+                VolumeError::Store(StoreError::OutOfSpace { .. }) => return true,
+                VolumeError::Store(StoreError::Disk(error)) => &error.source,
                 _ => return false,
             },
             _ => return false,
@@ -116,5 +124,17 @@ pub(crate) fn damaged(path: &Path, reason: impl std::fmt::Display) -> ExportErro
     ExportError::Damaged {
         path: path.into(),
         reason: reason.to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_store_that_is_out_of_space_is_not_a_failed_disk() {
+        let is_full = |it| ExportError::Volume(Box::new(VolumeError::Store(it))).is_disk_full();
+        assert!(is_full(StoreError::OutOfSpace { wanted: 0 }));
+        assert!(!is_full(StoreError::NoVolume));
     }
 }

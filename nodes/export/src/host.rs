@@ -8,11 +8,13 @@ mod check;
 mod decide;
 mod part;
 mod prepare;
+mod space;
 mod write;
 
-pub use check::{Check, Space};
+pub use check::Check;
 pub use decide::{Finalization, Undo};
 pub use prepare::Preparation;
+pub use space::Space;
 pub use write::Outcome;
 
 use crate::error::{ExportError, Result};

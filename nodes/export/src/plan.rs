@@ -201,6 +201,11 @@ impl Plans {
         Ok(())
     }
 
+    pub(crate) fn image_bytes(&self, nameservice: &str) -> Result<u64> {
+        let [_, path] = Plan::paths(&self.dir, nameservice);
+        Ok(path.metadata().map_err(io_error(&path))?.len())
+    }
+
     /// Durably copies the nameservice's image into the name directory `root`.
     pub(crate) fn copy_image(&self, nameservice: &str, root: &Path) -> Result<()> {
         let (plan, [_, source]) = (

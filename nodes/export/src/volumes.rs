@@ -225,7 +225,7 @@ fn on_shard<T: Send>(work: impl AsyncFnOnce(&ShardDisk) -> Result<T> + Send) -> 
     thread::scope(|scope| join(scope.spawn(run)))?
 }
 
-fn join<T>(thread: thread::ScopedJoinHandle<'_, T>) -> T {
+pub(crate) fn join<T>(thread: thread::ScopedJoinHandle<'_, T>) -> T {
     thread
         .join()
         .unwrap_or_else(|cause| panic::resume_unwind(cause))

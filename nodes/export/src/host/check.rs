@@ -2,31 +2,14 @@
 
 use super::part::Part;
 use super::write::layout;
-use super::{Directory, Host, State};
+use super::{Directory, Host, Space, State};
 use crate::error::{ExportError, Result, io_error};
 use crate::target::Target;
 use crate::volumes;
 use hadal_import::takeover::Role;
-use nix::sys::statvfs::statvfs;
 use nix::unistd::{AccessFlags, access};
-use serde::Serialize;
 use std::collections::BTreeMap;
-use std::os::unix::fs::MetadataExt;
-use std::path::PathBuf;
 use store_hdfs::Release;
-
-/// What the export needs of one file system, until it is finalized.
-#[derive(Debug, Serialize)]
-#[allow(missing_docs, reason = "the names say it all")]
-pub struct Space {
-    /// The first of the exported directories on the file system.
-    pub dir: PathBuf,
-    pub needed_bytes: u64,
-    pub free_bytes: u64,
-    pub needed_inodes: u64,
-    /// `None` if the file system has no fixed number.
-    pub free_inodes: Option<u64>,
-}
 
 /// The findings of [`Host::check`].
 #[derive(Debug, Default)]
@@ -56,15 +39,10 @@ impl Host<'_> {
                 check.obstacles.push(error.to_string());
             }
         }
-        for it in check.space.values() {
-            if it.needed_bytes > it.free_bytes
-                || it.free_inodes.is_some_and(|free| it.needed_inodes > free)
-            {
-                check.obstacles.push(format!(
-                    "{} needs {} bytes and {} inodes, which its file system lacks: delete files, finalize the import, or move replicas to other disks",
-                    it.dir.display(), it.needed_bytes, it.needed_inodes
-                ));
-            }
+        for shortage in check.space.values().filter_map(Space::shortage) {
+            check.obstacles.push(format!(
+                "{shortage}: delete files, finalize the import, or move replicas to other disks"
+            ));
         }
         check
     }
@@ -94,17 +72,7 @@ impl Check {
                 namespace: None,
             }
             .needs_contents(0)?;
-            let device = home.metadata().map_err(io_error(home))?.dev();
-            let stats = statvfs(home).map_err(|it| io_error(home)(it.into()))?;
-            let space = self.space.entry(device).or_insert(Space {
-                dir,
-                needed_bytes: 0,
-                free_bytes: stats.blocks_available() * stats.fragment_size(),
-                needed_inodes: 0,
-                free_inodes: (stats.files() > 0).then(|| stats.files_available()),
-            });
-            space.needed_bytes += bytes;
-            space.needed_inodes += inodes;
+            Space::claim(&mut self.space, &dir, bytes, inodes)?;
         }
         Ok(())
     }

@@ -61,6 +61,7 @@ impl Host<'_> {
         if let Some(part) = self.parts.iter().find(|it| it.record.id != plans.id) {
             return Err(ExportError::Finalized(part.dir()));
         }
+        self.require_space(plans)?;
 
         let (mut disks, mut others, mut planned) = (Vec::new(), Vec::new(), Vec::new());
         for part in self
@@ -94,7 +95,7 @@ impl Host<'_> {
         }
         for error in failures {
             if error.is_disk_full() {
-                return Err(error);
+                return Err(ExportError::NoSpace(error.to_string()));
             }
             skip(error.to_string(), &mut outcome)?;
         }

@@ -1,7 +1,7 @@
 //! Exports of the clusters that the randomized operator does not have.
 
 use super::hosts::{HOST, Hosts, PREPARE, UNDO};
-use harness::{TestCluster, assert_contains, take_turn};
+use harness::{SmallDisk, TestCluster, assert_contains, may_mount, take_turn};
 
 #[test]
 fn hdfs_gets_no_journal_for_a_plan_that_lacks_edits() {
@@ -82,4 +82,33 @@ fn federated_cluster_that_never_was_hdfs_is_exported_in_one_command() {
     cluster.hadal(UNDO).ok();
     cluster.up().ok();
     assert_eq!(cluster.dfs(&["-cat", "/file"]).ok().stdout, "kept\n");
+}
+
+#[test]
+fn an_export_that_does_not_fit_is_refused_before_it_begins() {
+    if !may_mount() {
+        return;
+    }
+    let _turn = take_turn();
+    let cluster = TestCluster::start(1);
+    cluster
+        .script("head -c 5M /dev/zero | hadal dfs -put - /file")
+        .ok();
+    // The replica has to be copied to this disk, where it fits only once.
+    let _disk = SmallDisk::at(&cluster.local("out"), 8);
+    cluster.write_local("out/filler", vec![1_u8; 4 << 20]);
+    cluster
+        .hadal("export host out --skip-failed-disks")
+        .refused(&["not enough space", "has 3 MiB free", "needs 6 MiB"]);
+    assert!(!cluster.local("out/dn1").exists() && !cluster.local("out/nn").exists());
+
+    // Neither what an interrupted run has left behind nor a finished volume counts twice.
+    let script = r"
+        mkdir -p out/dn1/{current,hadal-export.tmp}; mv out/filler out/dn1/hadal-export.tmp
+        echo 1 >out/dn1/hadal-export.id
+        printf '%s\n' '' \
+          '# This export is unfinished or was undone. Starting HDFS on it would destroy data.' \
+          {layoutVersion,cTime}'=fenced by Hadal, see hadal export' >out/dn1/current/VERSION
+        hadal export host out && hadal export host out";
+    assert_contains(&cluster.script(script).ok().stdout, &["1 copied"]);
 }
