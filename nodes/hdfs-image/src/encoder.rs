@@ -7,6 +7,7 @@ use hadal_namespace::state::View;
 use hadal_namespace::tree::Entry;
 use hadal_namespace::tree::ancestors::Ancestry;
 use hadal_proto::client::{AclEntry, AclKind};
+use hadal_proto::encryption::ZONE_XATTR;
 use hadal_proto::erasure::BlockGroup;
 use hadal_proto::quota::{Quota, TypeQuota};
 use hadal_proto::xattr::XATTR_NAMESPACES;
@@ -152,13 +153,15 @@ impl<'a> Encoder<'a> {
     fn check_directory(&mut self, Entry { id, inode, .. }: Entry<'_>) {
         raise(&mut self.needs.directory_items, inode.child_count());
         let ancestry = self.view.tree().ancestry(id, InodeId::ROOT);
+        // Hadal 0.3.0 stored a zone's attribute without interpreting it, but HDFS will.
+        let is_zone = inode.extras().zone_key.is_some() || inode.extras().has_xattr(ZONE_XATTR);
         for (problem, applies) in [
             (
                 Problem::TooManyEntries,
                 inode.child_count() > DIRECTORY_ITEMS_MAX,
             ),
             (Problem::TooDeep, ancestry == Ancestry::TooDeep),
-            (Problem::EncryptionZone, inode.extras().zone_key.is_some()),
+            (Problem::EncryptionZone, is_zone),
             (Problem::ConversionRule, inode.extras().conversion.is_some()),
             (Problem::DirectoryAccessTime, inode.accessed_ms() != 0),
         ] {

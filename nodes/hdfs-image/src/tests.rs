@@ -9,6 +9,7 @@ use hadal_namespace::state::State;
 use hadal_namespace::state::retry::RetryCache;
 use hadal_namespace::tree::Tree;
 use hadal_proto::edit::{Edit, EditOp};
+use hadal_proto::encryption::zone_xattr;
 use hadal_proto::erasure::{BlockGroup, EcPolicy};
 use hadal_types::{
     Block, BlockId, CallId, ClientId, ClusterId, FormatVersion, InodeId, NamespaceInfo,
@@ -191,6 +192,14 @@ fn obstacles_stop_an_export_but_not_a_viewer() {
 
     let image = image_of(&Export::for_viewers(ns.0.view()));
     assert_eq!(image.files_under_construction().unwrap().len(), 3);
+}
+
+#[test]
+fn a_zone_that_an_old_release_stored_as_an_attribute_is_reported() {
+    let mut ns = Namespace::new();
+    let (inode, xattr) = (ns.mkdir(InodeId::ROOT), zone_xattr("key"));
+    ns.apply(EditOp::SetXAttr { inode, xattr });
+    assert_eq!(summary(&ns.export().check().notices), ["EncryptionZone:/d"]);
 }
 
 #[test]
