@@ -31,6 +31,7 @@ impl History {
         let view = self.ns.0.view();
         let within = |id, top| view.tree().self_and_ancestors(id).any(|it| it == top);
         let tops = || view.snapshottable_directories();
+        let has_snapshots = |top| view.tree().snapshots().count_of(top) > 0;
         let inode = self.pick(view.inodes())?.id;
         let parent = self.pick(view.inodes().filter(|it| it.file.is_none()))?.id;
         let is_free = |name| {
@@ -39,7 +40,7 @@ impl History {
         };
         let name = self.pick(["a", "b", "é"]).filter(|name| is_free(*name));
         let is_movable = inode != InodeId::ROOT && !tops().any(|top| within(top, inode));
-        let op = match self.rng.below(24) {
+        let op = match self.rng.below(30) {
             0..3 if is_free("d") => {
                 let inode = self.ns.mkdir(parent);
                 EditOp::SetPermission {
@@ -90,10 +91,87 @@ impl History {
                 let file = self.pick(view.inodes().filter(|it| it.file.is_some()))?;
                 self.resize(file.id, &file.file?.blocks)
             }
+            24 if is_movable => {
+                let old = self.pick(view.inodes().filter(|it| it.file.is_some()))?;
+                (!within(old.id, inode)).then(|| EditOp::Rename {
+                    inode,
+                    to_parent: old.parent,
+                    to_name: old.name.into(),
+                    replaced: Some(old.id),
+                })?
+            }
+            25 => EditOp::SetSnapshottable {
+                inode: self.pick(tops().filter(|it| !has_snapshots(*it)))?,
+                allowed: false,
+            },
+            // A snapshottable directory can move until it has snapshots, but not into another one.
+            26 if !within(parent, inode)
+                && !tops()
+                    .any(|it| within(parent, it) || (within(it, inode) && has_snapshots(it))) =>
+            {
+                EditOp::Rename {
+                    inode,
+                    to_parent: parent,
+                    to_name: name?.into(),
+                    replaced: None,
+                }
+            }
+            27 => {
+                let target = self.pick(view.inodes().filter(|it| it.file.is_some()))?;
+                let (inode, block) = self.ns.create(target.parent, "source", None);
+                self.ns.apply(EditOp::Close {
+                    inode,
+                    last: Some(block),
+                });
+                EditOp::Concat {
+                    target: target.id,
+                    sources: vec![inode],
+                }
+            }
+            28 => {
+                let file = self.pick(view.inodes().filter(|it| it.file.is_some()))?;
+                self.cut_last_block(file.id, &file.file?.blocks)?
+            }
+            29 => {
+                let file = self.pick(view.inodes().filter(|it| it.file.is_some()))?;
+                let top = self.pick(tops())?;
+                self.snapshot_during_append(file.id, top, format!("s{step}"))
+            }
             _ => return None,
         };
         self.ns.apply(op);
         Some(())
+    }
+
+    /// Truncates a file into a copy of its last block. Returns the edit that closes the file.
+    fn cut_last_block(&mut self, inode: InodeId, blocks: &[Block]) -> Option<EditOp> {
+        let last = Some(Block {
+            length: blocks.last().filter(|it| it.length > 1)?.length - 1,
+            ..self.ns.next_block(false)
+        });
+        self.ns.apply(EditOp::Truncate {
+            inode,
+            length: blocks.iter().map(|it| it.length).sum::<u64>() - 1,
+            recovering: last,
+        });
+        Some(EditOp::Close { inode, last })
+    }
+
+    /// The snapshot captures none, some, all or more of the bytes that the new block ends up with.
+    /// Returns the edit that closes the file.
+    fn snapshot_during_append(&mut self, inode: InodeId, top: InodeId, name: String) -> EditOp {
+        self.ns.apply(append(inode, None));
+        let last = self.ns.add_block(inode, false);
+        let block = Block {
+            length: self.rng.below(4) * last.length / 2,
+            ..last
+        };
+        self.ns.apply(EditOp::UpdateLength { inode, block });
+        self.ns.apply(EditOp::CreateSnapshot { inode: top, name });
+        EditOp::Close {
+            inode,
+            last: Some(last),
+        }
     }
 
     /// Drops, extends or adds a last block. Returns the edit that completes the change.
@@ -300,4 +378,39 @@ fn a_block_that_grew_in_the_middle_of_a_snapshot_is_an_obstacle() {
         summary(&ns.export().check().obstacles),
         ["SnapshotHistory:/file"]
     );
+}
+
+/// Renames can push inodes out of the reach of the snapshots above them.
+#[test]
+fn snapshots_of_a_tree_that_is_too_deep_can_still_be_fetched() {
+    let mut ns = Namespace::new();
+    let top = ns.mkdir(InodeId::ROOT);
+    let mut chain = vec![top];
+    for depth in 0..1004 {
+        chain.push(ns.mkdir(chain[depth]));
+    }
+    take_first_snapshot(&mut ns, top);
+    for pair in chain[998..].windows(2) {
+        ns.create(pair[0], "new", None);
+        ns.apply(EditOp::Rename {
+            inode: pair[1],
+            to_parent: pair[0],
+            to_name: "renamed".into(),
+            replaced: None,
+        });
+    }
+    let is_refused = |ns: &Namespace| {
+        let obstacles = ns.export().check().obstacles;
+        obstacles.iter().any(|it| it.problem == Problem::TooDeep)
+    };
+    assert!(is_refused(&ns));
+
+    ns.apply(EditOp::Rename {
+        inode: chain[500],
+        to_parent: top,
+        to_name: "closer".into(),
+        replaced: None,
+    });
+    assert!(!is_refused(&ns));
+    image_of(&ns.export());
 }
