@@ -1,6 +1,7 @@
 //! Host lists and racks.
 
 use super::{ConfDir, Output, Properties, Result, syntax_error};
+use hadal_config::Address;
 use serde::Deserialize;
 use std::path::Path;
 
@@ -62,6 +63,12 @@ pub(super) fn lists(
     ] {
         if let Some(path) = conf_dir.file(site, key)? {
             let text = conf_dir.read(key, &path);
+            if let Some(text) = text.as_deref().ok().and_then(without_privileged_ports) {
+                let copy = files_dir.join(name);
+                output.warn(key, format!("the list is copied to {} without its privileged ports, which DataNodes will no longer use. Make later changes there", copy.display()));
+                output.add_file(setting, copy, text);
+                continue;
+            }
             if conf_dir.is_transient(&path) {
                 output.add_file(setting, files_dir.join(name), text?);
                 output.warn(
@@ -80,6 +87,27 @@ pub(super) fn lists(
         }
     }
     Ok(())
+}
+
+/// Returns `None` if the list has no such port.
+fn without_privileged_ports(text: &str) -> Option<String> {
+    let (mut list, mut is_changed) = (String::new(), false);
+    for line in text.lines() {
+        for entry in line
+            .split_whitespace()
+            .take_while(|it| !it.starts_with('#'))
+        {
+            match entry.parse::<Address>() {
+                Ok(address) if address.port() < 1024 => {
+                    list += &address.host();
+                    is_changed = true;
+                }
+                _ => list += entry,
+            }
+            list.push('\n');
+        }
+    }
+    is_changed.then_some(list)
 }
 
 fn convert_json(path: &Path, text: &str, files_dir: &Path, output: &mut Output) -> Result<()> {

@@ -1,7 +1,7 @@
 //! Authentication, encryption and authorization. A malformed value is an error here, because
 //! falling back to a default could weaken the cluster's protection.
 
-use super::{ConfDir, Output, Properties, Result, SiteError, restrictions};
+use super::{ConfDir, Impact, Output, Properties, Result, SiteError, restrictions};
 use hadal_auth::{NameRules, Principal};
 use hadal_config::config::{Config, ProxyUser};
 use std::collections::BTreeSet;
@@ -198,7 +198,16 @@ fn proxy_users(site: &Properties, output: &mut Output) -> Result<()> {
         .collect();
     let mut rules = Vec::new();
     for name in names {
-        let list = |field: &str| site.list(&format!("{PREFIX}{name}.{field}"));
+        let mut list = |field: &str| -> Result<Vec<String>> {
+            let key = format!("{PREFIX}{name}.{field}");
+            let mut items = site.list(&key)?;
+            if items.iter().any(|it| it == "*") && items.iter().any(|it| it != "*") {
+                items.retain(|it| it != "*");
+                let message = "the * is left out, because HDFS honors it only if it stands alone";
+                output.differ(Impact::Security, &key, message);
+            }
+            Ok(items)
+        };
         rules.push(ProxyUser {
             name: name.into(),
             hosts: list("hosts")?,

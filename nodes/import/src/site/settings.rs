@@ -23,16 +23,15 @@ pub(super) fn translate(site: &Properties, output: &mut Output) -> Result<()> {
     }
     keep_sync_on_close(site, output);
     limit_failed_volumes(site, output);
-    // HDFS uses 0 for no minimum, but a block must hold at least one byte.
-    if output
-        .settings
-        .get("namenode.min_block_size")
-        .and_then(Value::as_str)
-        == Some("0")
-    {
-        output.set("namenode.min_block_size", Size(1));
-    }
+    replace_zeros(output);
     let heartbeat = site.duration("dfs.heartbeat.interval", SECOND_MS)?;
+    // HDFS raises this by itself, so that healthy DataNodes do not go stale between heartbeats.
+    let least = heartbeat.unwrap_or(3 * SECOND_MS).saturating_mul(3);
+    if let Ok(stale) = site.duration(Config::hadoop_name("namenode.stale_interval"), 1)
+        && stale.unwrap_or(30 * SECOND_MS) < least
+    {
+        output.set("namenode.stale_interval", Duration(least));
+    }
     let recheck = site.duration("dfs.namenode.heartbeat.recheck-interval", 1)?;
     if heartbeat.or(recheck).is_some() {
         let rechecks = recheck.unwrap_or(5 * MINUTE_MS).saturating_mul(2);
@@ -70,6 +69,29 @@ pub(super) fn translate(site: &Properties, output: &mut Output) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// Corrects the limits for which 0 has a special meaning only in HDFS.
+fn replace_zeros(output: &mut Output) {
+    let is_zero = |value: &Value| value.as_str() == Some("0") || value.as_integer() == Some(0);
+    for (setting, replacement) in [
+        // There is no minimum, but a block must hold at least one byte.
+        ("namenode.min_block_size", Value::from("1B")),
+        // HDFS falls back to its default.
+        ("namenode.listing_limit", Value::from(1_000)),
+    ] {
+        if output.settings.get(setting).is_some_and(is_zero) {
+            output.set(setting, replacement);
+        }
+    }
+    let setting = "namenode.max_xattr_size";
+    if output.settings.get(setting).is_some_and(is_zero) {
+        output.set(setting, Size(32 << 10));
+        output.warn(
+            Config::hadoop_name(setting),
+            "lowered from unlimited to 32 KiB, Hadal's maximum",
+        );
+    }
 }
 
 /// HDFS uses -1 for all but one. The limit can also be too high once failed disks are left out.

@@ -463,3 +463,30 @@ fn consequences_are_reported_one_by_one() {
         assert_eq!(found.config.namenode.posix_acl_inheritance, !is_old);
     }
 }
+
+#[test]
+fn values_keep_the_meaning_that_they_have_in_hdfs() {
+    let site = "fs.defaultFS=hdfs://192.0.2.1
+        hadoop.proxyuser.hue.hosts=edge,*
+        hadoop.proxyuser.hue.groups=*
+        dfs.namenode.fs-limits.max-xattr-size=0
+        dfs.namenode.fs-limits.min-block-size=0
+        dfs.ls.limit=0
+        dfs.heartbeat.interval=60";
+    let config = run(-63, site, "").unwrap().config;
+    assert_eq!(config.hadoop.proxy_users[0].hosts, ["edge"]);
+    assert_eq!(config.hadoop.proxy_users[0].groups, ["*"]);
+    assert_eq!(config.namenode.max_xattr_size, Size(32 << 10));
+    assert_eq!(config.namenode.min_block_size, Size(1));
+    assert_eq!(config.namenode.listing_limit, 1_000);
+    assert_eq!(config.namenode.stale_interval, Duration(180_000));
+}
+
+#[test]
+fn host_lists_still_match_datanodes_that_leave_a_privileged_port() {
+    let site = "fs.defaultFS=hdfs://192.0.2.1\ndfs.hosts.exclude=extra";
+    let found = run(-67, site, "a:1019 b # c\n192.0.2.7:1004\nd:9866").unwrap();
+    let path = found.config.namenode.hosts_exclude;
+    assert_eq!(found.files, [(path, "a\nb\n192.0.2.7\nd:9866\n".into())]);
+    assert!(run(-67, site, "d:9866 # a:1019").unwrap().files.is_empty());
+}
