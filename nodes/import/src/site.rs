@@ -60,6 +60,8 @@ pub struct Options {
     pub dropped_restrictions: Vec<String>,
     /// The host, or the `HOST:PORT` of a daemon, to translate a survey for. The default is this host.
     pub host: Option<String>,
+    /// This cluster's nameservices, if the settings also list those of other clusters.
+    pub nameservices: Vec<String>,
 }
 
 impl Options {
@@ -205,6 +207,8 @@ struct Source {
     site: Properties,
     /// The complete settings of the roles that contributed only a part of `site`.
     others: Vec<Properties>,
+    /// The DataNode's settings, if its directory depends on its own `hadoop.tmp.dir`.
+    datanode: Option<Properties>,
     conf: ConfDir,
     release: Option<Release>,
     /// The account that the NameNode runs as.
@@ -233,6 +237,14 @@ impl Source {
         })
     }
 
+    /// Returns the settings that determine a role's directories.
+    fn site_of(&self, role: Role) -> &Properties {
+        match &self.datanode {
+            Some(own) if role == Role::DataNode => own,
+            _ => &self.site,
+        }
+    }
+
     fn nameservices(&mut self, output: &mut Output) -> Result<Vec<nodes::Nameservice>> {
         let nameservices = nodes::nameservices(&self.site, output)?;
         self.site
@@ -252,6 +264,10 @@ impl Source {
 
     fn translate(mut self, options: &Options, mut translation: Output) -> Result<Translation> {
         let output = &mut translation;
+        if !options.nameservices.is_empty() {
+            self.site
+                .replace("dfs.internal.nameservices", &options.nameservices.join(","));
+        }
         let nameservices = self.nameservices(output)?;
         let name_dirs = nodes::directories(&self, &nameservices, output)?;
         let release = self
@@ -365,6 +381,11 @@ fn guess_user(site: &mut Properties, options: &Options) {
 
 pub(crate) fn user_name(uid: u32) -> Option<String> {
     Some(User::from_uid(Uid::from_raw(uid)).ok()??.name)
+}
+
+fn host_name() -> String {
+    read(Path::new("/proc/sys/kernel/hostname"))
+        .map_or_else(|_| "localhost".into(), |it| it.trim().into())
 }
 
 fn owner(name_dirs: &[PathBuf]) -> Option<String> {

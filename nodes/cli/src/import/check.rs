@@ -256,6 +256,7 @@ fn translate(global: &Global, args: &CheckArgs, findings: &mut Findings) -> Resu
     let options = site::Options {
         dropped_restrictions: accepted.iter().copied().cloned().collect(),
         host: args.host.clone(),
+        nameservices: args.access.nameservices.clone(),
         user: args.hdfs_user.clone(),
         files_dir: Some(std::path::absolute(&args.install_dir)?),
         ..site_options()

@@ -32,9 +32,9 @@ pub(super) struct AccessArgs {
     /// Trust these CAs, in PEM format, instead of the system's
     #[arg(long, value_name = "FILE")]
     ca_file: Option<PathBuf>,
-    /// This cluster's nameservices, if dfs.nameservices also lists unreachable clusters
+    /// This cluster's nameservices, if dfs.nameservices also lists those of other clusters
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
-    nameservices: Vec<String>,
+    pub(super) nameservices: Vec<String>,
     /// Proceed without the disks and settings of live DataNodes that do not respond
     #[arg(long)]
     allow_unreachable: bool,

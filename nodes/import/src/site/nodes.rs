@@ -2,7 +2,8 @@
 
 use super::properties::split_list;
 use super::{
-    HADAL_DIR, Output, Properties, Release, Result, SiteError, Source, local_path, value_error,
+    HADAL_DIR, Output, Properties, Release, Result, SiteError, Source, host_name, local_path,
+    value_error,
 };
 use hadal_config::Address;
 use hadal_config::config::{self, AdminPorts, Member};
@@ -126,7 +127,7 @@ pub(super) fn nameservices(site: &Properties, output: &mut Output) -> Result<Vec
     let mut names = site.list("dfs.internal.nameservices")?;
     if names.is_empty() {
         if all.len() > 1 {
-            output.warn("dfs.nameservices", "assuming that all these nameservices share this cluster's DataNodes. If some belong to other clusters, list this cluster's own in dfs.internal.nameservices");
+            output.warn("dfs.nameservices", "assuming that all these nameservices share this cluster's DataNodes. If some belong to other clusters, list this cluster's own with --nameservices");
         }
         names = all;
     }
@@ -163,7 +164,12 @@ pub(super) fn nameservices(site: &Properties, output: &mut Output) -> Result<Vec
             let Some(text) = configured.or(fallback.filter(|_| !is_ha)) else {
                 return Err(SiteError::Missing { key });
             };
-            let address = parse_address(&key, text, NAMENODE_PORT)?;
+            let mut address = parse_address(&key, text, NAMENODE_PORT)?;
+            // Single hosts often have no other address, but Hadal's nodes cannot dial a wildcard.
+            if address.is_wildcard() && name.is_empty() && is_formatted(site, Role::NameNode) {
+                address = parse_address(&key, &host_name(), address.port())?;
+                output.warn(&key, format!("{text} becomes {address}, because the NameNode's directory is on this host. Check that the DataNodes can resolve that name"));
+            }
             // IDs name certificates, so they must be unique across nameservices. Hadoop clients
             // never send them.
             if !taken_ids.insert(id.clone()) {
@@ -278,8 +284,22 @@ fn split_tag(entry: &str) -> (&str, &str) {
         .unwrap_or(("", entry))
 }
 
+/// A DataNode ignores a URI's host, so the common typo `file://data/dn` stands for `/dn`.
+fn without_host(location: &str) -> String {
+    let location = location.trim();
+    match location
+        .strip_prefix("file://")
+        .and_then(|it| it.split_once('/'))
+    {
+        Some((_, path)) => format!("file:///{path}"),
+        None => location.into(),
+    }
+}
+
 pub(super) fn data_path(entry: &str) -> PathBuf {
-    local_path(split_tag(entry).1.trim()).components().collect()
+    local_path(&without_host(split_tag(entry).1))
+        .components()
+        .collect()
 }
 
 /// Returns whether this host has one of the role's directories.
@@ -303,7 +323,7 @@ pub(super) fn is_formatted(site: &Properties, role: Role) -> bool {
 /// Returns whether the settings say where a role's directories are. A missing property usually
 /// means that they are a client's or another role's, so Hadoop's default needs further evidence.
 fn is_known(source: &Source, role: Role, output: &mut Output) -> bool {
-    let (site, key) = (&source.site, directory_key(role));
+    let (site, key) = (source.site_of(role), directory_key(role));
     if site.is_configured(key) || is_formatted(site, role) {
         return true;
     }
@@ -345,7 +365,7 @@ pub(super) fn directories(
         output.set("journalnode.dir", first.join("hadal-journal"));
     }
     if is_known(source, Role::DataNode, output) {
-        data_directories(site, &source.failed_disks, output)?;
+        data_directories(source.site_of(Role::DataNode), &source.failed_disks, output)?;
     }
     Ok(name_dirs)
 }
@@ -403,7 +423,7 @@ fn data_directories(site: &Properties, failed: &[PathBuf], output: &mut Output) 
             name if StorageType::from_hdfs_name(name).is_some() => format!("[{name}]"),
             _ => return Err(value_error(DATA_DIR, &entry, "one of HDFS's storage types")),
         };
-        let dir = directory(DATA_DIR, path)?;
+        let dir = directory(DATA_DIR, &without_host(path))?;
         if failed.contains(&dir) || hdfs_dirs.contains(&dir) {
             continue;
         }

@@ -11,8 +11,8 @@ pub use fetch::Access;
 use super::conf_dir::{Manager, SavedFiles, role_dir};
 use super::properties::{REDACTED, Values};
 use super::{
-    Options, Properties, Result, SiteError, hosts, load_dir, ranger, read, read_error, read_up_to,
-    service_acls, syntax_error,
+    Options, Properties, Result, SiteError, host_name, hosts, load_dir, ranger, read, read_error,
+    read_up_to, service_acls, syntax_error,
 };
 use hadal_proto::import::HdfsNode;
 use hadal_quic::host;
@@ -141,11 +141,6 @@ impl Daemon {
             .filter(|it| it.failed)
             .map(|it| &it.path)
     }
-}
-
-fn host_name() -> String {
-    read(Path::new("/proc/sys/kernel/hostname"))
-        .map_or_else(|_| "localhost".into(), |it| it.trim().into())
 }
 
 impl Survey {

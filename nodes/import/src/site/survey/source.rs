@@ -243,8 +243,17 @@ impl Survey {
         conf.work_dirs = daemons
             .filter_map(|it| it.work_dir.clone().or(it.conf_dir.clone()))
             .collect();
+        let datanode = choice
+            .datanode
+            .filter(|_| !site.is_set(DATA_DIR))
+            .map(|it| {
+                let mut own = self.site(Role::DataNode, it);
+                guess_user(&mut own, options);
+                own
+            });
         Source {
             site,
+            datanode,
             others,
             conf,
             release: self.version.as_deref().and_then(Release::parse),

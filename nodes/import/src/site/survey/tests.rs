@@ -311,3 +311,61 @@ fn running_hadoop_2_cluster_is_surveyed() {
     assert_eq!(config.namenode.max_blocks_per_file, 77);
     assert_eq!(config.datanode.address.port(), 50010);
 }
+
+#[test]
+fn data_directories_are_those_that_the_datanode_would_use() {
+    let dir = tempfile::tempdir().unwrap();
+    for (namenode, datanode, expected) in [
+        (
+            "hadoop.tmp.dir=/master",
+            "hadoop.tmp.dir=/worker",
+            Some("/worker/dfs/data"),
+        ),
+        ("hadoop.tmp.dir=/master", "hadoop.tmp.dir=/tmp/absent", None),
+        (
+            "dfs.name.dir=/nn",
+            "dfs.data.dir=[SSD]file://data/dn",
+            Some("/dn"),
+        ),
+    ] {
+        let (mut survey, options) = (Survey::default(), Options::default());
+        for (role, site) in [(Role::NameNode, namenode), (Role::DataNode, datanode)] {
+            write_site(dir.path(), "fs.defaultFS=hdfs://192.0.2.1", site);
+            survey.supply(role, dir.path(), &options).unwrap();
+        }
+        let found = survey.translate(&options).ok();
+        assert_eq!(
+            found.map(|it| it.config.import.datanode_dirs),
+            expected.map(|it| vec![it.into()])
+        );
+    }
+}
+
+#[test]
+fn other_clusters_can_be_left_out_of_site_files() {
+    let dir = tempfile::tempdir().unwrap();
+    let site = "dfs.nameservices=lake,backup dfs.namenode.rpc-address.backup=192.0.2.9
+        dfs.name.dir=/nn dfs.data.dir=/dn dfs.journalnode.edits.dir=/jn
+        dfs.namenode.shared.edits.dir=qjournal://192.0.2.3/lake";
+    write_site(dir.path(), HA, site);
+    let options = Options {
+        nameservices: vec!["lake".into()],
+        ..Options::default()
+    };
+    let config = translate(dir.path(), &options).unwrap().config;
+    assert_eq!(config.cluster.nameservice_names(), ["lake"]);
+}
+
+#[test]
+fn wildcard_address_is_replaced_only_on_the_namenodes_host() {
+    let dir = tempfile::tempdir().unwrap();
+    let site = format!("dfs.name.dir={} dfs.data.dir=/dn", dir.path().display());
+    write_site(dir.path(), "fs.defaultFS=hdfs://0.0.0.0:9000", &site);
+    assert!(translate(dir.path(), &Options::default()).is_err());
+
+    fs::create_dir(dir.path().join("current")).unwrap();
+    fs::write(dir.path().join("current/VERSION"), "").unwrap();
+    let config = translate(dir.path(), &Options::default()).unwrap().config;
+    let address = &config.cluster.namenodes[0].address;
+    assert!(!address.is_wildcard() && address.port() == 9000);
+}
