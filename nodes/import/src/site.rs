@@ -62,6 +62,8 @@ pub struct Options {
     pub host: Option<String>,
     /// This cluster's nameservices, if the settings also list those of other clusters.
     pub nameservices: Vec<String>,
+    /// Whether a table of the survey's racks replaces HDFS's topology script or table.
+    pub use_surveyed_racks: bool,
 }
 
 impl Options {
@@ -310,7 +312,7 @@ impl Source {
         ranger::translate(site, conf, &options.dropped_restrictions, output);
         hosts::lists(site, conf, files_dir, output)?;
         service_acls::translate(site, conf, files_dir, output);
-        hosts::racks(site, conf, self.racks, files_dir, output)?;
+        hosts::racks(site, conf, self.racks, options, output)?;
         if nameservices.iter().any(nodes::Nameservice::has_standby) {
             settings::recommend_for_clients(site, output);
         }

@@ -112,8 +112,29 @@ impl CheckArgs {
                 survey.supply(role, &path, options)?;
             }
         }
-        Ok((survey.translate(options)?, Some(survey)))
+        let mut translation = survey.translate(options)?;
+        // HDFS looks racks up only on its NameNodes, so the DataNodes' copy of the script or of its
+        // data is often missing or outdated.
+        if !has_generated_racks(&translation) && lost_rack(&survey, &translation.config).is_some() {
+            translation = survey.translate(&site::Options {
+                use_surveyed_racks: true,
+                ..options.clone()
+            })?;
+        }
+        Ok((translation, Some(survey)))
     }
+}
+
+fn has_generated_racks(translation: &site::Translation) -> bool {
+    let table = &translation.config.datanode.rack_table;
+    translation.files.iter().any(|it| it.0 == *table)
+}
+
+/// Returns HDFS's rack for this host's DataNode, unless `config` leads to the same one.
+fn lost_rack<'a>(survey: &'a Survey, config: &Config) -> Option<&'a str> {
+    let rack = survey.local_rack()?;
+    let is_kept = hadal_launcher::datanode_rack(config).is_ok_and(|it| it == rack);
+    (!is_kept).then_some(rack)
 }
 
 pub(super) fn run(global: &Global, console: &Console, args: &CheckArgs) -> Result<i32> {
@@ -132,6 +153,12 @@ pub(super) fn run(global: &Global, console: &Console, args: &CheckArgs) -> Resul
                         warnings.extend((!is_checked).then(|| SITE_UNCHECKED.to_owned()))
                     }
                     Err(error) => obstacles.extend([error.to_string()]),
+                }
+                if node.role == Role::DataNode
+                    && let Ok(survey) = Survey::load(&node.config.import.survey)
+                    && let Some(rack) = lost_rack(&survey, &node.config)
+                {
+                    warnings.insert(format!("this DataNode would leave its rack {rack}: generate its configuration on this host, or correct datanode.rack_script or datanode.rack_table"));
                 }
             }
             let deployment = match host.dev {
@@ -302,7 +329,12 @@ fn translate(global: &Global, args: &CheckArgs, findings: &mut Findings) -> Resu
             obstacles.insert(error.to_string());
         }
     }
-    let nodes = nodes_of(&translation.config)?;
+    let mut config = translation.config.clone();
+    // A generated table cannot be tried until the operator has installed it.
+    if has_generated_racks(&translation) {
+        config.datanode.rack_table.clear();
+    }
+    let nodes = nodes_of(&config)?;
     findings
         .warnings
         .extend(nodes.iter().flat_map(Node::sandbox_warnings));

@@ -1,6 +1,6 @@
 //! Host lists and racks.
 
-use super::{ConfDir, Output, Properties, Result, syntax_error};
+use super::{ConfDir, Options, Output, Properties, Result, syntax_error};
 use hadal_config::Address;
 use serde::Deserialize;
 use std::path::Path;
@@ -173,12 +173,12 @@ pub(super) fn racks(
     site: &Properties,
     conf_dir: &ConfDir,
     reported: Option<String>,
-    files_dir: &Path,
+    options: &Options,
     output: &mut Output,
 ) -> Result<()> {
     const MAPPING: &str = "net.topology.node.switch.mapping.impl";
     let mut use_table = |key: &str, table: String| {
-        let path = files_dir.join("racks");
+        let path = options.files_dir().join("racks");
         output.warn(
             key,
             format!(
@@ -195,11 +195,19 @@ pub(super) fn racks(
         (TABLE, "datanode.rack_table")
     } else {
         match reported {
-Some(table) => use_table(MAPPING, table),
-None => output.warn(MAPPING, format!("Hadal cannot run {class}, so all DataNodes will be in one rack. List the racks from `hdfs dfsadmin -printTopology` in datanode.rack_table")),
-}
+            Some(table) => use_table(MAPPING, table),
+            None => output.warn(MAPPING, format!("Hadal cannot run {class}, so all DataNodes will be in one rack. List the racks from `hdfs dfsadmin -printTopology` in datanode.rack_table")),
+        }
         return Ok(());
     };
+    if options.use_surveyed_racks
+        && let Some(table) = &reported
+    {
+        // Keeps the property from being reported as harmless.
+        site.raw(key);
+        use_table(key, table.clone());
+        return Ok(());
+    }
     if let Some(path) = conf_dir.file(site, key)? {
         if conf_dir.is_transient(&path) {
             let table = if key == SCRIPT {

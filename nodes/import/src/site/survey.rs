@@ -218,6 +218,13 @@ impl Survey {
         !self.nameservices.is_empty()
     }
 
+    /// Returns the rack in which the NameNode had this host's DataNode, if it said.
+    #[must_use]
+    pub fn local_rack(&self) -> Option<&str> {
+        let local = self.datanodes.iter().find(|it| it.has_local_disk());
+        local?.rack.as_deref()
+    }
+
     /// Returns the nodes that the import of a block pool must account for.
     pub(crate) fn nodes_of(&self, pool: &str) -> Result<Vec<HdfsNode>> {
         if !self.has_nodes() {

@@ -27,6 +27,14 @@ fn write_site(hosts: &Hosts, extra: &[(&str, &str)]) {
     }
 }
 
+fn version_field(hosts: &Hosts, dir: &str, name: &str) -> String {
+    let text = std::fs::read_to_string(hosts.dir(dir).join("current/VERSION")).unwrap();
+    text.lines()
+        .find_map(|it| it.strip_prefix(name))
+        .unwrap()
+        .to_owned()
+}
+
 #[test]
 fn left_out_disk_is_reported_and_can_be_added_after_finalizing() {
     let _turn = take_turn();
@@ -58,13 +66,6 @@ fn left_out_disk_is_reported_and_can_be_added_after_finalizing() {
 fn finalizing_requires_every_surveyed_node_and_disk() {
     let _turn = take_turn();
     let mut hosts = Hosts::new(|_| vec!["dn1a".into(), "dn1b".into()]);
-    let field = |dir: &str, name: &str| {
-        let text = std::fs::read_to_string(hosts.dir(dir).join("current/VERSION")).unwrap();
-        text.lines()
-            .find_map(|it| it.strip_prefix(name))
-            .unwrap()
-            .to_owned()
-    };
     let datanodes = ["dn1", "dn2"].map(|host| {
         let dirs = hosts.disks_of(host);
         let disks = dirs
@@ -72,12 +73,12 @@ fn finalizing_requires_every_surveyed_node_and_disk() {
             .map(|it| json!({ "path": hosts.dir(it), "failed": false }));
         json!({
             "name": format!("{host}:1004"), "ip": "192.0.2.1", "nameservices": [""],
-            "uuid": field(&dirs[0], "datanodeUuid="), "disks": Vec::from_iter(disks),
+            "uuid": version_field(&hosts, &dirs[0], "datanodeUuid="), "disks": Vec::from_iter(disks),
         })
     });
     let member = json!([{ "name": "127.0.0.1:1", "nameservices": [""] }]);
     let survey = json!({
-        "nameservices": [{ "name": "", "block_pool": field("nn1", "blockpoolID=") }],
+        "nameservices": [{ "name": "", "block_pool": version_field(&hosts, "nn1", "blockpoolID=") }],
         "namenodes": member, "journalnodes": member, "datanodes": datanodes,
     });
     hosts.cluster.write_local("survey", survey.to_string());
@@ -227,5 +228,35 @@ fn preflight_names_what_would_keep_a_node_from_starting() {
             output.code == 1 && output.stdout.contains(expected),
             "{output:?}"
         );
+    }
+}
+
+#[test]
+fn datanode_keeps_its_rack_if_its_copy_of_the_script_is_wrong() {
+    let hosts = Hosts::new(|_| Vec::new());
+    let disk = hosts.dir("dn1a");
+    for (out, script, rack, setting) in [
+        ("same", "/bin/echo", "/127.0.0.1", "rack_script"),
+        ("outdated", "/bin/echo", "/east", "rack_table"),
+        ("missing", "/absent", "/east", "rack_table"),
+    ] {
+        let survey = json!({
+            "namenodes": [{ "name": "127.0.0.1:1", "properties": {
+                "fs.defaultFS": "hdfs://127.0.0.1:1", "dfs.namenode.name.dir": "/absent",
+                "net.topology.script.file.name": script,
+            }}],
+            "datanodes": [{
+                "name": "dn1:1004", "host": "dn1", "ip": "127.0.0.1", "rack": rack,
+                "uuid": version_field(&hosts, "dn1a", "datanodeUuid="),
+                "disks": [{ "path": disk, "failed": false }],
+                "properties": { "dfs.datanode.data.dir": disk },
+            }],
+        });
+        hosts.cluster.write_local("survey", survey.to_string());
+        hosts
+            .run("dn1", &format!("import check survey --out {out}"))
+            .ok();
+        let toml = std::fs::read_to_string(hosts.cluster.local(out).join("hadal.toml")).unwrap();
+        assert_contains(&toml, &[setting]);
     }
 }
