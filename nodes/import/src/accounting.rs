@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 /// A node or a disk that stands in the way of finalizing.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub struct Unaccounted {
-    /// HDFS's `HOST:PORT` for a node, or `HOST:PORT:/PATH` for a disk.
+    /// HDFS's `HOST:PORT` for a node, or `HOST:PORT:/PATH` for a disk. A DataNode that the survey
+    /// lacks goes by its node ID.
     pub name: String,
     /// What is wrong with it.
     pub reason: String,
@@ -89,6 +90,16 @@ pub fn unaccounted(expected: &[HdfsNode], responses: Responses<'_>) -> Vec<Unacc
             false
         });
     }
+    // A DataNode that was added to HDFS after the survey is known only by what it has adopted.
+    for (node, served) in datanodes.into_values().filter(|it| it.0.adopted.is_some()) {
+        match served {
+            Ok(served) => all.extend(missing_disks(&node.name, None, node, &served)),
+            Err(error) => all.push(Unaccounted {
+                name: node.name.clone(),
+                reason: format!("the DataNode is down: {error}"),
+            }),
+        }
+    }
     all.sort_by(|a, b| a.name.cmp(&b.name));
     all
 }
@@ -135,6 +146,36 @@ fn missing_disks(
 mod tests {
     use super::*;
     use hadal_types::DatanodeUuid;
+
+    #[test]
+    fn datanodes_that_the_survey_lacks_count_if_they_were_imported() {
+        // Each has its number, its failed volumes, and whether it is live and was imported.
+        let joined = [
+            (1, 0, true, true),
+            (2, 1, true, true),
+            (3, 0, false, true),
+            (4, 0, false, false),
+        ];
+        let joined = joined.map(|(n, failed_volumes, is_live, is_imported)| DatanodeImport {
+            name: format!("dn{n}"),
+            is_live,
+            failed_volumes,
+            adopted: is_imported.then(Default::default),
+            uuid: DatanodeUuid(n),
+            address: None,
+        });
+        let served = |is_live| match is_live {
+            true => Ok(vec!["/a".into()]),
+            false => Err("timeout".into()),
+        };
+        let responses = Responses {
+            namenodes: Vec::new(),
+            journalnodes: Vec::new(),
+            datanodes: joined.iter().map(|it| (it, served(it.is_live))).collect(),
+        };
+        let names = unaccounted(&[], responses).into_iter().map(|it| it.name);
+        assert_eq!(Vec::from_iter(names), ["dn2", "dn3"]);
+    }
 
     #[test]
     fn each_response_accounts_for_one_node() {

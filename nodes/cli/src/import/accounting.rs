@@ -118,6 +118,16 @@ pub(super) async fn list(imported: &Imported, is_dev: bool, console: &Console) -
     found.into_iter().map(|it| it.name).collect()
 }
 
+/// Reports missing blocks that no listed node or disk explains, and returns their name. They are the
+/// only trace of a DataNode that was added after the survey, or that the NameNode had forgotten.
+pub(super) fn list_missing_blocks(console: &Console) -> String {
+    let name = "missing-blocks";
+    console.entry(&format!(
+        "unaccounted for: {name} (they may be on a node or a disk that the survey lacks)"
+    ));
+    name.into()
+}
+
 /// Fails unless the operator has written off each of the `missing` nodes and disks.
 pub(super) fn require_written_off(
     missing: &BTreeSet<String>,

@@ -228,13 +228,13 @@ pub(super) fn finalize(
     let current = with_cluster(global, console, async |all| {
         if is_open(all, ImportPhase::Abandoned)? {
             check_no_leftovers(host, all)?;
-            let mut missing = BTreeSet::new();
+            let (mut missing, mut has_missing_blocks) = (BTreeSet::new(), false);
             for imported in all {
                 print_status(imported, console);
                 if imported.phase() == ImportPhase::Open {
                     missing.extend(accounting::list(imported, host.dev.is_some(), console).await);
                 }
-                losses::list_risks(imported, console, |file| match file.originals {
+                let damaged = losses::list_risks(imported, console, |file| match file.originals {
                     _ if file.is_served => None,
                     Originals::Missing => {
                         Some("has missing blocks, perhaps on a disk that was left out".into())
@@ -244,6 +244,10 @@ pub(super) fn finalize(
                     ),
                 })
                 .await?;
+                has_missing_blocks |= damaged > 0 && !imported.status.hdfs_nodes.is_empty();
+            }
+            if has_missing_blocks && missing.is_empty() {
+                missing.insert(accounting::list_missing_blocks(console));
             }
             accounting::require_written_off(&missing, written_off, console)?;
             console.line("After finalizing, you can return to HDFS only with `hadal export`. Finalizing permanently removes the data of deleted files, and of all files that --drop-unsupported left out.");

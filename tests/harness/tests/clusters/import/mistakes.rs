@@ -260,3 +260,24 @@ fn datanode_keeps_its_rack_if_its_copy_of_the_script_is_wrong() {
         assert_contains(&toml, &[setting]);
     }
 }
+
+#[test]
+fn finalizing_notices_blocks_on_a_disk_that_the_survey_lacks() {
+    let _turn = take_turn();
+    let mut hosts = Hosts::new(|_| vec!["dn1b".into()]);
+    hosts.disks = vec!["dn1a".into()];
+    let pool = version_field(&hosts, "nn1", "blockpoolID=");
+    let survey = json!({
+        "nameservices": [{ "name": "", "block_pool": pool }],
+        "namenodes": [{ "name": "127.0.0.1:1", "nameservices": [""] }],
+    });
+    hosts.cluster.write_local("survey", survey.to_string());
+    hosts.environment.push(("HADAL_IMPORT__SURVEY", "survey"));
+    hosts.take_over(&["jn1", "nn1"]);
+    hosts.environment.clear();
+    hosts.take_over(&["dn1"]);
+    assert!(hosts.is_admitted("dn1"));
+    let (finalize, option) = ("import finalize --yes", "--write-off missing-blocks");
+    hosts.run("dn1", finalize).refused(&[option]);
+    hosts.run("dn1", &format!("{finalize} {option}")).ok();
+}
