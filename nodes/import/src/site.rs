@@ -24,6 +24,7 @@ pub use hadal_rest::Login;
 pub use restrictions::Restriction;
 pub use service_acls::read_service_acls;
 pub use survey::{Access, SURVEY_FILE, Survey};
+pub use xml::{Definition, read_definitions};
 
 use conf_dir::ConfDir;
 use hadal_config::{Config, ConfigError};

@@ -32,8 +32,8 @@ pub(super) fn run(console: &Console, machine: &Machine, release: Option<Release>
         Vec::new()
     };
     let mut check = host.check(release, reports.iter().map(|it| it.image_bytes).sum());
-    let lost = site::lost_protections(machine.config(), &check.directories);
-    check.obstacles.extend(lost);
+    let problems = site::problems(machine.config(), &check.directories);
+    check.obstacles.extend(problems);
     let failed = host
         .failed_disks
         .iter()

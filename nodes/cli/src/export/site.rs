@@ -2,10 +2,9 @@
 
 mod adapt;
 mod generate;
+mod includes;
 mod patch;
 mod protections;
-
-pub(super) use protections::lost_protections;
 
 use anyhow::{Context, Result};
 use hadal_config::Config;
@@ -41,6 +40,14 @@ pub(super) struct Site<'a> {
 fn original_dir(config: &Config) -> Option<&Path> {
     let dir = config.import.hadoop_conf_dir.as_path();
     (!dir.as_os_str().is_empty() && dir.join("hdfs-site.xml").exists()).then_some(dir)
+}
+
+/// Lists what the operator must correct in HDFS's own site files.
+pub(super) fn problems(config: &Config, directories: &[Directory]) -> Vec<String> {
+    let lost = protections::lost_protections(config, directories);
+    lost.into_iter()
+        .chain(includes::overrides(config, directories))
+        .collect()
 }
 
 /// Lists what the operator must still configure.
@@ -83,7 +90,11 @@ impl Site<'_> {
                 hdfs
             }
         };
-        let existing = patch::values(&hdfs_site)?;
+        let mut existing = patch::values(&hdfs_site)?;
+        // An unreadable include is among the `problems`.
+        if let Some(Ok(all)) = original_dir(self.config).map(includes::definitions) {
+            existing.extend(all.into_iter().map(|it| (it.name, it.value.trim().into())));
+        }
         adapt::to_directories(&existing, &mut changes);
         for (name, plan) in self.plans.by_nameservice.iter().filter(|it| !it.1.is_ha) {
             let shared_edits = self.shared_edits_key(name);

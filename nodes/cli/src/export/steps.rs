@@ -185,8 +185,8 @@ pub(super) fn export(
     outcome
         .warnings
         .extend(super::site::advice(machine.config(), is_dev));
-    let lost = super::site::lost_protections(machine.config(), &outcome.directories);
-    outcome.warnings.extend(lost);
+    let problems = super::site::problems(machine.config(), &outcome.directories);
+    outcome.warnings.extend(problems);
     warn(console, &outcome.warnings);
 
     let (mut conf_dirs, mut settings) = (Vec::new(), BTreeMap::new());

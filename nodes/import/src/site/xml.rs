@@ -1,17 +1,43 @@
 //! Reads a Hadoop configuration file and the files that it includes.
 
+use super::properties::current_name;
 use super::{Properties, Result, local_path, read, syntax_error};
 use roxmltree::{Document, Node, ParsingOptions};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// Limits the nesting of includes, which also ends a cycle.
 const DEPTH_MAX: u32 = 16;
 
-pub(super) fn load(path: &Path, site: &mut Properties) -> Result<()> {
-    load_nested(path, site, 0)
+/// One `<property>` element.
+pub struct Definition {
+    /// The file that has the element, which may be an included one.
+    pub file: PathBuf,
+    /// The property's current name, even if the file uses a deprecated one.
+    pub name: String,
+    /// The value as written, with its whitespace and variables.
+    pub value: String,
+    /// Whether Hadoop ignores later definitions.
+    pub is_final: bool,
 }
 
-fn load_nested(path: &Path, site: &mut Properties, depth: u32) -> Result<()> {
+/// Returns the properties of a file and its includes, in the order in which Hadoop applies them.
+///
+/// # Errors
+/// Fails if a file cannot be read or parsed.
+pub fn read_definitions(path: &Path) -> Result<Vec<Definition>> {
+    let mut all = Vec::new();
+    load_nested(path, &mut all, 0)?;
+    Ok(all)
+}
+
+pub(super) fn load(path: &Path, site: &mut Properties) -> Result<()> {
+    for it in read_definitions(path)? {
+        site.define(&it.name, &it.value, it.is_final);
+    }
+    Ok(())
+}
+
+fn load_nested(path: &Path, all: &mut Vec<Definition>, depth: u32) -> Result<()> {
     if depth > DEPTH_MAX {
         return Err(syntax_error(
             path,
@@ -25,17 +51,22 @@ fn load_nested(path: &Path, site: &mut Properties, depth: u32) -> Result<()> {
     };
     let document =
         Document::parse_with_options(&text, options).map_err(|error| syntax_error(path, error))?;
-    visit(document.root(), path, site, depth)
+    visit(document.root(), path, all, depth)
 }
 
-fn visit(parent: Node<'_, '_>, path: &Path, site: &mut Properties, depth: u32) -> Result<()> {
+fn visit(parent: Node<'_, '_>, path: &Path, all: &mut Vec<Definition>, depth: u32) -> Result<()> {
     for node in parent.children().filter(Node::is_element) {
         match node.tag_name().name() {
             "property" => {
                 if let Some(name) = field(node, "name") {
                     let is_final = field(node, "final").is_some_and(|text| text.trim() == "true");
                     let value = field(node, "value").unwrap_or_default();
-                    site.define(name.trim(), &value, is_final);
+                    all.push(Definition {
+                        file: path.into(),
+                        name: current_name(name.trim()).into(),
+                        value,
+                        is_final,
+                    });
                 }
             }
             "include" => {
@@ -45,12 +76,12 @@ fn visit(parent: Node<'_, '_>, path: &Path, site: &mut Properties, depth: u32) -
                 let included = path.parent().unwrap_or(path).join(local_path(href));
                 match child(node, "fallback") {
                     Some(fallback) if matches!(included.try_exists(), Ok(false)) => {
-                        visit(fallback, path, site, depth)?
+                        visit(fallback, path, all, depth)?
                     }
-                    _ => load_nested(&included, site, depth + 1)?,
+                    _ => load_nested(&included, all, depth + 1)?,
                 }
             }
-            _ => visit(node, path, site, depth)?,
+            _ => visit(node, path, all, depth)?,
         }
     }
     Ok(())

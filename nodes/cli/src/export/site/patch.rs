@@ -31,6 +31,12 @@ pub(super) fn values(text: &str) -> Result<Properties> {
         .collect())
 }
 
+/// Returns whether `name` is `key` for one nameservice or NameNode, and so takes precedence.
+pub(super) fn is_variant(name: &str, key: &str, nameservices: &[&str]) -> bool {
+    let is_for = |nameservice| format!("{name}.").contains(&format!(".{nameservice}."));
+    name.starts_with(&format!("{key}.")) && nameservices.iter().any(is_for)
+}
+
 /// Appends `changes`, and removes the definitions that could take precedence over them.
 pub(super) fn apply(text: &str, changes: &Properties, nameservices: &[&str]) -> Result<String> {
     let is_replaced = |name: &str| {
@@ -40,12 +46,9 @@ pub(super) fn apply(text: &str, changes: &Properties, nameservices: &[&str]) -> 
             "dfs.data.dir" => "dfs.datanode.data.dir",
             current => current,
         };
-        let is_specific = nameservices
-            .iter()
-            .any(|it| format!("{name}.").contains(&format!(".{it}.")));
         changes
             .keys()
-            .any(|key| name == key || (is_specific && name.starts_with(&format!("{key}."))))
+            .any(|key| name == key || is_variant(name, key, nameservices))
     };
     let document = parse(text)?;
     let (mut patched, mut copied) = (String::new(), 0);

@@ -9,10 +9,7 @@ use hadal_import::takeover::Role;
 
 /// Describes what HDFS would no longer enforce, with the remedy. Only a NameNode's files are
 /// compared, because the others need not be complete.
-pub(in crate::export) fn lost_protections(
-    config: &Config,
-    directories: &[Directory],
-) -> Option<String> {
+pub(super) fn lost_protections(config: &Config, directories: &[Directory]) -> Option<String> {
     let has_namenode = directories.iter().any(|it| it.role == Role::NameNode);
     let dir = original_dir(config).filter(|_| has_namenode)?;
     let site = match read_properties(dir) {
