@@ -45,7 +45,7 @@ pub(super) struct ReportArgs {
     /// HDFS's superuser, if HDFS does not use Kerberos [default: cluster.superuser]
     #[arg(long, value_name = "NAME", conflicts_with = "ticket")]
     hdfs_user: Option<String>,
-    /// Do not contact HDFS
+    /// Do not contact HDFS. Any missing block then fails the report
     #[arg(long, conflicts_with = "hdfs_url")]
     no_compare: bool,
     /// Number of paths to compare. Up to as many files with missing blocks are added
@@ -207,11 +207,12 @@ async fn gather(console: &Console, dir: &Path, args: &ReportArgs) -> Result<Repo
     let resident = plan::memory(&format!("{}/status", namenode.pid), "VmHWM")
         .context("the NameNode has just exited")?;
     Ok(Report {
-        // If nothing matches, HDFS's address may be that of another cluster.
-        ok: hdfs.is_none()
-            || (findings.same > 0
-                && findings.different.is_empty()
-                && findings.unverified.is_empty()),
+        ok: if hdfs.is_some() {
+            // If nothing matches, HDFS's address may be that of another cluster.
+            findings.same > 0 && findings.different.is_empty() && findings.unverified.is_empty()
+        } else {
+            stats.missing == 0 && incomplete.is_empty()
+        },
         hdfs_txid: info.hdfs_txid.0,
         inodes: stats.inodes,
         blocks: stats.total_blocks,
@@ -356,7 +357,8 @@ impl Report {
             downtime.measured_datanodes, self.datanodes, seconds(downtime.block_reports_ms), seconds(downtime.safe_mode_extension_ms)
         ));
         console.line(match self.hdfs_url {
-            None => "Nothing was compared with HDFS.",
+            None if self.ok => "No blocks are missing. Nothing was compared with HDFS.",
+            None => "FAILED: blocks are missing. Check that no DataNode or disk was left out. If HDFS has deleted them since, use a newer image.",
             Some(_) if self.ok => "No differences found.",
             Some(_) if findings.same == 0 => "FAILED: no path matches. Check --hdfs-url, or use a newer image.",
             Some(_) => "FAILED: some paths differ or could not be compared. The handbook's page on rehearsals lists the usual causes.",
