@@ -28,14 +28,19 @@ pub use self::report::{Obstacle, Problem, Report};
 
 /// Limits a list in the report, because a raw backup of a zone can have millions of files.
 const RAW_ONLY_PATHS_MAX: usize = 100;
+/// Tells a rehearsal's DataNodes that a block is in [`Options::truncated`]. HDFS never assigns it.
+pub(crate) const TRUNCATED_STAMP: GenerationStamp = GenerationStamp(1);
 
 /// The operator's choices. The same image and options always give the same namespace.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Options {
     /// Accepts every [loss](Problem::loss) that is safe.
     pub drop_unsupported: bool,
     /// The time of the import, in milliseconds since the Unix epoch.
     pub imported_ms: u64,
+    /// For a rehearsal, the HDFS IDs of the blocks that were truncated after the image. They become
+    /// missing blocks.
+    pub truncated: BTreeSet<i64>,
 }
 
 /// The outcome of reading an undamaged image.
@@ -83,6 +88,7 @@ pub fn convert_image(image: &Image, options: &Options) -> Result<Converted, Name
         invalid_names: BTreeMap::new(),
         problems: Vec::new(),
         notices: notices(image)?,
+        truncated: options.truncated.clone(),
     };
     if info.rolling_upgrade_start_time.is_some() {
         conversion.report(InodeId::ROOT, Problem::RollingUpgrade);
@@ -182,14 +188,6 @@ const fn inode_id(id: u64) -> InodeId {
     InodeId(id)
 }
 
-fn block(block: &proto::Block) -> Block {
-    Block {
-        id: BlockId::from_hdfs(block.block_id),
-        generation_stamp: GenerationStamp(block.gen_stamp),
-        length: block.num_bytes,
-    }
-}
-
 fn valid_name(name: &[u8]) -> Option<&str> {
     let name = str::from_utf8(name).ok()?;
     let is_reserved = matches!(name, "" | "." | ".." | SNAPSHOT_DIR);
@@ -208,9 +206,23 @@ struct Conversion {
     invalid_names: BTreeMap<InodeId, String>,
     problems: Vec<(InodeId, Problem)>,
     notices: Vec<String>,
+    truncated: BTreeSet<i64>,
 }
 
 impl Conversion {
+    fn blocks(&self, blocks: &[proto::Block]) -> Vec<Block> {
+        let convert = |block: &proto::Block| Block {
+            id: BlockId::from_hdfs(block.block_id),
+            generation_stamp: if self.truncated.contains(&block.block_id) {
+                TRUNCATED_STAMP
+            } else {
+                GenerationStamp(block.gen_stamp)
+            },
+            length: block.num_bytes,
+        };
+        blocks.iter().map(convert).collect()
+    }
+
     fn report(&mut self, id: InodeId, problem: Problem) {
         self.problems.push((id, problem));
     }

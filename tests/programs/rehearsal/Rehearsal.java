@@ -74,7 +74,7 @@ public class Rehearsal {
     isBusy = false;
     load.get();
     expectPaths(report, "changed", "/d", "/d/acl", "/d/appended", "/d/busy", "/d/chmod", "/d/deleted", "/d/open", "/d/renamed", "/d/truncated",
-        "/d/xattr", "/s/appended");
+        "/d/regrown", "/d/xattr", "/s/appended");
     check(report.get("checksums").asInt() >= 8, "the unchanged files have their checksums compared");
 
     // These replicas are linked by now.
@@ -86,11 +86,14 @@ public class Rehearsal {
     byte[] recovered = read(trial, "/d/open");
     check(recovered.length >= image.get("/d/open").length, "the open file keeps what was flushed before the image");
     image.put("/d/open", Arrays.copyOf(expected.get("/d/open"), recovered.length));
-    image.keySet().removeAll(Set.of("/d/deleted", "/d/truncated"));
+    image.keySet().removeAll(Set.of("/d/deleted", "/d/truncated", "/d/regrown"));
+    check(trial.getFileBlockLocations(new Path("/d/regrown"), 0, 1)[0].getHosts().length == 0, "the rewritten block is missing");
     expectContents(trial, image);
 
     trial.setOwner(new Path("/d/kept"), "mallory", null);
-    expectPaths(run(1, "report --hdfs-url " + url), "different", "/d/kept");
+    report = run(1, "report --hdfs-url " + url);
+    expectPaths(report, "different", "/d/kept");
+    check(report.get("truncated_since_start").toString().equals("[\"/d/truncated-later\"]"), "the later truncation is listed");
     try (FSDataOutputStream out = trial.append(new Path("/d/kept"))) {
       out.write(new byte[LENGTH]);
     }
@@ -136,7 +139,7 @@ public class Rehearsal {
   }
 
   private static void populate() throws IOException {
-    for (String name : "kept,open,busy,appended,truncated,deleted,renamed,chmod,acl,xattr,appended-later,truncated-later,deleted-later,a+b %41;\u00e9".split(",")) {
+    for (String name : "kept,open,busy,appended,truncated,regrown,deleted,renamed,chmod,acl,xattr,appended-later,truncated-later,deleted-later,a+b %41;\u00e9".split(",")) {
       create("/d/" + name);
     }
     setAttributes("/d/kept", "/d/kept");
@@ -160,6 +163,9 @@ public class Rehearsal {
     append("/s/appended", 10);
     truncate(hdfs, "/d/truncated");
     expected.compute("/d/truncated", (path, bytes) -> Arrays.copyOf(bytes, 1000));
+    truncate(hdfs, "/d/regrown");
+    expected.compute("/d/regrown", (path, bytes) -> Arrays.copyOf(bytes, 1000));
+    append("/d/regrown", LENGTH);
     hdfs.rename(new Path("/d/renamed"), new Path("/d/moved"));
     expected.put("/d/moved", expected.remove("/d/renamed"));
     hdfs.setPermission(new Path("/d/chmod"), new FsPermission((short) 0600));

@@ -24,6 +24,7 @@ const SEGMENT_OPCODES: RangeInclusive<u8> = 23..=24;
 /// Delegation tokens and their keys are not imported, and an idle NameNode rotates the keys.
 const TOKEN_OPCODES: RangeInclusive<u8> = 18..=21;
 const TIMES_OPCODE: u8 = 13;
+const TRUNCATE_OPCODE: u8 = 46;
 /// Creating or closing a file, and creating a directory. An inode ID precedes the path.
 const INODE_ID_OPCODES: [u8; 3] = [0, 9, 3];
 /// Changes to ACLs and extended attributes are delimited messages whose first field is the path.
@@ -88,24 +89,72 @@ pub fn mentioned<'a>(
     paths: &BTreeSet<&'a str>,
 ) -> Result<BTreeSet<&'a str>> {
     let mut found = BTreeSet::new();
-    for root in roots.iter().filter(|_| !paths.is_empty()) {
-        let files = list(&root.join("current"), "edits_")?.into_iter();
-        let segments = files.filter_map(|(range, path)| Segment::new(&range, path));
-        // The open segment is listed last. Read it first, before HDFS renames it.
-        for segment in segments
-            .rev()
-            .filter(|it| it.last.is_none_or(|last| last > after))
-        {
-            let outcome = segment.read(|txid, opcode, body| {
-                let path = path_of(opcode, body).filter(|_| txid > after);
-                found.extend(path.and_then(|it| paths.get(it).copied()));
-            });
-            if segment.path.exists() {
-                outcome?;
-            }
-        }
+    if !paths.is_empty() {
+        visit_live(roots, after, |_, opcode, body| {
+            found.extend(path_of(opcode, body).and_then(|it| paths.get(it).copied()));
+        })?;
     }
     Ok(found)
+}
+
+/// An edit that truncated a file in the middle of a block.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Truncation {
+    /// Orders the truncations.
+    pub txid: u64,
+    /// The file's path at that time.
+    pub path: String,
+    /// The ID of the shortened block. It is a new one if a snapshot needed the original.
+    pub block: i64,
+}
+
+/// Returns the truncations after txid `after`, in the storage directories of a running cluster.
+pub fn truncations(roots: &[PathBuf], after: u64) -> Result<BTreeSet<Truncation>> {
+    let mut found = BTreeSet::new();
+    visit_live(roots, after, |txid, opcode, body| {
+        if opcode == TRUNCATE_OPCODE {
+            found.extend(truncation(txid, body));
+        }
+    })?;
+    Ok(found)
+}
+
+fn truncation(txid: u64, body: &[u8]) -> Option<Truncation> {
+    let (path, rest) = split_string(body)?;
+    let (_client, rest) = split_string(rest)?;
+    let (_host, rest) = split_string(rest)?;
+    // The new length and the time precede a list of blocks, which is empty at a block boundary.
+    let id = rest.get(16..)?.strip_prefix(&[1])?.first_chunk()?;
+    Some(Truncation {
+        txid,
+        path: String::from_utf8_lossy(path).into(),
+        block: i64::from_be_bytes(*id),
+    })
+}
+
+/// Visits the edits after txid `after` in any order, some of them repeatedly.
+fn visit_live(roots: &[PathBuf], after: u64, mut visit: impl FnMut(u64, u8, &[u8])) -> Result<()> {
+    for root in roots {
+        let mut attempt = || -> Result<()> {
+            let files = list(&root.join("current"), "edits_")?.into_iter();
+            let segments = files.filter_map(|(range, path)| Segment::new(&range, path));
+            // The open segment is listed last. Read it first, before HDFS renames it.
+            for segment in segments
+                .rev()
+                .filter(|it| it.last.is_none_or(|last| last > after))
+            {
+                segment.read(|txid, opcode, body| {
+                    if txid > after {
+                        visit(txid, opcode, body);
+                    }
+                })?;
+            }
+            Ok(())
+        };
+        // HDFS may have renamed or purged a segment since it was listed.
+        attempt().or_else(|_| attempt())?;
+    }
+    Ok(())
 }
 
 /// Returns the first field of an edit that can be a path.
@@ -122,8 +171,12 @@ fn path_of(opcode: u8, mut body: &[u8]) -> Option<&str> {
         _ if INODE_ID_OPCODES.contains(&opcode) => body = body.get(8..)?,
         _ => {}
     }
-    let (len, rest) = body.split_first_chunk()?;
-    str::from_utf8(rest.get(..usize::from(u16::from_be_bytes(*len)))?).ok()
+    str::from_utf8(split_string(body)?.0).ok()
+}
+
+fn split_string(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (len, rest) = bytes.split_first_chunk()?;
+    rest.split_at_checked(usize::from(u16::from_be_bytes(*len)))
 }
 
 struct Segment {
@@ -244,6 +297,20 @@ mod tests {
 
     fn segment_name(first: u64, last: u64) -> String {
         format!("edits_{first:019}-{last:019}")
+    }
+
+    #[test]
+    fn truncated_blocks_are_found() {
+        for name in ["a", "a-2.7.7"] {
+            let sample = unpack(name);
+            let roots = [sample.path().join("nn")];
+            let found = truncations(&roots, 0).unwrap().pop_last().unwrap();
+            assert_eq!(
+                (&*found.path, found.block),
+                ("/changed/truncated", 1_073_741_889)
+            );
+            assert!(truncations(&roots, found.txid).unwrap().is_empty());
+        }
     }
 
     #[test]

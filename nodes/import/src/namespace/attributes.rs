@@ -18,7 +18,7 @@ use store_hdfs::image::{
     self, EC_POLICY_XATTR, Permission, STORAGE_POLICY_XATTR, STORAGE_TYPES, proto,
 };
 
-use super::{Conversion, NamespaceError, Problem, block};
+use super::{Conversion, NamespaceError, Problem};
 
 fn unknown_name(inode: InodeId) -> BuildError {
     let problem = "refers to a name that is not in the string table";
@@ -34,7 +34,7 @@ impl Conversion {
         let permission = Permission::from(file.permission);
         let mut extras = self.extras(id, file.acl.as_ref(), file.xattrs.as_ref())?;
         extras.storage_policy = self.storage_policy(id, file.storage_policy_id);
-        let mut blocks: Vec<_> = file.blocks.iter().map(block).collect();
+        let mut blocks = self.blocks(&file.blocks);
         let (policy, problem) = if file.block_type == 0 {
             let ambiguous = blocks
                 .iter()

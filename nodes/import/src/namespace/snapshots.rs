@@ -10,7 +10,7 @@ use hadal_types::InodeId;
 use store_hdfs::image::proto::{self, InodeReference};
 use store_hdfs::image::{self, Diffs, Image};
 
-use super::{Conversion, NamespaceError, Problem, block, inode_id};
+use super::{Conversion, NamespaceError, Problem, inode_id};
 
 /// With ordered deletion, HDFS only marks and renames a deleted snapshot while older ones exist.
 const DELETED_MARK: &str = "system.hdfs.snapshot.deleted";
@@ -115,7 +115,7 @@ fn file_diff(
         snapshot: diff.snapshot_id,
         attributes: copy.transpose()?,
         length: diff.file_size,
-        blocks: diff.blocks.iter().map(block).collect(),
+        blocks: conversion.blocks(&diff.blocks),
     })
 }
 

@@ -20,6 +20,7 @@ use super::*;
 const DROP: Options = Options {
     drop_unsupported: true,
     imported_ms: 1,
+    truncated: BTreeSet::new(),
 };
 const LINKS: [&str; 2] = ["/links/absolute", "/links/dangling"];
 /// The names that [`changed_image`] adds to the string table, and their serial numbers.

@@ -9,6 +9,7 @@ use super::guard::Pace;
 use super::{Result, io_error};
 use crate::disks::if_found;
 use crate::index::{list, select};
+use crate::namespace::TRUNCATED_STAMP;
 use hadal_proto::import::ImportInfo;
 use hadal_types::{Block, BlockId, CrcType};
 use nix::fcntl::{AT_FDCWD, AtFlags};
@@ -170,7 +171,9 @@ impl<'a> PoolClone<'a> {
         let wanted = if found.generation_stamp <= info.last_stamp {
             Some((found, replica.is_open))
         } else if info.has_block(found.id) && !found.id.is_grouped() {
-            self.image.look_up(found.id)?
+            self.image
+                .look_up(found.id)?
+                .filter(|it| it.0.generation_stamp != TRUNCATED_STAMP)
         } else {
             // The rehearsal will give the same IDs and stamps to other data.
             None

@@ -5,6 +5,7 @@ use super::{Node, Result, Takeover, TakeoverError, namespace_info};
 use crate::namespace::{self, Converted, Options, Report};
 use hadal_namesystem::View;
 use hadal_types::NamespaceInfo;
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::UNIX_EPOCH;
 use store_hdfs::storage::NameDirs;
@@ -23,7 +24,16 @@ pub struct NamenodePlan {
 
 /// Converts the first readable copy of an image. `copies` must not be empty.
 pub fn convert_image(copies: &[PathBuf], drop_unsupported: bool) -> Result<Converted> {
+    convert_without(copies, drop_unsupported, BTreeSet::new())
+}
+
+fn convert_without(
+    copies: &[PathBuf],
+    drop_unsupported: bool,
+    truncated: BTreeSet<i64>,
+) -> Result<Converted> {
     let options = Options {
+        truncated,
         drop_unsupported,
         imported_ms: UNIX_EPOCH.elapsed().map_or(0, |it| it.as_millis() as u64),
     };
@@ -59,6 +69,15 @@ impl Node {
 
     /// Checks HDFS's directories and converts the newest image. This changes nothing.
     pub fn plan_namenode(&self, drop_unsupported: bool) -> Result<NamenodePlan> {
+        self.plan_namenode_without(drop_unsupported, BTreeSet::new())
+    }
+
+    /// Like [`Self::plan_namenode`], but for a rehearsal. See [`Options::truncated`].
+    pub fn plan_namenode_without(
+        &self,
+        drop_unsupported: bool,
+        truncated: BTreeSet<i64>,
+    ) -> Result<NamenodePlan> {
         self.check()?;
         let dir = &self.config.namenode.dir;
         if marker::has_other_data(dir)? {
@@ -69,7 +88,8 @@ impl Node {
         let nodes = self
             .with_survey(|it| it.nodes_of(&names.block_pool_id))?
             .unwrap_or_default();
-        let Converted { report, view } = convert_image(&names.images, drop_unsupported)?;
+        let Converted { report, view } =
+            convert_without(&names.images, drop_unsupported, truncated)?;
         let Some(mut view) = view else {
             return Err(TakeoverError::Obstacles(Box::new(report)));
         };

@@ -140,19 +140,27 @@ impl Preparation<'_> {
                 dfs.journal_state(&member.address, &member.id).await
             })?;
         }
-        let began = Instant::now();
         let saved = rehearsal::clone_name_dir(
             &self.node.hdfs_dirs,
             self.plan.image.as_deref(),
             &view.import.namenode_dirs[0],
         )?;
-        let converted = self.local.node.plan_namenode(self.plan.drop_unsupported)?;
+        // A replica that was truncated and has grown back looks like one that was only appended to.
+        let image_txid = self.local.node.name_dirs()?.image_txid;
+        let truncations = store_hdfs::edits::truncations(&self.plan.edits_dirs, image_txid)?;
+        let truncated = truncations.iter().map(|it| it.block).collect();
+        let began = Instant::now();
+        let converted = self
+            .local
+            .node
+            .plan_namenode_without(self.plan.drop_unsupported, truncated)?;
         let report = converted.report.clone();
         self.local
             .run(Step::Namenode(Box::new(converted)), self.console)?;
         progress.import_ms = began.elapsed().as_millis() as u64;
         progress.namespace = Some(Conversion {
             image_saved_ms: saved.duration_since(UNIX_EPOCH)?.as_millis() as u64,
+            truncations_txid: truncations.last().map_or(image_txid, |it| it.txid),
             dropped: report.dropped.len(),
             replicas: report.totals.replicas,
             estimated_bytes: report.memory_bytes,

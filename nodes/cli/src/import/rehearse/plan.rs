@@ -90,6 +90,8 @@ pub(super) struct Progress {
 pub(super) struct Conversion {
     /// Milliseconds since the Unix epoch.
     pub(super) image_saved_ms: u64,
+    /// The blocks that HDFS truncated up to this txid are left out.
+    pub(super) truncations_txid: u64,
     /// The number of losses that `--drop-unsupported` accepted.
     pub(super) dropped: usize,
     pub(super) replicas: u64,

@@ -15,7 +15,7 @@ use hadal_env::Expect;
 use hadal_proto::admin::{self, NamenodeStats};
 use hadal_proto::client::{Request, Response};
 use hadal_rest::Login;
-use hadal_types::{HaState, Role};
+use hadal_types::{BlockId, HaState, Role};
 use indicatif::HumanBytes;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -84,6 +84,8 @@ struct Report {
     findings: Findings,
     /// At most `--samples` paths.
     files_with_missing_blocks: BTreeSet<String>,
+    /// The imported files that HDFS has truncated since the conversion began.
+    truncated_since_start: BTreeSet<String>,
     conversion: Conversion,
     namenode_resident_bytes: u64,
     namenode_memory_bytes: u64,
@@ -197,6 +199,9 @@ async fn gather(console: &Console, dir: &Path, args: &ReportArgs) -> Result<Repo
     }
     let stats = serving_stats(&dfs, &config).await?;
     dfs.close().await;
+    let mut truncations =
+        store_hdfs::edits::truncations(&plan.edits_dirs, conversion.truncations_txid)?;
+    truncations.retain(|it| info.has_block(BlockId::from_hdfs(it.block)));
 
     let mut nodes = status()?.nodes;
     for path in &args.host {
@@ -222,6 +227,7 @@ async fn gather(console: &Console, dir: &Path, args: &ReportArgs) -> Result<Repo
         hdfs_url: hdfs.map(|it| it.url),
         findings,
         files_with_missing_blocks: incomplete,
+        truncated_since_start: truncations.into_iter().map(|it| it.path).collect(),
         namenode_resident_bytes: resident,
         namenode_memory_bytes: resident
             .max(conversion.estimated_bytes)
@@ -345,6 +351,10 @@ impl Report {
         } else {
             let title = "Files with missing blocks, which HDFS may have deleted or truncated since";
             print_list(console, title, &self.files_with_missing_blocks);
+        }
+        if !self.truncated_since_start.is_empty() {
+            let title = "Truncated in HDFS since the start, so they may have newer bytes unless they were linked by then";
+            print_list(console, title, &self.truncated_since_start);
         }
         console.line(format!(
             "\nMemory needed on each NameNode: at least {}\n  Peak while converting: {}\n  Peak while serving: {}",

@@ -68,6 +68,24 @@ fn nothing_done_to_a_rehearsal_reaches_hdfs() {
 }
 
 #[test]
+fn block_that_was_truncated_and_has_grown_back_is_missing() {
+    let _turn = take_turn();
+    let cluster = unpack("legacy", 1);
+    // The segment's only edit truncates the last block of /new, whose replicas get a newer stamp.
+    let history = "echo FFFFFFBD000000002E00000031000000000000001100042F6E657700000000\
+        00000000000040010000000000000000010000000040000002010054E74551 |
+            basenc -d --base16 >hdfs/nn/current/edits_inprogress_0000000000000000017
+        for meta in $(find hdfs -name 'blk_1073741826_*'); do mv $meta ${meta%82.meta}99.meta; done";
+    cluster.script(history).ok();
+    let output = rehearse(&cluster, "--no-compare --json");
+    assert_eq!(output.code, 1);
+    assert_eq!(
+        output.json()["files_with_missing_blocks"],
+        serde_json::json!(["/new"])
+    );
+}
+
+#[test]
 fn killed_rehearsal_is_removed() {
     let _turn = take_turn();
     let cluster = unpack("legacy", 1);
