@@ -7,12 +7,14 @@ use std::fmt::Display;
 use std::num::NonZeroU32;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 use store_hdfs::storage::{DataDir, NameDirs, version_text};
 
 /// A replica can move from a directory that has yet to be listed into one that already was, even on
 /// another volume. So there are at least two passes, and more while files vanish under them.
 const PASSES_MAX: usize = 5;
+/// The time allowed for HDFS to get from counting a replica's links to renaming it for an append.
+const APPEND_GRACE: Duration = Duration::from_secs(1);
 
 /// A nameservice that the rehearsal's NameNodes serve.
 pub struct Namespace<'a> {
@@ -109,7 +111,10 @@ pub fn clone_volumes(
     choice.assigned.dedup();
     for pass in 1..=PASSES_MAX {
         in_parallel(&mut disks, |pools| {
-            pools.iter_mut().try_for_each(PoolClone::pass)
+            pools.iter_mut().try_for_each(PoolClone::pass)?;
+            pools
+                .iter_mut()
+                .try_for_each(|it| it.confirm_all(APPEND_GRACE))
         })?;
         if pass > 1 && disks.iter().flatten().all(|it| it.is_settled) {
             break;

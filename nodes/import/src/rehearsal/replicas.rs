@@ -14,7 +14,7 @@ use hadal_proto::import::ImportInfo;
 use hadal_types::{Block, BlockId, CrcType};
 use nix::fcntl::{AT_FDCWD, AtFlags};
 use serde::{Deserialize, Serialize};
-use std::collections::HashSet;
+use std::collections::{HashSet, VecDeque};
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::num::NonZeroU32;
@@ -31,6 +31,8 @@ const BYTES_PER_LINK: u64 = 16 << 10;
 const COPY_BYTES: u64 = 1 << 20;
 /// Listing this many replicas counts as much as linking one.
 const LISTED_PER_LINK: usize = 8;
+/// How long a link waits to be confirmed during a pass. With the rate, this bounds the queue.
+const CONFIRM_AFTER: Duration = Duration::from_secs(30);
 
 /// The blocks of the image that a rehearsal started from.
 pub trait ImageBlocks: Sync {
@@ -75,6 +77,8 @@ pub(super) struct PoolClone<'a> {
     pace: Pace,
     /// The ID and stamp of each replica that has been dealt with.
     seen: HashSet<(i64, u64)>,
+    /// When each recent link was made, with the original and the clone.
+    unconfirmed: VecDeque<(Instant, IndexEntry, IndexEntry)>,
     /// Whether no file vanished during the last pass.
     pub(super) is_settled: bool,
     pub(super) counts: Counts,
@@ -93,6 +97,7 @@ impl<'a> PoolClone<'a> {
             image,
             pace: Pace::new(rate),
             seen: HashSet::new(),
+            unconfirmed: VecDeque::new(),
             is_settled: false,
             counts: Counts::default(),
         }
@@ -107,6 +112,7 @@ impl<'a> PoolClone<'a> {
             .map(PathBuf::from)
             .to_vec();
         while let Some(dir) = dirs.pop() {
+            self.confirm_older(CONFIRM_AFTER)?;
             let (path, began) = (self.source.join(&dir), Instant::now());
             let listing = list(&path).map_err(io_error(&path))?;
             listing_time += began.elapsed();
@@ -128,6 +134,31 @@ impl<'a> PoolClone<'a> {
         self.counts.listing_ms = self.counts.listing_ms.max(listing_time.as_millis() as u64);
         // The store takes a pool without this directory for a failed disk.
         fs::create_dir_all(self.target.join(select::FINALIZED)).map_err(io_error(&self.target))
+    }
+
+    /// Waits until all links are at least `age` old, and confirms them.
+    pub(super) fn confirm_all(&mut self, age: Duration) -> Result<()> {
+        if let Some((linked, ..)) = self.unconfirmed.back() {
+            std::thread::sleep(age.saturating_sub(linked.elapsed()));
+        }
+        self.confirm_older(Duration::ZERO)
+    }
+
+    /// Removes the links that HDFS has overlooked, so that the next pass copies those replicas.
+    fn confirm_older(&mut self, age: Duration) -> Result<()> {
+        let due = self.unconfirmed.partition_point(|it| it.0.elapsed() >= age);
+        for (_, replica, clone) in self.unconfirmed.drain(..due) {
+            let (from, to) = (files(&self.source, &replica), files(&self.target, &clone));
+            if !is_link_safe(&from, &to, replica.length).map_err(io_error(&to[0]))? {
+                to.iter()
+                    .try_for_each(fs::remove_file)
+                    .map_err(io_error(&to[0]))?;
+                self.seen.retain(|it| it.0 != replica.hdfs_id);
+                self.counts.linked -= 1;
+                self.is_settled = false;
+            }
+        }
+        Ok(())
     }
 
     /// Fails with `NotFound` if HDFS has moved or deleted the replica since it was listed.
@@ -158,7 +189,11 @@ impl<'a> PoolClone<'a> {
                 .try_for_each(|it| if_found(fs::remove_file(it)).map(drop))?;
         }
         match outcome? {
-            true if is_linked => self.counts.linked += 1,
+            true if is_linked => {
+                self.counts.linked += 1;
+                self.unconfirmed
+                    .push_back((Instant::now(), replica.clone(), clone));
+            }
             true => self.counts.copied += 1,
             false => self.counts.left_out += 1,
         }
@@ -200,14 +235,23 @@ fn link(from: &[PathBuf; 2], to: &[PathBuf; 2]) -> io::Result<()> {
     for (from, to) in from.iter().zip(to) {
         nix::unistd::linkat(AT_FDCWD, from, AT_FDCWD, to, AtFlags::AT_SYMLINK_FOLLOW)?;
     }
-    // An append that counted the links just before this will write in place, but first renames the
-    // files. If it has not got that far, the clone's last chunk will fail its checksum.
+    // HDFS may have replaced one file before the other was linked.
     for (from, to) in from.iter().zip(to) {
         if from.metadata()?.ino() != to.metadata()?.ino() {
             return Err(io::ErrorKind::NotFound.into());
         }
     }
     Ok(())
+}
+
+/// An append that counted the links just before ours were made writes in place. Like any append, it
+/// first renames the meta file.
+fn is_link_safe(from: &[PathBuf; 2], to: &[PathBuf; 2], length: u64) -> io::Result<bool> {
+    if from[1].try_exists()? {
+        return Ok(true);
+    }
+    let (data, meta) = (to[0].metadata()?, to[1].metadata()?);
+    Ok(data.nlink() == 1 && meta.nlink() == 1 && data.len() == length)
 }
 
 /// Copies the first `wanted` bytes of a replica, or else all that have a checksum. Returns `false`

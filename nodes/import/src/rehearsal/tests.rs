@@ -139,6 +139,50 @@ fn replicas_are_cloned_as_the_image_knows_them() {
 }
 
 #[test]
+fn link_that_an_append_has_overlooked_is_replaced_with_a_copy() {
+    // How far HDFS has written in place, and whether it has then let go of the linked files.
+    for (length, is_released, copied) in [
+        (700, false, 1),
+        (800, false, 1),
+        (800, true, 1),
+        (700, true, 0),
+    ] {
+        let root = tempfile::tempdir().unwrap();
+        let (source, target) = (root.path().join("source"), root.path().join("target"));
+        let names = ["blk_1", "blk_1_5.meta"];
+        let old = names.map(|it| source.join(FINALIZED).join(it));
+        let new = ["blk_1", "blk_1_6.meta"].map(|it| source.join(OPEN).join(it));
+        let write = |files: &[PathBuf; 2], length| {
+            fs::create_dir_all(files[0].parent().unwrap()).unwrap();
+            fs::write(&files[0], data(length)).unwrap();
+            fs::write(&files[1], meta(length)).unwrap();
+        };
+        write(&old, 700);
+        let mut clone = PoolClone::new(source, target.clone(), &Image, NonZeroU32::MAX);
+        clone.pass().unwrap();
+        write(&old, length);
+        write(&new, length);
+        for (old, new) in old.iter().zip(&new) {
+            if is_released {
+                fs::remove_file(old).unwrap();
+            } else {
+                fs::rename(old, new).unwrap();
+            }
+        }
+        clone.pass().unwrap();
+        clone.confirm_all(std::time::Duration::ZERO).unwrap();
+        clone.pass().unwrap();
+        write(&new, 900);
+        let found = names.map(|it| fs::read(target.join(FINALIZED).join(it)).unwrap());
+        assert_eq!(found, [data(700), meta(700)], "{length} {is_released}");
+        assert_eq!(
+            (clone.counts.linked, clone.counts.copied),
+            (1 - copied, copied)
+        );
+    }
+}
+
+#[test]
 fn configuration_keeps_security_but_no_real_directory_or_port() {
     let real: Config = toml::from_str(
         "cluster = { nameservice = 'lake', namenodes = [{ id = 'nn1', address = 'a:8020', http = 'a:9870' }] }
