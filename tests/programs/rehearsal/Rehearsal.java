@@ -75,7 +75,11 @@ public class Rehearsal {
     load.get();
     expectPaths(report, "changed", "/d", "/d/acl", "/d/appended", "/d/busy", "/d/chmod", "/d/deleted", "/d/open", "/d/renamed", "/d/truncated",
         "/d/regrown", "/d/xattr", "/s/appended");
-    check(report.get("checksums").asInt() >= 8, "the unchanged files have their checksums compared");
+    check(report.get("checksums").asInt() >= 7, "the unchanged files have their checksums compared");
+    check(report.get("files_verified").asInt() == 1 && hdfs.getFileStatus(new Path("/d/kept")).getAccessTime() == 1000, "the cold file stays cold");
+    // This read causes an edit, which must not excuse the difference below.
+    run(0, "report --update-access-times --hdfs-url " + url);
+    check(hdfs.getFileStatus(new Path("/d/kept")).getAccessTime() > 1000, "the cold file is compared on request");
 
     // These replicas are linked by now.
     append("/d/appended-later", 999);
@@ -120,8 +124,6 @@ public class Rehearsal {
     conf.set("dfs.namenode.fs-limits.min-block-size", "1024");
     conf.set("dfs.heartbeat.interval", "1s");
     conf.set("dfs.namenode.redundancy.considerLoad", "false");
-    // The report's own reads then cause edits, which must not excuse a difference.
-    conf.set("dfs.namenode.accesstime.precision", "1");
     DefaultMetricsSystem.setMiniClusterMode(true);
     NameNode.format(conf);
     NameNode namenode = NameNode.createNameNode(new String[0], conf);
@@ -143,6 +145,7 @@ public class Rehearsal {
       create("/d/" + name);
     }
     setAttributes("/d/kept", "/d/kept");
+    hdfs.setTimes(new Path("/d/kept"), -1, 1000);
     hdfs.enableErasureCodingPolicy("XOR-2-1-1024k");
     hdfs.mkdirs(new Path("/ec"));
     hdfs.setErasureCodingPolicy(new Path("/ec"), "XOR-2-1-1024k");

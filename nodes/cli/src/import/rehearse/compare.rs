@@ -2,7 +2,7 @@
 //! difference only if nothing shows that the path has changed.
 
 use super::webhdfs::WebHdfs;
-use crate::common::humanize::hex;
+use crate::common::humanize::{hex, now_ms};
 use anyhow::{Context, Result};
 use hadal_client_core::{Dfs, FileStatus, LocatedBlock, unexpected};
 use hadal_proto::client::{Request, Response};
@@ -20,6 +20,8 @@ const PAGES_MAX: usize = 10;
 const INHERITED: [&str; 4] = ["exists", "fileId", "storagePolicy", "ecPolicy"];
 const ACCESS_RULES: [&str; 4] = ["owner", "group", "permission", "ACL"];
 const UNREADABLE_XATTR: &str = "security.hdfs.unreadable.by.superuser";
+/// Allows for the duration of a file's reads, and for clock skew.
+const ACCESS_MARGIN_MS: u64 = 10 * 60_000;
 
 #[derive(Serialize)]
 pub(super) struct Finding {
@@ -33,6 +35,8 @@ pub(super) struct Findings {
     /// The number of files whose checksums, and whose bytes, were compared.
     pub(super) checksums: usize,
     pub(super) files_read: usize,
+    /// The number of files that were read only through Hadal, to keep their access times in HDFS.
+    pub(super) files_verified: usize,
     pub(super) changed: Vec<Finding>,
     pub(super) different: Vec<Finding>,
     /// The paths for which either system returned an error.
@@ -113,12 +117,26 @@ fn lineage(path: &str) -> impl Iterator<Item = &str> {
     Path::new(path).ancestors().filter_map(Path::to_str)
 }
 
+/// Returns whether a read is certain to leave the access time of a file in HDFS as it is.
+fn keeps_access_time(path: &str, status: &Value, precision_ms: Option<u64>, now_ms: u64) -> bool {
+    let due_ms = status["accessTime"]
+        .as_u64()
+        .zip(precision_ms)
+        .map(|it| it.0.saturating_add(it.1));
+    path.contains("/.snapshot/")
+        || precision_ms == Some(0)
+        || due_ms > Some(now_ms + ACCESS_MARGIN_MS)
+}
+
 pub(super) struct Comparison<'a> {
     pub(super) dfs: &'a Dfs,
     pub(super) hdfs: &'a WebHdfs,
     pub(super) info: ImportInfo,
-    /// The maximum number of files to read.
+    /// The maximum number of files to read through both systems, and through Hadal alone.
     pub(super) reads: usize,
+    pub(super) own_reads: usize,
+    pub(super) may_update_access_times: bool,
+    pub(super) access_time_precision_ms: Option<u64>,
     /// Whether the conversion left anything out, so that directories can have fewer children.
     pub(super) has_dropped: bool,
     /// The files that the NameNode lists as having missing blocks. It omits most snapshot paths.
@@ -288,9 +306,29 @@ impl Comparison<'_> {
             &xattrs,
         );
         let is_readable = ours.length > 0 && !xattrs.contains_key(UNREADABLE_XATTR);
-        if is_readable && found.0.is_empty() && self.reads > 0 {
+        if !is_readable || !found.0.is_empty() {
+            return Ok(());
+        }
+        // The superuser is rarely allowed to decrypt, so read the stored bytes.
+        let prefix = if ours.is_encrypted {
+            "/.reserved/raw"
+        } else {
+            ""
+        };
+        let stored = &format!("{prefix}{path}");
+        let may_read = self.may_update_access_times
+            || keeps_access_time(path, &theirs, self.access_time_precision_ms, now_ms());
+        if may_read && self.reads > 0 {
             self.reads -= 1;
-            self.compare_data(path, &ours, found).await?;
+            self.compare_data(stored, &ours, found).await?;
+        } else if !may_read && self.own_reads > 0 {
+            self.own_reads -= 1;
+            // This still verifies the bytes against the CRCs that HDFS wrote.
+            let length = ours.length.min(READ_BYTES);
+            self.read(stored, ours.length - length, length)
+                .await
+                .context("Hadal")?;
+            self.findings.files_verified += 1;
         }
         Ok(())
     }
@@ -352,15 +390,6 @@ impl Comparison<'_> {
         status: &FileStatus,
         found: &mut Mismatches,
     ) -> Result<()> {
-        // The superuser is rarely allowed to decrypt, so compare the stored bytes.
-        let path = &format!(
-            "{}{path}",
-            if status.is_encrypted {
-                "/.reserved/raw"
-            } else {
-                ""
-            }
-        );
         let response = self
             .hdfs
             .json(path, "GETFILECHECKSUM")
@@ -409,5 +438,31 @@ impl Comparison<'_> {
         }
         bytes.truncate(length as usize);
         Ok(bytes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_reads_that_hdfs_would_not_record_are_allowed() {
+        let hour = Some(3_600_000);
+        for (path, precision_ms, minutes, expected) in [
+            ("/a", hour, 5, true),
+            ("/a", hour, 59, false),
+            ("/a", hour, 600, false),
+            ("/a", Some(0), 600, true),
+            ("/a", None, 0, false),
+            ("/.snapshot/s/a", None, 600, true),
+        ] {
+            let found = keeps_access_time(
+                path,
+                &json!({ "accessTime": 0 }),
+                precision_ms,
+                minutes * 60_000,
+            );
+            assert_eq!(found, expected, "{path} {precision_ms:?} {minutes}");
+        }
     }
 }

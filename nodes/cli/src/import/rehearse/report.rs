@@ -51,9 +51,12 @@ pub(super) struct ReportArgs {
     /// Number of paths to compare. Up to as many files with missing blocks are added
     #[arg(long, value_name = "COUNT", default_value_t = 1000)]
     samples: usize,
-    /// Number of those files whose checksums and bytes are compared. HDFS updates their access times
+    /// Number of those files whose checksums and bytes are compared
     #[arg(long, value_name = "COUNT", default_value_t = 100)]
     reads: usize,
+    /// Compare checksums and bytes even if reading a file updates its access time in HDFS
+    #[arg(long, conflicts_with = "no_compare")]
+    update_access_times: bool,
     /// A file with another host's `status --json`, to include its steps in the downtime
     #[arg(long, value_name = "FILE")]
     host: Vec<PathBuf>,
@@ -191,6 +194,9 @@ async fn gather(console: &Console, dir: &Path, args: &ReportArgs) -> Result<Repo
             hdfs,
             info,
             reads: args.reads,
+            own_reads: args.reads,
+            may_update_access_times: args.update_access_times,
+            access_time_precision_ms: hdfs.access_time_precision().await,
             has_dropped: conversion.dropped > 0,
             incomplete: &incomplete,
             findings,
@@ -348,6 +354,12 @@ impl Report {
                     .map(|Finding { path, reason }| format!("{path}: {reason}"));
                 print_list(console, title, &lines.collect());
             }
+            if findings.files_verified > 0 {
+                console.line(format!(
+                    "  Read only through Hadal, and verified with HDFS's stored CRCs: {}\n    To read them through HDFS too, pass --update-access-times.",
+                    findings.files_verified
+                ));
+            }
         } else {
             let title = "Files with missing blocks, which HDFS may have deleted or truncated since";
             print_list(console, title, &self.files_with_missing_blocks);
@@ -369,6 +381,7 @@ impl Report {
         console.line(match self.hdfs_url {
             None if self.ok => "No blocks are missing. Nothing was compared with HDFS.",
             None => "FAILED: blocks are missing. Check that no DataNode or disk was left out. If HDFS has deleted them since, use a newer image.",
+            Some(_) if self.ok && findings.files_read == 0 => "No differences found, but no data was read through HDFS.",
             Some(_) if self.ok => "No differences found.",
             Some(_) if findings.same == 0 => "FAILED: no path matches. Check --hdfs-url, or use a newer image.",
             Some(_) => "FAILED: some paths differ or could not be compared. The handbook's page on rehearsals lists the usual causes.",

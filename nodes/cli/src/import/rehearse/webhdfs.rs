@@ -70,6 +70,16 @@ impl WebHdfs {
         Ok(serde_json::from_slice(&self.bytes(path, operation).await?)?)
     }
 
+    /// Returns `dfs.namenode.accesstime.precision` in milliseconds, unless `/conf` is unreadable.
+    pub(super) async fn access_time_precision(&self) -> Option<u64> {
+        let url = format!("{}/conf?format=json", self.url);
+        let response = self.namenode.get(&url).await.ok()?;
+        let conf: Value = serde_json::from_slice(body(&response).ok()?).ok()?;
+        let mut properties = conf["properties"].as_array()?.iter();
+        let property = properties.find(|it| it["key"] == "dfs.namenode.accesstime.precision")?;
+        property["value"].as_str()?.trim().parse().ok()
+    }
+
     /// Returns `None` if the path does not exist.
     pub(super) async fn status(&self, path: &str) -> Result<Option<Value>> {
         let response = self.get(path, "GETFILESTATUS").await?;
