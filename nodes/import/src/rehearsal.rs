@@ -46,6 +46,8 @@ pub enum RehearsalError {
     Foreign(PathBuf),
     #[error("the cleanup would delete {0}, which the real import will use: choose another --dir")]
     Overlap(PathBuf),
+    #[error("{0} is inside a storage directory: choose another --dir")]
+    InStorage(PathBuf),
     #[error(
         "a rehearsal is running in {0}: end it with `hadal import rehearse clean`, using the same --dir"
     )]

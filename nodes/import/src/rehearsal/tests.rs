@@ -241,6 +241,36 @@ fn other_directories_are_neither_used_nor_removed() {
 }
 
 #[test]
+fn empty_directory_of_hdfs_is_not_taken_for_a_rehearsal() {
+    let root = tempfile::tempdir().unwrap();
+    let path = |name: &str| root.path().join(name);
+    fs::create_dir_all(path("dn/current/rbw")).unwrap();
+    fs::write(path("dn/current/VERSION"), "").unwrap();
+    symlink(path("dn/current/rbw"), path("link")).unwrap();
+    for dir in ["dn/current/rbw", "link"].map(path) {
+        assert!(matches!(
+            Workspace::clean(&dir, &[]),
+            Err(RehearsalError::InStorage(_))
+        ));
+        assert!(dir.exists());
+    }
+}
+
+#[test]
+fn cleanup_spares_a_volume_that_hdfs_has_added_meanwhile() {
+    for name in ["current/VERSION", "dfs/dn/current/VERSION"] {
+        let disk = tempfile::tempdir().unwrap();
+        let workspace = Workspace::create(disk.path(), &[]).unwrap();
+        let version = disk.path().join(name);
+        fs::create_dir_all(version.parent().unwrap()).unwrap();
+        fs::write(&version, "").unwrap();
+        assert!(workspace.remove().is_err());
+        assert!(Workspace::clean(disk.path(), &[]).is_err());
+        assert!(version.exists());
+    }
+}
+
+#[test]
 fn directory_must_not_contain_the_real_ones() {
     let root = tempfile::tempdir().unwrap();
     let path = |name: &str| root.path().join(name);

@@ -1,6 +1,6 @@
 //! The directories that a rehearsal occupies on a host, and their removal.
 
-use super::{RehearsalError, Result, SCRATCH_DIR, STORE_DIR, in_parallel, io_error};
+use super::{CLONE_DIR, RehearsalError, Result, SCRATCH_DIR, STORE_DIR, in_parallel, io_error};
 use crate::disks::if_found;
 use nix::fcntl::OFlag;
 use std::collections::BTreeSet;
@@ -40,6 +40,17 @@ impl Workspace {
             (Some(dir), Some(real)) if real.starts_with(&dir) => Err(RehearsalError::Overlap(real)),
             _ => Ok(()),
         }
+    }
+
+    /// Fails if `dir` is inside a storage directory, or is a link that leads into one.
+    pub fn check_location(dir: &Path) -> Result<()> {
+        let resolved = dir.ancestors().filter_map(|it| it.canonicalize().ok());
+        for path in resolved {
+            if path.ancestors().any(is_storage) {
+                return Err(RehearsalError::InStorage(dir.into()));
+            }
+        }
+        Ok(())
     }
 
     /// Creates the directories, after removing what an earlier rehearsal left in them.
@@ -107,7 +118,11 @@ impl Workspace {
             return release_volumes(dir, volumes);
         }
         // Unlike a write, this works on a full disk.
-        if_found(open_lock(dir, false).and_then(|it| it.set_len(1))).map_err(io_error(dir))?;
+        let request = open_lock(dir, false).and_then(|it| it.set_len(1));
+        if if_found(request).map_err(io_error(dir))?.is_none() && !dir.ends_with(SCRATCH_DIR) {
+            // An empty directory would pass for the remains of a rehearsal, even HDFS's `rbw`.
+            Self::check_location(dir)?;
+        }
         let main = Claim::take(dir, STOP_TIMEOUT)?;
         release_volumes(dir, volumes)?;
         main.remove()
@@ -146,6 +161,22 @@ fn release_volumes(dir: &Path, others: &[PathBuf]) -> Result<()> {
         }
         Ok(())
     })
+}
+
+fn is_storage(dir: &Path) -> bool {
+    dir.join("current/VERSION").exists()
+}
+
+/// Finds a storage directory that HDFS has created in `dir`, which may be the root of a spare disk.
+fn find_storage(dir: &Path) -> Option<PathBuf> {
+    if is_storage(dir) {
+        return Some(dir.into());
+    }
+    let entries = dir.read_dir().ok()?.map_while(io::Result::ok);
+    entries
+        .filter(|it| it.file_type().is_ok_and(|it| it.is_dir()))
+        .filter(|it| it.file_name() != CLONE_DIR && it.file_name() != STORE_DIR)
+        .find_map(|it| find_storage(&it.path()))
 }
 
 fn open_lock(dir: &Path, create: bool) -> io::Result<File> {
@@ -210,6 +241,12 @@ impl Claim {
     }
 
     fn empty(&self) -> io::Result<()> {
+        if let Some(path) = find_storage(&self.dir) {
+            return Err(io::Error::other(format!(
+                "{} has become a storage directory, so remove the rehearsal's files by hand",
+                path.display()
+            )));
+        }
         let mut entries = fs::read_dir(&self.dir)?.collect::<io::Result<Vec<_>>>()?;
         // Hadal's own files go first, because that frees space the fastest.
         entries.sort_by_key(|it| it.file_name() != STORE_DIR);

@@ -138,6 +138,7 @@ fn run_and_report(console: &Console, dir: &Path, args: &RehearseArgs) -> Result<
         // The supervisor checks this too, but its failure would read as a rehearsal that has ended.
         HdfsTree::find(tree)?;
     }
+    Workspace::check_location(dir)?;
     // What a dead rehearsal left must not pass for the new one's progress.
     Workspace::clean(dir, &[])?;
     remove_stderr_file(dir)?;

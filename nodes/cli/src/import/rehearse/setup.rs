@@ -5,7 +5,7 @@ use crate::common::console::Console;
 use crate::common::global::Global;
 use crate::dev::HdfsTree;
 use crate::import::{check, parse_size};
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use clap::Args;
 use hadal_config::Config;
 use hadal_import::rehearsal::{
@@ -132,6 +132,15 @@ impl Source {
             ]) {
                 Workspace::check_excludes(dir, real)?;
             }
+            // A disk that was just replaced is still empty.
+            for real in config
+                .import
+                .datanode_dirs
+                .iter()
+                .chain(&config.import.namenode_dirs)
+            {
+                Workspace::check_excludes(dir, real)?;
+            }
             if !check::check_site(&node)? {
                 console.error(format!("warning: {}", check::SITE_UNCHECKED));
             }
@@ -146,20 +155,12 @@ impl Source {
             tree.is_some() || !nodes.is_empty(),
             "name this host's nodes with --journalnode, --namenode and --datanode, or pass a directory that holds a whole HDFS cluster"
         );
-        let parent = dir.parent().and_then(|it| it.canonicalize().ok());
-        let parent = parent.with_context(|| {
-            format!(
-                "the parent of {} does not exist: choose another --dir",
-                dir.display()
-            )
-        })?;
         ensure!(
-            !parent
-                .ancestors()
-                .any(|it| it.join("current/VERSION").exists()),
-            "{} is inside a storage directory: choose another --dir",
+            dir.parent().is_some_and(Path::exists),
+            "the parent of {} does not exist: choose another --dir",
             dir.display()
         );
+        Workspace::check_location(dir)?;
         Ok(Self {
             tree,
             nodes,
