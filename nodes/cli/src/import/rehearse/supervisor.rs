@@ -16,6 +16,7 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
+use tokio::signal::unix::{SignalKind, signal};
 
 /// The minimum time between two starts of a node.
 const RESTART_INTERVAL: Duration = Duration::from_secs(2);
@@ -34,6 +35,9 @@ pub(super) fn run(global: &Global, console: &Console, dir: &Path, args: &RunArgs
         .enable_all()
         .build()?;
     let mut signals = runtime.block_on(async { Signals::listen() })?;
+    // Ctrl-Z would suspend the limits, but not the nodes, which have their own process groups.
+    let _suspensions =
+        runtime.block_on(async { signal(SignalKind::from_raw(nix::libc::SIGTSTP)) })?;
     let workspace = Workspace::create(dir, &source.volumes)?;
     let mut janitor = None;
     let outcome = runtime.block_on(async {
