@@ -50,6 +50,11 @@ impl Operator {
     }
 
     fn run(mut self) {
+        self.move_in();
+        self.leave();
+    }
+
+    fn move_in(&mut self) {
         if self.seed % 2 == 1 {
             self.rehearse();
         }
@@ -66,7 +71,6 @@ impl Operator {
         if self.seed % 4 != 3 {
             self.finalize();
         }
-        self.leave();
     }
 
     fn one_in(&mut self, count: u64) -> bool {
@@ -363,7 +367,10 @@ fn run(seeds: impl IntoIterator<Item = u64>) {
 
 #[test]
 fn nothing_is_lost_silently() {
-    run([1, 2]);
+    let _turn = take_turn();
+    Operator::new(1).run();
+    // The final export is slow, and `.ci/full operator` repeats it with every seed.
+    Operator::new(2).move_in();
 }
 
 #[test]
