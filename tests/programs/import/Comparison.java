@@ -7,6 +7,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.TreeSet;
+import java.util.regex.Pattern;
 
 /** Compares the manifests from before and after an import, editing both to allow for the intended differences. */
 record Comparison(Map<String, JsonObject> hdfs, Map<String, JsonObject> hadal) {
@@ -26,6 +27,9 @@ record Comparison(Map<String, JsonObject> hdfs, Map<String, JsonObject> hadal) {
       }
       if (hdfs.get(path).remove("unreliable") instanceof JsonArray keys) {
         keys.forEach(key -> ignore(path, key.getAsString()));
+      }
+      if (hdfs.get(path).get("diff_to_now") instanceof JsonObject expected && hadal.get(path).get("diff_to_now") instanceof JsonObject found) {
+        expected.keySet().stream().filter(found::has).forEach(it -> omitUndoneRenames(expected.getAsJsonArray(it), found.getAsJsonArray(it)));
       }
       if (hdfs.get(path).has("open")) {
         recover(path);
@@ -49,6 +53,20 @@ record Comparison(Map<String, JsonObject> hdfs, Map<String, JsonObject> hadal) {
     // Gson's own comparison would round block IDs to doubles.
     if (!String.valueOf(expected).equals(String.valueOf(found))) {
       differences.add(label + ": expected " + expected + ", found " + found);
+    }
+  }
+
+  /** If an inode was moved away and back, HDFS lists it as renamed to itself, and its directory as modified. */
+  private static void omitUndoneRenames(JsonArray expected, JsonArray found) {
+    for (JsonElement entry : expected.deepCopy()) {
+      var rename = Pattern.compile("R\t((.*)/[^/]+) -> \\1").matcher(entry.getAsString());
+      if (rename.matches()) {
+        expected.remove(entry);
+        var modification = new JsonPrimitive("M\t" + rename.group(2));
+        if (!found.contains(modification)) {
+          expected.remove(modification);
+        }
+      }
     }
   }
 
