@@ -53,6 +53,11 @@ final class RandomSample extends Case {
         .map(it -> manifest.get(it).get("inode").getAsLong()).collect(Collectors.toSet());
   }
 
+  /** If a file has lost all of its blocks, reading it returns nothing instead of failing. */
+  static boolean isUnreadable(JsonObject entry) {
+    return entry.has("read_error") || entry.has("readable") && entry.get("readable").getAsLong() < entry.get("length").getAsLong();
+  }
+
   /** Returns the fields that depend on HDFS's bugs or on lease recovery, and are therefore not compared. */
   static List<String> unreliableFields(String path, JsonObject entry, Set<Long> liveInodes) {
     if (path.equals("/")) {
@@ -70,7 +75,7 @@ final class RandomSample extends Case {
       // Recovery adds the flushed bytes, and also runs for files that only snapshots contain.
       fields.addAll(isDeleted ? List.of("blocks") : List.of("count", "usage", "diff_to_now"));
     }
-    if (Manifest.isInSnapshot(path) && entry.has("read_error")) {
+    if (Manifest.isInSnapshot(path) && isUnreadable(entry)) {
       // HDFS loses a snapshot's blocks if the file is moved out of the directory and truncated.
       fields.addAll(List.of("length", "blocks", "read", "readable", "sha256", "checksum", "composite_checksum"));
     } else if (Manifest.isInSnapshot(path) && entry.get("length").getAsLong() == 0

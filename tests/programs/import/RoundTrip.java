@@ -93,7 +93,7 @@ final class RoundTrip extends Case {
 
   private static void describeHadal() throws Exception {
     Map<String, JsonObject> manifest = describe(client());
-    manifest.forEach((path, entry) -> check(!entry.has("read_error"), "Hadal cannot read " + path));
+    manifest.forEach((path, entry) -> check(!RandomSample.isUnreadable(entry), "Hadal cannot read " + path));
     Manifest.save(manifest, MANIFEST);
   }
 
@@ -218,7 +218,7 @@ final class RoundTrip extends Case {
     open.forEach(new Comparison(hadal, hdfs)::recover);
     Set<Long> live = RandomSample.liveInodes(hdfs);
     hdfs.forEach((path, entry) -> {
-      check(!entry.has("read_error"), "HDFS cannot read " + path);
+      check(!RandomSample.isUnreadable(entry), "HDFS cannot read " + path);
       List<String> fields = new ArrayList<>(RandomSample.unreliableFields(path, entry, live));
       // When HDFS loads a directory that has only type quotas, it adds the highest name quota.
       if (!path.equals("/") && entry.has("name_quota") && entry.get("name_quota").getAsLong() == Long.MAX_VALUE) {
@@ -237,8 +237,6 @@ final class RoundTrip extends Case {
       }
       if (withCopies.contains(historyOf(path))) {
         fields.add("diff_to_now");
-      } else if (entry.has("diff_to_now")) {
-        dropFalseModifications(entry.getAsJsonObject("diff_to_now"), hadal.get(path).getAsJsonObject("diff_to_now"));
       }
       entry.add("unreliable", new Gson().toJsonTree(fields));
     });
@@ -247,6 +245,9 @@ final class RoundTrip extends Case {
   }
 
   private static void checkNoDifferences(Map<String, JsonObject> hdfs, Map<String, JsonObject> hadal) {
+    for (String path : pathsWith("diff_to_now", hdfs)) {
+      dropFalseModifications(hdfs.get(path).getAsJsonObject("diff_to_now"), hadal.get(path).getAsJsonObject("diff_to_now"));
+    }
     List<String> differences = new Comparison(hdfs, hadal).differences();
     differences.forEach(System.out::println);
     checkEquals(0, differences.size(), "differences between HDFS (expected) and Hadal (found)");
@@ -254,7 +255,7 @@ final class RoundTrip extends Case {
         hdfs.size(), snapshots(hdfs).size(), pathsWith("zone_key", hdfs).size(), pathsWith("file_key", hdfs).size());
   }
 
-  /** HDFS compares extended attributes by identity, so after loading an image it reports equal ones as modified. */
+  /** HDFS compares extended attributes by identity, so it can report equal ones as modified. */
   private static void dropFalseModifications(JsonObject hdfs, JsonObject hadal) {
     for (String name : hdfs.keySet()) {
       Iterables.removeIf(hdfs.getAsJsonArray(name), it -> it.getAsString().startsWith("M") && !hadal.getAsJsonArray(name).contains(it));
