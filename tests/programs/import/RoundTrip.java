@@ -2,6 +2,7 @@ import com.google.common.collect.Iterables;
 import com.google.common.collect.Maps;
 import com.google.gson.Gson;
 import com.google.gson.JsonObject;
+import com.google.gson.JsonPrimitive;
 import java.io.IOException;
 import java.util.ArrayList;
 import java.util.Collection;
@@ -246,7 +247,7 @@ final class RoundTrip extends Case {
 
   private static void checkNoDifferences(Map<String, JsonObject> hdfs, Map<String, JsonObject> hadal) {
     for (String path : pathsWith("diff_to_now", hdfs)) {
-      dropFalseModifications(hdfs.get(path).getAsJsonObject("diff_to_now"), hadal.get(path).getAsJsonObject("diff_to_now"));
+      dropUnreliableModifications(hdfs.get(path).getAsJsonObject("diff_to_now"), hadal.get(path).getAsJsonObject("diff_to_now"));
     }
     List<String> differences = new Comparison(hdfs, hadal).differences();
     differences.forEach(System.out::println);
@@ -256,9 +257,14 @@ final class RoundTrip extends Case {
   }
 
   /** HDFS compares extended attributes by identity, so it can report equal ones as modified. */
-  private static void dropFalseModifications(JsonObject hdfs, JsonObject hadal) {
+  private static void dropUnreliableModifications(JsonObject hdfs, JsonObject hadal) {
     for (String name : hdfs.keySet()) {
       Iterables.removeIf(hdfs.getAsJsonArray(name), it -> it.getAsString().startsWith("M") && !hadal.getAsJsonArray(name).contains(it));
+      // Hadoop 2 keeps no quota for a snapshot's root, so it overlooks the removal of one.
+      var root = new JsonPrimitive("M\t.");
+      if (!IS_HADOOP_3 && !hdfs.getAsJsonArray(name).contains(root)) {
+        hadal.getAsJsonArray(name).remove(root);
+      }
     }
   }
 
