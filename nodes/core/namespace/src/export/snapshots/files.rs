@@ -11,7 +11,7 @@ use hadal_types::{Block, BlockId, InodeId};
 pub struct FileDiff<'a> {
     /// The newest snapshot that the diff applies to.
     pub snapshot: SnapshotId,
-    /// The attributes.
+    /// The version of the inode that these snapshots show.
     pub inode: InodeRef<'a>,
     /// In bytes.
     pub length: u64,
