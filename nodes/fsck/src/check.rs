@@ -464,6 +464,9 @@ pub(crate) mod tests {
             storage_policy: None,
             ec_policy: None,
             is_encrypted: false,
+            version: None,
+            digest: None,
+            checksum_kind: None,
             encryption: None,
         };
         let located = LocatedBlocks {

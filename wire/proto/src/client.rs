@@ -18,6 +18,7 @@ use crate::erasure::{
 };
 use crate::feed::EventPage;
 use crate::import::{ImportStatus, ImportSummary, ImportedFile, RollbackLoss};
+use crate::object::{ChecksumKind, ETag, FileVersion, ObjectMetadata};
 use crate::protocol::{Protocol, ProtocolId};
 pub use crate::proxied_user::{HadoopProtocol, Login, ProxiedClient, ProxiedUser};
 use crate::quota::{SnapshotUsage, TypeUsage};
@@ -113,6 +114,8 @@ wire_enum! {
         1 => Flag { value: bool },
         /// Response to `GetFileInfo` and other calls that look up a single inode.
         2 => FileInfo { status: Option<FileStatus> },
+        /// Response to `GetObject`.
+        @since(7) 225 => Object { status: Box<FileStatus>, metadata: Box<ObjectMetadata> },
         /// Response to `GetListing`.
         3 => Listing { listing: Option<Listing> },
         /// Response to `GetContentSummary` and `GetQuotaUsage`.
@@ -256,6 +259,7 @@ impl Response {
         let (mut file, mut statuses, mut batch) = (None, &[][..], &[][..]);
         match self {
             Self::Locations { locations } => file = Some(locations),
+            Self::Object { status, .. } => file = status.locations.as_deref(),
             Self::FileInfo { status } => statuses = status.as_slice(),
             Self::Listing {
                 listing: Some(listing),
@@ -406,6 +410,13 @@ wire_struct! {
         @since(7, false) pub is_encrypted: bool,
         /// The key of an encrypted file, unless the path started with `/.reserved/raw`.
         @since(7, None) pub encryption: Option<Box<FileEncryption>>,
+        /// The file's version. `None` for a directory, in the response to `Create`, and if the
+        /// NameNode runs 0.3.0.
+        @since(7, None) pub version: Option<FileVersion>,
+        /// The digest that the file was published with, unless its contents have changed since.
+        @since(7, None) pub digest: Option<ETag>,
+        /// The kind of checksum that is stored with the digest, if any.
+        @since(7, None) pub checksum_kind: Option<ChecksumKind>,
     }
 }
 

@@ -32,6 +32,7 @@ pub mod ha;
 pub mod image;
 pub mod import;
 pub mod nodes;
+pub mod object;
 mod path;
 mod primitives;
 pub mod protocol;

@@ -655,6 +655,9 @@ pub(crate) fn created_status(
         ec_policy: file.ec_policy.and_then(|id| tree.ec_policies().with_id(id)),
         is_encrypted: false,
         encryption: None,
+        version: None,
+        digest: None,
+        checksum_kind: None,
     });
     zones::status_for_writer(tree, status, file.permission & CreatedFile::HAS_KEY != 0)
 }

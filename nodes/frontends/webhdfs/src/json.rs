@@ -328,6 +328,9 @@ mod tests {
             ec_policy: None,
             is_encrypted: false,
             encryption: None,
+            version: None,
+            digest: None,
+            checksum_kind: None,
         }
     }
 

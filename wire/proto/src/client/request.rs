@@ -8,6 +8,7 @@ use super::{AclEntry, BadReplica, ListingCursor, QuotaChange, ReplicaTarget, XAt
 use crate::admin;
 use crate::delegation::DelegationToken;
 use crate::erasure::{LocatedMember, PolicySpec, PolicyState};
+use crate::object::{FileVersion, ObjectMetadata};
 use crate::storage::StorageType;
 use crate::usage::SpaceOrder;
 use alloc::boxed::Box;
@@ -39,6 +40,24 @@ calls! {
     where kind = Read, paths = [path],
         audit = Audit::always(if *for_reading { "open" } else { "getfileinfo" }),
         cost = LongResponse;
+
+    /// Returns the status and metadata of a file or directory, and optionally opens the file. Fails
+    /// if the path does not exist, or if the caller may not read it.
+    @since(7) 225 => GetObject {
+        path: String,
+        /// The offset of the first byte to locate.
+        offset: u64,
+        /// The maximum number of blocks to locate, besides the last one. If this is 0, the file is
+        /// not opened, and the status has no locations.
+        limit: u32,
+        /// Whether to list the parts of a file that was uploaded in parts.
+        with_parts: bool,
+        /// See `GetBlockLocations`.
+        reader_host: Option<IpAddr>,
+    }
+    where kind = Read, paths = [path],
+        audit = Audit::always(if *limit > 0 { "open" } else { "getfileinfo" }),
+        cost = if *limit > 0 || *with_parts { LongResponse } else { Small };
 
     /// Returns one page of a directory listing, sorted by name. If the path is a file, returns that
     /// file. Returns `None` if the path does not exist.
@@ -404,6 +423,17 @@ calls! {
     86 => RemoveXAttr { path: String, name: String }
     where kind = mutation("Cannot remove XAttr entry on ", Retry::Done), paths = [path],
         audit = Audit::always("removeXAttr").with_ownership(), cost = Small;
+
+    /// Replaces all headers of a file or directory, and updates its modification time. If
+    /// `metadata` has digests, they replace those of the file, which must be closed. Returns
+    /// `false` and changes nothing if `version` is set and is not the current one.
+    @since(7) 226 => SetObjectMetadata {
+        path: String,
+        version: Option<FileVersion>,
+        metadata: Box<ObjectMetadata>,
+    }
+    where kind = mutation("Cannot set metadata on ", Retry::True), paths = [path],
+        audit = Audit::unless_false("setObjectMetadata").with_ownership(), cost = Small;
 
     // Storage policies.
 

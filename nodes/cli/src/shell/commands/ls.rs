@@ -286,6 +286,9 @@ pub(super) mod tests {
             ec_policy: None,
             is_encrypted: false,
             encryption: None,
+            version: None,
+            digest: None,
+            checksum_kind: None,
         }
     }
 

@@ -66,6 +66,9 @@ impl NameCache {
             ec_policy: None,
             is_encrypted: false,
             encryption: None,
+            version: None,
+            digest: None,
+            checksum_kind: None,
         }
     }
 }

@@ -106,5 +106,8 @@ pub fn reserved_status(name: &str, permission: u16, group: &str) -> FileStatus {
         ec_policy: None,
         is_encrypted: false,
         encryption: None,
+        version: None,
+        digest: None,
+        checksum_kind: None,
     }
 }

@@ -533,6 +533,9 @@ mod tests {
                 ec_policy: None,
                 is_encrypted: false,
                 encryption: None,
+                version: None,
+                digest: None,
+                checksum_kind: None,
             });
         }
         listings
