@@ -124,6 +124,11 @@ fn default_class(fault: &Fault) -> &'static str {
         FaultClass::Corrupt => "org.apache.hadoop.fs.ChecksumException",
         FaultClass::NoDatanodes
         | FaultClass::UnregisteredNode
+        | FaultClass::ConditionFailed
+        | FaultClass::NoSuchUpload
+        | FaultClass::InvalidPart
+        | FaultClass::PartTooSmall
+        | FaultClass::NeedsCopy
         | FaultClass::IncorrectVersion
         | FaultClass::IdentityMismatch
         | FaultClass::Fenced

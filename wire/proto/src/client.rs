@@ -23,6 +23,7 @@ use crate::protocol::{Protocol, ProtocolId};
 pub use crate::proxied_user::{HadoopProtocol, Login, ProxiedClient, ProxiedUser};
 use crate::quota::{SnapshotUsage, TypeUsage};
 use crate::snapshot::{DiffPage, SnapshotStatus, SnapshottableDirectory};
+use crate::staging::{PartPage, Receipt, UploadCursor, UploadId, UploadInfo};
 use crate::storage::{StoragePolicy, StorageType};
 use crate::usage::SpaceUsage;
 use crate::{Fault, wire_enum, wire_struct};
@@ -182,7 +183,7 @@ wire_enum! {
             /// Whether the caller may read the file. If not, the token in `reopened` is write-only.
             @since(7, true) is_readable: bool,
         },
-        /// Response to `Create`. A retry gets the same response.
+        /// Response to `Create`, `Stage` and `StagePart`. A retry gets the same response.
         14 => Created {
             /// The status of the new file, which is open and empty.
             status: Box<FileStatus>,
@@ -195,6 +196,14 @@ wire_enum! {
             /// `AbandonBlock`.
             block: Option<LocatedBlock>,
         },
+        /// Response to `Publish` and `CompleteUpload`.
+        @since(7) 210 => Published { receipt: Receipt },
+        /// Response to `CreateUpload`.
+        @since(7) 211 => UploadCreated { upload: UploadId },
+        /// Response to `ListParts`.
+        @since(7) 212 => Parts { page: Box<PartPage> },
+        /// Response to `ListUploads`. A page may be empty even though `next` is set.
+        @since(7) 213 => Uploads { uploads: Vec<UploadInfo>, next: Option<UploadCursor> },
         /// Response to `GetBatchedListing`.
         15 => BatchedListing {
             /// One listing per path, from the request's cursor to the end of the page.

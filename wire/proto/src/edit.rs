@@ -13,7 +13,10 @@ use crate::erasure::{BlockGroup, ConversionRule, EcPolicy, FileLayout, PolicyInf
 use crate::feed::Subject;
 use crate::import::ImportPhase;
 use crate::nodes::NodeRecord;
+use crate::object::Header;
 use crate::quota::{Amount, Quota};
+use crate::staging::edits::{NewDirectories, NewStagedFile, Publication, UploadSpec};
+use crate::staging::{DirectoryKind, PartInfo, UploadId};
 use crate::storage::StoragePolicy;
 use crate::{wire_enum, wire_struct};
 use alloc::boxed::Box;
@@ -247,6 +250,28 @@ wire_enum! {
         @since(7) 160 => LowerCharge { inode: InodeId, holder: u32, charge: Amount },
         /// Replaces the record for each of these DataNode IDs.
         @since(7) 190 => SetNodeState { names: Vec<String>, record: NodeRecord },
+        /// Creates an open file that is in no directory.
+        @since(7) 210 => Stage { file: Box<NewStagedFile> },
+        /// Closes or joins staged files, and links the result into the tree.
+        @since(7) 211 => Publish { publication: Box<Publication> },
+        /// Deletes a staged file that is still open.
+        @since(7) 212 => DropStaged { inode: InodeId },
+        /// Creates `directories` under `parent`, and sets the kind of the innermost one, or else of
+        /// `parent` itself. Also replaces its headers, if any are given.
+        @since(7) 213 => MarkDirectory {
+            parent: InodeId,
+            directories: Option<Box<NewDirectories>>,
+            kind: DirectoryKind,
+            headers: Option<Vec<Header>>,
+        },
+        /// Starts a multipart upload.
+        @since(7) 214 => CreateUpload { spec: Box<UploadSpec> },
+        /// Closes a staged file and makes it a part, deleting the previous part with its number.
+        @since(7) 215 => CommitPart { upload: UploadId, part: Box<PartInfo>, last: Option<Block> },
+        /// Forgets an upload, and deletes its committed parts.
+        @since(7) 216 => DropUpload { upload: UploadId },
+        /// Deletes a file or an empty directory, and then `pruned`, which held nothing else.
+        @since(7) 217 => DeleteObject { inode: InodeId, pruned: Option<InodeId> },
         /// Makes a directory the root of an encryption zone.
         @since(7) 200 => SetZone { inode: InodeId, key_name: String },
         /// Sets or removes a file's key, as a copy through `/.reserved/raw` does.

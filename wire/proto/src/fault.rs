@@ -85,6 +85,16 @@ wire_enum! {
         /// The DataNode rejected the block token because it has expired or does not cover this
         /// operation. Fetch the locations from the NameNode again to get a new token.
         33 => InvalidToken,
+        /// What is at the path does not meet the call's condition.
+        @since(7) 210 => ConditionFailed,
+        /// The path has no multipart upload in progress with this ID.
+        @since(7) 212 => NoSuchUpload,
+        /// Part number `value` is missing or has another digest.
+        @since(7) 213 => InvalidPart,
+        /// Part number `value` is shorter than the call allows.
+        @since(7) 214 => PartTooSmall,
+        /// The parts are valid, but must be copied into one file, because they are encrypted.
+        @since(7) 215 => NeedsCopy,
     }
 }
 
@@ -265,7 +275,12 @@ impl FaultClass {
             Self::AlreadyBeingCreated => "AlreadyBeingCreatedException",
             Self::RecoveryInProgress => "RecoveryInProgressException",
             Self::NotReplicatedYet => "NotReplicatedYetException",
-            Self::NoDatanodes => "IOException",
+            Self::NoDatanodes
+            | Self::ConditionFailed
+            | Self::NoSuchUpload
+            | Self::InvalidPart
+            | Self::PartTooSmall
+            | Self::NeedsCopy => "IOException",
             Self::QuotaExceeded => "QuotaExceededException",
             Self::Unsupported => "UnsupportedOperationException",
             Self::Busy | Self::Retry | Self::Restarting | Self::WrongShard => "RetriableException",

@@ -6,6 +6,7 @@ use crate::edit::{Edit, EditOp};
 use crate::encryption::{FILE_XATTR, zone_xattr};
 use crate::erasure::FileLayout;
 use crate::qjournal::Records;
+use crate::staging::edits::{NewDirectories, Publication};
 use crate::{DecodeError, decode_versioned, wire_enum, wire_struct};
 use alloc::format;
 use alloc::string::String;
@@ -26,7 +27,8 @@ wire_struct! {
     pub struct Subject {
         /// The path that the edit creates, changes or removes.
         pub path: String,
-        /// The destination of a rename, or the names of a concat's sources, each followed by `/`.
+        /// The destination of a rename, the outermost directory that a delete prunes, or the names
+        /// of a concat's sources, each followed by `/`.
         pub others: String,
         /// The final length of a file that the edit closes, in bytes.
         pub length: u64,
@@ -120,6 +122,22 @@ fn layout_change(layout: Option<FileLayout>) -> Change {
     }
 }
 
+/// Returns an event for each new directory, outermost first. `path` is the innermost one's.
+fn mkdir_events(path: &str, new: &NewDirectories) -> Vec<Event> {
+    let paths = core::iter::successors(Some(path), |it| Some(it.rsplit_once('/')?.0));
+    let event = |path: &str| Event {
+        path: path.into(),
+        change: Change::Mkdir {
+            owner: new.ownership.owner.clone(),
+            group: new.ownership.group.clone(),
+            permission: new.ownership.permission,
+        },
+    };
+    let mut events: Vec<_> = paths.take(new.names.len()).map(event).collect();
+    events.reverse();
+    events
+}
+
 fn is_within(path: &str, top: &str) -> bool {
     let rest = path.strip_prefix(top.trim_end_matches('/'));
     rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
@@ -132,7 +150,7 @@ wire_struct! {
         pub txid: TxId,
         /// The time of the edit, in milliseconds since the Unix epoch.
         pub time_ms: u64,
-        /// At least one event. Only a concat has several.
+        /// At least one event.
         pub events: Vec<Event>,
     }
 }
@@ -142,7 +160,7 @@ impl EventBatch {
     #[must_use]
     pub fn from_edit(txid: TxId, edit: Edit) -> Option<Self> {
         let Subject {
-            path,
+            mut path,
             others,
             length,
             option,
@@ -219,6 +237,50 @@ impl EventBatch {
             EditOp::SetFileKey { key: None, .. } => Change::RemoveXAttr {
                 name: FILE_XATTR.into(),
             },
+            EditOp::Publish { publication } => {
+                let Publication {
+                    receipt,
+                    spec,
+                    directories,
+                    replaced,
+                    ownership,
+                    ..
+                } = *publication;
+                let (parent, _) = path.rsplit_once('/').unwrap_or_default();
+                events.extend(directories.iter().flat_map(|it| mkdir_events(parent, it)));
+                events.push(Event {
+                    path: path.clone(),
+                    change: Change::Create {
+                        owner: ownership.owner,
+                        group: ownership.group,
+                        permission: ownership.permission,
+                        replication: spec.replication,
+                        block_size: spec.block_size,
+                        overwrite: replaced.is_some(),
+                        is_striped: spec.ec_policy.is_some(),
+                    },
+                });
+                Change::Close {
+                    length: Some(receipt.length),
+                }
+            }
+            EditOp::MarkDirectory {
+                directories: Some(directories),
+                ..
+            } => {
+                events = mkdir_events(&path, &directories);
+                events.pop()?.change
+            }
+            EditOp::DeleteObject { pruned, .. } => {
+                if pruned.is_some() {
+                    let path = core::mem::replace(&mut path, others);
+                    events.push(Event {
+                        path,
+                        change: Change::Unlink,
+                    });
+                }
+                Change::Unlink
+            }
             EditOp::Concat { .. } => {
                 events.push(Event {
                     path: path.clone(),

@@ -40,6 +40,7 @@ mod proxied_user;
 pub mod qjournal;
 pub mod quota;
 pub mod snapshot;
+pub mod staging;
 pub mod storage;
 pub mod ticket_login;
 pub mod transfer;

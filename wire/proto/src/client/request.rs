@@ -8,7 +8,12 @@ use super::{AclEntry, BadReplica, ListingCursor, QuotaChange, ReplicaTarget, XAt
 use crate::admin;
 use crate::delegation::DelegationToken;
 use crate::erasure::{LocatedMember, PolicySpec, PolicyState};
+use crate::object::{Checksum, Header, ObjectMetadata};
 use crate::object::{FileVersion, ObjectMetadata};
+use crate::staging::{
+    Completion, Condition, Destination, FileOptions, Overrides, PartTag, UploadCursor, UploadId,
+    UploadMetadata, Written,
+};
 use crate::storage::StorageType;
 use crate::usage::SpaceOrder;
 use alloc::boxed::Box;
@@ -330,7 +335,7 @@ calls! {
 
     /// Deletes a file that this client started writing and no longer needs. Returns `false` and
     /// deletes nothing if the path now resolves to a different inode, or if another client has
-    /// taken over or modified the file.
+    /// taken over or modified the file. For a staged file, only `inode` matters.
     33 => Discard {
         path: String,
         inode: InodeId,
@@ -339,6 +344,96 @@ calls! {
     }
     where kind = mutation("Cannot delete ", Retry::True), paths = [path],
         audit = Audit::unless_false("delete"), cost = Small;
+
+    // Staged files, and the calls that treat files as objects.
+
+    /// Like `Create`, but the file has no path until `Publish`. It is dropped if its lease ends.
+    @since(7) 210 => Stage {
+        path: String,
+        destination: Destination,
+        options: Box<FileOptions>,
+        first_block: bool,
+        writer_host: Option<IpAddr>,
+    }
+    where kind = mutation("Cannot create file", Retry::Created), paths = [path],
+        audit = Audit::denials("create"), cost = Small;
+
+    /// Closes a staged file and puts it at `path`. Like `Complete`, returns `false` until the last
+    /// block has reached minimum replication. After an error, the file is still staged.
+    @since(7) 211 => Publish {
+        path: String,
+        destination: Destination,
+        file: Written,
+        metadata: Box<ObjectMetadata>,
+        overrides: Option<Box<Overrides>>,
+    }
+    where kind = mutation("Cannot publish ", Retry::Published), paths = [path],
+        audit = Audit::unless_false("create").with_ownership(), cost = Small;
+
+    /// Creates a directory if needed, makes it a marker, and replaces its headers. For the
+    /// condition, an implicit directory is absent.
+    @since(7) 212 => PutDirectory { path: String, destination: Destination, headers: Vec<Header> }
+    where kind = mutation("Cannot create directory ", Retry::Done), paths = [path],
+        audit = Audit::always("mkdirs").with_ownership(), cost = Small;
+
+    /// Deletes a file, along with the implicit directories that this leaves empty. If
+    /// `path` ends with a slash, deletes an empty directory instead, or makes a non-empty one
+    /// implicit. Returns `false` if there is nothing of that type. The bucket or inode that the
+    /// path starts at is never deleted.
+    @since(7) 213 => DeleteObject { path: String, condition: Condition }
+    where kind = mutation("Cannot delete ", Retry::True), paths = [path],
+        audit = Audit::unless_false("delete"), cost = Small;
+
+    /// Starts a multipart upload to `path`.
+    @since(7) 216 => CreateUpload {
+        path: String,
+        destination: Destination,
+        options: Box<FileOptions>,
+        metadata: UploadMetadata,
+    }
+    where kind = mutation("Cannot start an upload to ", Retry::Upload), paths = [path],
+        audit = Audit::always("createUpload"), cost = Small;
+
+    /// Like `Stage`, for a part of an upload or for a copy of its parts.
+    @since(7) 217 => StagePart {
+        path: String,
+        upload: UploadId,
+        first_block: bool,
+        writer_host: Option<IpAddr>,
+    }
+    where kind = mutation("Cannot upload a part of ", Retry::Created), paths = [path],
+        audit = Audit::denials("uploadPart"), cost = Small;
+
+    /// Closes a staged part, which replaces any part with its number. Responds like `Complete`.
+    @since(7) 218 => CommitPart {
+        path: String,
+        upload: UploadId,
+        file: Written,
+        tag: PartTag,
+        checksum: Option<Checksum>,
+    }
+    where kind = mutation("Cannot upload a part of ", Retry::True), paths = [path],
+        audit = Audit::unless_false("uploadPart"), cost = Small;
+
+    /// Like `Publish`, for the parts of an upload. For a while, any of the uploader's clients can
+    /// repeat the call and get the same response.
+    @since(7) 219 => CompleteUpload { path: String, upload: UploadId, completion: Box<Completion> }
+    where kind = mutation("Cannot publish ", Retry::Published), paths = [path],
+        audit = Audit::unless_false("create").with_ownership(), cost = Small;
+
+    /// Drops an upload and its parts.
+    @since(7) 220 => AbortUpload { path: String, upload: UploadId }
+    where kind = mutation("Cannot abort an upload to ", Retry::Done), paths = [path],
+        audit = Audit::always("abortUpload"), cost = Small;
+
+    /// Describes an upload, and up to `limit` of its parts with numbers above `after`.
+    @since(7) 221 => ListParts { path: String, upload: UploadId, after: u16, limit: u32 }
+    where kind = Read, paths = [path], audit = Audit::always("listParts"), cost = LongResponse;
+
+    /// Returns up to `limit` uploads under a directory that the caller may abort, and whose
+    /// relative paths start with `prefix`. They are sorted by key, and then by ID.
+    @since(7) 222 => ListUploads { path: String, prefix: String, after: UploadCursor, limit: u32 }
+    where kind = Read, paths = [path], audit = Audit::always("listUploads"), cost = LongResponse;
 
     // Leases.
 

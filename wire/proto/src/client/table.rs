@@ -44,6 +44,10 @@ pub enum Retry {
     NewBlock,
     /// Responds with [`Response::NewStamp`] for the generation stamp that the call allocated.
     NewStamp,
+    /// Responds with [`Response::Published`].
+    Published,
+    /// Responds with [`Response::UploadCreated`].
+    Upload,
     /// Responds with [`Response::SnapshotCreated`].
     Snapshot,
     /// Responds with [`Response::DelegationToken`], unless the token was cancelled in the meantime.
