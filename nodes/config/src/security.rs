@@ -88,6 +88,8 @@ section! {
         pub max_tokens_per_user: u32 = 100_000,
         /// The maximum number of delegation tokens in a namespace.
         pub max_tokens: u32 = 1_000_000,
+        /// The maximum number of S3 access keys that one user can have. With 0, none can be created.
+        pub max_access_keys_per_user: u32 = 20,
         /// When `kerberos` is off, answer a request for a delegation token with a placeholder that
         /// grants no access. For tests that rely on `dfs.namenode.delegation.token.always-use`.
         pub placeholder_tokens: bool = false,

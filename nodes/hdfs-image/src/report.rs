@@ -76,6 +76,8 @@ pub enum Problem {
     DisabledDefaultPolicy,
     #[error("delegation tokens are not exported")]
     DelegationToken,
+    #[error("HDFS has no access keys")]
+    AccessKey,
     #[error("HDFS's image does not record which DataNodes are decommissioned or in maintenance")]
     DatanodeState,
 }
@@ -95,6 +97,7 @@ impl Problem {
                 | Self::UserDefinedPolicy
                 | Self::DisabledDefaultPolicy
                 | Self::DelegationToken
+                | Self::AccessKey
                 | Self::DatanodeState
         )
     }
@@ -157,6 +160,7 @@ impl Problem {
                 "set dfs.namenode.ec.system.default.policy to an enabled policy"
             }
             Self::DelegationToken => "restart the jobs that hold one",
+            Self::AccessKey => "move the clients that use S3 to another protocol",
             Self::DatanodeState => {
                 "check that HDFS's host files list the nodes that are out of service"
             }

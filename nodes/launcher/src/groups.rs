@@ -7,6 +7,7 @@ use hadal_config::config::Cluster;
 use hadal_hadoop_namenode::TOKEN_LOGIN_USER;
 use hadal_http::STATIC_USER;
 use hadal_namenode::{GroupLookup, PROBE_USER_PREFIX};
+use hadal_proto::access_key::GATEWAY_USER;
 use nix::errno::Errno;
 use nix::unistd::{Gid, Group, User, getgrouplist};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -68,8 +69,8 @@ fn resolve(
     }
     let groups = source()?;
     // The nodes' own calls use these names, which no directory knows.
-    let is_placeholder =
-        [STATIC_USER, TOKEN_LOGIN_USER].contains(&user) || user.starts_with(PROBE_USER_PREFIX);
+    let is_placeholder = [STATIC_USER, TOKEN_LOGIN_USER, GATEWAY_USER].contains(&user)
+        || user.starts_with(PROBE_USER_PREFIX);
     if groups.is_empty() && cluster.require_groups && !is_placeholder {
         return Err(format!(
             "found no groups for {user}, and cluster.require_groups is on; check the directory service, or add the user to cluster.static_groups"

@@ -146,6 +146,7 @@ fn namesystem_config(config: &Config) -> Result<NamesystemConfig> {
         protect_subdirectories: section.protect_subdirectories,
         kerberos: config.security.kerberos,
         key_provider_uri: config.kms.uri.clone(),
+        max_access_keys_per_user: config.security.max_access_keys_per_user as usize,
         tokens: TokenConfig {
             placeholders: config.security.placeholder_tokens,
             renew_interval_ms: config.security.token_renew_interval.0,

@@ -174,7 +174,7 @@ impl Request {
                         action: SafeModeAction::Get
                     }
             ),
-            Role::Client => false,
+            Role::Client | Role::Gateway => false,
         };
         is_allowed.then_some(()).ok_or_else(|| {
             let message = format!(

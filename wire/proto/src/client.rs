@@ -7,6 +7,7 @@ pub use request::Request;
 pub use table::{Audit, Cost, Kind, Paths, Retry};
 
 use crate::access::AccessExplanation;
+use crate::access_key::{AccessKey, AccessKeyId, AccessKeyInfo};
 pub use crate::block_token::{BlockToken, DataEncryptionKey};
 pub use crate::caller_context::CallerContext;
 use crate::delegation::{DelegationToken, KeySecret, TokenHolder};
@@ -235,6 +236,10 @@ wire_enum! {
         47 => TokenHolder { holder: TokenHolder },
         /// Response to `LookUpDelegationToken`.
         48 => TokenSecret { holder: TokenHolder, password: KeySecret },
+        /// Response to `CreateAccessKey`, and to `LookUpAccessKey` if the key exists.
+        @since(7) 237 => AccessKey { key: Box<AccessKey> },
+        /// Response to `ListAccessKeys`, sorted by ID. `next` is the next page's first ID.
+        @since(7) 238 => AccessKeys { keys: Vec<AccessKeyInfo>, next: Option<AccessKeyId> },
         /// Response to `GetErasureCodingPolicy` if the path has a policy or a conversion rule,
         /// either of which may be inherited. Otherwise, the response is `Done`.
         40 => ErasureCoding { policy: Option<EcPolicy>, conversion: Option<ConversionRule> },

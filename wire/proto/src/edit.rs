@@ -6,6 +6,7 @@
 //! Edits record outcomes (resolved inode IDs, absolute times, allocated IDs) rather than requests,
 //! so replay needs no clock, randomness or permission checks.
 
+use crate::access_key::{AccessKey, AccessKeyId};
 use crate::client::{AclEntry, XAttr};
 use crate::delegation::{TokenHolder, TokenIdentifier, TokenKey};
 use crate::encryption::WrappedKey;
@@ -240,6 +241,10 @@ wire_enum! {
         72 => RenewToken { sequence: u32, expires_ms: u64 },
         /// Removes delegation tokens that were cancelled or have expired.
         73 => RemoveTokens { sequences: Vec<u32> },
+        /// Adds an access key with an unused ID.
+        @since(7) 237 => AddAccessKey { key: Box<AccessKey> },
+        /// Revokes an access key.
+        @since(7) 238 => RemoveAccessKey { id: AccessKeyId },
         /// Finalizes or abandons the open import from HDFS.
         74 => EndImport { phase: ImportPhase },
         /// Records that lease recovery found no replica of a block, which its writer may never have

@@ -138,7 +138,7 @@ wire_enum! {
         15 => TypeQuota,
         /// `NoECPolicySetException`.
         21 => NoEcPolicySet,
-        /// `SecretManager.InvalidToken`, for a delegation token.
+        /// `SecretManager.InvalidToken`, for a delegation token or an access key.
         22 => InvalidToken,
         /// `UnknownCryptoProtocolVersionException`.
         @since(7) 200 => UnknownCryptoProtocolVersion,

@@ -12,6 +12,7 @@
 extern crate alloc;
 
 pub mod access;
+pub mod access_key;
 pub mod acl;
 pub mod activity;
 pub mod admin;

@@ -56,13 +56,10 @@ impl ProtocolId {
             Self::Client => caller != Role::Journalnode,
             Self::Datanode => caller == Role::Datanode,
             Self::Qjournal => matches!(caller, Role::Namenode | Role::Journalnode | Role::Admin),
-            Self::Transfer => matches!(
-                caller,
-                Role::Client | Role::Admin | Role::Datanode | Role::Namenode
-            ),
+            Self::Transfer => caller != Role::Journalnode,
             // See `admin::Request::authorize`.
-            Self::Admin => caller != Role::Client,
-            Self::Election => caller != Role::Journalnode,
+            Self::Admin => !matches!(caller, Role::Client | Role::Gateway),
+            Self::Election => !matches!(caller, Role::Journalnode | Role::Gateway),
             Self::Ha => matches!(caller, Role::Namenode | Role::Admin),
             Self::Image => matches!(caller, Role::Namenode | Role::Admin),
         }

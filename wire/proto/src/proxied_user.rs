@@ -1,5 +1,6 @@
-//! Users on whose behalf a node makes calls.
+//! Users on whose behalf a node or a gateway makes calls.
 
+use crate::access_key::AccessKeyId;
 use crate::{wire_enum, wire_struct};
 use alloc::borrow::Cow;
 use alloc::string::{String, ToString};
@@ -7,7 +8,8 @@ use core::net::IpAddr;
 
 wire_struct! {
     /// A user who reached a node through a protocol without certificates, such as Hadoop's (HDFS: a
-    /// proxy user). The node vouches for the name.
+    /// proxy user). A node vouches for the name. A gateway cannot: the name must be that of the
+    /// holder of its [`Login::AccessKey`].
     pub struct ProxiedUser {
         /// The user name that the client sent.
         pub name: String,
@@ -21,6 +23,42 @@ wire_struct! {
 }
 
 impl ProxiedUser {
+    /// Describes a gateway's client at `address`, who has signed a request with the key `id`.
+    #[must_use]
+    pub fn with_access_key(id: AccessKeyId, holder: &str, address: IpAddr) -> Self {
+        Self {
+            name: holder.into(),
+            may_be_superuser: false,
+            client: Some(ProxiedClient {
+                address,
+                protocol: HadoopProtocol::S3,
+                real_user: None,
+                login: Login::AccessKey { id },
+                is_redirected: false,
+            }),
+        }
+    }
+
+    /// Returns whether [`Self::with_access_key`] could have built this value. Gateways may send no
+    /// others.
+    #[must_use]
+    pub fn is_key_holder(&self) -> bool {
+        matches!(
+            self,
+            Self {
+                name: _,
+                may_be_superuser: false,
+                client: Some(ProxiedClient {
+                    address: _,
+                    protocol: HadoopProtocol::S3,
+                    real_user: None,
+                    login: Login::AccessKey { .. },
+                    is_redirected: false,
+                }),
+            }
+        )
+    }
+
     /// Identifies the party whose share of a limited resource this user's requests use. A client
     /// cannot vary it by asking to impersonate others or, without Kerberos, by making up names.
     #[must_use]
@@ -52,7 +90,7 @@ wire_struct! {
 }
 
 wire_enum! {
-    /// How a Hadoop client authenticated.
+    /// How a client authenticated.
     #[derive(Copy)]
     pub enum Login {
         /// The client only stated a user name.
@@ -61,16 +99,20 @@ wire_enum! {
         1 => Kerberos,
         /// The client presented a delegation token. Its calls fail once that token is cancelled.
         2 => Token { sequence: u32 },
+        /// The client signed its request with an access key, which the NameNode checks on every call.
+        @since(7) 237 => AccessKey { id: AccessKeyId },
     }
 }
 
 wire_enum! {
-    /// A Hadoop protocol in which clients supply their own user name.
+    /// A protocol whose clients have no certificates.
     #[derive(Copy)]
     pub enum HadoopProtocol {
         /// Hadoop RPC.
         0 => Rpc,
         /// WebHDFS and the node's web UI.
         1 => WebHdfs,
+        /// S3, through a gateway.
+        @since(7) 237 => S3,
     }
 }

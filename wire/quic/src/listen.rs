@@ -111,6 +111,7 @@ async fn receive(listener: &Listener, incoming: Incoming, shared: &PortState) ->
             connection.close(var_int(code::from_formats(supported)), "no common version");
             return Ok(None);
         };
+        // A gateway carries the streams of many users, so it gets a node's limits.
         let is_node = !is_user(&peer.principal);
         let mut counted = None;
         if !is_node {

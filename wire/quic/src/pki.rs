@@ -312,8 +312,8 @@ impl ClusterCa {
             ExtendedKeyUsagePurpose::ClientAuth,
         ];
         // HTTPS clients ignore roles, and Hadoop's even take the common name for a host name. A
-        // user's certificate must not pass as a server's.
-        if is_user {
+        // user's certificate must not pass as a server's, nor a gateway's unless it names its hosts.
+        if is_user || (role == Role::Gateway && sans.is_empty()) {
             params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
         }
         params.use_authority_key_identifier_extension = true;

@@ -109,16 +109,19 @@ pub enum Role {
     Client,
     /// An operator: a client that may also call the admin protocol.
     Admin,
+    /// An S3 gateway, which can act only for the holders of access keys.
+    Gateway,
 }
 
 impl Role {
     /// All roles.
-    pub const ALL: [Self; 5] = [
+    pub const ALL: [Self; 6] = [
         Self::Namenode,
         Self::Journalnode,
         Self::Datanode,
         Self::Client,
         Self::Admin,
+        Self::Gateway,
     ];
 
     /// Returns the name used in certificates and on the command line.
@@ -130,6 +133,7 @@ impl Role {
             Self::Datanode => "datanode",
             Self::Client => "client",
             Self::Admin => "admin",
+            Self::Gateway => "gateway",
         }
     }
 

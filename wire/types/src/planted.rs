@@ -112,6 +112,8 @@ faults! {
     ForgetAttributesOnReplay,
     /// Replay skips edits that cancel delegation tokens.
     ForgetCancellationsOnReplay,
+    /// Replay skips edits that revoke access keys.
+    ForgetRevocationsOnReplay,
     /// Replay skips edits that take DataNodes out of service.
     ForgetNodeStatesOnReplay,
     /// Replay drops the keys of new encrypted files.

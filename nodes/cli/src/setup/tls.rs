@@ -27,10 +27,11 @@ pub(crate) enum Tls {
     },
     /// Issue a certificate, and write it to NAME.pem and its key to NAME-key.pem
     Issue {
-        /// Role that the certificate grants: namenode, journalnode, datanode, client or admin
+        /// Role that the certificate grants: namenode, journalnode, datanode, gateway, client or
+        /// admin
         #[arg(long, value_parser = parse_role)]
         role: Role,
-        /// Node ID or user name
+        /// Node ID, gateway name or user name
         #[arg(long)]
         name: String,
         /// Directory of the certificate authority

@@ -367,6 +367,8 @@ fn fields(record: &Record, edit: &Edit) -> (&'static str, Fields) {
         IssueToken "OP_GET_DELEGATION_TOKEN" { identifier "DELEGATION_TOKEN_IDENTIFIER", holder "HOLDER" }
         RenewToken "OP_RENEW_DELEGATION_TOKEN" { sequence "SEQUENCE_NUMBER", expires_ms "EXPIRY_TIME" }
         RemoveTokens "OP_CANCEL_DELEGATION_TOKEN" { sequences "SEQUENCE_NUMBER" }
+        AddAccessKey "OP_ADD_ACCESS_KEY" { key "ACCESS_KEY" }
+        RemoveAccessKey "OP_REMOVE_ACCESS_KEY" { id "ACCESS_KEY_ID" }
         EndImport "OP_END_IMPORT" { phase "PHASE" }
         #[cfg(debug_assertions)]
         Note "OP_NOTE" { text "TEXT" }

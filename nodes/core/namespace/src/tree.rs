@@ -1,5 +1,6 @@
 //! The inode tree. Only [`crate::state::State::apply`] modifies it.
 
+pub mod access_keys;
 pub mod ancestors;
 pub mod ec_policies;
 pub mod effect;
@@ -18,6 +19,7 @@ use crate::inode::extras::{Extras, NO_EXTRAS};
 use crate::inode::page::{FileMut, InodeMut, InodePage, InodeRef, text};
 use crate::inode::{Body, FileRef, Inode};
 use crate::radix::{Radix, slot};
+use access_keys::AccessKeys;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use ec_policies::EcPolicies;
@@ -89,6 +91,7 @@ pub struct Tree {
     pub(crate) counts: Counts,
     pub(crate) ec_policies: EcPolicies,
     pub(crate) tokens: TokenTable,
+    pub(crate) access_keys: AccessKeys,
     pub(crate) node_records: NodeRecords,
     pub(crate) import: Option<ImportInfo>,
     pub(crate) hdfs_nodes: Arc<Vec<HdfsNode>>,
@@ -120,6 +123,11 @@ impl Tree {
     /// Returns what `hadal nodes` has recorded about DataNodes.
     pub fn node_records(&self) -> &NodeRecords {
         &self.node_records
+    }
+
+    /// Returns the access keys, including their secrets.
+    pub fn access_keys(&self) -> &AccessKeys {
+        &self.access_keys
     }
 
     /// Returns the delegation tokens and their keys.

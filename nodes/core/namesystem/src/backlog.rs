@@ -9,6 +9,7 @@ use hadal_namespace::state::State;
 use hadal_namespace::state::recount::Recounts;
 use hadal_namespace::tree::Tree;
 use hadal_namespace::walk::policy::PolicyWalk;
+use hadal_proto::access_key::AccessKeyId;
 use hadal_proto::delegation::KeySecret;
 use hadal_types::{BlockId, Tick, TxId};
 use lease_monitor::LeaseMonitor;
@@ -29,6 +30,8 @@ pub(crate) struct Backlog {
     pub(crate) next_reclaim: Tick,
     /// The secret for the next delegation token key, which the driver supplies in advance.
     pub(crate) token_secret: Option<KeySecret>,
+    /// Like `token_secret`, for the next access key.
+    pub(crate) access_key: Option<(AccessKeyId, KeySecret)>,
 }
 
 impl Backlog {

@@ -58,6 +58,8 @@ pub struct NamesystemConfig {
     pub kerberos: bool,
     /// Lifetimes and limits for delegation tokens.
     pub tokens: TokenConfig,
+    /// The maximum number of access keys that one user can have.
+    pub max_access_keys_per_user: usize,
     /// The KMS for encryption zones (`hadoop.security.key.provider.path`). Empty if there is none.
     pub key_provider_uri: String,
     /// The access time precision in milliseconds (`dfs.namenode.accesstime.precision`). Opening a
@@ -172,6 +174,7 @@ impl Default for NamesystemConfig {
             protect_subdirectories: false,
             kerberos: false,
             tokens: TokenConfig::default(),
+            max_access_keys_per_user: 20,
             key_provider_uri: String::new(),
             access_time_precision_ms: 3_600_000,
             trash_interval_ms: None,

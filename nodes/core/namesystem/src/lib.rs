@@ -24,7 +24,8 @@
 //! 6. To write a checkpoint, take a [`Namesystem::view`] and run [`ImageSource`] on any thread.
 //!    Then run [`LocationSource`] one chunk at a time.
 //! 7. The reply to `GetEvents` has an empty page, which the driver fills from the journal.
-//! 8. Call [`Namesystem::supply_token_secret`] before passing in a `GetDelegationToken` call.
+//! 8. Call [`Namesystem::supply_token_secret`] before passing in a `GetDelegationToken` call, and
+//!    [`Namesystem::supply_access_key`] before a `CreateAccessKey` call.
 //! 9. To apply other access rules than [`Modes`], call [`Namesystem::set_authorizer`].
 //! 10. Answer each [`Namesystem::poll_key_request`] with [`Namesystem::handle_key`].
 //!

@@ -2,6 +2,7 @@
 //! permissions, and logs edits. One that only reads takes a [`Reader`] instead of a
 //! [`Transaction`].
 
+mod access_keys;
 mod acl;
 pub(crate) mod admin;
 mod append;
@@ -421,6 +422,14 @@ fn dispatch(
         Request::LookUpDelegationToken { identifier } => {
             delegation::look_up_token(tx.reader(), tx.wall_ms, &identifier)
         }
+        Request::CreateAccessKey { user, comment } => {
+            access_keys::create(tx, context, user, comment)
+        }
+        Request::ListAccessKeys { user, from } => {
+            access_keys::list(tx.reader(), context, user.as_deref(), from)
+        }
+        Request::RevokeAccessKey { id } => access_keys::revoke(tx, context, id),
+        Request::LookUpAccessKey { id } => access_keys::look_up(tx.reader(), id),
         Request::AllowSnapshot { path } => snapshots::allow_snapshot(tx, context, &path),
         Request::DisallowSnapshot { path } => snapshots::disallow_snapshot(tx, context, &path),
         Request::CreateSnapshot { path, name } => {
@@ -514,6 +523,9 @@ fn respond_to_retry(
         }
         (Retry::NewStamp, Outcome::Stamp(stamp)) => {
             write::pipeline::respond_to_new_stamp_retry(tx.reader(), context, stamp, request)
+        }
+        (Retry::AccessKey, Outcome::AccessKey(id)) => {
+            access_keys::respond_to_create_retry(tx.reader(), context, id)
         }
         (Retry::Token, Outcome::Token(sequence)) => {
             delegation::issued_token(tx.reader(), context, sequence)

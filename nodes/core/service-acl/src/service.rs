@@ -60,11 +60,11 @@ impl Service {
     #[must_use]
     pub fn of_call(request: &client::Request) -> Option<Self> {
         match request {
-            // Nodes and clients find the active NameNode with the first, and only nodes may send
-            // the second.
-            client::Request::GetServiceState | client::Request::VerifyDelegationToken { .. } => {
-                None
-            }
+            // Nodes and clients find the active NameNode with the first, and users cannot send the
+            // others.
+            client::Request::GetServiceState
+            | client::Request::LookUpAccessKey { .. }
+            | client::Request::VerifyDelegationToken { .. } => None,
             _ => Some(Self::Client),
         }
     }

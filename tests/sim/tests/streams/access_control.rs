@@ -19,7 +19,13 @@ const KINDS: [StreamKind; 3] = [StreamKind::Call, StreamKind::Append, StreamKind
 const CALLS: &[StreamKind] = &[StreamKind::Call];
 
 /// Every role except JournalNodes, which only call each other.
-const CALLERS: &[Role] = &[Role::Namenode, Role::Datanode, Role::Client, Role::Admin];
+const CALLERS: &[Role] = &[
+    Role::Namenode,
+    Role::Datanode,
+    Role::Client,
+    Role::Admin,
+    Role::Gateway,
+];
 const NON_CLIENTS: &[Role] = &[
     Role::Namenode,
     Role::Journalnode,
@@ -51,7 +57,12 @@ const ALLOWED: [(Role, ProtocolId, &[StreamKind], &[Role]); 10] = [
         &[Role::Namenode, Role::Journalnode, Role::Admin],
     ),
     (Role::Journalnode, ProtocolId::Admin, CALLS, NON_CLIENTS),
-    (Role::Journalnode, ProtocolId::Election, CALLS, CALLERS),
+    (
+        Role::Journalnode,
+        ProtocolId::Election,
+        CALLS,
+        &[Role::Namenode, Role::Datanode, Role::Client, Role::Admin],
+    ),
     (Role::Datanode, ProtocolId::Transfer, &KINDS, CALLERS),
     (Role::Datanode, ProtocolId::Admin, CALLS, NON_CLIENTS),
 ];
@@ -95,7 +106,7 @@ fn nodes() -> [(Role, String, SocketAddr); 3] {
 }
 
 /// Adds one machine per role, each with a certificate for that role.
-fn add_caller_nodes(world: &World) -> [(Role, NodeId); 5] {
+fn add_caller_nodes(world: &World) -> [(Role, NodeId); Role::ALL.len()] {
     Role::ALL.map(|role| (role, world.add_caller(&format!("a-{role}"), role)))
 }
 
@@ -192,7 +203,6 @@ fn journal_call(conn: SimConn, facts: &ClusterFacts, body: qjournal::Call) -> Ca
     call::<QjournalProtocol>(conn, request)
 }
 
-const USERS: &[Role] = &[Role::Client, Role::Admin];
 const NON_NAMENODE_CALLERS: &[Role] = &[Role::Datanode, Role::Client, Role::Admin];
 /// An epoch higher than the current writer's.
 const HIGHER_EPOCH: Epoch = Epoch(1_000);
@@ -218,13 +228,13 @@ const FORBIDDEN_CALLS: [(&str, Role, &[Role], Call); 11] = [
     (
         "impersonate the superuser",
         Role::Namenode,
-        USERS,
+        &[Role::Client, Role::Admin, Role::Gateway],
         |conn, _| delete(conn, Some(SUPERUSER)),
     ),
     (
         "call without a user",
         Role::Namenode,
-        &[Role::Datanode, Role::Namenode],
+        &[Role::Datanode, Role::Namenode, Role::Gateway],
         |conn, _| delete(conn, None),
     ),
     (

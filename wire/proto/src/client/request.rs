@@ -5,6 +5,7 @@ use super::table::Cost::{Listing, LongResponse, Small, Walk};
 use super::table::Kind::{ActiveOnly, Read};
 use super::table::{Audit, Cost, Kind, Paths, Retry, calls};
 use super::{AclEntry, BadReplica, ListingCursor, QuotaChange, ReplicaTarget, XAttr};
+use crate::access_key::AccessKeyId;
 use crate::admin;
 use crate::delegation::DelegationToken;
 use crate::erasure::{LocatedMember, PolicySpec, PolicyState};
@@ -664,6 +665,28 @@ calls! {
     /// in the NameNode's own process may send this, and only on its own behalf.
     110 => LookUpDelegationToken { identifier: Bytes }
     where kind = Read, paths = [], audit = Audit::denials("lookUpDelegationToken"), cost = Small;
+
+    // Access keys. Only a superuser may manage the keys of others.
+
+    /// Creates a key for `user`.
+    @since(7) 237 => CreateAccessKey { user: String, comment: String }
+    where kind = mutation("Cannot create an access key", Retry::AccessKey), paths = [],
+        audit = Audit::always("createAccessKey"), cost = Small;
+
+    /// Returns one page of the keys of `user`, or else of all users, starting at the ID `from`.
+    @since(7) 238 => ListAccessKeys { user: Option<String>, from: AccessKeyId }
+    where kind = ActiveOnly, paths = [], audit = Audit::always("listAccessKeys"),
+        cost = LongResponse;
+
+    /// Deletes a key.
+    @since(7) 239 => RevokeAccessKey { id: AccessKeyId }
+    where kind = mutation("Cannot revoke an access key", Retry::Done), paths = [],
+        audit = Audit::always("revokeAccessKey"), cost = Small;
+
+    /// Returns a key with its secret, or `Done` if there is no such key. Only gateways may send
+    /// this, and only on their own behalf.
+    @since(7) 240 => LookUpAccessKey { id: AccessKeyId }
+    where kind = ActiveOnly, paths = [], audit = Audit::denials("lookUpAccessKey"), cost = Small;
 
     // Quotas.
 

@@ -52,6 +52,8 @@ pub enum Retry {
     Snapshot,
     /// Responds with [`Response::DelegationToken`], unless the token was cancelled in the meantime.
     Token,
+    /// Responds with [`Response::AccessKey`], unless the key was revoked in the meantime.
+    AccessKey,
     /// The call is idempotent and never enters the retry cache, so a retry executes it again.
     Execute,
 }

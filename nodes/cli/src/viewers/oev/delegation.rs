@@ -1,6 +1,7 @@
-//! Renders the fields of delegation token edits.
+//! Renders the fields of the edits for delegation tokens and access keys.
 
 use super::Render;
+use hadal_proto::access_key::{AccessKey, AccessKeyId};
 use hadal_proto::delegation::{TOKEN_KIND, TokenHolder, TokenIdentifier, TokenKey};
 use serde_json::{Value, json};
 
@@ -29,6 +30,24 @@ impl Render for TokenIdentifier {
 impl Render for TokenHolder {
     fn render(&self) -> Value {
         json!({ "USER": self.user, "REALUSER": self.real_user, "EXPIRY_TIME": self.expires_ms })
+    }
+}
+
+impl Render for AccessKeyId {
+    fn render(&self) -> Value {
+        self.to_string().into()
+    }
+}
+
+/// Omits the secret.
+impl Render for AccessKey {
+    fn render(&self) -> Value {
+        json!({
+            "ACCESS_KEY_ID": self.info.id.render(),
+            "USER": self.info.user,
+            "CREATION_DATE": self.info.created_ms,
+            "COMMENT": self.info.comment,
+        })
     }
 }
 

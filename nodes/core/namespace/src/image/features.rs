@@ -12,6 +12,7 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;
+use hadal_proto::access_key::{AccessKey, AccessKeyId};
 use hadal_proto::delegation::TokenKey;
 use hadal_proto::encryption::WrappedKey;
 use hadal_proto::erasure::{PolicyInfo, Verification};
@@ -52,6 +53,8 @@ wire_enum! {
         /// Stored for the root, before the tokens that use the key.
         18 => TokenKey { key: TokenKey },
         19 => Token { token: StoredToken },
+        /// Stored for the root.
+        @since(7) 237 => AccessKey { key: AccessKey },
         /// Stored for the root, if the namespace was imported from HDFS.
         20 => Import { info: ImportInfo },
         /// Stored for the root, for each DataNode that `hadal nodes` has named.
@@ -71,6 +74,7 @@ pub(super) fn is_used(tree: &Tree) -> bool {
         || tree.ec_policies.edited().next().is_some()
         || !tree.groups.is_empty()
         || tree.tokens.newest_key().is_some()
+        || tree.access_keys.count() > 0
         || tree.import.is_some()
         || tree.node_records.iter().next().is_some()
 }
@@ -179,6 +183,9 @@ impl<'a> FeatureWriter<'a> {
                 self.put(id, &Fact::Policy { info });
             }
             self.put_tokens();
+            for key in self.tree.access_keys.all(AccessKeyId::default()).cloned() {
+                self.put(id, &Fact::AccessKey { key });
+            }
             for (name, record) in self.tree.node_records.iter() {
                 let name = name.clone();
                 self.put(id, &Fact::Node { name, record });
@@ -270,6 +277,9 @@ pub(super) fn load(
             Fact::LastToken { sequence } => tree.tokens.last_sequence = sequence,
             Fact::TokenKey { key } => tree.tokens.insert_key(key),
             Fact::Token { token } if tree.tokens.can_insert(&token) => tree.tokens.insert(token),
+            Fact::AccessKey { key } if tree.access_keys.get(key.info.id).is_none() => {
+                tree.access_keys.insert(key)
+            }
             Fact::NextSnapshot { id } => snapshots.next_id = id,
             Fact::Snapshottable if is_dir && !snapshots.is_allowed(id) => {
                 snapshots.set_allowed(id, true)

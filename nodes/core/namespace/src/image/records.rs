@@ -11,6 +11,7 @@ use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
 use hadal_blocks::{DiscardedMetadata, Lineage, PIPELINE_MAX};
+use hadal_proto::access_key::AccessKeyId;
 use hadal_proto::client::{COMPONENT_LEN_MAX, NAME_LEN_MAX};
 use hadal_proto::datanode::{Newest, StampRange};
 use hadal_proto::edit::PipelineMember;
@@ -111,6 +112,10 @@ pub(crate) fn put_retry(out: &mut Vec<u8>, entry: &RetryEntry) {
             put(out, inode.0);
             put(out, block.0);
             put(out, generation_stamp.0);
+        }
+        Outcome::AccessKey(id) => {
+            put(out, 237);
+            out.extend_from_slice(&id.bytes);
         }
         Outcome::Token(sequence) => {
             put(out, 6);
@@ -470,6 +475,12 @@ impl<'a> Reader<'a> {
             4 => Outcome::Stamp(GenerationStamp(self.number()?)),
             6 => {
                 Outcome::Token(u32::try_from(self.number()?).map_err(|_| self.malformed("token"))?)
+            }
+            237 => {
+                let mut id = AccessKeyId::default();
+                id.bytes
+                    .copy_from_slice(self.take(size_of::<AccessKeyId>())?);
+                Outcome::AccessKey(id)
             }
             _ => return Err(self.malformed("outcome")),
         };

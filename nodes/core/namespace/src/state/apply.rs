@@ -48,6 +48,8 @@ impl State {
             | EditOp::IssueToken { .. }
             | EditOp::RenewToken { .. }
             | EditOp::RemoveTokens { .. } => self.tree.tokens.apply(op),
+            EditOp::AddAccessKey { key } => self.tree.access_keys.insert((**key).clone()),
+            EditOp::RemoveAccessKey { id } => self.tree.access_keys.remove(*id),
             EditOp::StartSegment { .. }
             | EditOp::StaleMetadata { .. }
             | EditOp::KeepOlder { .. }

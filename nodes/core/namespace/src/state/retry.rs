@@ -35,6 +35,7 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use call_index::CallIndex;
+use hadal_proto::access_key::AccessKeyId;
 use hadal_proto::client::{Response, Retry};
 use hadal_proto::edit::{Edit, EditOp};
 use hadal_proto::erasure::EcPolicy;
@@ -67,6 +68,8 @@ pub enum Outcome {
     Stamp(GenerationStamp),
     /// A delegation token with this sequence number was issued.
     Token(u32),
+    /// An access key was created.
+    AccessKey(AccessKeyId),
 }
 
 /// A file's attributes at the time it was created.
@@ -174,6 +177,7 @@ pub fn outcome_of(edit: &Edit) -> Option<Outcome> {
         },
         EditOp::AllocateStamp { generation_stamp } => Outcome::Stamp(*generation_stamp),
         EditOp::IssueToken { holder, .. } => Outcome::Token(holder.sequence),
+        EditOp::AddAccessKey { key } => Outcome::AccessKey(key.info.id),
         EditOp::Truncate {
             recovering: Some(_),
             ..
@@ -208,6 +212,7 @@ pub fn outcome_of(edit: &Edit) -> Option<Outcome> {
         | EditOp::CreateSnapshot { .. }
         | EditOp::RenameSnapshot { .. }
         | EditOp::DeleteSnapshot { .. }
+        | EditOp::RemoveAccessKey { .. }
         | EditOp::RemoveTokens { .. }
         | EditOp::Outcome => Outcome::Applied,
         // A call that causes one of these edits can safely run again.
@@ -271,6 +276,11 @@ impl Outcome {
                     Response::SnapshotCreated { .. }
                 )
                 | (Retry::NewStamp, Self::Stamp(_), Response::NewStamp { .. })
+                | (
+                    Retry::AccessKey,
+                    Self::AccessKey(_),
+                    Response::AccessKey { .. }
+                )
                 | (
                     Retry::Token,
                     Self::Token(_),

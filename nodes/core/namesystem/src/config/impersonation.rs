@@ -75,10 +75,11 @@ impl NamesystemConfig {
         // Reject the superuser outright. Dropping its privilege would not be enough, because the
         // superuser and the supergroup own most of the tree.
         if caller.user == self.superuser {
-            let message = format!(
-                "superuser {} is not allowed to connect from this host; see hadoop.remote_superuser",
-                caller.user
-            );
+            let action = match proxied.is_some_and(ProxiedUser::is_key_holder) {
+                true => "use a gateway; use another user's access key",
+                false => "connect from this host; see hadoop.remote_superuser",
+            };
+            let message = format!("superuser {} is not allowed to {action}", caller.user);
             return Err(Fault::new(FaultClass::AccessDenied, message));
         }
         let groups = caller.groups.iter();

@@ -21,6 +21,7 @@ use hadal_namespace::access::authorizer::{Actor, Authorizer};
 use hadal_namespace::access::caller::Peer;
 use hadal_namespace::access::trail::{DecidingPolicies, Trail};
 use hadal_namespace::path::names;
+use hadal_proto::access_key::AccessKeyId;
 use hadal_proto::admin::SafeModeAction;
 use hadal_proto::client::{ClientCall, Reply, Request, Response};
 use hadal_proto::delegation::KeySecret;
@@ -354,6 +355,12 @@ impl Namesystem {
     /// `random` must return cryptographically secure random bits.
     pub fn supply_token_secret(&mut self, random: impl FnMut() -> u64) {
         self.backlog.token_secret = Some(KeySecret::generate(random));
+    }
+
+    /// Like [`Self::supply_token_secret`], for `CreateAccessKey`.
+    pub fn supply_access_key(&mut self, mut random: impl FnMut() -> u64) {
+        let id = AccessKeyId::from_bits((u128::from(random()) << 64) | u128::from(random()));
+        self.backlog.access_key = Some((id, KeySecret::generate(random)));
     }
 
     /// Returns a number that changes whenever a token is cancelled or removed after expiring.

@@ -1,5 +1,6 @@
 //! The checks that precede operations: logins, retries and safe mode.
 
+use super::access_keys::check_key_login;
 use super::delegation::check_token_login;
 use super::{CallError, begin_call, respond_to_retry};
 use crate::parked::walks::CheckedSubtree;
@@ -17,6 +18,7 @@ use hadal_types::{ClientId, Planted};
 /// Runs the checks that precede every operation.
 pub(crate) fn admit(ns: Reader<'_>, context: Context<'_>) -> Result<(), Fault> {
     check_token_login(ns, context)?;
+    check_key_login(ns, context)?;
     ns.authorizer.check_call(&context.actor())
 }
 

@@ -126,6 +126,8 @@ const NEED_ONLY_ADMISSION: &[&str] = &[
     // These depend on the login and on the names in the token.
     "CancelDelegationToken", "GetDelegationToken", "LookUpDelegationToken", "RenewDelegationToken",
     "VerifyDelegationToken",
+    // These depend on the role in the certificate, or on who holds the key.
+    "LookUpAccessKey", "RevokeAccessKey",
     // These involve no files.
     "GetDataEncryptionKey", "GetFsStats", "GetServerDefaults", "GetServiceState",
     "ListErasureCodingPolicies", "Msync",

@@ -14,12 +14,13 @@ use hadal_proto::{FaultClass, inode_path};
 use hadal_types::{Block, InodeId, TxId};
 
 /// The calls that have nothing to do with files.
-const UNRELATED: [&str; 18] = [
+const UNRELATED: &[&str] = &[
     "AbandonImport",
     "AddErasureCodingPolicies",
     "CancelDelegationToken",
     "CheckErasureCodingTopology",
     "CheckSuperuser",
+    "CreateAccessKey",
     "FinalizeImport",
     "GetCurrentTxid",
     "GetDataEncryptionKey",
@@ -27,10 +28,13 @@ const UNRELATED: [&str; 18] = [
     "GetFsStats",
     "GetServerDefaults",
     "GetServiceState",
+    "ListAccessKeys",
     "ListErasureCodingPolicies",
+    "LookUpAccessKey",
     "LookUpDelegationToken",
     "Msync",
     "RenewDelegationToken",
+    "RevokeAccessKey",
     "SetPolicyState",
     "VerifyDelegationToken",
 ];

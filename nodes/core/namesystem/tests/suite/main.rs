@@ -1,6 +1,7 @@
 //! Tests of the namespace as a pure state machine, which takes calls and produces edits and
 //! replies.
 
+mod access_keys;
 mod acls;
 mod append;
 mod authorizer;

@@ -92,8 +92,8 @@ impl Keys {
         verdict.map_err(|refusal| fault(name, block, &refusal))
     }
 
-    /// Rejects a caller whose token does not grant this access to the block. Nodes are trusted to
-    /// act on behalf of any user. `name` is this DataNode's name.
+    /// Rejects a caller whose token does not grant this access to the block. Nodes and gateways
+    /// may present any user's token. `name` is this DataNode's name.
     pub(crate) async fn check<C: Clock>(
         &self,
         clock: &C,

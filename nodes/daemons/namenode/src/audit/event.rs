@@ -21,7 +21,7 @@ pub(crate) enum Origin<'a> {
     Certificate(IpAddr),
     /// Directly from this address, with a certificate from a Kerberos login.
     Kerberos(IpAddr),
-    /// Through a node that speaks Hadoop's protocols.
+    /// Through a node that speaks Hadoop's protocols, or through a gateway.
     Proxied(&'a ProxiedClient),
     /// The caller is a node acting on its own behalf. Such calls are not audited.
     Node,
@@ -63,10 +63,12 @@ impl AuditUser {
                     Login::Simple => " (auth:SIMPLE)",
                     Login::Kerberos => " (auth:KERBEROS)",
                     Login::Token { .. } => " (auth:TOKEN)",
+                    Login::AccessKey { .. } => " (auth:ACCESS_KEY)",
                 });
                 let protocol = match client.protocol {
                     HadoopProtocol::Rpc => "rpc",
                     HadoopProtocol::WebHdfs => "webhdfs",
+                    HadoopProtocol::S3 => "s3",
                 };
                 (Some(client.address), protocol)
             }
@@ -136,7 +138,12 @@ impl AuditEvent {
             Request::RenewDelegationToken { token } | Request::CancelDelegationToken { token } => {
                 event.put_token(token)
             }
-            Request::ExplainAccess { user, .. } => event.put_paths(source, user.into()),
+            Request::RevokeAccessKey { id } => event.put_paths(Paths::One(&id.to_string()), target),
+            Request::ExplainAccess { user, .. }
+            | Request::CreateAccessKey { user, .. }
+            | Request::ListAccessKeys {
+                user: Some(user), ..
+            } => event.put_paths(source, user.into()),
             _ => event.put_paths(source, target),
         }
         event
@@ -204,6 +211,12 @@ impl AuditEvent {
         self.ownership_at = self.text.len();
     }
 
+    /// Undoes [`Self::put_paths`], for a call whose subject did not exist when the line was started.
+    fn remove_paths(&mut self) {
+        let source_at = self.text.rfind("\tsrc=").expect("every line has a source");
+        self.text.truncate(source_at);
+    }
+
     /// Like [`Self::put_paths`], but describes a token in place of the source, as HDFS does.
     fn put_token(&mut self, token: &DelegationToken) {
         let source = TokenIdentifier::from_hadoop(&token.identifier).map(|id| {
@@ -247,10 +260,15 @@ impl AuditEvent {
         match outcome.as_ref().map(|reply| &reply.response) {
             Ok(Response::DelegationToken { token: None }) => allowed = None,
             Ok(Response::DelegationToken { token: Some(token) }) => {
-                // The token did not exist yet when the line was started.
-                let source_at = self.text.rfind("\tsrc=").expect("every line has a source");
-                self.text.truncate(source_at);
+                self.remove_paths();
                 self.put_token(token);
+            }
+            Ok(Response::AccessKey { key }) => {
+                self.remove_paths();
+                self.put_paths(
+                    Paths::One(&key.info.id.to_string()),
+                    Paths::One(&key.info.user),
+                );
             }
             // The call waited for its key, so the file did not exist yet when it was evaluated.
             Ok(Response::Created { status, .. }) if status.encryption.is_some() => {

@@ -4,6 +4,7 @@ use super::latency::CallTimes;
 use crate::audit::{AuditEvent, AuditLog, AuditUser, ContextLimits, Origin};
 use hadal_env::Clock;
 use hadal_namesystem::{DecidingPolicies, Namesystem};
+use hadal_proto::access_key::GATEWAY_USER;
 use hadal_proto::client::{CallerContext, ClientCall, ProxiedUser, Reply, Request};
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{CallId, ClientId, InodeId, LogLimit, Principal, Role, Tick};
@@ -12,11 +13,11 @@ use std::net::IpAddr;
 use tracing::Span;
 use tracing::field::Empty;
 
-/// The peer on a client call stream, which is either a user or a node that calls on behalf of
-/// users.
+/// The peer on a client call stream, which is either a user, or a node or gateway that calls on
+/// behalf of users.
 pub struct ClientPeer {
     principal: Principal,
-    /// `None` if the peer is a node.
+    /// `None` if the peer is a node or a gateway.
     user: Option<AuditUser>,
     /// `None` for a front end in this process.
     address: Option<IpAddr>,
@@ -63,7 +64,24 @@ impl ClientPeer {
     /// Checks that this peer may send the request, whichever user it is acting for.
     fn authorize(&self, request: &Request, proxied: Option<&ProxiedUser>) -> Result<(), Fault> {
         let is_own_call = || self.user.is_none() && proxied.is_some_and(|it| it.client.is_none());
+        let is_gateway = self.principal.role == Role::Gateway;
+        let is_bare_gateway = is_gateway && proxied.is_none();
         let senders = match request {
+            Request::GetServiceState | Request::LookUpAccessKey { .. } if is_bare_gateway => {
+                return Ok(());
+            }
+            // The response contains the key's secret.
+            Request::LookUpAccessKey { .. } => "gateways, on their own behalf,",
+            _ if is_bare_gateway => "users and the holders of access keys",
+            // An access key gives no control over the credentials for other protocols.
+            Request::GetDelegationToken { .. }
+            | Request::RenewDelegationToken { .. }
+            | Request::CancelDelegationToken { .. }
+            | Request::GetDataEncryptionKey
+                if is_gateway =>
+            {
+                "users and nodes"
+            }
             // The response contains the token's password.
             Request::LookUpDelegationToken { .. } if !(self.is_local && is_own_call()) => {
                 "the NameNode itself"
@@ -89,6 +107,13 @@ impl ClientPeer {
         let forbidden = |message| Err(Fault::new(FaultClass::Forbidden, message));
         match (&self.user, proxied) {
             (Some(user), None) => Ok(Cow::Borrowed(user)),
+            // The namesystem checks that the key exists and belongs to this user.
+            (None, Some(user)) if peer.role == Role::Gateway && !user.is_key_holder() => forbidden(
+                format!("{peer} can act only for the holder of an access key"),
+            ),
+            (None, None) if peer.role == Role::Gateway => {
+                Ok(Cow::Owned(AuditUser::new(GATEWAY_USER, Origin::Node)))
+            }
             (None, Some(user)) => {
                 let origin = user.client.as_ref().map_or(Origin::Node, Origin::Proxied);
                 Ok(Cow::Owned(AuditUser::new(&user.name, origin)))

@@ -162,8 +162,11 @@ impl<E: Env> Node<E> {
         let newest_before = namesystem.newest_inode();
         let trace = hadal_trace::context_of(&open.notes.span).or(call.trace);
         let before = namesystem.applied();
-        if matches!(call.request, client::Request::GetDelegationToken { .. }) {
-            namesystem.supply_token_secret(|| self.env.random_u64());
+        let random = || self.env.random_u64();
+        match call.request {
+            client::Request::GetDelegationToken { .. } => namesystem.supply_token_secret(random),
+            client::Request::CreateAccessKey { .. } => namesystem.supply_access_key(random),
+            _ => {}
         }
         namesystem.handle_client(now, wall_ms, caller.at(open.notes.address), ticket, call);
         if let Some(trace) = trace.filter(|it| it.is_sampled && namesystem.applied() > before) {
