@@ -120,11 +120,12 @@ async fn renew_leases<R: Runtime>(
 }
 
 async fn renew<R: Runtime>(shared: &ClientInner<R>, files: &[InodeId]) {
+    let origin = shared.writers.origin();
     for files in files.chunks(RENEWED_FILES_MAX) {
         let request = Request::RenewLease {
             files: files.to_vec(),
         };
-        if let Err(error) = shared.namenodes.call(request).await {
+        if let Err(error) = shared.namenodes.call(request, origin.as_deref()).await {
             tracing::warn!("lease renewal failed: {error}");
         }
     }

@@ -5,7 +5,7 @@ use crate::budget::Budget;
 use crate::error::ClientError;
 use crate::input::{DfsInputStream, SharedHedging};
 use crate::local::SkipList;
-use crate::namenode::Namenodes;
+use crate::namenode::{Namenodes, Origin};
 use crate::options::{ClientOptions, CreateOptions};
 use crate::output::DfsOutputStream;
 use crate::peers::Peers;
@@ -71,12 +71,15 @@ impl<R: Runtime> ClientInner<R> {
 /// Individual methods document only the errors that are specific to them.
 pub struct DistributedFileSystem<R: Runtime> {
     pub(crate) shared: Arc<ClientInner<R>>,
+    /// Set on a gateway's handle for one request.
+    pub(crate) origin: Option<Arc<Origin>>,
 }
 
 impl<R: Runtime> Clone for DistributedFileSystem<R> {
     fn clone(&self) -> Self {
         Self {
             shared: Arc::clone(&self.shared),
+            origin: self.origin.clone(),
         }
     }
 }
@@ -175,7 +178,13 @@ impl<R: Runtime> DistributedFileSystem<R> {
             opens: queue,
             first_opened,
         };
-        (Self { shared }, background)
+        (
+            Self {
+                shared,
+                origin: None,
+            },
+            background,
+        )
     }
 
     /// Closes all connections, so that the nodes do not have to wait for their idle timeout.
@@ -204,7 +213,7 @@ impl<R: Runtime> DistributedFileSystem<R> {
     /// Sends an arbitrary request to the NameNode, with the usual retries. Intended for tools and
     /// tests.
     pub fn call(&self, request: Request) -> impl Future<Output = Result<Response, ClientError>> {
-        self.shared.namenodes.call(request)
+        self.shared.namenodes.call(request, self.origin.as_deref())
     }
 
     /// Makes a call that may open a file for writing.
@@ -222,8 +231,13 @@ impl<R: Runtime> DistributedFileSystem<R> {
         // a file that the first has just reopened.
         let mut reclaiming = None;
         loop {
-            let opening = shared.writers.begin();
-            let fault = match shared.namenodes.send_to_active(request.clone()).await {
+            let opening = shared.writers.begin(self.origin.clone());
+            let origin = self.origin.as_deref();
+            let fault = match shared
+                .namenodes
+                .send_to_active(request.clone(), origin)
+                .await
+            {
                 Ok(reply) => return Ok((reply, opening)),
                 Err(ClientError::Fault(fault)) => fault,
                 Err(error) => return Err(error),
@@ -292,7 +306,7 @@ impl<R: Runtime> DistributedFileSystem<R> {
     /// [`ClientOptions::read_from`]) reflect every change that was acknowledged to any client
     /// before the call.
     pub async fn msync(&self) -> Result<(), ClientError> {
-        self.shared.namenodes.msync().await
+        self.shared.namenodes.msync(self.origin.as_deref()).await
     }
 
     /// Returns one page of a directory listing, along with the number of entries that remain.

@@ -12,7 +12,9 @@ use futures_util::lock::Mutex as AsyncMutex;
 use futures_util::stream::FuturesUnordered;
 use hadal_datastream::{Failover, FinalError, Observers, ReadFrom, Verdict};
 use hadal_env::{Conn, Expect, Net, Runtime, until};
-use hadal_proto::client::{ClientCall, ClientProtocol, Cost, Reply, Request, Response};
+use hadal_proto::client::{
+    CallerContext, ClientCall, ClientProtocol, Cost, Reply, Request, Response,
+};
 use hadal_proto::{Fault, FaultClass};
 use hadal_quic::{CachedStream, CallClient, ConnectionPool};
 use hadal_types::{CallId, ClientId, HaState, Role, Tick, TxId};
@@ -58,6 +60,12 @@ fn retry_limit_error(request: &Request, losses: u32) -> Option<ClientError> {
          retrying, because this call may be the cause"
     );
     Some(ClientError::Fault(Fault::new(FaultClass::Retry, message)))
+}
+
+/// The request that a gateway is serving, for access checks and the audit log.
+pub(crate) struct Origin {
+    pub(crate) address: IpAddr,
+    pub(crate) context: Option<Box<CallerContext>>,
 }
 
 /// The client's connections to all NameNodes of a nameservice.
@@ -144,30 +152,41 @@ impl<R: Runtime> Namenodes<R> {
     ///
     /// Here and below, the futures of rarely taken branches are boxed. A future is as large as its
     /// largest branch, so boxing shrinks the future that every call has to create and move.
-    pub(crate) async fn call(&self, request: Request) -> Result<Response, ClientError> {
+    pub(crate) async fn call(
+        &self,
+        request: Request,
+        origin: Option<&Origin>,
+    ) -> Result<Response, ClientError> {
+        // Only the active NameNode accepts a gateway's access keys.
         if self.options.read_from != ReadFrom::Active
+            && origin.is_none()
             && request.is_standby_read()
             && let Some(outcome) = Box::pin(self.read_from_standby(&request)).await
         {
             return outcome;
         }
-        self.call_active(request).await
-    }
-
-    /// Like [`Namenodes::send_to_active`], but returns only the response.
-    pub(crate) async fn call_active(&self, request: Request) -> Result<Response, ClientError> {
-        Ok(self.send_to_active(request).await?.response)
+        Ok(self.send_to_active(request, origin).await?.response)
     }
 
     /// Sends a request to the active NameNode, retrying and failing over until the retry window
     /// ends. All attempts use the same call ID, so the call is executed at most once.
-    pub(crate) async fn send_to_active(&self, request: Request) -> Result<Reply, ClientError> {
+    pub(crate) async fn send_to_active(
+        &self,
+        request: Request,
+        origin: Option<&Origin>,
+    ) -> Result<Reply, ClientError> {
         let mutation = request.is_mutation();
         if mutation {
             // The simulator uses these counts to check that it exercises every mutation.
             self.runtime.count_event(request.name());
         }
-        let call = self.new_call(request);
+        let mut call = self.new_call(request);
+        if let Some(origin) = origin
+            && let Some(client) = call.proxied.as_mut().and_then(|it| it.client.as_mut())
+        {
+            client.address = origin.address;
+            call.context.clone_from(&origin.context);
+        }
         let mut attempt_start = self.runtime.now();
         let mut failover = Failover::new(
             self.options.failover.clone(),

@@ -2,7 +2,7 @@
 //! next one, and finally falls back to the active NameNode.
 
 use crate::error::{AttemptError, ClientError};
-use crate::namenode::Namenodes;
+use crate::namenode::{Namenodes, Origin};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use hadal_datastream::Observers;
@@ -12,10 +12,10 @@ use std::sync::OnceLock;
 
 impl<R: Runtime> Namenodes<R> {
     /// Fetches the txid of the active NameNode's last committed edit.
-    pub(crate) async fn msync(&self) -> Result<(), ClientError> {
+    pub(crate) async fn msync(&self, origin: Option<&Origin>) -> Result<(), ClientError> {
         let started = self.runtime.now();
         // There is no need to inspect the reply, because every call records the reply's txid.
-        self.call_active(Request::Msync).await?;
+        self.send_to_active(Request::Msync, origin).await?;
         self.with_observers(|observers| observers.handle_synced(started));
         Ok(())
     }
@@ -27,7 +27,7 @@ impl<R: Runtime> Namenodes<R> {
     ) -> Option<Result<Response, ClientError>> {
         let now = self.runtime.now();
         if self.with_observers(|observers| observers.wants_msync(now))
-            && let Err(error) = self.msync().await
+            && let Err(error) = self.msync(None).await
         {
             return Some(Err(error));
         }

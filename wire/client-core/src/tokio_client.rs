@@ -3,6 +3,7 @@
 //! Generic code, and the body of any `async fn`, is compiled again in every crate that uses it.
 //! The types here are not generic and box the client's futures, so that those are compiled once.
 
+mod access_keys;
 mod calls;
 mod management;
 mod parts;

@@ -1,6 +1,7 @@
 //! Tracks the files that a client has open for writing, to determine which leases to renew and
 //! which files it may reclaim.
 
+use crate::namenode::Origin;
 use futures_channel::mpsc;
 use hadal_types::{InodeId, TxId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,6 +13,7 @@ struct WriterTable {
     /// The sequence numbers of pending calls that may open a file.
     opening: BTreeSet<u64>,
     next: u64,
+    origin: Option<Arc<Origin>>,
     /// Wakes the lease renewal task when the first file is opened.
     first: mpsc::Sender<()>,
 }
@@ -27,6 +29,7 @@ impl Writers {
             open: BTreeMap::new(),
             opening: BTreeSet::new(),
             next: 0,
+            origin: None,
             first,
         };
         (Arc::new(Self(Mutex::new(state))), opened)
@@ -41,9 +44,15 @@ impl Writers {
         self.state().open.keys().copied().collect()
     }
 
+    /// Returns the origin of the request that last opened a file. A gateway renews its leases from
+    /// there, because service ACLs may refuse any other address.
+    pub(crate) fn origin(&self) -> Option<Arc<Origin>> {
+        self.state().origin.clone()
+    }
+
     /// Registers a call that may open a file. Keep the returned guard until the call's outcome is
     /// known.
-    pub(crate) fn begin(self: &Arc<Self>) -> Opening {
+    pub(crate) fn begin(self: &Arc<Self>, origin: Option<Arc<Origin>>) -> Opening {
         let mut state = self.state();
         let number = state.next;
         state.next += 1;
@@ -51,6 +60,7 @@ impl Writers {
         Opening {
             writers: Arc::clone(self),
             number,
+            origin,
         }
     }
 
@@ -80,6 +90,7 @@ impl Writers {
 pub(crate) struct Opening {
     writers: Arc<Writers>,
     number: u64,
+    origin: Option<Arc<Origin>>,
 }
 
 impl Opening {
@@ -91,6 +102,7 @@ impl Opening {
             // If the queue is full, a wakeup is already pending.
             drop(state.first.try_send(()));
         }
+        state.origin.clone_from(&self.origin);
         let newest = state.open.entry(inode).or_insert(txid);
         *newest = txid.max(*newest);
         drop(state);

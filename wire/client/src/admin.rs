@@ -1,5 +1,6 @@
 //! The operations that need superuser privileges.
 
+use crate::access_keys::{AccessKey, AccessKeyInfo};
 use crate::changes::Changes;
 use crate::encryption::EncryptionZone;
 use crate::error::Result;
@@ -26,6 +27,18 @@ impl Admin {
     pub async fn set_space_quota(&self, dir: &str, bytes: Option<u64>) -> Result<()> {
         let space = bytes.map_or(QuotaChange::Clear, |limit| QuotaChange::Set { limit });
         Ok(self.0.set_quota(dir, QuotaChange::Keep, space).await?)
+    }
+
+    /// Like [`Client::create_access_key`](crate::Client::create_access_key), for any user.
+    pub async fn create_access_key(&self, user: &str, comment: &str) -> Result<AccessKey> {
+        let key = self.0.create_access_key(user, comment).await?;
+        Ok(AccessKey::new(key))
+    }
+
+    /// Lists the access keys of `user`, or else of all users, sorted by user and then oldest first.
+    pub async fn access_keys(&self, user: Option<&str>) -> Result<Vec<AccessKeyInfo>> {
+        let keys = self.0.access_keys(user).await?;
+        Ok(keys.into_iter().map(AccessKeyInfo::new).collect())
     }
 
     /// Lets a directory's owner take snapshots of it.

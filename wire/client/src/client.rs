@@ -112,8 +112,12 @@ impl Client {
 
     /// Like [`Self::as_user`], but can describe the user's own connection for the audit log.
     pub fn as_proxied(&self, user: &ProxiedUser) -> Self {
+        self.with_core(self.dfs.as_user(user))
+    }
+
+    pub(crate) fn with_core(&self, dfs: Dfs) -> Self {
         Self {
-            dfs: self.dfs.as_user(user),
+            dfs,
             settings: Arc::clone(&self.settings),
         }
     }

@@ -79,6 +79,13 @@ impl Error {
         }
     }
 
+    /// Returns whether a [gateway's](crate::Gateway) call was denied because its key was revoked.
+    #[must_use]
+    pub fn is_invalid_access_key(&self) -> bool {
+        let invalid = Some(hadal_proto::JavaException::InvalidToken);
+        matches!(&self.0, ClientError::Fault(fault) if fault.exception == invalid)
+    }
+
     /// If this error reports a gap in the [change feed](crate::Changes), returns the IDs in the gap.
     #[must_use]
     pub fn missing_transactions(&self) -> Option<RangeInclusive<u64>> {

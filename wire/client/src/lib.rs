@@ -28,6 +28,7 @@
 //! * Creating a file also creates its parent directories, as in HDFS.
 #![forbid(unsafe_code)]
 
+mod access_keys;
 mod admin;
 mod attributes;
 mod builder;
@@ -43,6 +44,7 @@ mod polled;
 mod snapshot;
 mod writer;
 
+pub use access_keys::{AccessKey, AccessKeyInfo, Gateway};
 pub use admin::Admin;
 pub use attributes::{Access, Acl, XAttrMode};
 pub use builder::ClientBuilder;
