@@ -10,6 +10,7 @@ use crate::admin::fsck;
 use crate::admin::fsck::FsckArgs;
 use crate::admin::haadmin::Haadmin;
 use crate::admin::init::{self, InitArgs};
+use crate::admin::keys::{self, Keys};
 use crate::admin::mover::{self, MoverArgs};
 use crate::admin::nodes::{self, Nodes};
 use crate::admin::snapshots::SnapshotTool;
@@ -84,6 +85,9 @@ pub(crate) enum Command {
     /// Explain why a user may or may not access a path
     #[command(subcommand)]
     Access(Access),
+    /// Create, list and revoke access keys for S3
+    #[command(subcommand)]
+    Keys(Keys),
     /// Check files for missing or corrupt blocks
     Fsck(FsckArgs),
     #[command(flatten)]
@@ -432,6 +436,7 @@ pub(crate) fn run(cli: Cli) -> Result<i32> {
         Command::OkToStop(args) => ok_to_stop::run(&global, &console, &args),
         Command::Haadmin(verb) => admin::haadmin::run(&global, console, verb),
         Command::Access(verb) => access::run(&global, console, &verb),
+        Command::Keys(verb) => keys::run(&global, console, &verb),
         Command::Nodes(verb) => nodes::run(&global, console, verb),
         Command::Debug(verb) => admin::debug::run(&global, console, verb),
         Command::Fsck(args) => fsck::run(&global, console, args),

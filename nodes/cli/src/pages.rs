@@ -24,6 +24,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
             "haadmin",
             "nodes",
             "access",
+            "keys",
             "fsck",
             "balancer",
             "mover",

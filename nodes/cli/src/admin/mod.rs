@@ -9,6 +9,7 @@ pub(crate) mod ec;
 pub(crate) mod fsck;
 pub(crate) mod haadmin;
 pub(crate) mod init;
+pub(crate) mod keys;
 pub(crate) mod mover;
 pub(crate) mod nodes;
 pub(crate) mod snapshots;

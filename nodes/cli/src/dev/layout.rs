@@ -387,6 +387,7 @@ impl Layout {
             .map(|node| (node.role, node.id))
             .collect();
         principals.push((Role::Admin, user));
+        principals.push((Role::Gateway, "gateway".into()));
         for (role, name) in principals {
             if !keep_if_issued(&dir, &name)? {
                 let sans = ["127.0.0.1".to_owned(), "localhost".to_owned()];
