@@ -14,7 +14,7 @@ use crate::erasure::{BlockGroup, ConversionRule, EcPolicy, FileLayout, PolicyInf
 use crate::feed::Subject;
 use crate::import::ImportPhase;
 use crate::nodes::NodeRecord;
-use crate::object::Header;
+use crate::object::{Header, ObjectMetadata};
 use crate::quota::{Amount, Quota};
 use crate::staging::edits::{NewDirectories, NewStagedFile, Publication, UploadSpec};
 use crate::staging::{DirectoryKind, PartInfo, UploadId};
@@ -202,6 +202,15 @@ wire_enum! {
         51 => SetXAttr { inode: InodeId, xattr: XAttr },
         /// Removes an extended attribute.
         52 => RemoveXAttr { inode: InodeId, name: String },
+        /// Replaces an inode's headers and times, and its digests if `metadata` has any.
+        @since(7) 225 => SetMetadata {
+            inode: InodeId,
+            metadata: Box<ObjectMetadata>,
+            /// The extended attributes that this removes, for the change feed.
+            removed: Vec<String>,
+            modified_ms: u64,
+            accessed_ms: u64,
+        },
         /// Replaces all of a directory's quotas.
         53 => SetQuota { inode: InodeId, quota: Quota },
         /// Sets an inode's own storage policy. `None` makes the inode inherit its parent's.

@@ -228,6 +228,26 @@ impl EventBatch {
             EditOp::SetFileLayout { layout, .. } => layout_change(layout),
             EditOp::SetXAttr { xattr, .. } => Change::SetXAttr { xattr },
             EditOp::RemoveXAttr { name, .. } => Change::RemoveXAttr { name },
+            EditOp::SetMetadata {
+                metadata,
+                removed,
+                modified_ms,
+                accessed_ms,
+                ..
+            } => {
+                let removed = removed.into_iter().map(|name| Change::RemoveXAttr { name });
+                let set = metadata.headers.iter().map(|it| Change::SetXAttr {
+                    xattr: it.to_xattr(),
+                });
+                events.extend(removed.chain(set).map(|change| Event {
+                    path: path.clone(),
+                    change,
+                }));
+                Change::Times {
+                    modified_ms,
+                    accessed_ms,
+                }
+            }
             EditOp::SetZone { key_name, .. } => Change::SetXAttr {
                 xattr: zone_xattr(&key_name),
             },

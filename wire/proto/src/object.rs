@@ -6,7 +6,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
-use hadal_types::InodeId;
+use hadal_types::{Block, InodeId, Random};
 
 /// The prefix of the extended attributes that store [`Header`]s.
 pub const HEADER_XATTR_PREFIX: &str = "user.s3.";
@@ -25,6 +25,21 @@ wire_struct! {
     pub struct FileVersion {
         /// An opaque value, with no order.
         pub value: u64,
+    }
+}
+
+impl FileVersion {
+    /// Computes the version of a file whose last block is `last`. Clients store versions, so the
+    /// formula must never change.
+    #[must_use]
+    pub fn new(inode: InodeId, modified_ms: u64, last: Option<Block>) -> Self {
+        // Only a file's end can change, and it then gets a block ID or a generation stamp that was
+        // never used before. The last block therefore identifies the contents. The time also tells
+        // a file apart from its earlier self after a truncate has undone an append.
+        let last = last.map_or([0; 3], |it| [it.id.0, it.generation_stamp.0, it.length]);
+        let words = [inode.0, modified_ms].into_iter().chain(last);
+        let value = words.fold(0, |hash: u64, word| Random::new(hash ^ word).next_u64());
+        Self { value }
     }
 }
 
@@ -301,4 +316,26 @@ impl ObjectMetadata {
 
 fn invalid(message: String) -> Result<(), Fault> {
     Err(Fault::new(FaultClass::InvalidArgument, message))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use hadal_types::{BlockId, GenerationStamp};
+
+    #[test]
+    fn derived_tags_are_stable_and_have_one_spelling() {
+        let last = Block {
+            id: BlockId(3),
+            generation_stamp: GenerationStamp(4),
+            length: 5,
+        };
+        let inode = InodeId(16386);
+        let tag = ETag::of_version(inode, FileVersion::new(inode, 2, Some(last)));
+        let hex = "fa7c3fe9c50671bd0000000000004002";
+        assert_eq!(ETag::parse(&format!("\"{hex}-1\"")), Some(tag));
+        for suffix in ["-0", "-01", "-+1", "-", "0"] {
+            assert_eq!(ETag::parse(&format!("{hex}{suffix}")), None, "{suffix}");
+        }
+    }
 }

@@ -7,6 +7,7 @@
 
 mod delegation;
 mod erasure;
+mod object;
 
 use super::{ViewerFiles, quota_limit, xattr_name, xml_value};
 use crate::common::console::Console;
@@ -253,9 +254,15 @@ impl Render for TypeQuota {
     }
 }
 
-impl Render for Box<WrappedKey> {
+impl Render for WrappedKey {
     fn render(&self) -> Value {
         self.to_xattr().render()
+    }
+}
+
+impl<T: Render> Render for Box<T> {
+    fn render(&self) -> Value {
+        T::render(self)
     }
 }
 
@@ -341,6 +348,9 @@ fn fields(record: &Record, edit: &Edit) -> (&'static str, Fields) {
         RollBack "OP_ROLLING_UPGRADE_ROLLBACK" { epoch "NEWEST_EPOCH", block "BLOCK_ID", generation_stamp "GENSTAMP" }
         SetAcl "OP_SET_ACL" { inode "INODEID", permission "MODE", entries "ENTRY" }
         SetXAttr "OP_SET_XATTR" { inode "INODEID", xattr "XATTR" }
+        SetMetadata "OP_SET_METADATA" {
+            inode "INODEID", metadata "METADATA", removed "REMOVED", modified_ms "MTIME", accessed_ms "ATIME"
+        }
         RemoveXAttr "OP_REMOVE_XATTR" { inode "INODEID", name "NAME" }
         SetZone "OP_SET_ENCRYPTION_ZONE" { inode "INODEID", key_name "KEY_NAME" }
         SetFileKey "OP_SET_FILE_KEY" { inode "INODEID", key "XATTR" }

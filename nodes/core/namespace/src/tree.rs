@@ -28,6 +28,9 @@ use encryption::KeyVersions;
 use groups::Groups;
 use hadal_proto::erasure::EcPolicy;
 use hadal_proto::import::{HdfsNode, ImportInfo};
+use hadal_proto::object::{
+    Digests, ETag, FileVersion, HEADER_XATTR_PREFIX, Header, ObjectMetadata,
+};
 use hadal_types::{InodeId, Planted};
 use node_records::NodeRecords;
 use owners::Owners;
@@ -104,6 +107,8 @@ pub struct Tree {
     /// The roots of the encryption zones.
     zones: RedBlackTreeSetSync<InodeId>,
     pub(crate) key_versions: Arc<KeyVersions>,
+    /// Whether any file has had digests since the tree was loaded.
+    pub(crate) uses_digests: bool,
     /// The lookup cache used by [`crate::path::Resolved`].
     pub(crate) hints: Arc<PathHints>,
 }
@@ -200,6 +205,20 @@ impl<'a> Entry<'a> {
         text(self.name)
     }
 
+    /// Returns the version of a file, or `None` for a directory.
+    pub fn version(self) -> Option<FileVersion> {
+        let last = self.inode.file()?.blocks.last();
+        Some(FileVersion::new(self.id, self.inode.modified_ms(), last))
+    }
+
+    /// Returns what [`FileStatus::etag`](hadal_proto::client::FileStatus::etag) would.
+    pub fn etag(self) -> Option<ETag> {
+        match self.inode.digest() {
+            Some((digest, _)) => Some(digest),
+            None => Some(ETag::of_version(self.id, self.version()?)),
+        }
+    }
+
     pub(crate) fn is_named(self, name: &str) -> bool {
         // Names are short, so a plain loop is faster than calling `memcmp`.
         self.name.len() == name.len() && self.name.iter().zip(name.bytes()).all(|(a, b)| *a == b)
@@ -289,6 +308,35 @@ impl Tree {
         let mut extras = self.expect_inode(id).extras().clone();
         change(&mut extras);
         self.set_extras(id, (extras != NO_EXTRAS).then(|| Arc::new(extras)));
+    }
+
+    /// Replaces an inode's headers, and its digests if `metadata` has any.
+    pub(crate) fn set_metadata(&mut self, id: InodeId, metadata: &ObjectMetadata) {
+        if let Some(digests) = &metadata.digests {
+            self.set_digests(id, digests);
+        }
+        if metadata.headers.is_empty() && self.expect_inode(id).extras().xattrs.is_empty() {
+            return;
+        }
+        self.update_extras(id, |Extras { xattrs, .. }| {
+            xattrs.retain(|it| !it.name.starts_with(HEADER_XATTR_PREFIX));
+            xattrs.reserve_exact(metadata.headers.len());
+            xattrs.splice(..0, metadata.headers.iter().map(Header::to_xattr));
+            // Files share their attributes only if the order is the same.
+            xattrs[..metadata.headers.len()].sort_by(|a, b| a.name.cmp(&b.name));
+        });
+    }
+
+    pub(crate) fn set_digests(&mut self, file: InodeId, digests: &Digests) {
+        self.uses_digests = true;
+        self.get_mut(file).set_digests(Some(digests));
+    }
+
+    /// Drops the digests of a file whose contents are changing.
+    pub(crate) fn clear_digests(&mut self, file: InodeId) {
+        if self.uses_digests {
+            self.inode_mut(file).set_digests(None);
+        }
     }
 
     pub(crate) fn set_extras(&mut self, id: InodeId, extras: Option<Arc<Extras>>) {

@@ -21,6 +21,7 @@ mod import;
 mod kept_stamp;
 mod listing;
 pub(crate) mod locations;
+mod metadata;
 pub(crate) mod namespace;
 pub(crate) mod nodes;
 pub(crate) mod quota;
@@ -56,6 +57,7 @@ use hadal_namespace::walk::Task;
 use hadal_namespace::walk::summary::SummaryKind;
 use hadal_proto::client::{FileStatus, Request, Response, Retry};
 use hadal_proto::import::ImportPhase;
+use hadal_proto::object::FileVersion;
 use hadal_proto::{Fault, FaultClass, JavaException, datanode};
 use hadal_types::{BlockId, InodeId};
 use read::OpenFiles;
@@ -190,6 +192,26 @@ fn dispatch(
             for_reading,
             reader_host,
         } => read::get_located_file_info(tx.reader(), context, &path, for_reading, reader_host),
+        Request::GetObject {
+            path,
+            offset,
+            limit,
+            with_parts,
+            reader_host,
+        } => {
+            let query = locations::Query {
+                range: offset..u64::MAX,
+                limit,
+                opens: true,
+                reader_host,
+            };
+            metadata::get_object(tx.reader(), context, &path, query, with_parts)
+        }
+        Request::SetObjectMetadata {
+            path,
+            version,
+            metadata,
+        } => metadata::set_metadata(tx, context, &path, version, metadata),
         Request::GetBatchedListing {
             paths,
             from,
@@ -276,16 +298,13 @@ fn dispatch(
             opens,
             reader_host,
         } => {
-            let range = offset..offset.saturating_add(length);
-            locations::get_block_locations(
-                tx.reader(),
-                context,
-                &path,
-                range,
+            let query = locations::Query {
+                range: offset..offset.saturating_add(length),
                 limit,
                 opens,
                 reader_host,
-            )
+            };
+            locations::get_block_locations(tx.reader(), context, &path, query)
         }
         Request::SetPermission { path, permission } => {
             attributes::set_permission(tx, context, &path, permission)
@@ -667,7 +686,7 @@ pub(crate) fn created_status(
         ec_policy: file.ec_policy.and_then(|id| tree.ec_policies().with_id(id)),
         is_encrypted: false,
         encryption: None,
-        version: None,
+        version: Some(FileVersion::new(file.inode, time_ms, None)),
         digest: None,
         checksum_kind: None,
     });

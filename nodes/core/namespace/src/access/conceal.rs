@@ -157,7 +157,7 @@ pub fn hide_name(status: &mut FileStatus) {
 fn target_of(response: &mut Response) -> Option<&mut FileStatus> {
     match response {
         Response::FileInfo { status } => status.as_mut(),
-        Response::Acl { status, .. } => Some(status),
+        Response::Acl { status, .. } | Response::Object { status, .. } => Some(status),
         Response::Created { status, .. } | Response::Appended { status, .. } => Some(status),
         _ => None,
     }

@@ -8,6 +8,7 @@ use crate::tree::Tree;
 use crate::tree::groups::ConvertedGroup;
 use crate::tree::snapshot::{FormerEntry, RetainedBlock, Snapshot, SnapshotId, Sweep, Version};
 use crate::tree::tokens::StoredToken;
+use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -18,6 +19,7 @@ use hadal_proto::encryption::WrappedKey;
 use hadal_proto::erasure::{PolicyInfo, Verification};
 use hadal_proto::import::{HdfsNode, ImportInfo};
 use hadal_proto::nodes::NodeRecord;
+use hadal_proto::object::Digests;
 use hadal_proto::{Input, Output, Wire, wire_enum};
 use hadal_types::{Block, FormatVersion, InodeId, U48};
 
@@ -39,6 +41,7 @@ wire_enum! {
             child_count: u64,
             extras: Option<Extras>,
             @since(7, None) key: Option<WrappedKey>,
+            @since(7, None) digests: Option<Box<Digests>>,
         },
         6 => FormerEntry { entry: FormerEntry },
         7 => ArrivedAfter { holder: SnapshotId },
@@ -60,6 +63,7 @@ wire_enum! {
         /// Stored for the root, for each DataNode that `hadal nodes` has named.
         @since(7) 21 => Node { name: String, record: NodeRecord },
         @since(7) 22 => Key { key: WrappedKey },
+        @since(7) 225 => Digests { digests: Digests },
         /// Stored for the root, for each node that an import must account for.
         @since(7) 23 => HdfsNode { node: HdfsNode },
     }
@@ -69,6 +73,7 @@ wire_enum! {
 pub(super) fn is_used(tree: &Tree) -> bool {
     tree.features.extras > 0
         || !tree.key_versions.is_empty()
+        || tree.uses_digests
         || tree.snapshots.next_id > 0
         || tree.snapshots.is_allowed_anywhere()
         || tree.ec_policies.edited().next().is_some()
@@ -168,6 +173,9 @@ impl<'a> FeatureWriter<'a> {
         if let Some(key) = self.tree.key_of(inode) {
             self.put(id, &Fact::Key { key });
         }
+        if let Some(digests) = inode.digests(true) {
+            self.put(id, &Fact::Digests { digests });
+        }
         let snapshots = &self.tree.snapshots;
         if id == InodeId::ROOT && snapshots.next_id > 0 {
             self.put(
@@ -215,6 +223,7 @@ impl<'a> FeatureWriter<'a> {
                 child_count: saved.child_count() as u64,
                 extras: saved.shared_extras().map(|it| Extras::clone(it)),
                 key: self.tree.key_of(saved),
+                digests: saved.digests(true).map(Box::new),
             };
             self.put(id, &fact);
         }
@@ -270,6 +279,7 @@ pub(super) fn load(
             }
             Fact::SameExtras if last_extras.is_some() => tree.set_extras(id, last_extras.clone()),
             Fact::Key { key } if !is_dir && key.check().is_ok() => tree.set_key(id, Some(&key)),
+            Fact::Digests { digests } if !is_dir => tree.set_digests(id, &digests),
             Fact::Policy { info } => tree.ec_policies.put(info),
             Fact::Import { info } => tree.import = Some(info),
             Fact::HdfsNode { node } => Arc::make_mut(&mut tree.hdfs_nodes).push(node),
@@ -299,6 +309,7 @@ pub(super) fn load(
                 child_count,
                 extras,
                 key,
+                digests,
             } if child_count <= U48::MAX && key.as_ref().is_none_or(|it| it.check().is_ok()) => {
                 let key = key.map(|key| tree.pack_key(&key));
                 let mut record = Reader::new(Section::Features, &inode);
@@ -311,7 +322,13 @@ pub(super) fn load(
                         .cloned()
                         .unwrap_or_else(|| Arc::new(extras))
                 };
-                let inode = SavedInode::new(saved, child_count, extras.map(share), key);
+                let inode = SavedInode::new(
+                    saved,
+                    child_count,
+                    extras.map(share),
+                    key,
+                    digests.as_deref(),
+                );
                 tree.snapshots.add_version(id, Version { holder, inode });
             }
             Fact::FormerEntry { entry } => snapshots.add_entry(id, entry),

@@ -7,9 +7,11 @@
 //! each name's offset can be computed from the lengths.
 
 mod change;
+mod digests;
 mod keys;
 mod name_lens;
 mod saved;
+mod unshared;
 
 pub(crate) use change::{FileMut, InodeMut};
 pub use keys::PackedKey;
@@ -24,8 +26,10 @@ use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::hint::black_box;
+use hadal_proto::object::Header;
 use hadal_types::{Block, BlockId, GenerationStamp, U48};
 use name_lens::NameLens;
+use unshared::Unshared;
 
 const SLOTS: usize = PAGE_IDS as usize;
 
@@ -114,8 +118,8 @@ pub(crate) struct InodePage {
     overflow: Vec<Overflow>,
     /// The optional attributes of each record, or `None` if no inode in the page has any.
     extras: Option<Box<PageExtras>>,
-    /// The keys of the encrypted files, in record order.
-    keys: Box<[keys::KeyEntry]>,
+    /// The files' keys and digests.
+    unshared: Unshared,
 }
 
 impl Page for InodePage {
@@ -337,6 +341,12 @@ impl<'a> InodeRef<'a> {
         self.shared_extras().map_or(&NO_EXTRAS, |extras| extras)
     }
 
+    /// Returns the HTTP headers among the inode's extended attributes.
+    pub fn headers(self) -> Vec<Header> {
+        let xattrs = self.extras().xattrs.iter();
+        xattrs.filter_map(Header::from_xattr).collect()
+    }
+
     /// Returns the inode's optional attributes, or `None` if it has none.
     pub(crate) fn shared_extras(self) -> Option<&'a Arc<Extras>> {
         self.page.extras.as_ref()?.0[self.index()].as_ref()
@@ -406,7 +416,7 @@ impl InodePage {
         let record = self.new_record(inode);
         self.present |= 1 << slot;
         self.records.insert(rank(self.present, slot), record);
-        self.shift_keys(rank(self.present, slot), 1);
+        self.unshared.shift(rank(self.present, slot), 1);
         if let Some(extras) = &mut self.extras {
             extras.0.insert(rank(self.present, slot), None);
         }
@@ -523,8 +533,7 @@ impl InodePage {
         self.take_overflow(at, Kind::EmptyFile, NO_CONTENT);
         self.present &= !(1 << slot);
         let record = self.records.remove(at);
-        self.set_key(at, None);
-        self.shift_keys(at, -1);
+        self.unshared.shift(at, -1);
         if let Some(extras) = &mut self.extras {
             extras.0.remove(at);
         }
@@ -618,7 +627,7 @@ impl InodePage {
             + self.common.capacity() * size_of::<Common>()
             + self.overflow.capacity() * size_of::<Overflow>()
             + blocks.sum::<usize>()
-            + size_of_val(&*self.keys)
+            + self.unshared.heap_bytes()
             + self.extras.as_ref().map_or(0, |extras| extras.heap_bytes())
     }
 }
@@ -665,7 +674,7 @@ impl PageBuilder {
             common: page.common.as_slice().into(),
             overflow: page.overflow.drain(..).collect(),
             extras: None,
-            keys: Box::default(),
+            unshared: Unshared::default(),
         };
         page.records.clear();
         page.names.clear();

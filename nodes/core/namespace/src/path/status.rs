@@ -49,6 +49,7 @@ pub fn status_in(
     let as_top = snapshot.filter(|snapshot| snapshot.directory == entry.id);
     let (owner, group) = tree.owner(inode);
     let file = inode.file();
+    let (digest, checksum_kind) = inode.digest().unzip();
     FileStatus {
         name: String::from(entry.name()),
         inode: entry.id,
@@ -77,6 +78,9 @@ pub fn status_in(
         ec_policy: inherited.ec_policy(),
         is_encrypted: inherited.zone.is_some(),
         encryption: inherited.encryption(tree, inode),
+        version: entry.version(),
+        digest,
+        checksum_kind: checksum_kind.flatten(),
         locations: None,
     }
 }

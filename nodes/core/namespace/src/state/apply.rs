@@ -96,6 +96,7 @@ impl State {
             | EditOp::SetFileLayout { inode, .. }
             | EditOp::SetAcl { inode, .. }
             | EditOp::SetXAttr { inode, .. }
+            | EditOp::SetMetadata { inode, .. }
             | EditOp::RemoveXAttr { inode, .. }
             | EditOp::SetZone { inode, .. }
             | EditOp::SetFileKey { inode, .. }
@@ -389,6 +390,17 @@ impl State {
                 extras.xattrs.reserve_exact(1);
                 extras.xattrs.insert(0, xattr.clone());
             }),
+            EditOp::SetMetadata {
+                inode,
+                metadata,
+                removed: _,
+                modified_ms,
+                accessed_ms,
+            } => {
+                self.tree.set_metadata(*inode, metadata);
+                self.touch(*inode, *modified_ms);
+                self.tree.inode_mut(*inode).set_accessed_ms(*accessed_ms);
+            }
             EditOp::RemoveXAttr { inode, name } => self.tree.update_extras(*inode, |extras| {
                 extras.remove_xattr(name);
             }),
@@ -398,6 +410,7 @@ impl State {
                 extras.zone_key = Some(key_name.clone());
             }),
             EditOp::SetFileKey { inode, key } => {
+                self.tree.clear_digests(*inode);
                 self.tree
                     .update_extras(*inode, |it| it.remove_xattr(FILE_XATTR));
                 self.tree.set_key(*inode, key.as_deref());
@@ -477,6 +490,7 @@ impl State {
                 pipeline,
                 user,
             } => {
+                self.tree.clear_digests(*inode);
                 self.append(*inode, *holder, *block, effects);
                 self.leases.set_appender(*inode, user.clone());
                 if let Some(block) = block {
@@ -503,10 +517,12 @@ impl State {
                 length,
                 recovering,
             } => {
+                self.tree.clear_digests(*inode);
                 self.truncate(*inode, *length, *recovering, effects);
                 self.touch(*inode, time_ms);
             }
             EditOp::Concat { target, sources } => {
+                self.tree.clear_digests(*target);
                 self.concat(*target, sources, time_ms, effects);
             }
             _ => unreachable!("`apply` does not route this edit here: {op:?}"),

@@ -198,6 +198,7 @@ pub fn outcome_of(edit: &Edit) -> Option<Outcome> {
         | EditOp::SetFileLayout { .. }
         | EditOp::SetAcl { .. }
         | EditOp::SetXAttr { .. }
+        | EditOp::SetMetadata { .. }
         | EditOp::RemoveXAttr { .. }
         | EditOp::SetZone { .. }
         | EditOp::SetFileKey { .. }

@@ -96,7 +96,8 @@ impl Namesystem {
         let skip_barrier = Planted::SkipCommitBarrier.is_on()
             || (Planted::SkipReadBarrier.is_on() && !call.request.is_mutation());
         let rounds = checked.as_ref().map_or(0, |checked| checked.rounds);
-        let opens = matches!(&call.request, Request::GetBlockLocations { opens: true, path, .. }
+        let opens = matches!(&call.request,
+            Request::GetBlockLocations { opens: true, path, .. } | Request::GetObject { path, .. }
             if !names(path).any(|name| name == SNAPSHOT_DIR));
         let unwritten = unwritten_block(self.reader(), context, &call.request);
         let outcome = client_call(
@@ -145,7 +146,7 @@ impl Namesystem {
         // wait for the access time edit to commit.
         if opens
             && let Ok(reply) = &outcome
-            && let Response::Locations { locations } = &reply.response
+            && let Some(locations) = reply.response.located_files().next()
         {
             record_access(&mut self.transaction(now, wall_ms), locations.inode);
         }

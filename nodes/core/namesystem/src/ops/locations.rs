@@ -12,31 +12,49 @@ use hadal_blocks::ConversionPhase;
 use hadal_namespace::access::authorizer::{Action, READ, Target};
 use hadal_namespace::access::{Access, Intent};
 use hadal_namespace::inode::FileRef;
+use hadal_namespace::path::Resolved;
 use hadal_namespace::path::inherited::Inherited;
 use hadal_proto::Fault;
 use hadal_proto::client::{BlockToken, FileStatus, LocatedBlock, LocatedBlocks, Response};
 use hadal_proto::erasure::{BlockGroup, EcPolicy, GroupHealth, LocatedGroup, LocatedMember};
 use hadal_types::{Block, BlockState, InodeId};
 
+/// The arguments of `GetBlockLocations`.
+pub(super) struct Query {
+    pub(super) range: Range<u64>,
+    pub(super) limit: u32,
+    pub(super) opens: bool,
+    pub(super) reader_host: Option<IpAddr>,
+}
+
 pub(super) fn get_block_locations(
     ns: Reader<'_>,
     context: Context<'_>,
     path: &str,
-    range: Range<u64>,
-    limit: u32,
-    opens: bool,
-    reader_host: Option<IpAddr>,
+    query: Query,
 ) -> Result<Response, Fault> {
-    let checker = ns.checker(context);
     // HDFS reports a missing file before checking permissions, which tells any user whether a
     // name exists in a private directory.
-    let resolved = checker.resolve(path, Intent::Read)?;
+    let resolved = ns.checker(context).resolve(path, Intent::Read)?;
+    let locations = locate_for_reader(ns, context, path, &resolved, query)?;
+    Ok(Response::Locations { locations })
+}
+
+/// Checks that the caller may read the file that `path` resolved to, and locates its blocks.
+pub(super) fn locate_for_reader(
+    ns: Reader<'_>,
+    context: Context<'_>,
+    path: &str,
+    resolved: &Resolved<'_>,
+    query: Query,
+) -> Result<LocatedBlocks, Fault> {
+    let (checker, opens) = (ns.checker(context), query.opens);
     let entry = resolved.require_file()?;
-    checker.check(&resolved, Access::target(READ))?;
-    let mut allowed = checker.authorize(&Target::last_of(&resolved), Action::ReadData);
+    checker.check(resolved, Access::target(READ))?;
+    let mut allowed = checker.authorize(&Target::last_of(resolved), Action::ReadData);
     // A client that has opened a raw path asks for more locations by inode ID.
     if opens || !context.supports_encryption {
-        allowed = allowed.and_then(|()| check_cipher(context, &resolved));
+        allowed = allowed.and_then(|()| check_cipher(context, resolved));
     }
     let is_readable = match allowed {
         Err(fault) if opens => return Err(fault),
@@ -51,9 +69,9 @@ pub(super) fn get_block_locations(
         ns,
         entry.id,
         resolved.view_of(file),
-        range,
-        limit as usize,
-        reader_host,
+        query.range,
+        query.limit as usize,
+        query.reader_host,
     );
     // In safe mode, a block may have no locations only because its replicas have not been
     // reported yet, so fail with a safe mode error. A standby redirects the reader to the
@@ -66,11 +84,11 @@ pub(super) fn get_block_locations(
         return Err(ns.safe_mode_fault(&format!("Zero blocklocations for {path}")));
     }
     locations.is_readable = is_readable;
-    locations.encryption = Inherited::above(&resolved).encryption(ns.tree(), entry.inode);
+    locations.encryption = Inherited::above(resolved).encryption(ns.tree(), entry.inode);
     if !opens {
         add_converted_groups(ns, &mut locations);
     }
-    Ok(Response::Locations { locations })
+    Ok(locations)
 }
 
 /// Adds the group of each block that depends on parity, for tools such as fsck. Until a group

@@ -133,7 +133,7 @@ pub(super) fn remove_xattr(
     Ok(Response::Done)
 }
 
-fn resolve_for_xattr_change<'a>(
+pub(super) fn resolve_for_xattr_change<'a>(
     ns: Reader<'a>,
     context: Context<'a>,
     path: &'a str,

@@ -74,6 +74,7 @@ fn anchor(op: &EditOp) -> Option<InodeId> {
         | EditOp::SetFileLayout { inode, .. }
         | EditOp::SetAcl { inode, .. }
         | EditOp::SetXAttr { inode, .. }
+        | EditOp::SetMetadata { inode, .. }
         | EditOp::SetZone { inode, .. }
         | EditOp::SetFileKey { inode, .. }
         | EditOp::RemoveXAttr { inode, .. } => Some(*inode),

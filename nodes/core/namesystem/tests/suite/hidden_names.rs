@@ -49,6 +49,8 @@ pub(crate) fn calls(path: &str, inode: InodeId, block: Block) -> Vec<Request> {
     vec![
         info(path), list(path, "", 0), list("/own", path, 0), locations(path),
         Request::GetLocatedFileInfo { path: p(), for_reading: true, reader_host: None },
+        Request::GetObject { path: p(), offset: 0, limit: 1, with_parts: true, reader_host: None },
+        Request::SetObjectMetadata { path: p(), version: None, metadata: Box::default() },
         Request::GetBatchedListing { paths: vec![s("/own"), p()], from, locations: true },
         Request::GetContentSummary { path: p() }, Request::GetQuotaUsage { path: p() },
         Request::GetSpaceUsage { path: p(), order: SpaceOrder::Space },

@@ -133,6 +133,10 @@ impl Tokens {
                         ..
                     }),
             } if locations.is_readable => locations.all_mut().map(read_token).collect(),
+            Response::Object { status, .. } => match &mut status.locations {
+                Some(it) if it.is_readable => it.all_mut().map(read_token).collect(),
+                _ => return,
+            },
             // This is a response to `GetAdditionalDatanode`, in which the caller chose most of the
             // DataNodes, so the token must not allow creating replicas. The new DataNode does not
             // need that right, because one of the others transfers the replica to it.

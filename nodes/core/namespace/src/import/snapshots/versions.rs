@@ -165,6 +165,7 @@ fn save(
         child_count,
         shared.cloned().or(extras),
         key,
+        None,
     ))
 }
 

@@ -4,6 +4,7 @@ use super::{InodeMut, InodePage, InodeRef, Kind, PackedKey, PageBuilder};
 use crate::inode::extras::Extras;
 use crate::inode::{BlockList, Body, FileBody, FileRef, Inode};
 use alloc::sync::Arc;
+use hadal_proto::object::Digests;
 use hadal_types::Block;
 
 /// An inode's attributes and blocks, without its name, parent or entries. It is stored as a page
@@ -17,6 +18,7 @@ impl SavedInode {
         child_count: u64,
         extras: Option<Arc<Extras>>,
         key: Option<PackedKey>,
+        digests: Option<&Digests>,
     ) -> Self {
         let mut builder = PageBuilder::default();
         builder.push(0, inode, b"");
@@ -26,12 +28,13 @@ impl SavedInode {
             record.kind = Kind::SavedDirectory;
             record.set_length(child_count);
         }
-        InodeMut {
+        let mut saved = InodeMut {
             page: &mut page,
             at: 0,
-        }
-        .set_extras(extras);
-        page.set_key(0, key);
+        };
+        saved.set_extras(extras);
+        saved.set_key(key);
+        saved.set_digests(digests);
         Self(Arc::new(page))
     }
 
@@ -59,6 +62,7 @@ impl SavedInode {
             inode.child_count() as u64,
             inode.shared_extras().cloned(),
             inode.key().copied(),
+            inode.digests(true).as_ref(),
         )
     }
 
