@@ -235,6 +235,9 @@ section! {
         /// the updates.
         #[hadoop("dfs.namenode.accesstime.precision", Milliseconds)]
         pub access_time_precision: Duration = Duration(3_600_000),
+        /// How long running reads can continue after a file is replaced by a staged file or deleted
+        /// as an object. Its space is freed afterward, or sooner if DataNodes run low.
+        pub grace_period: Duration = Duration(600_000),
         /// How long `dfs -rm` keeps files in the trash. 0 turns the trash off. `auto` means 24
         /// hours, or 0 in a cluster that was imported from HDFS.
         #[hadoop("fs.trash.interval", Minutes)]

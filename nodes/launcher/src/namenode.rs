@@ -156,6 +156,7 @@ fn namesystem_config(config: &Config) -> Result<NamesystemConfig> {
             max_total: config.security.max_tokens as usize,
         },
         access_time_precision_ms: section.access_time_precision.0,
+        grace_period_ms: section.grace_period.0,
         trash_interval_ms: section.trash_interval.0.map(|interval| interval.0),
         trash_checkpoint_ms: section.trash_checkpoint_interval.0,
         listing_limit: section.listing_limit,

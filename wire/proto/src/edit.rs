@@ -169,6 +169,8 @@ wire_enum! {
         /// Removes inodes and blocks under detached directories. `limit` caps the combined number of
         /// inodes and blocks that are removed.
         41 => Reclaim { limit: u64 },
+        /// Removes replaced or deleted inodes that were kept for running reads.
+        @since(7) 226 => Release { inodes: Vec<InodeId> },
         /// Marks the metadata as stale because DataNodes have seen newer state than this namespace
         /// has. Until [`EditOp::KeepOlder`] is applied, the namespace is read-only and no replicas
         /// are deleted. If only the epoch is newer, the edit just ensures that the next epoch

@@ -126,6 +126,10 @@ faults! {
     FreeSnapshotBlocks,
     /// Deleting a snapshot does not free the blocks that only that snapshot needed.
     LeakSnapshotBlocks,
+    /// A replaced file is removed at once, even though clients may still be reading it.
+    SkipGracePeriod,
+    /// The end of a replaced file's grace period does not free its blocks.
+    LeakRetiredBlocks,
     /// A rename does not charge the destination directory for what it receives.
     ForgetUsageOnRename,
     /// A moved inode's old parent is charged for more than its snapshot shows.

@@ -338,6 +338,7 @@ fn fields(record: &Record, edit: &Edit) -> (&'static str, Fields) {
         Outcome "OP_OUTCOME" {}
         Detach "OP_DETACH" { inode "INODEID" }
         Reclaim "OP_RECLAIM" { limit "COUNT" }
+        Release "OP_RELEASE" { inodes "INODEID" }
         StaleMetadata "OP_STALE_METADATA" {
             epoch "NEWEST_EPOCH", txid "NEWEST_TXID", txid_epoch "NEWEST_TXID_EPOCH", block "BLOCK_ID",
             generation_stamp "GENSTAMP"

@@ -14,11 +14,11 @@ use hadal_types::{BlockId, ClientId, InodeId};
 const RECLAIM_STEP: u64 = 1 << 16;
 
 impl View {
-    /// Reclaims what deleted directories and snapshots have left behind, which HDFS cannot
+    /// Reclaims what deleted files, directories and snapshots have left behind, which HDFS cannot
     /// represent. No edit records this, so the result must not be saved as one of Hadal's images.
     #[must_use]
     pub fn settled(self) -> Self {
-        if !self.has_garbage() {
+        if !self.has_garbage() && self.tree.retired.is_empty() {
             return self;
         }
         let mut state = State {
@@ -29,6 +29,8 @@ impl View {
             format: self.format,
             history: self.history,
         };
+        let retired: Vec<_> = state.tree.retired.ids().collect();
+        state.release(&retired, &mut Vec::new());
         while state.tree.has_garbage() {
             let mut effects = Vec::new();
             let (tree, mut cleanup) = state.tree_and_cleanup(&mut effects);

@@ -187,6 +187,33 @@ impl<'a> Resolved<'a> {
         Ok(resolved)
     }
 
+    /// Resolves the inode path of a [retired](crate::tree::retired) file to where the file was,
+    /// without checking permissions. Returns `None` for any other path, or if a directory on the
+    /// way is gone.
+    pub fn retired(tree: &'a Tree, path: &str) -> Option<Self> {
+        let [RESERVED, INODES, number] = names(path).take(4).collect::<SmallVec<[_; 4]>>()[..]
+        else {
+            return None;
+        };
+        let id = InodeId(number.parse().ok()?);
+        tree.retired.get(id)?;
+        let parent_of = |entry: &Entry<'a>| {
+            let former = tree.retired.get(entry.id).map(|it| it.parent);
+            tree.get(former.unwrap_or_else(|| tree.live_parent(entry.id, entry.inode)))
+        };
+        let route = core::iter::successors(tree.get(id), parent_of);
+        let mut entries: SmallVec<[Entry<'a>; 12]> = route.take(PATH_DEPTH_MAX + 1).collect();
+        entries.reverse();
+        (entries[0].id == InodeId::ROOT).then(|| Self {
+            tree,
+            snapshot: None,
+            components: entries[1..].iter().map(|it| it.name()).collect(),
+            is_raw: false,
+            implied: entries.len() - 1,
+            entries,
+        })
+    }
+
     /// Replaces `/.reserved/.inodes/NUMBER` with the current path of that inode.
     fn start_at_inode(&mut self, number: &str) -> Result<(), Fault> {
         let tree = self.tree;

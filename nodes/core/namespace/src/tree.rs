@@ -10,6 +10,7 @@ pub mod node_records;
 mod owners;
 mod path_hints;
 mod removal;
+pub mod retired;
 pub mod snapshot;
 pub mod tokens;
 pub mod usage;
@@ -35,12 +36,13 @@ use hadal_types::{InodeId, Planted};
 use node_records::NodeRecords;
 use owners::Owners;
 use path_hints::PathHints;
+use retired::Retired;
 use rpds::RedBlackTreeSetSync;
 use snapshot::Snapshots;
 use tokens::TokenTable;
 use usage::{Amount, Usage, UsageCounters};
 
-/// The parent of the root and of detached directories.
+/// The parent of the root, of detached directories and of retired inodes.
 pub const NO_PARENT: InodeId = InodeId(0);
 
 /// Inode and block counts.
@@ -91,6 +93,7 @@ pub struct Tree {
     /// Deleted directories whose contents have not been reclaimed yet. They are unreachable by
     /// path, and their parent is 0.
     detached: RedBlackTreeSetSync<u64>,
+    pub(crate) retired: Retired,
     pub(crate) counts: Counts,
     pub(crate) ec_policies: EcPolicies,
     pub(crate) tokens: TokenTable,

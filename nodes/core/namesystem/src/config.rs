@@ -65,6 +65,10 @@ pub struct NamesystemConfig {
     /// The access time precision in milliseconds (`dfs.namenode.accesstime.precision`). Opening a
     /// file updates its access time only if the stored time is older than this. 0 disables updates.
     pub access_time_precision_ms: u64,
+    /// How long a replaced or conditionally deleted file stays readable, in milliseconds.
+    pub grace_period_ms: u64,
+    /// Maximum number of blocks in their grace period. Small and large files count separately.
+    pub grace_blocks_max: u64,
     /// How long trash checkpoints are kept, in milliseconds (`fs.trash.interval`). 0 turns the
     /// trash off. `None` means a day, or 0 if the namespace was imported from HDFS.
     pub trash_interval_ms: Option<u64>,
@@ -177,6 +181,8 @@ impl Default for NamesystemConfig {
             max_access_keys_per_user: 20,
             key_provider_uri: String::new(),
             access_time_precision_ms: 3_600_000,
+            grace_period_ms: 600_000,
+            grace_blocks_max: 100_000,
             trash_interval_ms: None,
             trash_checkpoint_ms: 3_600_000,
             lease_soft_limit_ms: 60_000,

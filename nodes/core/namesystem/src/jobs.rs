@@ -1,6 +1,7 @@
 //! The active NameNode's background work. Each job owns its progress, reports when it wants to run,
 //! and does a bounded amount of work per step, so that calls can run in between.
 
+mod grace;
 pub(crate) mod groups;
 mod leases;
 mod nodes;
@@ -10,6 +11,7 @@ mod tokens;
 mod trash;
 
 use crate::transaction::reader::Reader;
+use grace::GraceSweep;
 use groups::GroupEdits;
 use hadal_types::Tick;
 use leases::LeaseCheck;
@@ -23,6 +25,7 @@ use trash::TrashEmptier;
 #[derive(Default)]
 pub(crate) struct Jobs {
     pub(crate) trash: TrashEmptier,
+    pub(crate) grace: GraceSweep,
     pub(crate) recounter: Recounter,
     pub(crate) group_edits: GroupEdits,
     pub(crate) rules: RuleSweep,

@@ -104,6 +104,12 @@ impl BlockManager {
         self.nodes.alive().len() as u64
     }
 
+    /// Returns the free space on live DataNodes in bytes, or `None` if there are none.
+    #[must_use]
+    pub fn remaining(&self) -> Option<u64> {
+        (self.nodes.total(Total::Capacity) > 0).then(|| self.nodes.total(Total::Remaining))
+    }
+
     /// Returns cluster statistics. Byte counts cover only live DataNodes. The caller fills in
     /// `inodes`.
     #[must_use]

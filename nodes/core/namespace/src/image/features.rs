@@ -6,6 +6,7 @@ use crate::inode::extras::Extras;
 use crate::inode::page::{InodeRef, SavedInode};
 use crate::tree::Tree;
 use crate::tree::groups::ConvertedGroup;
+use crate::tree::retired::Retirement;
 use crate::tree::snapshot::{FormerEntry, RetainedBlock, Snapshot, SnapshotId, Sweep, Version};
 use crate::tree::tokens::StoredToken;
 use alloc::boxed::Box;
@@ -64,6 +65,7 @@ wire_enum! {
         @since(7) 21 => Node { name: String, record: NodeRecord },
         @since(7) 22 => Key { key: WrappedKey },
         @since(7) 225 => Digests { digests: Digests },
+        @since(7) 226 => Retired { record: Retirement },
         /// Stored for the root, for each node that an import must account for.
         @since(7) 23 => HdfsNode { node: HdfsNode },
     }
@@ -74,6 +76,7 @@ pub(super) fn is_used(tree: &Tree) -> bool {
     tree.features.extras > 0
         || !tree.key_versions.is_empty()
         || tree.uses_digests
+        || !tree.retired.is_empty()
         || tree.snapshots.next_id > 0
         || tree.snapshots.is_allowed_anywhere()
         || tree.ec_policies.edited().next().is_some()
@@ -172,6 +175,9 @@ impl<'a> FeatureWriter<'a> {
         }
         if let Some(key) = self.tree.key_of(inode) {
             self.put(id, &Fact::Key { key });
+        }
+        if let Some(record) = self.tree.retired.get(id) {
+            self.put(id, &Fact::Retired { record });
         }
         if let Some(digests) = inode.digests(true) {
             self.put(id, &Fact::Digests { digests });
@@ -280,6 +286,9 @@ pub(super) fn load(
             Fact::SameExtras if last_extras.is_some() => tree.set_extras(id, last_extras.clone()),
             Fact::Key { key } if !is_dir && key.check().is_ok() => tree.set_key(id, Some(&key)),
             Fact::Digests { digests } if !is_dir => tree.set_digests(id, &digests),
+            Fact::Retired { record } if id != InodeId::ROOT && tree.retired.get(id).is_none() => {
+                tree.retired.insert(id, record);
+            }
             Fact::Policy { info } => tree.ec_policies.put(info),
             Fact::Import { info } => tree.import = Some(info),
             Fact::HdfsNode { node } => Arc::make_mut(&mut tree.hdfs_nodes).push(node),

@@ -487,6 +487,16 @@ impl ImageLoader {
                 self.subdirectories.push((parent.0, id.0));
             }
         }
+        for id in self.tree.only_retired() {
+            let inode = self.tree.expect_inode(id);
+            if inode.parent() != NO_PARENT.0 || header.detached.contains(&id.0) {
+                return Err(features::malformed("retired inode"));
+            }
+            detached_count += 1;
+            if inode.is_dir() {
+                self.subdirectories.push((InodeId::ROOT.0, id.0));
+            }
+        }
         self.subdirectories.sort_by_key(|(parent, _)| *parent);
         let linked =
             self.linked + u64::from(root.is_some_and(|root| root.inode.is_dir())) + detached_count;

@@ -84,6 +84,7 @@ impl State {
             | EditOp::Delete { .. }
             | EditOp::Detach { .. }
             | EditOp::Reclaim { .. } => self.apply_to_tree(op, time_ms, effects),
+            EditOp::Release { inodes } => self.release(inodes, effects),
             EditOp::LowerCharge {
                 inode,
                 holder,
@@ -715,6 +716,19 @@ impl State {
     fn remove(&mut self, id: InodeId, effects: &mut Vec<Effect>) -> InodeId {
         let (tree, mut cleanup) = self.tree_and_cleanup(effects);
         tree.remove(id, &mut cleanup)
+    }
+
+    /// Like [`Self::remove`], but running reads get a grace period.
+    fn retire(&mut self, id: InodeId, time_ms: u64, effects: &mut Vec<Effect>) -> InodeId {
+        let (tree, mut cleanup) = self.tree_and_cleanup(effects);
+        tree.retire(id, time_ms, &mut cleanup)
+    }
+
+    pub(crate) fn release(&mut self, inodes: &[InodeId], effects: &mut Vec<Effect>) {
+        let (tree, mut cleanup) = self.tree_and_cleanup(effects);
+        for id in inodes {
+            tree.release(*id, &mut cleanup);
+        }
     }
 
     /// Sets the modification time of an inode that the edit has already preserved.

@@ -100,7 +100,7 @@ impl CommittedView {
         // A reclaim edit removes many inodes, but they stay in memory until the snapshot is dropped
         // and are then freed all at once. Weight such edits more heavily so that the snapshot is
         // replaced sooner.
-        let is_large = matches!(op, EditOp::Reclaim { .. });
+        let is_large = matches!(op, EditOp::Reclaim { .. } | EditOp::Release { .. });
         self.edits += if is_large { INTERVAL / 32 } else { 1 };
         if self.next.is_none() && self.edits >= INTERVAL {
             self.next = Some(Snapshot::of(state));

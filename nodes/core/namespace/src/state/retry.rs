@@ -231,6 +231,7 @@ pub fn outcome_of(edit: &Edit) -> Option<Outcome> {
         | EditOp::ReassignLease { .. }
         | EditOp::BeginAppend { .. }
         | EditOp::Reclaim { .. }
+        | EditOp::Release { .. }
         | EditOp::RecordVerification { .. }
         | EditOp::FinishConversion { .. }
         | EditOp::AddTokenKey { .. }

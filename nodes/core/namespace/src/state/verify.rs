@@ -120,8 +120,11 @@ impl View {
                 tree.counts.blocks
             ));
         }
-        let is_leaked =
-            |id: &InodeId| tree.is_detached(*id) && tree.newest_containing(*id).is_none();
+        let is_leaked = |id: &InodeId| {
+            tree.is_detached(*id)
+                && tree.newest_containing(*id).is_none()
+                && tree.retired.get(*id).is_none()
+        };
         match tree.entries().map(|entry| entry.id).find(is_leaked) {
             Some(id) if !tree.has_garbage() => Err(format!(
                 "inode {id} is neither in the tree nor in a snapshot"

@@ -4,8 +4,8 @@
 //! any valid path. In the worst case, the depth equals the number of inodes. Code that serves calls
 //! therefore climbs at most [`PATH_DEPTH_MAX`] directories.
 
-use super::Tree;
 use super::snapshot::Snapshot;
+use super::{NO_PARENT, Tree};
 use crate::inode::page::InodeRef;
 use alloc::string::String;
 use hadal_proto::client::{PATH_DEPTH_MAX, PATH_LEN_MAX};
@@ -73,11 +73,23 @@ impl Tree {
     /// path leads to an inode that deep, so only a client that is still writing to it could notice
     /// the difference.
     pub fn is_detached(&self, id: InodeId) -> bool {
-        self.has_deleted() && self.ancestry(id, InodeId::ROOT) == Ancestry::Outside
+        if self.has_deleted_subtrees() {
+            return self.ancestry(id, InodeId::ROOT) == Ancestry::Outside;
+        }
+        // Retired inodes have no entries, so there is no need to climb.
+        !self.retired.is_empty()
+            && id != InodeId::ROOT
+            && self
+                .inode(id.0)
+                .is_some_and(|it| it.parent() == NO_PARENT.0)
     }
 
     /// Returns whether the inode table contains any deleted inodes.
     pub(crate) fn has_deleted(&self) -> bool {
+        self.has_deleted_subtrees() || !self.retired.is_empty()
+    }
+
+    fn has_deleted_subtrees(&self) -> bool {
         !self.detached().is_empty() || self.snapshots.has_retained()
     }
 

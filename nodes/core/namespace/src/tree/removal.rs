@@ -1,13 +1,14 @@
 //! Deletes inodes, either at once or in steps.
 
 use super::effect::{Cleanup, Effect};
+use super::retired::{Retired, Retirement};
 use super::usage::Amount;
 use super::{NO_PARENT, Tree};
 use crate::radix::slot;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use hadal_proto::client::PATH_DEPTH_MAX;
-use hadal_types::{Block, InodeId};
+use hadal_types::{Block, InodeId, Planted};
 use rpds::RedBlackTreeSetSync;
 use smallvec::SmallVec;
 
@@ -21,6 +22,57 @@ impl Tree {
             self.remove_subtree(id.0, &mut { u64::MAX }, usize::MAX, cleanup);
         }
         parent
+    }
+
+    /// Like [`Self::remove`], but [retires](super::retired) the inode if a reader could need it.
+    pub(crate) fn retire(
+        &mut self,
+        id: InodeId,
+        time_ms: u64,
+        cleanup: &mut Cleanup<'_>,
+    ) -> InodeId {
+        let inode = self.expect_inode(id);
+        let (is_needed, weight) = match inode.file() {
+            // An open file's last block would have to be recovered first.
+            Some(file) => (!file.is_open && !file.blocks.is_empty(), file.blocks.len()),
+            None => (inode.child_count() == 0 && !self.retired.is_empty(), 1),
+        };
+        if is_needed && !Planted::SkipGracePeriod.is_on() {
+            let record = Retirement {
+                time_ms,
+                parent: InodeId(inode.parent()),
+                space: self.own_usage(id).total().space(),
+                weight: u32::try_from(weight).unwrap_or(u32::MAX),
+            };
+            self.retired.insert(id, record);
+        }
+        self.remove(id, cleanup)
+    }
+
+    /// Ends the grace period of a retired inode.
+    pub(crate) fn release(&mut self, id: InodeId, cleanup: &mut Cleanup<'_>) {
+        self.retired.remove(id);
+        if !self.snapshots.is_retained(id) {
+            let effects_before = cleanup.effects.len();
+            self.discard(id, cleanup);
+            if Planted::LeakRetiredBlocks.is_on() {
+                cleanup.effects.truncate(effects_before);
+            }
+        } else if !self.expect_inode(id).is_dir() {
+            self.settle_file(id, cleanup);
+        }
+    }
+
+    /// Returns the inodes that are in their grace period.
+    pub fn retired(&self) -> &Retired {
+        &self.retired
+    }
+
+    /// Iterates over the retired inodes that no snapshot retains. They have no parent.
+    pub(crate) fn only_retired(&self) -> impl Iterator<Item = InodeId> {
+        self.retired
+            .ids()
+            .filter(|id| !self.snapshots.is_retained(*id))
     }
 
     /// Deletes a subtree during an import, before there are snapshots or usage counters.
@@ -55,10 +107,12 @@ impl Tree {
             .collect()
     }
 
-    /// Disposes of an unlinked inode: retains it, queues it for [`Self::reclaim`], or removes it.
+    /// Disposes of an unlinked inode: keeps it, queues it for [`Self::reclaim`], or removes it.
     pub(crate) fn discard(&mut self, id: InodeId, cleanup: &mut Cleanup<'_>) {
         if self.has_former_entries(id) {
             self.retain(id, cleanup);
+        } else if self.retired.get(id).is_some() {
+            self.set_parent(id, NO_PARENT);
         } else if self.expect_inode(id).is_dir() {
             self.set_parent(id, NO_PARENT);
             self.detached.insert_mut(id.0);

@@ -23,7 +23,7 @@ use hadal_namespace::access::trail::{DecidingPolicies, Trail};
 use hadal_namespace::path::names;
 use hadal_proto::access_key::AccessKeyId;
 use hadal_proto::admin::SafeModeAction;
-use hadal_proto::client::{ClientCall, Reply, Request, Response};
+use hadal_proto::client::{ClientCall, Reply, Request};
 use hadal_proto::delegation::KeySecret;
 use hadal_proto::snapshot::SNAPSHOT_DIR;
 use hadal_proto::{Fault, FaultClass, admin, datanode};

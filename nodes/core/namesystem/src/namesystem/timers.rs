@@ -12,6 +12,7 @@ enum Timer {
     UnconfirmedBlocks,
     Walks,
     Trash,
+    Grace,
     Reclaim,
     Recount,
     GroupEdits,
@@ -27,12 +28,13 @@ enum Timer {
 impl Timer {
     /// Every timer, in the order in which they fire. The policy walk comes first, because it may
     /// have to pause the block manager's moves.
-    const ALL: [Self; 15] = [
+    const ALL: &[Self] = &[
         Self::PolicyWalk,
         Self::Blocks,
         Self::UnconfirmedBlocks,
         Self::Walks,
         Self::Trash,
+        Self::Grace,
         Self::Reclaim,
         Self::Recount,
         Self::GroupEdits,
@@ -52,6 +54,7 @@ impl Timer {
             Self::UnconfirmedBlocks => "unconfirmed blocks",
             Self::Walks => "finished walks",
             Self::Trash => "trash emptier",
+            Self::Grace => "grace periods",
             Self::Reclaim => "reclaiming deleted files",
             Self::Recount => "quota recount",
             Self::GroupEdits => "group edits",
@@ -87,7 +90,7 @@ impl Namesystem {
     /// Like [`Self::handle_timeout`], but passes each timer's name to `begin` before it runs.
     pub fn handle_timeout_with(&mut self, now: Tick, wall_ms: u64, begin: &dyn Fn(&'static str)) {
         self.state.leases_for_renewal().set_now(now);
-        for timer in Timer::ALL {
+        for &timer in Timer::ALL {
             if timer.polls() || self.deadline(timer).is_some_and(|due| due <= now) {
                 begin(timer.name());
                 self.fire(timer, now, wall_ms);
@@ -112,6 +115,7 @@ impl Namesystem {
             Timer::UnconfirmedBlocks => self.unconfirmed_search.deadline(),
             Timer::Walks => self.parked.walks.poll_timeout(),
             Timer::Trash => jobs.trash.deadline(ns),
+            Timer::Grace => jobs.grace.deadline(ns),
             Timer::Reclaim => reclaim_deadline(ns, backlog),
             Timer::Recount => jobs.recounter.deadline(ns, &backlog.recounts),
             Timer::GroupEdits => jobs.group_edits.deadline(),
@@ -145,6 +149,7 @@ impl Namesystem {
             }
             Timer::Walks => self.finish_walks(now, wall_ms),
             Timer::Trash => jobs.trash.step(&mut tx),
+            Timer::Grace => jobs.grace.step(&mut tx),
             Timer::Reclaim => reclaim_batch(&mut tx),
             Timer::Recount => jobs.recounter.step(&mut tx),
             Timer::GroupEdits => jobs.group_edits.step(&mut tx),

@@ -108,7 +108,7 @@ pub(crate) fn record_access(tx: &mut Transaction<'_>, inode: InodeId) {
     let file = tx.tree().expect(inode).inode;
     let needs_update =
         precision_ms > 0 && tx.wall_ms.saturating_sub(file.accessed_ms()) > precision_ms;
-    if needs_update && !tx.blocks.in_safe_mode() {
+    if needs_update && !tx.blocks.in_safe_mode() && !tx.tree().is_detached(inode) {
         let op = EditOp::SetTimes {
             inode,
             modified_ms: file.modified_ms(),

@@ -14,9 +14,9 @@ use hadal_namespace::access::{Access, Intent};
 use hadal_namespace::inode::FileRef;
 use hadal_namespace::path::Resolved;
 use hadal_namespace::path::inherited::Inherited;
-use hadal_proto::Fault;
 use hadal_proto::client::{BlockToken, FileStatus, LocatedBlock, LocatedBlocks, Response};
 use hadal_proto::erasure::{BlockGroup, EcPolicy, GroupHealth, LocatedGroup, LocatedMember};
+use hadal_proto::{Fault, FaultClass};
 use hadal_types::{Block, BlockState, InodeId};
 
 /// The arguments of `GetBlockLocations`.
@@ -35,9 +35,27 @@ pub(super) fn get_block_locations(
 ) -> Result<Response, Fault> {
     // HDFS reports a missing file before checking permissions, which tells any user whether a
     // name exists in a private directory.
-    let resolved = ns.checker(context).resolve(path, Intent::Read)?;
-    let locations = locate_for_reader(ns, context, path, &resolved, query)?;
+    let locations = match ns.checker(context).resolve(path, Intent::Read) {
+        Ok(resolved) => locate_for_reader(ns, context, path, &resolved, query)?,
+        Err(fault) => locate_retired(ns, context, path, query).ok_or(fault)??,
+    };
     Ok(Response::Locations { locations })
+}
+
+/// Locates a file in its grace period, for a caller who could read it if it were still in place.
+/// Other callers get `None`, because a denial would tell them the file's name.
+fn locate_retired(
+    ns: Reader<'_>,
+    context: Context<'_>,
+    path: &str,
+    query: Query,
+) -> Option<Result<LocatedBlocks, Fault>> {
+    let resolved = Resolved::retired(ns.tree(), path)?;
+    ns.checker(context).traverse(&resolved, Intent::Read).ok()?;
+    match locate_for_reader(ns, context, path, &resolved, query) {
+        Err(fault) if fault.class != FaultClass::SafeMode => None,
+        outcome => Some(outcome),
+    }
 }
 
 /// Checks that the caller may read the file that `path` resolved to, and locates its blocks.

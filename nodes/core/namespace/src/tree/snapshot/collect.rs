@@ -246,7 +246,7 @@ impl Tree {
     }
 
     /// Reduces a deleted file to what its snapshots need.
-    fn settle_file(&mut self, id: InodeId, cleanup: &mut Cleanup<'_>) {
+    pub(crate) fn settle_file(&mut self, id: InodeId, cleanup: &mut Cleanup<'_>) {
         if self.expect_file(id).is_open {
             // Snapshots may need part of the last block, which cannot be replicated until recovery
             // has finalized it. Closing the file prunes it.
@@ -300,7 +300,11 @@ impl Tree {
         for retained in unneeded {
             self.free_block(retained.block, effects);
         }
-        if !is_open && self.is_detached(id) && self.holder_of_state(id).is_none() {
+        if !is_open
+            && self.is_detached(id)
+            && self.holder_of_state(id).is_none()
+            && self.retired.get(id).is_none()
+        {
             self.drop_final_state(id, effects);
         }
         if self.replication_of(id, self.expect_file(id)) != replication {

@@ -367,6 +367,10 @@ impl Tree {
         let (mut counted, mut weights) = (RedBlackTreeMapSync::default(), Vec::new());
         let detached = self.detached().iter().map(|id| InodeId(*id));
         for top in detached
+            .chain(
+                self.only_retired()
+                    .filter(|id| self.expect_inode(*id).is_dir()),
+            )
             .chain(self.retained_children(NO_PARENT))
             .chain([InodeId::ROOT])
         {
