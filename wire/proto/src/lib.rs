@@ -32,6 +32,7 @@ pub mod frame;
 pub mod ha;
 pub mod image;
 pub mod import;
+pub mod key;
 pub mod nodes;
 pub mod object;
 mod path;
