@@ -78,6 +78,8 @@ pub enum Problem {
     DelegationToken,
     #[error("HDFS has no access keys")]
     AccessKey,
+    #[error("HDFS has no buckets, so only their directories are kept")]
+    Bucket,
     #[error("HDFS's image does not record which DataNodes are decommissioned or in maintenance")]
     DatanodeState,
 }
@@ -98,6 +100,7 @@ impl Problem {
                 | Self::DisabledDefaultPolicy
                 | Self::DelegationToken
                 | Self::AccessKey
+                | Self::Bucket
                 | Self::DatanodeState
         )
     }
@@ -160,7 +163,7 @@ impl Problem {
                 "set dfs.namenode.ec.system.default.policy to an enabled policy"
             }
             Self::DelegationToken => "restart the jobs that hold one",
-            Self::AccessKey => "move the clients that use S3 to another protocol",
+            Self::AccessKey | Self::Bucket => "move the clients that use S3 to another protocol",
             Self::DatanodeState => {
                 "check that HDFS's host files list the nodes that are out of service"
             }

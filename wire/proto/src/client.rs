@@ -9,6 +9,7 @@ pub use table::{Audit, Cost, Kind, Paths, Retry};
 use crate::access::AccessExplanation;
 use crate::access_key::{AccessKey, AccessKeyId, AccessKeyInfo};
 pub use crate::block_token::{BlockToken, DataEncryptionKey};
+use crate::bucket::BucketStatus;
 pub use crate::caller_context::CallerContext;
 use crate::delegation::{DelegationToken, KeySecret, TokenHolder};
 use crate::encryption::{EncryptionZone, FileEncryption};
@@ -19,6 +20,7 @@ use crate::erasure::{
 };
 use crate::feed::EventPage;
 use crate::import::{ImportStatus, ImportSummary, ImportedFile, RollbackLoss};
+use crate::key::KeyListing;
 use crate::object::{ChecksumKind, ETag, FileVersion, ObjectMetadata};
 use crate::protocol::{Protocol, ProtocolId};
 pub use crate::proxied_user::{HadoopProtocol, Login, ProxiedClient, ProxiedUser};
@@ -212,6 +214,10 @@ wire_enum! {
             /// Where the next page starts; `None` if this is the last one.
             next: Option<ListingCursor>,
         },
+        /// Response to `ListKeys`.
+        @since(7) 230 => Keys { listing: KeyListing },
+        /// Response to `ListBuckets`. A page may be empty even though `next` is set.
+        @since(7) 231 => Buckets { buckets: Vec<BucketStatus>, next: Option<String> },
         /// Response to `CreateSnapshot`, with the new snapshot's absolute path.
         16 => SnapshotCreated { path: String },
         /// Response to `ListSnapshottableDirectories`, sorted by parent path and then by name.

@@ -7,6 +7,7 @@
 //! so replay needs no clock, randomness or permission checks.
 
 use crate::access_key::{AccessKey, AccessKeyId};
+use crate::bucket::BucketRecord;
 use crate::client::{AclEntry, XAttr};
 use crate::delegation::{TokenHolder, TokenIdentifier, TokenKey};
 use crate::encryption::WrappedKey;
@@ -288,6 +289,10 @@ wire_enum! {
         @since(7) 216 => DropUpload { upload: UploadId },
         /// Deletes a file or an empty directory, and then `pruned`, which held nothing else.
         @since(7) 217 => DeleteObject { inode: InodeId, pruned: Option<InodeId> },
+        /// Adds a bucket, or replaces one whose directory is gone.
+        @since(7) 230 => PutBucket { record: Box<BucketRecord> },
+        /// Removes a bucket. Its directory is not affected.
+        @since(7) 231 => RemoveBucket { name: String },
         /// Makes a directory the root of an encryption zone.
         @since(7) 200 => SetZone { inode: InodeId, key_name: String },
         /// Sets or removes a file's key, as a copy through `/.reserved/raw` does.

@@ -187,6 +187,8 @@ impl Wire for Fault {
 
 /// The `value` that marks a [`FaultClass::Retry`] created by [`Fault::interrupted`].
 const INTERRUPTED: u64 = 1;
+/// The `hint` that marks a [`FaultClass::NotFound`] created by [`Fault::missing_bucket`].
+const BUCKET: &str = "bucket";
 
 impl Fault {
     /// Creates a fault with the given class and message.
@@ -212,6 +214,19 @@ impl Fault {
     #[must_use]
     pub fn is_interrupted(&self) -> bool {
         self.class == FaultClass::Retry && self.value == INTERRUPTED
+    }
+
+    /// Creates the fault for a bucket that does not exist, or whose directory is gone.
+    #[must_use]
+    pub fn missing_bucket(name: &str) -> Self {
+        let message = alloc::format!("Bucket does not exist: {name:.80}");
+        Self::new(FaultClass::NotFound, message).with_hint(BUCKET)
+    }
+
+    /// Whether this fault was created by [`Self::missing_bucket`].
+    #[must_use]
+    pub fn is_missing_bucket(&self) -> bool {
+        self.class == FaultClass::NotFound && self.hint == BUCKET
     }
 
     /// Sets the class-specific value.

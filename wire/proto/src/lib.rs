@@ -17,6 +17,7 @@ pub mod acl;
 pub mod activity;
 pub mod admin;
 mod block_token;
+pub mod bucket;
 mod caller_context;
 pub mod client;
 pub mod codec;

@@ -100,6 +100,8 @@ faults! {
     ForgetRetries,
     /// Replies treat every directory as one that the caller may list.
     RevealNames,
+    /// A listing in key order does not search a large directory for names with colons.
+    SkipColonsInListings,
     /// A policy that denies a path does not cover the path's copies in snapshots.
     IgnoreDenialsInSnapshots,
     /// A rename may move an inode out from under a policy that denies it.

@@ -16,6 +16,7 @@ use anyhow::{Context, Result, bail};
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
 use hadal_proto::acl::access_symbols;
+use hadal_proto::bucket::BucketRecord;
 use hadal_proto::client::{AclEntry, XAttr};
 use hadal_proto::edit::{Edit, EditOp, PipelineMember};
 use hadal_proto::encryption::WrappedKey;
@@ -226,6 +227,12 @@ impl Render for XAttr {
     }
 }
 
+impl Render for Box<BucketRecord> {
+    fn render(&self) -> Value {
+        json!({ "NAME": self.name, "PATH": self.path, "OWNER": self.owner })
+    }
+}
+
 impl Render for Amount {
     fn render(&self) -> Value {
         json!({ "NAMES": self.names(), "SPACE": self.space() })
@@ -372,6 +379,8 @@ fn fields(record: &Record, edit: &Edit) -> (&'static str, Fields) {
         BeginRestore "OP_BEGIN_RESTORE" { group "BLOCK_ID" }
         DissolveGroup "OP_DISSOLVE_GROUP" { group "BLOCK_ID" }
         SetNodeState "OP_SET_NODE_STATE" { names "DATANODE", record "STATE" }
+        PutBucket "OP_PUT_BUCKET" { record "BUCKET" }
+        RemoveBucket "OP_REMOVE_BUCKET" { name "NAME" }
         WriteOff "OP_WRITE_OFF" { block "BLOCK_ID" }
         LowerCharge "OP_LOWER_CHARGE" { inode "INODEID", holder "SNAPSHOTID", charge "CHARGE" }
         AddTokenKey "OP_UPDATE_MASTER_KEY" { key "DELEGATION_KEY" }

@@ -138,7 +138,7 @@ impl<'a> Checker<'a> {
     }
 
     /// Returns a checker for questions whose answers do not decide the call.
-    fn unrecorded(&self) -> Self {
+    pub fn unrecorded(&self) -> Self {
         Self::new(self.tree, self.authorizer, self.actor.unrecorded())
     }
 

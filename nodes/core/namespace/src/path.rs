@@ -1,8 +1,8 @@
 //! Resolves paths against the tree, like `FSDirectory.resolvePath` in HDFS.
 //!
-//! Repeated and trailing slashes are ignored. Two prefixes are special: `/.reserved/.inodes/N`
-//! starts at an inode, and `/.reserved/raw` starts at the root. After `.snapshot/NAME`, a path
-//! continues in that snapshot.
+//! Repeated and trailing slashes are ignored. Three prefixes are special: `/.reserved/.inodes/N`
+//! starts at an inode, `/.reserved/.buckets/NAME` at a bucket's directory, and `/.reserved/raw` at
+//! the root. After `.snapshot/NAME`, a path continues in that snapshot.
 
 pub mod inherited;
 pub mod status;
@@ -13,6 +13,7 @@ use crate::tree::{Entry, Tree};
 use alloc::format;
 use alloc::string::String;
 use core::fmt;
+use hadal_proto::bucket::BucketRecord;
 use hadal_proto::client::{PATH_DEPTH_MAX, PATH_LEN_MAX};
 use hadal_proto::snapshot::SNAPSHOT_DIR;
 use hadal_proto::{Fault, FaultClass, JavaException};
@@ -25,9 +26,11 @@ const RESERVED: &str = ".reserved";
 pub const INODES: &str = ".inodes";
 /// The entry in `/.reserved` that gives access to the root, bypassing encryption zones.
 pub const RAW: &str = "raw";
+/// The entry in `/.reserved` that gives access to buckets. It is not listed, because HDFS lacks it.
+const BUCKETS: &str = ".buckets";
 
 /// Maximum path length for a lookup, in bytes. Any path that can be created is within this limit.
-const LOOKUP_LEN_MAX: usize = 4 * PATH_LEN_MAX;
+pub const LOOKUP_LEN_MAX: usize = 4 * PATH_LEN_MAX;
 
 /// Splits a path into its non-empty components.
 #[inline]
@@ -42,10 +45,10 @@ pub fn names(path: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-/// Returns whether a path starts with one of the two special prefixes.
+/// Returns whether a path starts with one of the special prefixes.
 pub fn has_reserved_prefix(path: &str) -> bool {
     let mut names = names(path);
-    names.next() == Some(RESERVED) && matches!(names.next(), Some(INODES | RAW))
+    names.next() == Some(RESERVED) && matches!(names.next(), Some(INODES | RAW | BUCKETS))
 }
 
 /// Fails if a path is exactly `/.reserved`, which cannot be modified. As in HDFS, other spellings
@@ -99,7 +102,7 @@ fn invalid_name(exception: JavaException, message: String) -> Result<(), Fault> 
     Err(Fault::new(FaultClass::InvalidArgument, message).thrown_as(exception))
 }
 
-fn too_long(operation: &str) -> Fault {
+pub(crate) fn too_long(operation: &str) -> Fault {
     let message = format!(
         "{operation}: Pathname too long.  Limit {PATH_LEN_MAX} characters, {PATH_DEPTH_MAX} levels."
     );
@@ -137,8 +140,8 @@ impl<'a> Resolved<'a> {
     ///
     /// # Errors
     /// Returns `InvalidArgument` if the path is relative or far too long, and `NotFound` for an
-    /// unknown inode ID. A missing component, or a file in the middle of the path, is not an error
-    /// here.
+    /// unknown inode ID or bucket. A missing component, or a file in the middle of the path, is not
+    /// an error here.
     pub fn unchecked(tree: &'a Tree, path: &'a str) -> Result<Self, Fault> {
         if path.len() > LOOKUP_LEN_MAX {
             return Err(too_long("lookup"));
@@ -156,9 +159,16 @@ impl<'a> Resolved<'a> {
             is_raw: false,
             implied: 0,
         };
-        let mut hint_key = None;
+        let (mut hint_key, mut bucket) = (None, None);
         match resolved.components[..] {
             [RESERVED, INODES, number, ..] => resolved.start_at_inode(number)?,
+            [RESERVED, BUCKETS, name, ..] => {
+                let record = tree.buckets.get(name);
+                let record = record.ok_or_else(|| Fault::missing_bucket(name))?;
+                resolved.components.drain(..3);
+                resolved.components.insert_many(0, names(&record.path));
+                bucket = Some(record);
+            }
             // Stripping the prefix would leave `/.reserved`, which is not a real directory.
             [RESERVED, RAW, RESERVED] => resolved.is_raw = true,
             [RESERVED, RAW, ..] => {
@@ -180,6 +190,9 @@ impl<'a> Resolved<'a> {
         resolved.descend();
         if resolved.entries.len() > PATH_DEPTH_MAX + 1 {
             return Err(too_long("lookup"));
+        }
+        if let Some(record) = bucket.filter(|it| resolved.directory_of(it).is_none()) {
+            return Err(Fault::missing_bucket(&record.name));
         }
         if let Some((key, parent)) = hint_key.zip(resolved.parent()) {
             tree.hints.set(key, parent.id);
@@ -212,6 +225,15 @@ impl<'a> Resolved<'a> {
             implied: entries.len() - 1,
             entries,
         })
+    }
+
+    /// Given a path that starts with a bucket's, returns the bucket's directory unless it is gone.
+    pub fn directory_of(&self, bucket: &BucketRecord) -> Option<Entry<'a>> {
+        let entry = *self.entries.get(names(&bucket.path).count())?;
+        // Jobs often replace their output directory. If another user does so, that user must not
+        // receive what clients send to the bucket.
+        let is_genuine = entry.id == bucket.inode || self.tree.owner(entry.inode).0 == bucket.owner;
+        (is_genuine && entry.inode.is_dir()).then_some(entry)
     }
 
     /// Replaces `/.reserved/.inodes/NUMBER` with the current path of that inode.
@@ -295,6 +317,12 @@ impl<'a> Resolved<'a> {
         directory.inode = top.inode;
         self.entries.pop();
         self.entries.extend([directory, directory, top]);
+        self.descend_in_snapshot();
+    }
+
+    /// Like [`Self::descend`], once the path has entered a snapshot.
+    fn descend_in_snapshot(&mut self) {
+        let tree = self.tree;
         while let Some(name) = self.components.get(self.entries.len() - 1)
             && let Some(next) = tree.child_in(self.last().id, name, self.snapshot)
         {
@@ -305,7 +333,10 @@ impl<'a> Resolved<'a> {
     /// Appends one component to the path.
     pub fn push(&mut self, name: &'a str) {
         self.components.push(name);
-        self.descend();
+        match self.snapshot {
+            Some(_) => self.descend_in_snapshot(),
+            None => self.descend(),
+        }
     }
 
     /// Returns the inode that the full path refers to, if it exists.

@@ -2,6 +2,7 @@
 
 pub mod access_keys;
 pub mod ancestors;
+pub mod buckets;
 pub mod ec_policies;
 pub mod effect;
 mod encryption;
@@ -23,6 +24,7 @@ use crate::radix::{Radix, slot};
 use access_keys::AccessKeys;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use buckets::Buckets;
 use ec_policies::EcPolicies;
 use effect::Effect;
 use encryption::KeyVersions;
@@ -95,6 +97,7 @@ pub struct Tree {
     detached: RedBlackTreeSetSync<u64>,
     pub(crate) retired: Retired,
     pub(crate) counts: Counts,
+    pub(crate) buckets: Buckets,
     pub(crate) ec_policies: EcPolicies,
     pub(crate) tokens: TokenTable,
     pub(crate) access_keys: AccessKeys,
@@ -121,6 +124,11 @@ impl Tree {
     /// Returns the totals, including detached directories and what snapshots retain.
     pub fn counts(&self) -> Counts {
         self.counts
+    }
+
+    /// Returns the names under which S3 clients reach directories.
+    pub fn buckets(&self) -> &Buckets {
+        &self.buckets
     }
 
     /// Returns the built-in and user-defined erasure coding policies.

@@ -2,6 +2,7 @@
 //! any point and resume later, on the same tree or on a clone.
 
 pub mod diff;
+pub mod keys;
 pub mod page;
 pub mod policy;
 pub mod space;

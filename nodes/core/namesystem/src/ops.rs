@@ -7,6 +7,7 @@ mod acl;
 pub(crate) mod admin;
 mod append;
 pub(crate) mod attributes;
+mod buckets;
 mod concat;
 pub(crate) mod conversion;
 mod create;
@@ -19,6 +20,7 @@ pub(crate) mod held_recoveries;
 pub(crate) mod history;
 mod import;
 mod kept_stamp;
+mod key_listing;
 mod listing;
 pub(crate) mod locations;
 mod metadata;
@@ -470,6 +472,20 @@ fn dispatch(
             to,
             start_after,
         } => snapshots::diff_snapshots(tx.reader(), context, &path, [&from, &to], &start_after),
+        Request::ListKeys { path, query } => {
+            key_listing::list_keys(tx.reader(), context, &path, *query)
+        }
+        Request::CreateBucket {
+            name,
+            path,
+            owns_directory,
+        } => buckets::create_bucket(tx, context, &name, &path, owns_directory),
+        Request::DeleteBucket { name, only_name } => {
+            buckets::delete_bucket(tx, context, name, only_name)
+        }
+        Request::ListBuckets { prefix, from } => {
+            Ok(buckets::list_buckets(tx.reader(), context, &prefix, &from))
+        }
         Request::GetImportStatus => import::import_status(tx.reader(), context),
         Request::LookUpBlock { block } => import::look_up_block(tx.reader(), context, block),
         Request::FinalizeImport => import::end_import(tx, context, ImportPhase::Finalized),

@@ -9,8 +9,8 @@ use crate::access_key::AccessKeyId;
 use crate::admin;
 use crate::delegation::DelegationToken;
 use crate::erasure::{LocatedMember, PolicySpec, PolicyState};
-use crate::object::{Checksum, Header, ObjectMetadata};
-use crate::object::{FileVersion, ObjectMetadata};
+use crate::key::KeyQuery;
+use crate::object::{Checksum, FileVersion, Header, ObjectMetadata};
 use crate::staging::{
     Completion, Condition, Destination, FileOptions, Overrides, PartTag, UploadCursor, UploadId,
     UploadMetadata, Written,
@@ -89,6 +89,10 @@ calls! {
         locations: bool,
     }
     where kind = Read, paths = [paths], audit = Audit::always("listStatus"), cost = Listing;
+
+    /// Returns one page of everything below a directory, in the order of S3's keys.
+    @since(7) 230 => ListKeys { path: String, query: Box<KeyQuery> }
+    where kind = Read, paths = [path], audit = Audit::always("listKeys"), cost = Listing;
 
     /// Returns the counts and sizes for a subtree.
     2 => GetContentSummary { path: String }
@@ -756,6 +760,27 @@ calls! {
         start_after: String,
     }
     where kind = Read, paths = [path], audit = Audit::always("computeSnapshotDiff"), cost = Listing;
+
+    // Buckets.
+
+    /// Makes a directory a bucket. Returns `false` if the caller already has one with this name.
+    @since(7) 231 => CreateBucket {
+        name: String,
+        path: String,
+        /// Whether to create the directory, and later delete it, together with the bucket.
+        owns_directory: bool,
+    }
+    where kind = mutation("Cannot create bucket ", Retry::True), paths = [name, path],
+        audit = Audit::unless_false("createBucket"), cost = Small;
+
+    /// Deletes an empty bucket. With `only_name`, the directory stays and need not be empty.
+    @since(7) 232 => DeleteBucket { name: String, only_name: bool }
+    where kind = mutation("Cannot delete bucket ", Retry::Done), paths = [name],
+        audit = Audit::always("deleteBucket"), cost = Small;
+
+    /// Returns one page of the buckets that the caller owns or may list, starting at the name `from`.
+    @since(7) 233 => ListBuckets { prefix: String, from: String }
+    where kind = Read, paths = [], audit = Audit::always("listBuckets"), cost = Listing;
 
     // Imports from HDFS. These calls require superuser privileges.
 

@@ -15,6 +15,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use hadal_proto::access_key::{AccessKey, AccessKeyId};
+use hadal_proto::bucket::BucketRecord;
 use hadal_proto::delegation::TokenKey;
 use hadal_proto::encryption::WrappedKey;
 use hadal_proto::erasure::{PolicyInfo, Verification};
@@ -68,6 +69,8 @@ wire_enum! {
         @since(7) 226 => Retired { record: Retirement },
         /// Stored for the root, for each node that an import must account for.
         @since(7) 23 => HdfsNode { node: HdfsNode },
+        /// Stored for the root, for each bucket.
+        @since(7) 230 => Bucket { record: BucketRecord },
     }
 }
 
@@ -80,6 +83,7 @@ pub(super) fn is_used(tree: &Tree) -> bool {
         || tree.snapshots.next_id > 0
         || tree.snapshots.is_allowed_anywhere()
         || tree.ec_policies.edited().next().is_some()
+        || tree.buckets.count() > 0
         || !tree.groups.is_empty()
         || tree.tokens.newest_key().is_some()
         || tree.access_keys.count() > 0
@@ -204,6 +208,9 @@ impl<'a> FeatureWriter<'a> {
                 let name = name.clone();
                 self.put(id, &Fact::Node { name, record });
             }
+            for record in self.tree.buckets.starting_at("").cloned() {
+                self.put(id, &Fact::Bucket { record });
+            }
             if let Some(info) = self.tree.import {
                 self.put(id, &Fact::Import { info });
             }
@@ -290,6 +297,7 @@ pub(super) fn load(
                 tree.retired.insert(id, record);
             }
             Fact::Policy { info } => tree.ec_policies.put(info),
+            Fact::Bucket { record } => tree.buckets.put(record),
             Fact::Import { info } => tree.import = Some(info),
             Fact::HdfsNode { node } => Arc::make_mut(&mut tree.hdfs_nodes).push(node),
             Fact::Node { name, record } => tree.node_records.put(&[name], record),

@@ -55,6 +55,8 @@ impl State {
             | EditOp::KeepOlder { .. }
             | EditOp::RollBack { .. } => self.apply_to_history(op, time_ms),
             EditOp::SetNodeState { names, record } => self.tree.node_records.put(names, *record),
+            EditOp::PutBucket { record } => self.tree.buckets.put((**record).clone()),
+            EditOp::RemoveBucket { name } => self.tree.buckets.remove(name),
             EditOp::WriteOff { block } => self.history.write_off(*block),
             EditOp::EndImport { phase } => {
                 let import = self.tree.import.as_mut();

@@ -195,6 +195,8 @@ pub fn outcome_of(edit: &Edit) -> Option<Outcome> {
         | EditOp::Detach { .. }
         | EditOp::SetPermission { .. }
         | EditOp::PutPolicy { .. }
+        | EditOp::PutBucket { .. }
+        | EditOp::RemoveBucket { .. }
         | EditOp::SetFileLayout { .. }
         | EditOp::SetAcl { .. }
         | EditOp::SetXAttr { .. }

@@ -131,6 +131,8 @@ const NEED_ONLY_ADMISSION: &[&str] = &[
     // These involve no files.
     "GetDataEncryptionKey", "GetFsStats", "GetServerDefaults", "GetServiceState",
     "ListErasureCodingPolicies", "Msync",
+    // The owner of a bucket may always see and release its name.
+    "DeleteBucket", "ListBuckets",
     // This one ignores the blocks that the caller may not read.
     "ReportBadBlocks",
 ];

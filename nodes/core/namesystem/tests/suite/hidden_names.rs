@@ -8,6 +8,7 @@ use crate::support::{
 };
 use hadal_namesystem::Caller;
 use hadal_proto::client::{ListingCursor, QuotaChange, Request, Response, XAttr};
+use hadal_proto::key::KeyQuery;
 use hadal_proto::storage::StorageType;
 use hadal_proto::usage::SpaceOrder;
 use hadal_proto::{FaultClass, inode_path};
@@ -66,6 +67,10 @@ pub(crate) fn calls(path: &str, inode: InodeId, block: Block) -> Vec<Request> {
         Request::ListRollbackLosses { from: inode }, Request::GetEvents { from: TxId(1) },
         Request::ListEncryptionZones { after: InodeId(0) },
         Request::CreateEncryptionZone { path: p(), key_name: s("k") },
+        Request::ListKeys { path: p(), query: Box::new(KeyQuery { limit: 99, ..KeyQuery::default() }) },
+        Request::CreateBucket { name: s("bucket"), path: p(), owns_directory: false },
+        Request::ListBuckets { prefix: s(""), from: s("") },
+        Request::DeleteBucket { name: s("bucket"), only_name: false },
         Request::ListImportedFiles { from: inode },
         Request::LookUpBlock { block: hadal_types::BlockId(1) },
         Request::ListOpenFiles { after: InodeId(0), path: p() },

@@ -7,6 +7,7 @@ mod append;
 mod authorizer;
 mod barrier;
 mod bounds;
+mod buckets;
 mod builder;
 mod concat;
 mod conversion;

@@ -1,0 +1,53 @@
+//! The table of buckets.
+
+use alloc::string::String;
+use hadal_proto::bucket::BucketRecord;
+use rpds::RedBlackTreeMapSync;
+
+/// Every bucket, by name. Cloning is cheap.
+#[derive(Clone, Default)]
+pub struct Buckets {
+    records: RedBlackTreeMapSync<String, BucketRecord>,
+    counts_by_owner: RedBlackTreeMapSync<String, usize>,
+}
+
+impl Buckets {
+    pub(crate) fn put(&mut self, record: BucketRecord) {
+        self.remove(&record.name);
+        let count = self.count_of(&record.owner) + 1;
+        self.counts_by_owner.insert_mut(record.owner.clone(), count);
+        self.records.insert_mut(record.name.clone(), record);
+    }
+
+    pub(crate) fn remove(&mut self, name: &str) {
+        if let Some(owner) = self.get(name).map(|it| it.owner.clone()) {
+            let count = self.count_of(&owner) - 1;
+            self.counts_by_owner.insert_mut(owner, count);
+            self.records.remove_mut(name);
+        }
+    }
+
+    /// Returns a bucket's record, even if its directory is gone.
+    pub fn get(&self, name: &str) -> Option<&BucketRecord> {
+        self.records.get(name)
+    }
+
+    /// Iterates in name order over the records whose names do not sort before `first`.
+    pub fn starting_at<'a>(
+        &'a self,
+        first: &str,
+    ) -> impl Iterator<Item = &'a BucketRecord> + use<'a> {
+        let range = self.records.range(String::from(first)..);
+        range.map(|(_, record)| record)
+    }
+
+    /// Returns the number of records.
+    pub fn count(&self) -> usize {
+        self.records.size()
+    }
+
+    /// Returns the number of records that name `owner`.
+    pub fn count_of(&self, owner: &str) -> usize {
+        self.counts_by_owner.get(owner).copied().unwrap_or(0)
+    }
+}
