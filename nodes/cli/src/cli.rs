@@ -2,6 +2,7 @@
 
 use crate::admin::access::{self, Access};
 use crate::admin::balancer::{self, BalancerArgs};
+use crate::admin::bucket::{self, Bucket};
 use crate::admin::crypto::{self, CryptoArgs};
 use crate::admin::debug::Debug;
 use crate::admin::dfsadmin::Dfsadmin;
@@ -85,6 +86,9 @@ pub(crate) enum Command {
     /// Explain why a user may or may not access a path
     #[command(subcommand)]
     Access(Access),
+    /// Make existing directories available as S3 buckets
+    #[command(subcommand)]
+    Bucket(Bucket),
     /// Create, list and revoke access keys for S3
     #[command(subcommand)]
     Keys(Keys),
@@ -435,6 +439,7 @@ pub(crate) fn run(cli: Cli) -> Result<i32> {
         Command::Status(wait) => status::run(&global, &console, wait),
         Command::OkToStop(args) => ok_to_stop::run(&global, &console, &args),
         Command::Haadmin(verb) => admin::haadmin::run(&global, console, verb),
+        Command::Bucket(verb) => bucket::run(&global, console, &verb),
         Command::Access(verb) => access::run(&global, console, &verb),
         Command::Keys(verb) => keys::run(&global, console, &verb),
         Command::Nodes(verb) => nodes::run(&global, console, verb),

@@ -24,6 +24,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
             "haadmin",
             "nodes",
             "access",
+            "bucket",
             "keys",
             "fsck",
             "balancer",

@@ -2,6 +2,7 @@
 
 pub(crate) mod access;
 pub(crate) mod balancer;
+pub(crate) mod bucket;
 pub(crate) mod crypto;
 pub(crate) mod debug;
 pub(crate) mod dfsadmin;
