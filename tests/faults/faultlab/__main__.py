@@ -42,6 +42,7 @@ def _parse_arguments() -> argparse.Namespace:
         help="inject at least N faults (default: every selected fault once, unless --minutes is "
         "given without --rolling)",
     )
+    add("--kerberos", action="store_true", help="require Kerberos logins and privacy")
     add("--record", action="store_true", help="also write the results to tests/faults/RESULTS.md")
     add = parser.add_mutually_exclusive_group().add_argument
     add(
@@ -86,14 +87,18 @@ def main() -> int:
     options = _parse_arguments()
     sandbox.enter()
     if options.rollouts:
-        rollouts.run(options.rollouts)
+        rollouts.run(options.rollouts, options.kerberos)
         return 0
     commit = report.current_commit()
     title, cases = _plan(options)
     kinds = {kind.name for kind, _ in cases}
-    cluster = Cluster(host_names="address" in kinds, fake_clocks="clock" in kinds)
+    if options.kerberos:
+        title += ", with Kerberos"
+    cluster = Cluster(
+        host_names="address" in kinds, fake_clocks="clock" in kinds, has_kerberos=options.kerberos
+    )
     if options.rolling:
-        schedule, at_least = faults.rolling(cluster, options.seed), len(cluster.nodes)
+        schedule, at_least = faults.rolling(cluster, options.seed), len(cluster.storage_nodes)
     else:
         schedule = faults.shuffled(cluster, cases, options.seed)
         at_least = 1 if options.minutes else len(cases)

@@ -7,8 +7,10 @@ the caller cannot know whether the call took effect.
 import base64
 import socket
 import subprocess
+from typing import Protocol
 
 from .cluster import USER, Cluster
+from .kerberos import KRB5_CONF
 from .system import TOOLS, WORK, HarnessError, run
 
 #: Seconds after which the harness abandons a call.
@@ -23,11 +25,24 @@ class CallFailed(Exception):
     pass
 
 
+class Client(Protocol):
+    """What all clients have in common. The third one is in s3.py."""
+
+    name: str
+    #: Seconds for which a fault may deny service.
+    outage_limit: int
+
+    def delete(self, path: str) -> None: ...
+    def stat(self, path: str) -> None: ...
+    def list(self, path: str) -> list[str]: ...
+    def read(self, path: str) -> bytes: ...
+    def write(self, path: str, data: bytes, append: bool) -> None: ...
+
+
 class HadalClient:
     """Runs `hadal dfs` once per call."""
 
     name = "Hadal"
-    #: Seconds for which a fault may deny service.
     outage_limit = 60
 
     def __init__(self, cluster: Cluster):
@@ -53,6 +68,12 @@ class HadalClient:
 
     def write(self, path: str, data: bytes, append: bool) -> None:
         self._dfs("-appendToFile" if append else "-put", "-", path, stdin=data)
+
+    def create_snapshot(self, path: str, name: str) -> None:
+        self._dfs("-createSnapshot", path, name)
+
+    def delete_snapshot(self, path: str, name: str) -> None:
+        self._dfs("-deleteSnapshot", path, name)
 
     def _dfs(self, *words: str, stdin: bytes = b"") -> bytes:
         command = self._cluster.command("dfs", *words, user=USER)
@@ -88,6 +109,7 @@ class HadoopClient:
             *("java", "-Xmx512m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"),
             # By default, the JVM caches a host's address for 30 s.
             *("-Dsun.net.inetaddr.ttl=1", "-XX:-UsePerfData", f"-DHADOOP_USER_NAME={USER}"),
+            f"-Djava.security.krb5.conf={KRB5_CONF}",
             *("-cp", f"{conf}:{TOOLS}:{TOOLS}/jars/*", "HadoopClient", cls._SOCKET),
         )
         with open(WORK / "hadoop.log", "w") as log:
@@ -144,6 +166,3 @@ class HadoopClient:
             case "error", _, message:
                 raise CallFailed(f"{words[0]} {words[1]}: {message}")
         raise HarnessError("Hadoop's client died; see hadoop.log")
-
-
-Client = HadalClient | HadoopClient

@@ -1,15 +1,18 @@
 """Sets up the cluster, and decides whether it has fully recovered."""
 
+import json
 import os
 import time
 
+from . import kerberos
 from .network import Network
-from .node import DATANODE, JOURNALNODE, NAMENODE, Node, Role, libfaketime
+from .node import DATANODE, GATEWAY, JOURNALNODE, NAMENODE, Node, Role, libfaketime
 from .system import CONFIG, HADAL, HarnessError, run, spawn
 
 _ROLES = {
     **{f"jn{n}": JOURNALNODE for n in (1, 2, 3)},
     **{f"nn{n}": NAMENODE for n in (1, 2)},
+    **{f"gw{n}": GATEWAY for n in (1, 2)},
 }
 _SETTINGS = [
     "cluster.nameservice=faults",
@@ -32,15 +35,23 @@ RECOVERY_LIMIT = 300
 class Cluster:
     """Every node has its own host, and the clients share another. All timers are the defaults."""
 
-    def __init__(self, host_names: bool, fake_clocks: bool, datanodes: int = 4):
+    def __init__(
+        self, host_names: bool, fake_clocks: bool, datanodes: int = 4, has_kerberos: bool = False
+    ):
+        self.has_kerberos = has_kerberos
+        #: The `id` and the `secret` of `USER`, once the cluster has started.
+        self.access_key: dict[str, str] = {}
         # The fourth DataNode lets writers replace a failed one.
         roles = _ROLES | {f"dn{n + 1}": DATANODE for n in range(datanodes)}
         self.network = Network([*roles, "client"])
         self.client_host = self.network.hosts["client"]
         self.nodes = [
-            Node(role, self.network.hosts[name], host_names, fake_clocks)
+            Node(role, self.network.hosts[name], host_names or has_kerberos, fake_clocks)
             for name, role in roles.items()
         ]
+        self.storage_nodes = [node for node in self.nodes if node.role is not GATEWAY]
+        if has_kerberos:
+            kerberos.start([node.host for node in self.storage_nodes], USER)
         self._prepare(backdate=fake_clocks)
 
     def start(self) -> None:
@@ -52,16 +63,20 @@ class Cluster:
         first.start()
         self.active()
         second.administer("-bootstrapStandby")
-        for node in (second, *self.with_role(DATANODE)):
+        for node in (second, *self.with_role(DATANODE), *self.with_role(GATEWAY)):
             node.start()
         self.await_recovery()
+        self.access_key = json.loads(run(*self.command("--json", "keys", "create", user=USER)))
 
     def with_role(self, role: Role) -> list[Node]:
         return [node for node in self.nodes if node.role is role]
 
     def command(self, *words: object, user: str = "hdfs") -> list[str]:
         """Returns the command line that runs `hadal` on the clients' host."""
-        options = ["--config", CONFIG / "client.toml", "-D", f"tls.name={user}"]
+        options = ["--config", CONFIG / "client.toml"]
+        # Unless a certificate is selected, the command logs in with the ticket.
+        if not (self.has_kerberos and user == USER):
+            options += ["-D", f"tls.name={user}"]
         return self.client_host.command(HADAL, *options, *words)
 
     def active(self) -> Node:
@@ -88,9 +103,11 @@ class Cluster:
             time.sleep(0.5)
 
     def _problems(self, node: Node) -> list[str]:
-        status, body = node.get("/healthz")
+        status, body = node.get("/readyz" if node.role is GATEWAY else "/healthz")
         if status != 200:
             return [f"{node.name} is unhealthy: {body}"]
+        if node.role is GATEWAY:
+            return []
         if node.role is JOURNALNODE:
             expected = {"votes": 1}
         elif node.role is DATANODE:
@@ -119,7 +136,10 @@ class Cluster:
         # A node whose clock jumps back would reject certificates that were issued just now.
         past = {"LD_PRELOAD": libfaketime(), "FAKETIME": "-1d"} if backdate else {}
         env = os.environ | past
-        settings = [word for setting in _SETTINGS for word in ("-D", setting)]
-        nodes = [f"{node.name}={node.configured_host}" for node in self.nodes]
-        run(HADAL, *settings, "dev", "--dir", CONFIG, "prepare", *nodes, env=env)
-        run(HADAL, "tls", "issue", "--role", "client", "--name", USER, CONFIG / "tls", env=env)
+        settings = _SETTINGS + (kerberos.SETTINGS if self.has_kerberos else [])
+        options = [word for setting in settings for word in ("-D", setting)]
+        nodes = [f"{node.name}={node.configured_host}" for node in self.storage_nodes]
+        run(HADAL, *options, "dev", "--dir", CONFIG, "prepare", *nodes, env=env)
+        gateways = [("gateway", node.name) for node in self.with_role(GATEWAY)]
+        for role, name in (("client", USER), *gateways):
+            run(HADAL, "tls", "issue", "--role", role, "--name", name, CONFIG / "tls", env=env)

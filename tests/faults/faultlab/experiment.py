@@ -82,6 +82,8 @@ class Experiment:
         outcome = Outcome(fault, outages, repair, self.failed_calls(start))
         waits = ", ".join(f"{name} {seconds:.1f} s" for name, seconds in outages.items())
         log(f"    outage: {waits}; repair: {repair:.1f} s; failed calls: {outcome.failed_calls}")
+        slowest = max(self.workload.workers, key=lambda it: it.longest_outage(start))
+        log(f"    slowest: {slowest.name}")
         return outcome
 
     def _crashes(self) -> list[str]:

@@ -17,7 +17,7 @@ from .clients import CALL_TIMEOUT
 from .cluster import Cluster
 from .disks import Disk
 from .network import Link
-from .node import DATANODE, JOURNALNODE, NAMENODE, Node
+from .node import DATANODE, GATEWAY, JOURNALNODE, NAMENODE, Node
 from .system import run
 from .workload import WIDE_TREE
 
@@ -27,6 +27,7 @@ class Target(enum.Enum):
     STANDBY = "standby NameNode"
     JOURNALNODE = "JournalNode"
     DATANODE = "DataNode"
+    GATEWAY = "S3 gateway"
     AUDIT = "active's audit disk"
     ALL = "all nodes"
 
@@ -40,6 +41,8 @@ class Target(enum.Enum):
                 return [rng.choice(cluster.with_role(JOURNALNODE))]
             case Target.DATANODE:
                 return [rng.choice(cluster.with_role(DATANODE))]
+            case Target.GATEWAY:
+                return [rng.choice(cluster.with_role(GATEWAY))]
         return cluster.nodes
 
 
@@ -198,7 +201,9 @@ def _wiped_disk(fault: Fault):
 
 @contextlib.contextmanager
 def _clock(fault: Fault):
-    seconds = fault.rng.choice([-1, 1]) * fault.rng.choice([30, 900, 7200])
+    # Kerberos rightly refuses logins once clocks differ by minutes.
+    jumps = [30] if fault.cluster.has_kerberos else [30, 900, 7200]
+    seconds = fault.rng.choice([-1, 1]) * fault.rng.choice(jumps)
     with fault.node.clock_shifted(seconds):
         yield f"{seconds:+} s"
 
@@ -231,9 +236,9 @@ _NODES = (Target.ACTIVE, Target.STANDBY, Target.JOURNALNODE, Target.DATANODE)
 KINDS = {
     kind.name: kind
     for kind in (
-        Kind("kill", _kill, (*_NODES, Target.ALL), restarts=True),
-        Kind("pause", _pause, _NODES),
-        Kind("partition", _partition, _NODES),
+        Kind("kill", _kill, (*_NODES, Target.GATEWAY, Target.ALL), restarts=True),
+        Kind("pause", _pause, (*_NODES, Target.GATEWAY)),
+        Kind("partition", _partition, (*_NODES, Target.GATEWAY)),
         Kind("one-way", _one_way, _NODES),
         Kind("partial", _partial, (Target.ACTIVE, Target.STANDBY, Target.DATANODE)),
         Kind("loss", _loss, (*_NODES, Target.ALL)),
@@ -264,7 +269,7 @@ def rolling(cluster: Cluster, seed: int) -> Iterator[Fault]:
     """Yields address changes in rounds, each of which moves every node once."""
     rng = random.Random(seed)
     while True:
-        for node in rng.sample(cluster.nodes, len(cluster.nodes)):
+        for node in rng.sample(cluster.storage_nodes, len(cluster.storage_nodes)):
             if node.role is NAMENODE:
                 target = Target.ACTIVE if node is cluster.active() else Target.STANDBY
             else:

@@ -19,7 +19,7 @@ class Status(enum.Enum):
 
 @dataclass(eq=False)
 class File:
-    """A file whose content is derived from its path, so that two lengths describe it."""
+    """A file whose content is derived from its name, so that two lengths describe it."""
 
     path: str
     #: Whether the file stays until the end of the run, instead of being verified and deleted.
@@ -31,7 +31,7 @@ class File:
     acknowledged: int | None = None
 
     def content(self, length: int) -> bytes:
-        return hashlib.shake_128(self.path.encode()).digest(length)
+        return hashlib.shake_128(self.path.rpartition("/")[2].encode()).digest(length)
 
 
 class Ledger:

@@ -15,7 +15,7 @@ from pathlib import Path
 
 from .disks import Disk
 from .network import Host
-from .system import CONFIG, HADAL, WORK, HarnessError, run, spawn
+from .system import CONFIG, HADAL, HADAL_S3, WORK, HarnessError, run, spawn
 
 
 @dataclass(frozen=True)
@@ -27,6 +27,8 @@ class Role:
 NAMENODE = Role("namenode", 9870)
 JOURNALNODE = Role("journalnode", 8480)
 DATANODE = Role("datanode", 9864)
+GATEWAY = Role("gateway", 9879)
+S3_PORT = 9878
 
 # As in the packaged systemd unit.
 _RESTART_DELAY = 2
@@ -36,7 +38,7 @@ _REFUSED_TO_START = 76
 class Node:
     def __init__(self, role: Role, host: Host, host_name: bool, fake_clock: bool):
         self.role, self.host, self.name = role, host, host.name
-        self.disk = Disk(self.name)
+        self.disk = None if role is GATEWAY else Disk(self.name)
         self.audit_disk = Disk(f"{self.name}-audit") if role is NAMENODE else None
         self.log = Log(WORK / f"{self.name}.log")
         self.configured_host = host.domain_name if host_name else str(host.address)
@@ -142,6 +144,12 @@ class Node:
         pending.replace(self._clock_file)
 
     def _command(self, *options: object) -> list[str]:
+        if self.role is GATEWAY:
+            return self.host.command(
+                *(HADAL_S3, "--config", CONFIG / "client.toml", "-D", f"tls.name={self.name}"),
+                *("-D", f"s3.listen=0.0.0.0:{S3_PORT}"),
+                *("-D", f"s3.admin_listen=0.0.0.0:{GATEWAY.http_port}", "serve"),
+            )
         words = ["--config", CONFIG / self.configured_host / "hadal.toml"]
         if self.role is DATANODE:
             words += ["-D", f'datanode.dirs=["{self.disk.directory}"]']

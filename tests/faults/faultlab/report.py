@@ -10,10 +10,11 @@ from .clients import HadalClient, HadoopClient
 from .experiment import Experiment, Outcome
 from .faults import KINDS
 from .resources import MIN_LIFETIME, Usage
+from .s3 import S3Client
 from .system import SOURCE
 
 _RESULTS = SOURCE / "RESULTS.md"
-_CLIENTS = (HadalClient.name, HadoopClient.name)
+_CLIENTS = (HadalClient.name, HadoopClient.name, S3Client.name)
 _PROBLEMS_SHOWN = 30
 
 
@@ -34,6 +35,7 @@ def render(title: str, command: str, commit: str, experiment: Experiment) -> str
         "MB read back": f"{workload.ledger.bytes_verified / 1e6:.0f}",
         "Wrong reads": len(workload.ledger.violations),
         "Namespace calls": workload.history.length,
+        "Conditional PUTs": workload.counter.count,
         "Failed calls": experiment.failed_calls(),
     }
     listed = [f"* {problem}" for problem in problems[:_PROBLEMS_SHOWN]]

@@ -49,8 +49,8 @@ def _pipe(cluster: Cluster, path: str, records: Iterator[bytes]) -> None:
 
 
 class _Rollouts:
-    def __init__(self):
-        self.cluster = Cluster(host_names=True, fake_clocks=False, datanodes=3)
+    def __init__(self, cluster: Cluster):
+        self.cluster = cluster
         self.is_over = threading.Event()
         self._network_lock = threading.Lock()
 
@@ -87,10 +87,10 @@ class _Rollouts:
             log(f"    {node.name} exited after {stop_time:.1f} s, ready after {total:.1f} s")
 
 
-def run(count: int) -> None:
+def run(count: int, has_kerberos: bool) -> None:
     """Ends the process at the first failure."""
-    rollouts = _Rollouts()
-    cluster = rollouts.cluster
+    cluster = Cluster(host_names=True, fake_clocks=False, datanodes=3, has_kerberos=has_kerberos)
+    rollouts = _Rollouts(cluster)
     cluster.start()
     system.run(*cluster.command("dfs", "-mkdir", "/rollouts"))
     system.run(*cluster.command("dfs", "-chown", USER, "/rollouts"))

@@ -4,8 +4,10 @@ import contextlib
 import tempfile
 import unittest
 from pathlib import Path
+from unittest.mock import Mock
 
 from .clients import Absent, CallFailed
+from .counter import Counter
 from .history import History
 from .ledger import File, Ledger
 from .resources import MIN_LIFETIME, Usage
@@ -112,6 +114,33 @@ class HistoryTest(unittest.TestCase):
     def test_retry_that_denies_its_own_effect(self):
         retried = ("rename", "a", "b", Absent())
         self.assertFalse(self.accepts(self.CREATE, retried, self.listing("b")))
+
+
+class CounterTest(unittest.TestCase):
+    def accepts(self, *steps) -> bool:
+        """Each step is the content that a client reads, and the outcome of its conditional PUT."""
+        counter = Counter()
+        for content, outcome in steps:
+            client = Mock(replace=Mock(side_effect=[outcome]))
+            client.read_with_etag.return_value = content, "etag"
+            with contextlib.suppress(CallFailed):
+                counter.increment(client)
+        return not counter.violations
+
+    def test_failed_put_may_take_effect_late(self):
+        self.assertTrue(self.accepts((b"0 0", CallFailed()), (b"0 0", False), (b"1 1", True)))
+
+    def test_lost_put(self):
+        self.assertFalse(self.accepts((b"0 0", True), (b"0 0", False)))
+
+    def test_two_winners(self):
+        self.assertFalse(self.accepts((b"0 0", CallFailed()), (b"0 0", True), (b"1 1", True)))
+
+    def test_refused_put_that_takes_effect(self):
+        self.assertFalse(self.accepts((b"0 0", False), (b"1 1", True)))
+
+    def test_partial_object(self):
+        self.assertFalse(self.accepts((b"0 0", CallFailed()), (b"1", True)))
 
 
 class ResourcesTest(unittest.TestCase):

@@ -10,6 +10,7 @@ from pathlib import Path
 SOURCE = Path(__file__).resolve().parent.parent
 HOME = Path(os.environ.get("HADAL_FAULTS_DIR", SOURCE / "../../target/faults")).resolve()
 HADAL = Path(os.environ.get("HADAL_BIN", "")).resolve()
+HADAL_S3 = HADAL.with_name("hadal-s3")
 TOOLS = HOME / "tools"
 #: Holds the logs and the report of the most recent run.
 WORK = HOME / "run"

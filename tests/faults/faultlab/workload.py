@@ -9,8 +9,11 @@ from dataclasses import dataclass
 
 from .clients import Absent, CallFailed, Client, HadalClient, HadoopClient
 from .cluster import USER, Cluster
+from .counter import Counter
 from .history import History
 from .ledger import File, Ledger, Status
+from .s3 import PART_BYTES, S3Client
+from .snapshots import Snapshots
 from .system import WORK, HarnessError, log, run, spawn
 
 #: Clients contend for one directory at a time. Using many keeps each history short enough to check.
@@ -19,6 +22,13 @@ _DIRECTORIES = [f"/names/{n}" for n in range(32)]
 _TEMPORARY_FILES = 60
 #: A tree that takes a thousand calls to list.
 WIDE_TREE = "/wide"
+_REPLICATED, _STRIPED, _CONVERTED = "/data", "/data/striped", "/data/converted"
+#: The only policy that leaves one of the four DataNodes to spare.
+_POLICY = "XOR-2-1-1024k"
+
+
+def _contended_directory() -> str:
+    return _DIRECTORIES[int(time.monotonic() / 20) % len(_DIRECTORIES)]
 
 
 @dataclass(frozen=True)
@@ -72,8 +82,10 @@ class Workload:
     def __init__(self, cluster: Cluster, seed: int):
         self.ledger = Ledger()
         self.history = History(WORK / "history.jsonl")
+        self.counter = Counter()
         self._cluster = cluster
         self._rng = random.Random(f"workload {seed}")
+        self._snapshots = Snapshots("/data", self.ledger, self._rng)
         self._serial = itertools.count()
         #: The acknowledged names in each directory.
         self._names: dict[str, set[str]] = {directory: set() for directory in _DIRECTORIES}
@@ -88,17 +100,34 @@ class Workload:
             worker(HadalClient(cluster), "namespace", self._change_namespace, 0.5),
             worker(HadalClient(cluster), "write", self._write_file, 1.0),
             worker(HadalClient(cluster), "read", self._read_file, 0.6),
+            worker(HadalClient(cluster), "snapshot", self._snapshots.step, 1.0),
             worker(HadoopClient(), "namespace", self._change_namespace, 0.1),
             worker(HadoopClient(), "namespace", self._change_namespace, 0.1),
             worker(HadoopClient(), "write", self._write_file, 0.7),
             worker(HadoopClient(), "flush", self._extend_log, 0.1),
             worker(HadoopClient(), "read", self._read_file, 0.3),
+            worker(S3Client(cluster), "namespace", self._watch_namespace, 0.3),
+            worker(S3Client(cluster), "write", self._write_file, 0.7),
+            worker(S3Client(cluster), "read", self._read_file, 0.4),
+            worker(S3Client(cluster), "increment", self._increment, 0.1),
+            worker(S3Client(cluster), "increment", self._increment, 0.1),
         ]
 
     def start(self) -> None:
         wide = [f"{WIDE_TREE}/{n}" for n in range(1000)]
         run(*self._cluster.command("dfs", "-chown", USER, "/"))
-        run(*self._cluster.command("dfs", "-mkdir", "-p", "/data", *_DIRECTORIES, *wide, user=USER))
+        directories = [_STRIPED, _CONVERTED, *_DIRECTORIES, *wide]
+        run(*self._cluster.command("dfs", "-mkdir", "-p", *directories, user=USER))
+        for line in (
+            "dfsadmin -allowSnapshot /data",
+            f"ec -enablePolicy -policy {_POLICY}",
+            f"ec -setPolicy -path {_STRIPED} -policy {_POLICY}",
+            f"ec -setConversion -path {_CONVERTED} -after 1s -policy {_POLICY}",
+            "bucket add data /data",
+            "bucket add names /names",
+        ):
+            run(*self._cluster.command(*line.split()))
+        self.counter.create(S3Client(self._cluster))
         HadoopClient.start_jvm(self._cluster)
         self._threads = [spawn(lambda it=it: it.run(self._stop)) for it in self.workers]
 
@@ -129,7 +158,7 @@ class Workload:
             file.status = Status.CLOSED
 
     def final_check(self) -> list[str]:
-        """Reads everything back with both clients, and returns all violations of the run."""
+        """Reads everything back with all clients, and returns all violations of the run."""
         if self._open_log:
             self._open_log.status = Status.ABANDONED
         problems = []
@@ -139,17 +168,34 @@ class Workload:
             problems.append(str(error))
         log(f"verifying {len(self.ledger.files())} files and {self.history.length} namespace calls")
         try:
-            for client in (HadalClient(self._cluster), HadoopClient()):
+            hadoop = HadoopClient()
+            for file in self._snapshots.files():
+                self.ledger.verify(file, hadoop)
+            self.counter.increment(S3Client(self._cluster))
+            for client in (HadalClient(self._cluster), hadoop, S3Client(self._cluster)):
                 for directory in _DIRECTORIES:
                     self.history.call(client, "list", directory)
                 for file in self.ledger.files():
                     self.ledger.verify(file, client)
         except CallFailed as error:
             problems.append(f"the final check could not read everything: {error}")
-        return problems + list(dict.fromkeys(self.ledger.violations)) + self.history.violations()
+        problems += dict.fromkeys(self.ledger.violations + self.counter.violations)
+        return problems + self.history.violations()
+
+    def _increment(self, client: S3Client) -> None:
+        # Both workers start on the same tick, or they would rarely race.
+        time.sleep(-time.monotonic() % 0.25)
+        self.counter.increment(client)
+
+    def _watch_namespace(self, client: S3Client) -> None:
+        """Only reads, because S3 has no rename, and its deletes succeed for missing keys too."""
+        directory = _contended_directory()
+        self.history.call(client, "list", directory)
+        for name in sorted(self._names[directory].copy())[:1]:
+            self.history.call(client, "stat", directory, name)
 
     def _change_namespace(self, client: Client) -> None:
-        directory = _DIRECTORIES[int(time.monotonic() / 20) % len(_DIRECTORIES)]
+        directory = _contended_directory()
         names = self._names[directory]
         # With so few names, clients often race to rename or delete the same one.
         known = sorted(names.copy())
@@ -166,8 +212,8 @@ class Workload:
         else:
             self.history.call(client, "stat", directory, name or new_name)
 
-    def _new_file(self) -> File:
-        path = f"/data/f{next(self._serial)}"
+    def _new_file(self, directory: str = _REPLICATED) -> File:
+        path = f"{directory}/f{next(self._serial)}"
         return self.ledger.add(File(path, permanent=self._rng.random() < 0.03))
 
     def _length(self) -> int:
@@ -175,10 +221,16 @@ class Workload:
         return self._rng.randint(1, self._rng.choices([2_000, 200_000, 3_000_000], [8, 11, 1])[0])
 
     def _write_file(self, client: Client) -> None:
-        file = self._new_file()
-        for append in [False] + [True] * self._rng.choice([0, 0, 1, 2]):
-            with self.ledger.writing(file, self._length()) as data:
-                client.write(file.path, data, append)
+        directory = self._rng.choices([_REPLICATED, _STRIPED, _CONVERTED], [80, 18, 2])[0]
+        file, lengths = self._new_file(directory), [self._length()]
+        # These files have several stripes, several parts, and enough blocks to be converted.
+        if directory == _CONVERTED or (directory == _STRIPED and self._rng.random() < 0.1):
+            lengths[0] += PART_BYTES
+        if directory != _STRIPED and not isinstance(client, S3Client):
+            lengths += [self._length() for _ in range(self._rng.choice([0, 0, 1, 2]))]
+        for number, length in enumerate(lengths):
+            with self.ledger.writing(file, length) as data:
+                client.write(file.path, data, append=number > 0)
         file.status = Status.CLOSED
 
     def _extend_log(self, client: HadoopClient) -> None:
@@ -210,8 +262,9 @@ class Workload:
             if file and is_crowded and not file.permanent:
                 self.ledger.remove(file)
                 client.delete(file.path)
-        # Flushed bytes must be visible to a new reader while the file is still open.
-        if self._rng.random() < 0.2:
+        # Flushed bytes must be visible to a new reader while the file is still open. S3 shows only
+        # the length that the NameNode has recorded.
+        if self._rng.random() < 0.2 and not isinstance(client, S3Client):
             with self.ledger.claim(self._rng, lambda it: it is self._open_log) as file:
                 if file:
                     self.ledger.verify(file, client)
