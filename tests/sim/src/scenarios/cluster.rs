@@ -11,6 +11,7 @@
 //! * No node returns an `Internal` error (P10).
 //! * Snapshots and quotas match an independent model (P12).
 
+mod access_keys;
 mod archivist;
 pub(super) mod audit;
 mod blackout;

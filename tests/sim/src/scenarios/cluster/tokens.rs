@@ -2,6 +2,7 @@
 //!
 //! The client plays a NameNode's front end, so the scenario needs no KDC.
 
+use super::access_keys::{AccessKeys, Expected};
 use super::audit::Audit;
 use super::check::HEAL_LIMIT;
 use super::images::{self, Images};
@@ -36,7 +37,11 @@ impl Scenario for Tokens {
     }
 
     fn planted(&self) -> &'static [&'static str] {
-        built_in(&["forget-cancellations-on-replay", "drop-token-keys-early"])
+        built_in(&[
+            "forget-cancellations-on-replay",
+            "drop-token-keys-early",
+            "forget-revocations-on-replay",
+        ])
     }
 
     fn floors(&self) -> &'static [&'static str] {
@@ -46,6 +51,9 @@ impl Scenario for Tokens {
             "CancelDelegationToken",
             "VerifyDelegationToken",
             "cancelled tokens refused",
+            "CreateAccessKey",
+            "RevokeAccessKey",
+            "revoked keys refused",
             "tokens issued with a later key",
         ]
     }
@@ -114,15 +122,6 @@ enum Phase {
     Done,
 }
 
-/// What the acknowledged calls imply about a token.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Expected {
-    Valid,
-    /// A cancellation got no response, so it can still take effect at any time.
-    Unknown,
-    Cancelled,
-}
-
 struct Workload {
     world: Handle,
     /// Calls on behalf of a user who has a Kerberos ticket.
@@ -131,6 +130,7 @@ struct Workload {
     front_end: Dfs,
     rng: Rng,
     tokens: Vec<(DelegationToken, Expected)>,
+    access_keys: AccessKeys,
 }
 
 impl Workload {
@@ -156,6 +156,7 @@ impl Workload {
             front_end: connect(None),
             rng: world.rng(Stream::Workload, 0),
             tokens: Vec::new(),
+            access_keys: AccessKeys::new(world, cluster),
         }
     }
 
@@ -167,11 +168,17 @@ impl Workload {
         phase.set(Phase::Faults);
         while phase.get() == Phase::Faults {
             self.step().await;
+            self.access_keys.step(&mut self.rng).await;
             let pause = Duration::from_millis(self.rng.range(1, 400));
             self.world.sleep(pause).await;
         }
         for index in 0..self.tokens.len() {
             while !self.verify(index).await {
+                self.world.sleep(POLL_INTERVAL).await;
+            }
+        }
+        for index in 0..self.access_keys.count() {
+            while !self.access_keys.verify(index).await {
                 self.world.sleep(POLL_INTERVAL).await;
             }
         }
