@@ -42,6 +42,7 @@ mod systemd;
 mod tcp;
 mod thread;
 pub mod udp;
+mod watch;
 mod watchdog;
 mod workers;
 
@@ -60,4 +61,5 @@ pub use shared_words::SharedWords;
 pub use start::StartError;
 pub use tcp::{DetachedStream, ShardListener, ShardStream};
 pub use thread::{Shard, ShardHandle, ShardOptions, run_on_this_thread};
+pub use watch::Watch;
 pub use workers::{isolate_disk, reading, register_disk};

@@ -1,13 +1,13 @@
 //! Looks up users' groups in `cluster.static_groups`, and then in the `cluster.groups` file or
 //! through the operating system.
 
-use crate::watch::Watch;
 use anyhow::{Context, Result, bail};
 use hadal_config::config::Cluster;
 use hadal_hadoop_namenode::TOKEN_LOGIN_USER;
 use hadal_http::STATIC_USER;
 use hadal_namenode::{GroupLookup, PROBE_USER_PREFIX};
 use hadal_proto::access_key::GATEWAY_USER;
+use hadal_shard::Watch;
 use nix::errno::Errno;
 use nix::unistd::{Gid, Group, User, getgrouplist};
 use std::collections::{BTreeMap, BTreeSet, HashMap};

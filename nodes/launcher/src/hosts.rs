@@ -1,10 +1,10 @@
 //! Reads the `namenode.hosts`, `namenode.hosts_exclude` and `namenode.hosts_maintenance` files,
 //! which control which DataNodes may register and which are taken out of service.
 
-use crate::watch::Watch;
 use anyhow::Result;
 use hadal_blocks::HostLists;
 use hadal_namenode::HostLookup;
+use hadal_shard::Watch;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 use std::net::{IpAddr, SocketAddr};

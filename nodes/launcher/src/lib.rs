@@ -33,7 +33,6 @@ mod ranger;
 mod security;
 mod service_acls;
 mod startup_options;
-mod watch;
 
 pub use audit::AuditLines;
 pub use bind::{bind_address, datanode_bind_address};

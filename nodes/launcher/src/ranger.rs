@@ -3,7 +3,6 @@
 mod admin;
 
 use crate::security::namenode_login;
-use crate::watch::Watch;
 use admin::Admin;
 use anyhow::{Context, Result, bail};
 use hadal_config::config::{Config, Member};
@@ -11,6 +10,7 @@ use hadal_import::durable;
 use hadal_namenode::{PolicySource, PolicyState};
 use hadal_namesystem::Ranger;
 use hadal_ranger::PolicySet;
+use hadal_shard::Watch;
 use std::fs::{self, File};
 use std::io::Read;
 use std::path::Path;

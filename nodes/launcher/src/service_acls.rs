@@ -1,13 +1,13 @@
 //! Loads the service ACLs in `hadoop.policy_file`, and keeps them up to date.
 
 use crate::process::reload_on_hangup;
-use crate::watch::Watch;
 use anyhow::{Context, Result};
 use dns_lookup::{LookupErrorKind, getaddrinfo};
 use hadal_admission::{Policy, Reloadable, ServiceAcls};
 use hadal_config::Config;
 use hadal_env::Env;
 use hadal_import::site;
+use hadal_shard::Watch;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::net::IpAddr;

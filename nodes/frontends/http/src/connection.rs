@@ -29,7 +29,6 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
 use tokio::time::timeout;
-use tokio_rustls::TlsAcceptor;
 use tower_service::Service;
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -127,10 +126,10 @@ impl Connection {
 
     async fn handshake(&self, stream: TcpStream) -> io::Result<Box<dyn Stream>> {
         let stream = Socket::new(stream, Arc::clone(&self.placement));
-        let Some(Https(config)) = self.site.https.clone() else {
+        let Some(https) = self.site.https.clone() else {
             return Ok(Box::new(stream));
         };
-        let handshake = timeout(HANDSHAKE_TIMEOUT, TlsAcceptor::from(config).accept(stream)).await;
+        let handshake = timeout(HANDSHAKE_TIMEOUT, https.acceptor().accept(stream)).await;
         let handshake = handshake.unwrap_or_else(|elapsed| Err(io::Error::from(elapsed)));
         let stream = handshake.inspect_err(|error| {
             // A client that only connects and disconnects is usually a liveness probe.

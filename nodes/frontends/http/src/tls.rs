@@ -1,5 +1,6 @@
 //! TLS settings for HTTPS.
 
+use hadal_shard::Watch;
 use rustls::ServerConfig;
 use rustls::crypto::ring;
 use rustls::pki_types::pem::PemObject;
@@ -7,11 +8,13 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use std::fmt;
-use std::sync::Arc;
+use std::path::Path;
+use std::sync::{Arc, PoisonError, RwLock};
+use tokio_rustls::TlsAcceptor;
 
 /// Serves TLS 1.2 and 1.3 with a certificate that can change at any time.
 #[derive(Clone, Debug)]
-pub struct Https(pub(crate) Arc<ServerConfig>);
+pub struct Https(Arc<ServerConfig>);
 
 struct CurrentCertificate(Box<dyn Fn() -> Arc<CertifiedKey> + Send + Sync>);
 
@@ -39,11 +42,64 @@ impl Https {
         Self(Arc::new(config))
     }
 
+    /// Loads PEM files, and reloads them whenever they change. Messages refer to the settings
+    /// `https_certificate` and `https_key` in `section`.
+    ///
+    /// # Errors
+    /// Fails if a file is unreadable or malformed, or if the key does not match.
+    pub fn from_files(section: &'static str, chain: &Path, key: &Path) -> Result<Self, String> {
+        let (chain, key) = (chain.to_owned(), key.to_owned());
+        let watch = Watch::new(vec![chain.clone(), key.clone()]);
+        let load = move || {
+            let read = |setting: &str, path: &Path| {
+                std::fs::read(path).map_err(|error| {
+                    format!(
+                        "cannot read {section}.{setting} {}: {error}",
+                        path.display()
+                    )
+                })
+            };
+            let parsed = Self::parse_certificate(
+                &read("https_certificate", &chain)?,
+                &read("https_key", &key)?,
+            );
+            let (chain, key) = (chain.display(), key.display());
+            parsed.map_err(|reason| format!("cannot use {chain} and {key} for HTTPS: {reason}"))
+        };
+        let current = Arc::new(RwLock::new(load()?));
+        let watched = Arc::downgrade(&current);
+        watch.start(move || {
+            let Some(current) = watched.upgrade() else {
+                return false;
+            };
+            match load() {
+                Ok(renewed) => {
+                    *current.write().unwrap_or_else(PoisonError::into_inner) = renewed;
+                    tracing::info!("{section}.https_certificate has changed and was reloaded");
+                }
+                Err(error) => tracing::error!("{error}; keeping the previous certificate"),
+            }
+            true
+        });
+        Ok(Self::new(move || {
+            current
+                .read()
+                .unwrap_or_else(PoisonError::into_inner)
+                .clone()
+        }))
+    }
+
+    /// Returns an acceptor that performs handshakes with these settings.
+    #[must_use]
+    pub fn acceptor(&self) -> TlsAcceptor {
+        TlsAcceptor::from(Arc::clone(&self.0))
+    }
+
     /// Parses a PEM certificate chain, leaf first, and its private key.
     ///
     /// # Errors
     /// Fails if either is malformed, or if they do not belong together.
-    pub fn parse_certificate(chain: &[u8], key: &[u8]) -> Result<Arc<CertifiedKey>, String> {
+    fn parse_certificate(chain: &[u8], key: &[u8]) -> Result<Arc<CertifiedKey>, String> {
         // The PEM parser's errors can quote the file, which may contain the key.
         let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(chain).collect();
         let chain = chain

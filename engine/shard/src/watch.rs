@@ -24,7 +24,7 @@ fn version(file: &Path) -> Version {
 }
 
 /// The watched files and their last observed versions.
-pub(crate) struct Watch {
+pub struct Watch {
     files: Vec<PathBuf>,
     seen: Vec<Version>,
 }
@@ -32,7 +32,7 @@ pub(crate) struct Watch {
 impl Watch {
     /// Records the files' current versions. Call this before reading the files, so that no change
     /// is missed.
-    pub(crate) fn new(files: Vec<PathBuf>) -> Self {
+    pub fn new(files: Vec<PathBuf>) -> Self {
         let seen = files.iter().map(|file| version(file)).collect();
         Self { files, seen }
     }
@@ -40,7 +40,7 @@ impl Watch {
     /// Calls `changed` once a file has changed and then stayed the same for one polling interval.
     /// The delay avoids reading half-written files. Polling continues until `changed` returns
     /// `false`, and runs on a dedicated thread so that a slow disk cannot delay RPCs.
-    pub(crate) fn start(mut self, changed: impl Fn() -> bool + Send + 'static) {
+    pub fn start(mut self, changed: impl Fn() -> bool + Send + 'static) {
         let poll = move || {
             let mut before = self.seen.clone();
             loop {
