@@ -5,6 +5,7 @@ use crate::declare::{Form, SectionText, SettingText, choice, section, sections};
 use crate::import::Import;
 use crate::kms::Kms;
 use crate::ranger::Ranger;
+use crate::s3::S3;
 use crate::security::Security;
 use crate::units::{AutoDuration, BindHost, Duration, Network, Period, Size, Umask};
 use crate::web_origin::WebOrigin;
@@ -51,6 +52,8 @@ sections! {
         pub fence: Fence,
         /// Apache Ranger's path policies.
         pub ranger: Ranger,
+        /// The S3 gateway on this host.
+        pub s3: S3,
         /// The HDFS cluster to take over.
         pub import: Import,
     }

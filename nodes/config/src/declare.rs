@@ -6,7 +6,7 @@
 //! import copies the property's value to the setting.
 
 use hadal_env::Address;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
 /// Describes the format of a value of this type, for documentation.
@@ -30,6 +30,7 @@ forms! {
     "a path": PathBuf;
     "a host name or an IP address, with a port": Address;
     "an address": IpAddr;
+    "an IP address with a port": SocketAddr;
 }
 
 impl<T> Form for Vec<T> {

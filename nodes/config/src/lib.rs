@@ -13,6 +13,7 @@ pub mod import;
 pub mod kms;
 mod load;
 pub mod ranger;
+pub mod s3;
 pub mod search;
 pub mod security;
 mod settings;

@@ -161,6 +161,7 @@ pub fn load(
         .ranger
         .check(config.namenode.permissions_enabled)
         .map_err(ConfigError::Value)?;
+    config.s3.check().map_err(ConfigError::Value)?;
     config.kms.check().map_err(ConfigError::Value)?;
     config
         .security

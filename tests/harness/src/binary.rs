@@ -18,6 +18,14 @@ pub fn hadal() -> &'static Path {
     })
 }
 
+/// Like [`hadal`], but for the S3 gateway, which must be next to `HADAL_BIN` if that is set.
+pub fn hadal_s3() -> PathBuf {
+    match std::env::var_os("HADAL_BIN") {
+        Some(_) => hadal().with_file_name("hadal-s3"),
+        None => program("hadal-s3", &["-p", "hadal-s3"]),
+    }
+}
+
 /// Returns a command for the binary under test, with all inherited `HADAL_` environment variables
 /// removed.
 pub fn without_settings() -> Command {

@@ -16,12 +16,13 @@ mod ports;
 mod reaper;
 mod replicas;
 mod roles;
+pub mod s3;
 mod settings;
 mod steps;
 mod turn;
 mod writer;
 
-pub use binary::{built_hadal, example, hadal, without_settings};
+pub use binary::{built_hadal, example, hadal, hadal_s3, without_settings};
 pub use client::{TestClient, refusal, write_file};
 pub use cluster::TestCluster;
 pub use daemon::daemon;

@@ -46,6 +46,7 @@ mod recover_namespace;
 mod recovery;
 mod refresh;
 mod rolling_upgrade;
+mod s3_gateway;
 mod service_acls;
 mod shards;
 mod shared_edits;
