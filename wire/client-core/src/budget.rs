@@ -2,6 +2,7 @@
 //!
 //! A stream never waits for memory, because the streams that hold it may belong to the same task,
 //! as in a merge of many files. A stream without a reservation moves one packet at a time instead.
+//! The exception is a relayed, striped file, which has a task of its own.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;

@@ -6,6 +6,7 @@ use crate::error::ClientError;
 use crate::input::{DfsInputStream, SharedHedging};
 use crate::local::SkipList;
 use crate::namenode::{Namenodes, Origin};
+use crate::objects::Objects;
 use crate::options::{ClientOptions, CreateOptions};
 use crate::output::DfsOutputStream;
 use crate::peers::Peers;
@@ -584,6 +585,12 @@ impl<R: Runtime> DistributedFileSystem<R> {
     #[must_use]
     pub fn trash(&self, user: &str) -> Trash<R> {
         Trash::new(self.clone(), user)
+    }
+
+    /// Returns the operations on staged files, multipart uploads and objects.
+    #[must_use]
+    pub fn objects(&self) -> Objects<R> {
+        Objects(self.clone())
     }
 
     /// Opens a file for reading.

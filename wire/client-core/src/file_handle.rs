@@ -23,6 +23,8 @@ pub(crate) struct FileHandle {
     pub(crate) bytes_per_checksum: u32,
     pub(crate) replication: u16,
     pub(crate) ec_policy: Option<EcPolicy>,
+    /// See [`StageOptions::is_relayed`](crate::StageOptions::is_relayed).
+    pub(crate) is_relayed: bool,
 }
 
 impl FileHandle {
@@ -35,6 +37,7 @@ impl FileHandle {
             bytes_per_checksum: defaults.bytes_per_checksum,
             replication: status.replication,
             ec_policy: status.ec_policy,
+            is_relayed: false,
         }
     }
 

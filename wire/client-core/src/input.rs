@@ -83,17 +83,27 @@ impl<R: Runtime> DfsInputStream<R> {
         );
         let located = dfs.locate(path, 0, span, host, true);
         let located = located.await?;
+        let mut stream = Self::located(dfs, path, located).await?;
+        // A striped file cannot be flushed, so nothing past its recorded length is visible.
+        if stream.located.under_construction && stream.located.ec_policy.is_none() {
+            stream.find_visible_length().await?;
+        }
+        stream.cache.insert(&stream.located);
+        Ok(stream)
+    }
+
+    /// Creates the stream for a file that the NameNode has opened. It ends at the recorded length.
+    pub(crate) async fn located(
+        dfs: DistributedFileSystem<R>,
+        path: &str,
+        located: LocatedBlocks,
+    ) -> Result<Self, ClientError> {
         let mut stream = Self::new(dfs, path, Arc::new(located));
         if let Some(encryption) = &stream.located.encryption {
             stream.cipher = Some(Arc::new(
                 FileCipher::fetch(&stream.dfs, path, encryption).await?,
             ));
         }
-        // A striped file cannot be flushed, so nothing past its recorded length is visible.
-        if stream.located.under_construction && stream.located.ec_policy.is_none() {
-            stream.find_visible_length().await?;
-        }
-        stream.cache.insert(&stream.located);
         Ok(stream)
     }
 
@@ -124,15 +134,20 @@ impl<R: Runtime> DfsInputStream<R> {
         Ok(split)
     }
 
-    /// Decides whether another block may be read alongside `running` others. Returns the memory for
-    /// the bytes that its stream will buffer. The stream reserves its own read-ahead.
+    /// Decides whether another block may be read alongside `running` others, and returns its memory.
     pub(crate) fn admit_extra_block(&self, running: usize) -> Option<Reservation> {
+        let limit = usize::from(self.dfs.shared.options.parallel_blocks);
+        (running < limit).then(|| self.reserve_spare_buffer())?
+    }
+
+    /// Reserves the bytes that an optional stream will buffer. It reserves its own read-ahead.
+    pub(crate) fn reserve_spare_buffer(&self) -> Option<Reservation> {
         let (options, budget) = (&self.dfs.shared.options, &self.dfs.shared.budget);
         let members = self.located.ec_policy.map_or(1, |policy| policy.data());
         let bytes = FRAME_BYTES * usize::from(members);
-        // Extra blocks only add speed, so they leave memory for the first block of other files.
+        // Such streams only add speed, so they leave memory for the first block of other files.
         let is_spare = budget.available() >= options.memory_budget / 2 + bytes;
-        (is_spare && running < options.parallel_blocks.into()).then(|| budget.try_reserve(bytes))?
+        is_spare.then(|| budget.try_reserve(bytes))?
     }
 
     /// Creates a reader for a single block, on which the caller can use [`Self::last_chunk`]. The

@@ -28,6 +28,7 @@ mod local;
 mod local_file;
 pub mod login;
 mod namenode;
+mod objects;
 mod options;
 mod output;
 #[cfg(target_os = "linux")]
@@ -38,6 +39,7 @@ pub mod principal;
 mod replica_file;
 mod snapshot;
 mod standby_reads;
+mod temporary;
 mod tokio_client;
 mod tokio_runtime;
 mod trash;
@@ -72,13 +74,17 @@ pub use hadal_quic::Identity;
 pub use hadal_types::TxId;
 pub use import::{FileAtRisk, Originals};
 pub use input::DfsInputStream;
+pub use objects::{ObjectStatus, Objects, multipart_md5, version_and_etag};
 pub use options::{
-    AppendOptions, ClientOptions, CreateOptions, EcChoice, KeepStamp, NamenodeAddress, SyncOptions,
+    AppendOptions, ClientOptions, CreateOptions, EcChoice, KeepStamp, NamenodeAddress,
+    StageOptions, SyncOptions,
 };
-pub use output::DfsOutputStream;
+pub use output::{DfsOutputStream, StagedFile};
 pub use snapshot::{is_snapshot_path, pinned_path, reopening_path};
+pub use temporary::temporary_name;
 pub use tokio_client::{
-    Dfs, Order, Part, PartReader, Reader, Stats, Writer, connect, connect_as_configured, connect_on,
+    Dfs, Order, Part, PartReader, Reader, RelayReader, Staged, Stats, Writer, connect,
+    connect_as_configured, connect_on,
 };
 pub use tokio_runtime::TokioRuntime;
 pub use trash::{Restored, Trash};

@@ -8,7 +8,11 @@ use hadal_config::{Config, Period};
 use hadal_datastream::{FailoverOptions, ReadFrom, ReplaceOptions, ReplacePolicy};
 use hadal_env::Address;
 use hadal_kms::Login;
-use hadal_proto::client::{CallerContext, ProxiedUser, REPLICATION_POLICY, ReplicaTarget};
+use hadal_proto::client::{
+    CallerContext, ProxiedUser, REPLICATION_POLICY, ReplicaTarget, ServerDefaults,
+};
+use hadal_proto::object::Header;
+use hadal_proto::staging::{Destination, FileOptions};
 use hadal_quic::host;
 use hadal_types::BlockId;
 use std::net::IpAddr;
@@ -251,6 +255,49 @@ impl Default for CreateOptions {
             block_size: None,
             first_block: false,
             ec_policy: None,
+        }
+    }
+}
+
+impl CreateOptions {
+    pub(crate) fn to_wire(&self, defaults: &ServerDefaults) -> Box<FileOptions> {
+        Box::new(FileOptions {
+            permission: self.permission,
+            unmasked: self.unmasked,
+            replication: self.replication.unwrap_or(defaults.replication),
+            block_size: self.block_size.unwrap_or(defaults.block_size),
+            storage_policy: None,
+            ec_policy: self.ec_policy.as_ref().map(EcChoice::policy_name),
+        })
+    }
+}
+
+/// Options for [`Objects::stage`](crate::Objects::stage).
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct StageOptions {
+    /// The permissions and the layout.
+    pub file: CreateOptions,
+    /// Takes the place of `overwrite`, `must_exist` and `create_parent` in `file`.
+    pub destination: Destination,
+    /// The headers to store with the file.
+    pub headers: Vec<Header>,
+    /// Whether the data comes from a peer that may stall. DataNodes then reserve no space in
+    /// advance, and an unfinished stripe counts against the memory budget.
+    pub is_relayed: bool,
+    /// Whether to use a temporary name even if the cluster can stage files.
+    pub needs_name: bool,
+}
+
+impl StageOptions {
+    /// Returns the options for a file without headers.
+    #[must_use]
+    pub fn new(file: CreateOptions, destination: Destination) -> Self {
+        Self {
+            file,
+            destination,
+            headers: Vec::new(),
+            is_relayed: false,
+            needs_name: false,
         }
     }
 }

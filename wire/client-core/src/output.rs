@@ -1,7 +1,10 @@
 //! The output stream, which writes, flushes and closes a file.
 
 mod opening;
+mod staged;
 mod striped;
+
+pub use staged::StagedFile;
 
 use crate::dfs::{DistributedFileSystem, unexpected};
 use crate::encryption::FileCipher;
@@ -329,17 +332,23 @@ impl<R: Runtime> DfsOutputStream<R> {
     /// Returns [`ClientError::NotClosed`] if the replicas are not reported in time, and otherwise
     /// the same errors as [`DfsOutputStream::write_bytes`].
     pub async fn close(&mut self) -> Result<(), ClientError> {
-        self.check_open()?;
-        let outcome = async {
-            self.end_block().await?;
-            self.abandon_first_block().await?;
-            self.complete().await
-        }
-        .await;
+        self.finish_blocks().await?;
+        let outcome = self.complete().await;
         self.invalidate_on_error(outcome)?;
         self.invalidate();
         self.lease = Lease::Released;
         Ok(())
+    }
+
+    /// Does the part of closing the file that involves the DataNodes.
+    async fn finish_blocks(&mut self) -> Result<(), ClientError> {
+        self.check_open()?;
+        let outcome = async {
+            self.end_block().await?;
+            self.abandon_first_block().await
+        }
+        .await;
+        self.invalidate_on_error(outcome)
     }
 
     /// Abandons the preallocated first block of an empty file. If this future is dropped, the
@@ -360,19 +369,26 @@ impl<R: Runtime> DfsOutputStream<R> {
     }
 
     async fn complete(&mut self) -> Result<(), ClientError> {
+        let request = Request::Complete {
+            path: self.file.path.clone(),
+            inode: self.file.inode,
+            last: self.last_block(),
+        };
+        match self.call_closing(request).await? {
+            Response::Flag { .. } => Ok(()),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Repeats a call that closes the file until the NameNode knows of the last block's replicas.
+    async fn call_closing(&mut self, request: Request) -> Result<Response, ClientError> {
         let shared = &self.dfs.shared;
         let started = shared.runtime.now();
         let mut wait_ms = CLOSE_WAIT_MIN_MS;
         loop {
-            let request = Request::Complete {
-                path: self.file.path.clone(),
-                inode: self.file.inode,
-                last: self.last_block(),
-            };
-            match self.dfs.call(request).await? {
-                Response::Flag { value: true } => return Ok(()),
+            match self.dfs.call(request.clone()).await? {
                 Response::Flag { value: false } => {}
-                other => return Err(unexpected(&other)),
+                response => return Ok(response),
             }
             let now = shared.runtime.now();
             let waited_ms = now.ms_since(started);

@@ -43,6 +43,8 @@ pub(crate) enum Flush {
 enum Goal {
     /// All pushed packets have been sent, and the window of unacknowledged bytes is not full.
     WindowOpen,
+    /// All pushed packets have been acknowledged.
+    Drained,
     /// All pushed packets have been flushed to the given level.
     Flushed(Flush),
     /// The end of the block has been acknowledged. If `durable` is set, the block is also on disk,
@@ -61,6 +63,8 @@ pub(crate) struct Pipeline<R: Runtime> {
     /// other nodes are available.
     avoid: Vec<DatanodeUuid>,
     state: BlockStream,
+    /// The bytes that the DataNodes should reserve, or 0 for none.
+    expected_length: u64,
     lane: Lane<R>,
     /// The memory for unacknowledged packets. Without it, each packet is awaited.
     window: Option<Reservation>,
@@ -155,6 +159,8 @@ impl<R: Runtime> Pipeline<R> {
         Self {
             lane: dfs.shared.peers.lane(),
             window: None,
+            // A thousand stalled uploads would otherwise make each DataNode look full.
+            expected_length: if file.is_relayed { 0 } else { file.block_size },
             dfs,
             file,
             previous: None,
@@ -198,6 +204,14 @@ impl<R: Runtime> Pipeline<R> {
         self.drive(Goal::WindowOpen).await
     }
 
+    /// Waits for the outstanding acknowledgments, and gives up the window's memory.
+    pub(crate) async fn drain(&mut self) -> Result<(), ClientError> {
+        match self.window {
+            Some(_) => self.drive(Goal::Drained).await,
+            None => Ok(()),
+        }
+    }
+
     /// Waits until every node has all pushed data.
     pub(crate) async fn flush(&mut self, flush: Flush) -> Result<(), ClientError> {
         self.drive(Goal::Flushed(flush)).await?;
@@ -217,6 +231,10 @@ impl<R: Runtime> Pipeline<R> {
     /// even if `client.sync_on_close` is off.
     pub(crate) async fn finish(&mut self, length: u64, durable: bool) -> Result<(), ClientError> {
         self.state.finish(length);
+        if self.file.is_relayed {
+            // If nothing has been sent yet, this lets the DataNodes use a small buffer.
+            self.expected_length = length;
+        }
         self.drive(Goal::Finished { durable }).await?;
         // Warn only if a node has failed. A single replica is expected on a cluster that has only
         // one DataNode.
@@ -262,7 +280,7 @@ impl<R: Runtime> Pipeline<R> {
         // The first node has just sent acknowledgments, so record that its connection is alive.
         let options = &self.dfs.shared.options;
         let first = self.state.nodes().first();
-        if goal != Goal::WindowOpen
+        if matches!(goal, Goal::Flushed(_) | Goal::Finished { .. })
             && let Some(address) =
                 first.and_then(|node| options.address_of(node, self.state.block().id))
         {
@@ -296,6 +314,13 @@ impl<R: Runtime> Pipeline<R> {
                 stream
                     .wait_for_acks(state, |_, block| block.in_flight() <= window)
                     .await
+            }
+            Goal::Drained => {
+                stream
+                    .wait_for_acks(state, |_, block| block.in_flight() == 0)
+                    .await?;
+                self.window = None;
+                Ok(())
             }
             Goal::Flushed(flush) => {
                 let kind = match flush {
@@ -339,7 +364,7 @@ impl<R: Runtime> Pipeline<R> {
             tolerates_pauses: false,
             client: self.dfs.client_id(),
             sync_on_close: self.dfs.shared.options.sync_on_close,
-            expected_length: self.file.block_size,
+            expected_length: self.expected_length,
             token: self.token.clone(),
             trace: hadal_trace::current(),
         };

@@ -6,10 +6,14 @@
 mod access_keys;
 mod calls;
 mod management;
+mod objects;
 mod parts;
+mod relay;
 mod streams;
 
+pub use objects::Staged;
 pub use parts::{Order, Part, PartReader};
+pub use relay::RelayReader;
 pub use streams::{Reader, Writer};
 
 use crate::dfs::DistributedFileSystem;

@@ -6,7 +6,7 @@ use crate::encryption::FileCipher;
 use crate::error::ClientError;
 use crate::file_handle::FileHandle;
 use crate::input::DfsInputStream;
-use crate::options::{AppendOptions, CreateOptions, EcChoice, KeepStamp};
+use crate::options::{AppendOptions, CreateOptions, KeepStamp};
 use crate::pipeline::Pipeline;
 use crate::writers::OpenWriter;
 use hadal_datastream::{AvoidedNodes, Packetizer, Striper};
@@ -20,7 +20,7 @@ impl<R: Runtime> DfsOutputStream<R> {
         options: &CreateOptions,
     ) -> Result<Self, ClientError> {
         let defaults = dfs.server_defaults().await?;
-        let block_size = options.block_size.unwrap_or(defaults.block_size);
+        let file = *options.to_wire(&defaults);
         let request = Request::Create {
             path: path.into(),
             permission: options.permission,
@@ -28,13 +28,32 @@ impl<R: Runtime> DfsOutputStream<R> {
             overwrite: options.overwrite,
             must_exist: options.must_exist,
             create_parent: options.create_parent,
-            replication: options.replication.unwrap_or(defaults.replication),
-            block_size,
+            replication: file.replication,
+            block_size: file.block_size,
             first_block: options.first_block,
             writer_host: dfs.shared.namenodes.host(),
             storage_policy: None,
-            ec_policy: options.ec_policy.as_ref().map(EcChoice::policy_name),
+            ec_policy: file.ec_policy,
         };
+        let (mut stream, status) = Self::call_create(dfs, path, request).await?;
+        if let Err(error) = stream.obtain_key(&status).await {
+            // An empty file would look like a finished upload, and would block a retry.
+            let file = stream.written_file();
+            if let Err(cause) = stream.dfs.discard(&file).await {
+                tracing::warn!("failed to remove the empty file {path}: {cause}");
+            }
+            return Err(error);
+        }
+        Ok(stream)
+    }
+
+    /// Makes a call that creates a file, and returns its stream, which has no cipher yet.
+    pub(super) async fn call_create(
+        dfs: DistributedFileSystem<R>,
+        path: &str,
+        request: Request,
+    ) -> Result<(Self, FileStatus), ClientError> {
+        let defaults = dfs.server_defaults().await?;
         let (reply, opening) = dfs.call_opening(request).await?;
         let (status, block) = match reply.response {
             Response::Created { status, block } => (status, block),
@@ -47,16 +66,7 @@ impl<R: Runtime> DfsOutputStream<R> {
             Some(first) if first.locations.is_empty() => BlockCursor::Abandoning(first.block),
             Some(first) => BlockCursor::BeforeFirst(first),
         };
-        let mut stream = Self::opened(dfs, file, writer, cursor, 0);
-        if let Err(error) = stream.obtain_key(&status).await {
-            // An empty file would look like a finished upload, and would block a retry.
-            let file = stream.written_file();
-            if let Err(cause) = stream.dfs.discard(&file).await {
-                tracing::warn!("failed to remove the empty file {path}: {cause}");
-            }
-            return Err(error);
-        }
-        Ok(stream)
+        Ok((Self::opened(dfs, file, writer, cursor, 0), *status))
     }
 
     pub(crate) async fn append(

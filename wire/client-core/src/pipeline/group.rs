@@ -222,6 +222,14 @@ impl<R: Runtime> GroupWriter<R> {
         Ok(())
     }
 
+    /// Like [`Pipeline::drain`], for every member.
+    pub(crate) async fn drain(&mut self) -> Result<(), ClientError> {
+        if self.members.iter().any(|it| it.pipeline.window.is_some()) {
+            self.drive(Goal::Drained).await?;
+        }
+        Ok(())
+    }
+
     /// Sends the remaining data, and waits until the members are finalized. Returns the group
     /// without its length.
     pub(crate) async fn finish(
