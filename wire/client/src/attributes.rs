@@ -229,7 +229,7 @@ impl Client {
     }
 }
 
-fn to_ms(time: SystemTime) -> Result<u64> {
+pub(crate) fn to_ms(time: SystemTime) -> Result<u64> {
     let since = time.duration_since(UNIX_EPOCH).ok();
     let ms = since.and_then(|since| since.as_millis().try_into().ok());
     ms.ok_or_else(|| Error::new(FaultClass::InvalidArgument, "time out of range".into()))

@@ -7,6 +7,7 @@ use crate::error::{Error, Result};
 use crate::file::File;
 use crate::metadata::{Capacity, Metadata, Usage};
 use crate::options::{CreateOptions, DirOptions};
+use crate::staged::StageOptions;
 use crate::writer::FileWriter;
 use bytes::Bytes;
 use hadal_client_core::{
@@ -29,7 +30,7 @@ const RECOVERY_TIMEOUT_MS: u64 = 60_000;
 #[derive(Clone)]
 pub struct Client {
     dfs: Dfs,
-    settings: Arc<Settings>,
+    pub(crate) settings: Arc<Settings>,
 }
 
 impl fmt::Debug for Client {
@@ -149,17 +150,15 @@ impl Client {
             .map_err(|error| Error::new(FaultClass::Corrupt, format!("`{path}': {error}")))
     }
 
-    /// Creates or replaces a file, writes `contents` to it, and closes it.
+    /// Atomically creates or replaces a file, by [staging](Self::stage) and publishing it.
     pub async fn write(&self, path: &str, contents: impl AsRef<[u8]>) -> Result<()> {
         let contents = contents.as_ref();
-        let options = CreateOptions::new()
-            .overwrite(true)
-            .preallocate(!contents.is_empty());
-        let mut writer = self.create_with(path, &options).await?;
+        let file = CreateOptions::new().preallocate(!contents.is_empty());
+        let mut writer = self.stage(path, &StageOptions::new().file(file)).await?;
         for piece in contents.chunks(FileWriter::COPY_MAX) {
             writer.write_bytes(Bytes::copy_from_slice(piece)).await?;
         }
-        writer.close().await
+        writer.publish().await.map(drop)
     }
 
     /// Creates or replaces a file, and opens it for writing.

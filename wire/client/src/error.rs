@@ -13,6 +13,22 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 #[error(transparent)]
 pub struct Error(ClientError);
 
+/// Why an operation on an object failed, where [`ErrorKind`] is not specific enough.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Reason {
+    /// The file at the path does not meet the [`Condition`](crate::Condition) (`AlreadyExists`).
+    ConditionFailed,
+    /// The path is in a bucket that does not exist (`NotFound`).
+    NoSuchBucket,
+    /// The path has no upload in progress with this ID (`NotFound`).
+    NoSuchUpload,
+    /// A part is missing, or has another MD5 (`InvalidInput`).
+    InvalidPart,
+    /// A part is below the [minimum length](crate::CompleteOptions::min_part_len) (`InvalidInput`).
+    PartTooSmall,
+}
+
 // `unwrap` and an error returned from `main` print this.
 impl fmt::Debug for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -50,13 +66,15 @@ impl Error {
     pub fn kind(&self) -> ErrorKind {
         match &self.0 {
             ClientError::Fault(fault) => match fault.class {
-                FaultClass::NotFound => ErrorKind::NotFound,
-                FaultClass::AlreadyExists => ErrorKind::AlreadyExists,
+                FaultClass::NotFound | FaultClass::NoSuchUpload => ErrorKind::NotFound,
+                FaultClass::AlreadyExists | FaultClass::ConditionFailed => ErrorKind::AlreadyExists,
                 FaultClass::AccessDenied | FaultClass::Forbidden => ErrorKind::PermissionDenied,
                 FaultClass::ParentNotDirectory => ErrorKind::NotADirectory,
                 FaultClass::IsDirectory => ErrorKind::IsADirectory,
                 FaultClass::NotEmpty => ErrorKind::DirectoryNotEmpty,
-                FaultClass::InvalidArgument => ErrorKind::InvalidInput,
+                FaultClass::InvalidArgument
+                | FaultClass::InvalidPart
+                | FaultClass::PartTooSmall => ErrorKind::InvalidInput,
                 FaultClass::QuotaExceeded => ErrorKind::QuotaExceeded,
                 FaultClass::NoDatanodes => ErrorKind::StorageFull,
                 FaultClass::Unsupported => ErrorKind::Unsupported,
@@ -84,6 +102,21 @@ impl Error {
     pub fn is_invalid_access_key(&self) -> bool {
         let invalid = Some(hadal_proto::JavaException::InvalidToken);
         matches!(&self.0, ClientError::Fault(fault) if fault.exception == invalid)
+    }
+
+    /// Refines the [kind](Self::kind), for the errors that are specific to objects.
+    #[must_use]
+    pub fn reason(&self) -> Option<Reason> {
+        let ClientError::Fault(fault) = &self.0 else {
+            return None;
+        };
+        match fault.class {
+            FaultClass::ConditionFailed => Some(Reason::ConditionFailed),
+            FaultClass::NoSuchUpload => Some(Reason::NoSuchUpload),
+            FaultClass::InvalidPart => Some(Reason::InvalidPart),
+            FaultClass::PartTooSmall => Some(Reason::PartTooSmall),
+            _ => fault.is_missing_bucket().then_some(Reason::NoSuchBucket),
+        }
     }
 
     /// If this error reports a gap in the [change feed](crate::Changes), returns the IDs in the gap.

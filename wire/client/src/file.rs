@@ -5,7 +5,7 @@ use crate::polled::Polled;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, Stream, StreamExt, TryStreamExt};
-use hadal_client_core::{Order, Part, PartReader, Reader};
+use hadal_client_core::{Order, Part, PartReader, Reader, RelayReader};
 use std::fmt;
 use std::io::{self, SeekFrom};
 use std::ops::{Bound, Range, RangeBounds};
@@ -30,6 +30,8 @@ const PARALLEL_MIN: u64 = 4 << 20;
 ///
 /// A `File` ends where the file did when it was opened, and is not affected by a rename. If the
 /// file is removed or replaced, reads fail with `NotFound` once the DataNodes have dropped its data.
+/// After a [publish](crate::StagedWriter::publish) or [`remove_object`](crate::Client::remove_object),
+/// they keep it for up to `namenode.grace_period`, so that readers can finish.
 pub struct File {
     /// Never read. All other streams are derived from it.
     origin: Arc<Reader>,
@@ -125,6 +127,17 @@ impl File {
                 .err_into()
                 .boxed(),
         )
+    }
+
+    /// Like [`chunks`](Self::chunks), for passing the bytes on to a peer that may stall. Each chunk
+    /// is a buffer of its own with up to 128 KiB.
+    ///
+    /// The stream reads ahead only while its consumer takes 2 MiB per second, and only within the
+    /// memory budget. Otherwise, it holds no data and no DataNode's stream between chunks.
+    pub fn relay(&self, range: impl RangeBounds<u64>) -> Relay {
+        let reader = RelayReader::new(self.origin.range(self.clamp(&range)));
+        let chunks = stream::try_unfold(reader, RelayReader::next_chunk);
+        Relay(chunks.err_into().boxed())
     }
 
     fn clamp(&self, range: &impl RangeBounds<u64>) -> Range<u64> {
@@ -274,6 +287,31 @@ impl Stream for Parts {
 impl fmt::Debug for Parts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Parts").finish_non_exhaustive()
+    }
+}
+
+/// A stream of a file's bytes, returned by [`File::relay`]. It ends after an error.
+#[must_use = "streams do nothing unless polled"]
+pub struct Relay(BoxStream<'static, Result<Bytes>>);
+
+impl Relay {
+    /// Returns the next bytes, or `None` at the end. This method is cancel safe.
+    pub async fn next_chunk(&mut self) -> Result<Option<Bytes>> {
+        self.try_next().await
+    }
+}
+
+impl Stream for Relay {
+    type Item = Result<Bytes>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        self.0.poll_next_unpin(cx)
+    }
+}
+
+impl fmt::Debug for Relay {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Relay").finish_non_exhaustive()
     }
 }
 

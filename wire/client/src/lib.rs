@@ -25,6 +25,7 @@
 //! * A file has one writer at a time, which can only append. Reading and writing therefore have
 //!   separate types, [`File`] and [`FileWriter`].
 //! * A writer must be [closed](FileWriter::close).
+//! * To replace a file atomically, [stage](Client::stage) it. You need no temporary name.
 //! * Creating a file also creates its parent directories, as in HDFS.
 #![forbid(unsafe_code)]
 
@@ -40,9 +41,12 @@ mod encryption;
 mod error;
 mod file;
 mod metadata;
+mod multipart;
+mod object;
 mod options;
 mod polled;
 mod snapshot;
+mod staged;
 mod writer;
 
 pub use access_keys::{AccessKey, AccessKeyInfo, Gateway};
@@ -55,14 +59,22 @@ pub use changes::{Changes, Event, EventKind, Transaction};
 pub use client::Client;
 pub use dir::{DirEntry, ReadDir};
 pub use encryption::EncryptionZone;
-pub use error::{Error, Result};
-pub use file::{Chunks, File, Parts};
+pub use error::{Error, Reason, Result};
+pub use file::{Chunks, File, Parts, Relay};
 pub use hadal_client_core::{FileChecksum, Order, Part, Restored, Stats};
 pub use hadal_proto::bucket::{BucketName, BucketNameError};
 pub use hadal_proto::key::{KEY_LEN_MAX, Key, KeyError, shown_name, stored_name};
+pub use hadal_proto::object::ChecksumAlgorithm;
 pub use metadata::{Capacity, Metadata, Permissions, Usage};
+pub use multipart::{
+    CompleteOptions, PartInfo, PartList, PartWriter, Upload, UploadId, UploadInfo, Uploads,
+};
+pub use object::{
+    Attributes, Checksum, ChecksumKind, Condition, ETag, Object, ObjectOptions, ObjectPart, Version,
+};
 pub use options::{CreateOptions, DirOptions};
 pub use snapshot::{Difference, DifferenceKind};
+pub use staged::{PublishOptions, Published, StageOptions, StagedWriter};
 pub use writer::FileWriter;
 
 /// Converts a wrapper to the internal type inside it. Hadal's shell and WebHDFS need every field,

@@ -1,6 +1,7 @@
 //! Information about files, trees and the whole file system.
 
-use hadal_client_core::{ContentSummary, FileStatus, reopening_path};
+use crate::object::{ChecksumKind, ETag, Version};
+use hadal_client_core::{ContentSummary, FileStatus, reopening_path, version_and_etag};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 pub(crate) fn time(ms: u64) -> SystemTime {
@@ -53,6 +54,27 @@ impl Metadata {
     /// The inode number, which survives a rename.
     pub fn ino(&self) -> u64 {
         self.0.inode.0
+    }
+
+    /// Changes when the file is replaced, appended to or truncated.
+    pub fn version(&self) -> Version {
+        Version(version_and_etag(&self.0).0)
+    }
+
+    /// The [digest](Self::digest), or else a tag that is derived from the version and ends in `-1`.
+    /// The S3 gateway and the `ObjectStore` both report this.
+    pub fn etag(&self) -> ETag {
+        ETag(version_and_etag(&self.0).1)
+    }
+
+    /// The digest that the file was published with, unless its contents have changed since.
+    pub fn digest(&self) -> Option<ETag> {
+        self.0.digest.map(ETag)
+    }
+
+    /// The kind of the file's [checksum](crate::Object::checksum), if it has one.
+    pub fn checksum_kind(&self) -> Option<ChecksumKind> {
+        self.0.checksum_kind.map(ChecksumKind::from_wire)
     }
 
     /// The time of the last modification.

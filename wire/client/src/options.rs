@@ -81,6 +81,10 @@ impl CreateOptions {
         self
     }
 
+    pub(crate) fn creates_parents(&self) -> bool {
+        self.core.create_parent
+    }
+
     pub(crate) fn resolve(&self, settings: &Settings) -> core::CreateOptions {
         let (permission, unmasked) = mask(self.permissions, self.core.unmasked, 0o666, settings);
         let replication = Some(settings.replication).filter(|it| *it > 0);

@@ -153,6 +153,21 @@ impl Fixture {
             &["keyName: key, ezKeyVersionName: key@1}"],
         );
 
+        // Each part has its own key, so completing the upload copies them.
+        let upload = dfs
+            .create_upload("/zone/joined", &Default::default(), None)
+            .await?;
+        for (number, range) in [(2, 1_001..5_000), (1, 0..1_001)] {
+            let mut part = upload.stage_part(number, true).await?;
+            part.write_bytes(self.data.slice(range)).await?;
+            part.finish([0; 16], None).await?;
+        }
+        upload
+            .complete(&[(1, [0; 16]), (2, [0; 16])], &Default::default())
+            .await?;
+        assert!(dfs.read("/zone/joined").await? == self.data[..5_000]);
+        assert!(dfs.read("/.reserved/raw/zone/joined").await? != self.data[..5_000]);
+
         dfs.write("/.reserved/raw/zone/keyless", "").await?;
         assert!(dfs.append("/zone/keyless").await.is_err());
         assert!(dfs.open("/zone/keyless").await.is_err());

@@ -1,5 +1,7 @@
 //! Tests the client library the way tokio programs use it.
 
+mod objects;
+
 use futures_util::TryStreamExt;
 use futures_util::future::try_join_all;
 use hadal_client::{
