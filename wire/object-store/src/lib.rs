@@ -20,43 +20,45 @@
 //!
 //! Each object is a file under the root directory:
 //!
-//! * A put or upload writes a temporary file named `.ID._COPYING_` next to the target and then
-//!   renames it, so readers see either the old object or the new one. Listings skip temporary
-//!   files. The NameNode enforces [`PutMode::Create`] and "if not exists", so delta-rs can use them
-//!   to commit. If the process dies partway through, the temporary file is left behind.
-//! * A read makes one NameNode call to check that the object is unchanged, however many ranges it
-//!   has. The file then stays open for a minute. A change of its mode, owner or group applies at
-//!   once. Revoking access through its ACL entries, a user's groups, the KMS or an external
-//!   authorizer can take that minute.
+//! * A put or upload [stages](Client::stage) a file, so readers see either the old object or the
+//!   new one. The NameNode enforces [`PutMode::Create`], [`PutMode::Update`] and "if not exists",
+//!   so table formats can use them to commit.
+//! * A read makes one NameNode call, however many ranges it has. The file then stays open for a
+//!   minute, so revoking access through the KMS can take that long. With a 0.3.0 NameNode, so can
+//!   revoking it through a user's groups.
 //! * A rename is a single call, and fails if it would enter or leave an encryption zone. A copy
 //!   streams the data through this client.
-//! * Directories are created as needed and remain after their last object is deleted. Listings skip
-//!   empty directories.
-//! * Names that contain a colon are rejected, as in HDFS.
-//! * [`PutMode::Update`] and attributes are not supported ([`Error::NotImplemented`]). Tags are
-//!   ignored.
+//! * A put creates directories as needed, and they disappear when their last object is deleted.
+//!   Listings skip empty directories.
+//! * Names, ETags and attributes are the same as over S3. A storage class is not supported, and
+//!   tags are ignored.
+//! * Until format version 7 is finalized, puts use [temporary names](StagedWriter#temporary-names),
+//!   which listings skip. [`PutMode::Update`] and attributes then fail with
+//!   [`Error::NotSupported`].
 #![forbid(unsafe_code)]
 
+mod attributes;
 mod error;
 mod listing;
 mod open_files;
-mod staged;
 mod upload;
 
-use crate::error::{is_missing, store_error};
+use crate::error::{lookup_error, not_found, store_error, update_error};
 use crate::listing::object_meta;
-use crate::open_files::{Key, OpenFiles};
-use crate::staged::{Staged, Target};
+use crate::open_files::{OpenFiles, is_unchanged};
 use crate::upload::Upload;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
-use hadal_client::{Client, DirOptions, File, Metadata, Permissions};
+use hadal_client::{
+    Client, Condition, CreateOptions, DirOptions, File, Object, Permissions, Published,
+    StageOptions, StagedWriter, stored_name,
+};
 use object_store::path::Path;
 use object_store::{
-    Attributes, CopyMode, CopyOptions, Error, GetOptions, GetRange, GetResult, GetResultPayload,
-    ListResult, MultipartUpload, ObjectMeta, ObjectStore, PutMode, PutMultipartOptions, PutOptions,
-    PutPayload, PutResult, RenameOptions, RenameTargetMode, Result,
+    CopyMode, CopyOptions, Error, GetOptions, GetRange, GetResult, GetResultPayload, ListResult,
+    MultipartUpload, ObjectMeta, ObjectStore, PutMode, PutMultipartOptions, PutOptions, PutPayload,
+    PutResult, RenameOptions, RenameTargetMode, Result,
 };
 use std::fmt;
 use std::io::ErrorKind;
@@ -92,85 +94,65 @@ impl HadalStore {
         match location.as_ref() {
             "" if self.root.is_empty() => "/".to_owned(),
             "" => self.root.clone(),
-            relative => format!("{}/{relative}", self.root),
+            relative => format!("{}/{}", self.root, stored_name(relative)),
         }
     }
 
-    /// Fetches an object's status. Directories are not objects, so they are reported as not found.
-    async fn object(&self, location: &Path) -> Result<Metadata> {
-        let file = self.file(location);
-        let lookup = match self.client.metadata(&file).await {
-            Err(error) if is_missing(&error) => None,
-            lookup => Some(lookup.map_err(|error| store_error(location, error))?),
-        };
-        lookup
-            .filter(Metadata::is_file)
-            .ok_or_else(|| Error::NotFound {
-                path: location.to_string(),
-                source: format!("no such file: {file}").into(),
-            })
+    /// Describes an object. Directories are not objects, so they are reported as not found.
+    async fn object(&self, location: &Path) -> Result<Object> {
+        match self.client.object(&self.file(location)).await {
+            Ok(object) if object.metadata().is_dir() => Err(not_found(location)),
+            outcome => outcome.map_err(|error| lookup_error(location, error)),
+        }
     }
 
-    /// Returns an object's metadata, the resolved range, and a stream of the bytes in that range.
-    async fn read(
+    /// Describes an object and opens it, unless it is still open.
+    async fn open(&self, location: &Path) -> Result<(Object, File)> {
+        if let Some((known, file)) = self.open_files.get(location) {
+            let object = self.object(location).await?;
+            if is_unchanged(&known, object.metadata()) {
+                return Ok((object, file));
+            }
+        }
+        let opened = self.client.open_object(&self.file(location)).await;
+        let (object, file) = opened.map_err(|error| lookup_error(location, error))?;
+        self.open_files
+            .insert(location.clone(), object.metadata().clone(), file.clone());
+        Ok((object, file))
+    }
+
+    async fn stage(
         &self,
         location: &Path,
-        options: &GetOptions,
-    ) -> Result<(ObjectMeta, Range<u64>, BoxStream<'static, Result<Bytes>>)> {
-        loop {
-            let status = self.object(location).await?;
-            let meta = object_meta(location.clone(), &status);
-            options.check_preconditions(&meta)?;
-            let range = match &options.range {
-                None => 0..meta.size,
-                Some(range) => byte_range(range, meta.size)?,
-            };
-            if options.head || range.is_empty() {
-                return Ok((meta, range, stream::empty().boxed()));
-            }
-            if let Some(file) = self.open(&meta, &status).await? {
-                let location = location.clone();
-                let bytes = file.chunks(range.clone());
-                let bytes = bytes.map_err(move |error| store_error(&location, error));
-                return Ok((meta, range, bytes.boxed()));
-            }
-        }
+        condition: Condition,
+        attributes: hadal_client::Attributes,
+        has_data: bool,
+    ) -> hadal_client::Result<StagedWriter> {
+        let file = CreateOptions::new()
+            .permissions(Permissions::from_mode(0o644))
+            .preallocate(has_data);
+        let options = StageOptions::new()
+            .file(file)
+            .condition(condition)
+            .attributes(attributes)
+            .implicit_parents(true)
+            .force(true);
+        self.client.stage(&self.file(location), &options).await
     }
 
-    /// Returns the open file that `status` describes, or `None` if another writer has replaced the
-    /// object in the meantime.
-    async fn open(&self, meta: &ObjectMeta, status: &Metadata) -> Result<Option<File>> {
-        let key = Key::new(meta, status);
-        if let Some(file) = self.open_files.get(&key) {
-            return Ok(Some(file));
-        }
-        // Pin the path, so that the data matches the status we just fetched.
-        let path = status.pinned_path(&self.file(&meta.location));
-        let file = match self.client.open(&path).await {
-            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-            opened => opened.map_err(|error| store_error(&meta.location, error))?,
-        };
-        // A raw path cannot be pinned.
-        if file.ino() != status.ino() {
-            return Ok(None);
-        }
-        self.open_files.insert(key, file.clone());
-        Ok(Some(file))
-    }
-
-    fn not_implemented(&self, operation: &str) -> Error {
-        Error::NotImplemented {
-            operation: operation.to_owned(),
-            implementer: self.to_string(),
+    async fn rename_file(&self, from: &str, to: &str, overwrite: bool) -> hadal_client::Result<()> {
+        match overwrite {
+            true => self.client.rename(from, to).await,
+            false => self.client.rename_new(from, to).await,
         }
     }
+}
 
-    fn reject_attributes(&self, attributes: &Attributes) -> Result<()> {
-        if attributes.is_empty() {
-            Ok(())
-        } else {
-            Err(self.not_implemented("object attributes"))
-        }
+fn put_result(published: Published) -> PutResult {
+    PutResult {
+        e_tag: Some(published.etag().to_string()),
+        version: None,
+        extensions: Default::default(),
     }
 }
 
@@ -201,20 +183,31 @@ impl ObjectStore for HadalStore {
         payload: PutPayload,
         options: PutOptions,
     ) -> Result<PutResult> {
-        self.reject_attributes(&options.attributes)?;
-        let target = match options.mode {
-            PutMode::Overwrite => Target::Any,
-            PutMode::Create => Target::New,
-            PutMode::Update(_) => return Err(self.not_implemented("PutMode::Update")),
+        let attributes = attributes::to_stored(&options.attributes)?;
+        let condition = match options.mode {
+            PutMode::Overwrite => Condition::Any,
+            PutMode::Create => Condition::Absent,
+            PutMode::Update(version) => {
+                Condition::matching(&version.e_tag.ok_or_else(|| Error::Generic {
+                    store: error::STORE,
+                    source: format!("a conditional update of {location} needs an ETag").into(),
+                })?)
+            }
         };
-        let fail = |error| store_error(location, error);
-        let mut staged = Staged::create(&self.client, self.file(location))
-            .await
-            .map_err(fail)?;
-        for bytes in payload {
-            staged.write(bytes).await.map_err(fail)?;
-        }
-        staged.publish(target).await.map_err(fail)
+        let put = async {
+            let has_data = payload.content_length() > 0;
+            let mut staged = self
+                .stage(location, condition, attributes, has_data)
+                .await?;
+            for bytes in payload {
+                staged.write_bytes(bytes).await?;
+            }
+            staged.publish().await
+        };
+        put.await.map(put_result).map_err(|error| match condition {
+            Condition::Matches(_) => update_error(location, error),
+            _ => store_error(location, error),
+        })
     }
 
     async fn put_multipart_opts(
@@ -222,38 +215,50 @@ impl ObjectStore for HadalStore {
         location: &Path,
         options: PutMultipartOptions,
     ) -> Result<Box<dyn MultipartUpload>> {
-        self.reject_attributes(&options.attributes)?;
-        let staged = Staged::create(&self.client, self.file(location)).await;
+        let attributes = attributes::to_stored(&options.attributes)?;
+        let staged = self.stage(location, Condition::Any, attributes, true).await;
         let staged = staged.map_err(|error| store_error(location, error))?;
         Ok(Box::new(Upload::new(location.clone(), staged)))
     }
 
     async fn get_opts(&self, location: &Path, options: GetOptions) -> Result<GetResult> {
-        let (meta, range, bytes) = self.read(location, &options).await?;
+        let (object, file) = match options.head {
+            true => (self.object(location).await?, None),
+            false => self
+                .open(location)
+                .await
+                .map(|(it, file)| (it, Some(file)))?,
+        };
+        let meta = object_meta(location.clone(), object.metadata());
+        options.check_preconditions(&meta)?;
+        let range = match &options.range {
+            None => 0..meta.size,
+            Some(range) => byte_range(range, meta.size)?,
+        };
+        let location = location.clone();
+        let bytes = stream::iter(file.map(|file| file.chunks(range.clone())))
+            .flatten()
+            .map_err(move |error| store_error(&location, error))
+            .boxed();
         Ok(GetResult {
             payload: GetResultPayload::Stream(bytes),
             meta,
             range,
-            attributes: Attributes::default(),
+            attributes: attributes::from_stored(object.attributes()),
             extensions: Default::default(),
         })
     }
 
     async fn get_ranges(&self, location: &Path, ranges: &[Range<u64>]) -> Result<Vec<Bytes>> {
-        loop {
-            let status = self.object(location).await?;
-            let meta = object_meta(location.clone(), &status);
-            let check = |range: &Range<u64>| match range {
-                // An empty range is valid here, although it is not as a request of its own.
-                _ if range.start == range.end => Ok(0..0),
-                _ => byte_range(&range.clone().into(), meta.size),
-            };
-            let ranges = ranges.iter().map(check).collect::<Result<Vec<_>>>()?;
-            if let Some(file) = self.open(&meta, &status).await? {
-                let read = file.read_ranges(&ranges).await;
-                return read.map_err(|error| store_error(location, error));
-            }
-        }
+        let (_, file) = self.open(location).await?;
+        let check = |range: &Range<u64>| match range {
+            // An empty range is valid here, although it is not as a request of its own.
+            _ if range.start == range.end => Ok(0..0),
+            _ => byte_range(&range.clone().into(), file.len()),
+        };
+        let ranges = ranges.iter().map(check).collect::<Result<Vec<_>>>()?;
+        let read = file.read_ranges(&ranges).await;
+        read.map_err(|error| store_error(location, error))
     }
 
     fn delete_stream(
@@ -265,29 +270,32 @@ impl ObjectStore for HadalStore {
             let store = store.clone();
             async move {
                 let location = location?;
-                // Check that the path is an object first. Otherwise, the call below would also
-                // delete an empty directory.
-                store.object(&location).await?;
                 let file = store.file(&location);
-                let removed = store.client.remove(&file).await;
-                removed.map_err(|error| store_error(&location, error))?;
-                Ok(location)
+                match store.client.remove_object(&file, Condition::Any).await {
+                    Ok(true) => Ok(location),
+                    Ok(false) => Err(not_found(&location)),
+                    Err(error) => Err(lookup_error(&location, error)),
+                }
             }
         };
         locations.map(delete).buffered(CONCURRENT_DELETES).boxed()
     }
 
     fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
-        let objects = self
-            .entries(prefix, true)
-            .try_filter_map(|(location, status)| {
-                std::future::ready(Ok(status.is_file().then(|| object_meta(location, &status))))
-            });
-        objects.boxed()
+        self.objects(prefix, "")
+    }
+
+    fn list_with_offset(
+        &self,
+        prefix: Option<&Path>,
+        offset: &Path,
+    ) -> BoxStream<'static, Result<ObjectMeta>> {
+        self.objects(prefix, offset.as_ref())
     }
 
     async fn list_with_delimiter(&self, prefix: Option<&Path>) -> Result<ListResult> {
         let (mut objects, mut common_prefixes) = (Vec::new(), Vec::new());
+        // A listing in key order would include the empty directories that renames leave behind.
         let mut entries = self.entries(prefix, false);
         while let Some((location, status)) = entries.try_next().await? {
             if status.is_dir() {
@@ -296,6 +304,8 @@ impl ObjectStore for HadalStore {
                 objects.push(object_meta(location, &status));
             }
         }
+        common_prefixes.sort_unstable();
+        objects.sort_unstable_by(|a, b| a.location.cmp(&b.location));
         Ok(ListResult {
             common_prefixes,
             objects,
@@ -304,31 +314,33 @@ impl ObjectStore for HadalStore {
     }
 
     async fn copy_opts(&self, from: &Path, to: &Path, options: CopyOptions) -> Result<()> {
-        let target = match options.mode {
-            CopyMode::Overwrite => Target::Any,
-            CopyMode::Create => Target::New,
+        let condition = match options.mode {
+            CopyMode::Overwrite => Condition::Any,
+            CopyMode::Create => Condition::Absent,
         };
-        let (_, _, mut bytes) = self.read(from, &GetOptions::default()).await?;
+        let (object, file) = self.open(from).await?;
         let fail = |error| store_error(to, error);
-        let mut staged = Staged::create(&self.client, self.file(to))
-            .await
-            .map_err(fail)?;
-        while let Some(bytes) = bytes.next().await {
-            staged.write(bytes?).await.map_err(fail)?;
+        let staged = self.stage(to, condition, object.attributes().clone(), !file.is_empty());
+        let (mut staged, mut chunks) = (staged.await.map_err(fail)?, file.chunks(..));
+        while let Some(bytes) = chunks.next().await {
+            let bytes = bytes.map_err(|error| store_error(from, error))?;
+            staged.write_bytes(bytes).await.map_err(fail)?;
         }
-        staged.publish(target).await.map_err(fail)?;
+        staged.publish().await.map_err(fail)?;
         Ok(())
     }
 
     async fn rename_opts(&self, from: &Path, to: &Path, options: RenameOptions) -> Result<()> {
         let overwrite = options.target_mode == RenameTargetMode::Overwrite;
-        self.object(from).await?;
+        let (source, target) = (self.file(from), self.file(to));
+        let status = self.client.metadata(&source).await;
+        if status.map_err(|error| lookup_error(from, error))?.is_dir() {
+            return Err(not_found(from));
+        }
         if from == to && overwrite {
             return Ok(());
         }
-        let mode = if overwrite { Target::Any } else { Target::New };
-        let (source, target) = (self.file(from), self.file(to));
-        let renamed = mode.rename(&self.client, &source, &target).await;
+        let renamed = self.rename_file(&source, &target, overwrite).await;
         let renamed = match renamed {
             // The source exists, so the target's directory must be missing.
             Err(error) if error.kind() == ErrorKind::NotFound => {
@@ -340,7 +352,7 @@ impl ObjectStore for HadalStore {
                     .recursive(true);
                 let created = self.client.create_dir_with(directory, &options).await;
                 created.map_err(|error| store_error(to, error))?;
-                mode.rename(&self.client, &source, &target).await
+                self.rename_file(&source, &target, overwrite).await
             }
             renamed => renamed,
         };

@@ -2,25 +2,14 @@
 
 use crate::HadalStore;
 use crate::error::{is_missing, store_error};
-use crate::staged::is_staged;
 use chrono::{DateTime, Utc};
-use futures_util::stream::{BoxStream, StreamExt};
+use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use futures_util::{TryFutureExt, future};
-use hadal_client::{DirEntry, Metadata};
+use hadal_client::{DirEntry, KeyEntry, ListKeys, Metadata, shown_name};
 use object_store::path::Path;
 use object_store::{ObjectMeta, Result};
+use std::io::ErrorKind;
 use std::time::UNIX_EPOCH;
-
-/// Returns an ETag that changes whenever the contents do: a put creates a new inode, and an append
-/// changes the length and modification time.
-pub(crate) fn entity_tag(status: &Metadata) -> String {
-    format!(
-        "{:x}-{:x}-{:x}",
-        status.ino(),
-        status.len(),
-        modified_ms(status)
-    )
-}
 
 fn modified_ms(status: &Metadata) -> i64 {
     let since = status.modified().duration_since(UNIX_EPOCH);
@@ -34,12 +23,64 @@ pub(crate) fn object_meta(location: Path, status: &Metadata) -> ObjectMeta {
         location,
         last_modified: modified.unwrap_or_default(),
         size: status.len(),
-        e_tag: Some(entity_tag(status)),
+        e_tag: Some(status.etag().to_string()),
         version: None,
     }
 }
 
+type Objects = BoxStream<'static, Result<ObjectMeta>>;
+
 impl HadalStore {
+    /// Streams the objects under `prefix` that sort after `offset`.
+    pub(crate) fn objects(&self, prefix: Option<&Path>, offset: &str) -> Objects {
+        let (store, prefix) = (self.clone(), prefix.cloned().unwrap_or_default());
+        let pages = stream::try_unfold(Some(offset.to_owned()), move |offset| {
+            let (store, prefix) = (store.clone(), prefix.clone());
+            async move {
+                match offset {
+                    Some(offset) => store.page(&prefix, offset).await.map(Some),
+                    None => Ok(None),
+                }
+            }
+        });
+        pages.try_flatten().boxed()
+    }
+
+    /// Returns one page of [`Self::objects`], and the offset of the next one.
+    async fn page(&self, prefix: &Path, offset: String) -> Result<(Objects, Option<String>)> {
+        let options = ListKeys {
+            prefix: match prefix.as_ref() {
+                "" => String::new(),
+                directory => format!("{directory}/"),
+            },
+            start_after: offset,
+            ..ListKeys::default()
+        };
+        let root = self.file(&Path::default());
+        let page = match self.client.list_keys(&root, &options).await {
+            Ok(page) => page,
+            Err(error) if is_missing(&error) => return Ok((stream::empty().boxed(), None)),
+            Err(error) if error.kind() == ErrorKind::Unsupported => {
+                return Ok((self.walk(prefix, options.start_after), None));
+            }
+            Err(error) => return Err(store_error(prefix, error)),
+        };
+        let last = page.entries.last().filter(|_| page.is_truncated);
+        let next = last.map(|entry| entry.key.clone());
+        let objects = page.entries.into_iter().filter_map(listed_object);
+        Ok((stream::iter(objects).boxed(), next))
+    }
+
+    /// Like [`Self::objects`], but unsorted, for a NameNode that cannot list in key order.
+    fn walk(&self, prefix: &Path, offset: String) -> Objects {
+        let entries = self.entries(Some(prefix), true);
+        let objects = entries.try_filter_map(move |(location, status)| {
+            let is_listed = status.is_file() && location.as_ref() > offset.as_str();
+            future::ok(is_listed.then(|| object_meta(location, &status)))
+        });
+        objects.boxed()
+    }
+
     /// Streams the objects and nonempty directories under `prefix`.
     pub(crate) fn entries(
         &self,
@@ -61,7 +102,7 @@ impl HadalStore {
             Err(error) => Err(store_error(&prefix, error)),
             Ok(entry) if is_hidden(&entry) => Ok(None),
             Ok(entry) => {
-                let location = Path::parse(&entry.path()[root_len..])?;
+                let location = Path::parse(shown_name(&entry.path()[root_len..]))?;
                 Ok(Some((location, entry.into_metadata())))
             }
         };
@@ -72,6 +113,20 @@ impl HadalStore {
     }
 }
 
+fn listed_object(entry: KeyEntry) -> Option<Result<ObjectMeta>> {
+    let name = entry.key.rsplit('/').next()?;
+    let status = entry
+        .metadata
+        .filter(|it| it.is_file() && !is_temporary(name))?;
+    let location = Path::parse(&entry.key).map_err(Into::into);
+    Some(location.map(|location| object_meta(location, &status)))
+}
+
+/// Returns whether `name` is the temporary name of a [`hadal_client::StagedWriter`].
+fn is_temporary(name: &str) -> bool {
+    name.starts_with('.') && name.ends_with("._COPYING_")
+}
+
 fn is_hidden(entry: &DirEntry) -> bool {
-    is_staged(entry.file_name()) || entry.metadata().is_dir() && entry.metadata().is_empty()
+    is_temporary(entry.file_name()) || entry.metadata().is_dir() && entry.metadata().is_empty()
 }

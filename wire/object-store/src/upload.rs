@@ -1,9 +1,10 @@
 //! Multipart uploads.
 
 use crate::error::{STORE, store_error};
-use crate::staged::{Staged, Target};
+use crate::put_result;
 use async_trait::async_trait;
 use bytes::{Buf, Bytes};
+use hadal_client::StagedWriter;
 use object_store::path::Path;
 use object_store::{Error, MultipartUpload, PutPayload, PutResult, Result, UploadPart};
 use std::collections::VecDeque;
@@ -14,6 +15,8 @@ use tokio::sync::Mutex as AsyncMutex;
 /// A multipart upload. Parts are stored in the order in which they were submitted. The caller may
 /// await them in any order, or several at once, but a file can only be written sequentially. Parts
 /// are therefore queued, and awaiting one also writes all earlier parts.
+///
+/// The NameNode's multipart uploads would end a block with each part, and copy the data in a zone.
 pub(crate) struct Upload {
     location: Path,
     parts: Arc<Parts>,
@@ -29,15 +32,15 @@ struct Parts {
 }
 
 struct File {
-    /// The temporary file. `None` once the upload has been completed or aborted.
-    staged: Option<Staged>,
+    /// `None` once the upload has been completed or aborted.
+    staged: Option<StagedWriter>,
     /// `piece` is the buffer that is being written, and `start` is its offset in the file.
     piece: Bytes,
     start: u64,
 }
 
 impl Upload {
-    pub(crate) fn new(location: Path, staged: Staged) -> Self {
+    pub(crate) fn new(location: Path, staged: StagedWriter) -> Self {
         let file = File {
             staged: Some(staged),
             piece: Bytes::new(),
@@ -53,7 +56,7 @@ impl Upload {
         }
     }
 
-    async fn take(&mut self) -> Result<Staged> {
+    async fn take(&mut self) -> Result<StagedWriter> {
         let staged = self.parts.file.lock().await.staged.take();
         staged.ok_or_else(|| self.already_finished())
     }
@@ -100,7 +103,7 @@ impl Parts {
                 *piece = self.next().expect("every submitted part is queued");
                 continue;
             }
-            staged.write(remaining).await?;
+            staged.write_bytes(remaining).await?;
         }
         Ok(())
     }
@@ -123,7 +126,7 @@ impl MultipartUpload for Upload {
     async fn complete(&mut self) -> Result<PutResult> {
         let written = self.parts.write_up_to(self.length).await;
         written.map_err(|error| store_error(&self.location, error))?;
-        let published = self.take().await?.publish(Target::Any).await;
+        let published = self.take().await?.publish().await.map(put_result);
         published.map_err(|error| store_error(&self.location, error))
     }
 

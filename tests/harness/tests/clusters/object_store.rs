@@ -6,7 +6,8 @@ use hadal_object_store::HadalStore;
 use harness::{TestClient, TestCluster, take_turn, write_file};
 use object_store::path::Path;
 use object_store::{
-    Error, GetOptions, GetRange, ObjectStore, ObjectStoreExt, PutMode, PutPayload, integration,
+    Attribute, Attributes, Error, GetOptions, GetRange, ObjectStore, ObjectStoreExt, PutMode,
+    PutPayload, integration,
 };
 
 #[test]
@@ -20,7 +21,7 @@ fn store_passes_the_object_store_test_suite() {
         integration::put_get_delete_list(&store("basics")).await;
         integration::put_get_attributes(&store("attributes")).await;
         integration::get_opts(&store("conditions")).await;
-        integration::put_opts(&store("modes"), false).await;
+        integration::put_opts(&store("modes"), true).await;
         integration::list_uses_directories_correctly(&store("directories")).await;
         integration::list_with_delimiter(&store("delimiter")).await;
         integration::list_with_offset_exclusivity(&store("offset")).await;
@@ -29,6 +30,21 @@ fn store_passes_the_object_store_test_suite() {
         integration::copy_rename_nonexistent_object(&store("nothing")).await;
         let missing = integration::get_nonexistent_object(&store("nothing"), None).await;
         assert!(matches!(missing, Err(Error::NotFound { .. })));
+
+        // The suite accepts any order, and a store without attributes.
+        let store = store("order");
+        let keys = ["a-b", "a/12:00", "a/b", "z", "é"].map(|key| Path::parse(key).unwrap());
+        let attributes = Attributes::from_iter([(Attribute::ContentType, "text/csv")]);
+        store
+            .put_opts(&keys[0], "x".into(), attributes.clone().into())
+            .await
+            .unwrap();
+        for key in &keys[1..] {
+            store.copy(&keys[0], key).await.unwrap();
+        }
+        assert_eq!(store.get(&keys[1]).await.unwrap().attributes, attributes);
+        let listed = store.list(None).map_ok(|object| object.location);
+        assert_eq!(listed.try_collect::<Vec<_>>().await.unwrap(), keys);
     });
 }
 
@@ -56,8 +72,8 @@ fn multipart_uploads_are_atomic() {
         let read = store.get(&path).await.unwrap().bytes().await.unwrap();
         assert!(read == parts.concat());
     });
-    let listing = cluster.dfs(&["-ls", "-R", "/uploads"]).ok().stdout;
-    assert!(!listing.contains("_COPYING_"), "{listing}");
+    let open = cluster.hadal("dfsadmin -listOpenFiles").ok().stdout;
+    assert!(!open.contains("/uploads"), "{open}");
 }
 
 #[test]
@@ -113,13 +129,13 @@ fn range_reads_can_span_blocks() {
         for (range, bytes) in ranges.iter().zip(read) {
             assert!(bytes == content[range.start as usize..range.end as usize]);
         }
-        assert_eq!(dfs.stats().namenode_calls, 2, "one status and one open");
+        assert_eq!(dfs.stats().namenode_calls, 1);
         // Parquet readers start at the end of the file.
         let end = GetOptions::new().with_range(Some(GetRange::Suffix(8)));
         let mut stream = store.get_opts(&path, end).await.unwrap().into_stream();
         assert_eq!(stream.next().await.unwrap().unwrap(), content[2_999_992..]);
         assert!(stream.next().await.is_none());
-        assert_eq!(dfs.stats().namenode_calls, 3, "the file is still open");
+        assert_eq!(dfs.stats().namenode_calls, 2, "the file is still open");
 
         store.put(&path, "replaced".into()).await.unwrap();
         assert_eq!(store.get_range(&path, 2..7).await.unwrap(), "place");
