@@ -1,6 +1,6 @@
 //! Errors from file commands, with the same messages as FsShell.
 
-use crate::common::paths::{EMPTY_PATH, name_of};
+use crate::common::paths::EMPTY_PATH;
 use hadal_client_core::{ClientError, FaultClass};
 use std::io::{self, ErrorKind};
 
@@ -101,15 +101,6 @@ impl Failure {
         Self::Message(format!("{operation}: {}", self.message()))
     }
 
-    /// Replaces the temporary name in the message with the name that the user gave.
-    pub(crate) fn renamed(self, temporary: &str, path: &str) -> Self {
-        if self.is_fatal() || !matches!(self, Self::Client(_)) {
-            return self;
-        }
-        let text = self.message().replace(temporary, path);
-        Self::Message(text.replace(name_of(temporary), name_of(path)))
-    }
-
     /// Returns the message to print after the command's name.
     pub(crate) fn message(&self) -> String {
         match self {
@@ -142,7 +133,7 @@ impl<T> At<T> for Result<T, ClientError> {
     fn at(self, path: &str) -> Result<T, Failure> {
         self.map_err(|error| match error.class() {
             Some(FaultClass::NotFound) => Failure::not_found(path),
-            Some(FaultClass::AlreadyExists) => Failure::exists(path),
+            Some(FaultClass::AlreadyExists | FaultClass::ConditionFailed) => Failure::exists(path),
             Some(FaultClass::IsDirectory) => Failure::is_directory(path),
             Some(FaultClass::NotEmpty) => Failure::NotEmpty(path.to_owned()),
             _ => Failure::Client(error),
@@ -189,16 +180,5 @@ mod tests {
             let error: ClientError = Fault::new(class, "first line\nsecond").into();
             assert_eq!(Err::<(), _>(error).at("/a").unwrap_err().message(), text);
         }
-    }
-
-    #[test]
-    fn errors_do_not_mention_temporary_names() {
-        let original = "quota of /d exceeded by /d/.a.1._COPYING_, .a.1._COPYING_";
-        let error: ClientError = Fault::new(FaultClass::AccessDenied, original).into();
-        let failure = Err::<(), _>(error).at("/d/a").unwrap_err();
-        assert_eq!(
-            failure.renamed("/d/.a.1._COPYING_", "/d/a").message(),
-            "quota of /d exceeded by /d/a, a"
-        );
     }
 }

@@ -18,7 +18,7 @@ fn racing_commands_leave_only_complete_files() {
     concurrent_gets_do_not_interleave(&cluster);
     maximum_length_names_round_trip(&cluster);
     errors_do_not_mention_temporary_names(&cluster);
-    interrupted_put_removes_its_temporary_file(&cluster);
+    interrupted_put_leaves_nothing_behind(&cluster);
     interrupted_get_removes_its_temporary_file(&cluster);
 }
 
@@ -71,16 +71,20 @@ fn names(cluster: &TestCluster, directory: &str) -> Vec<String> {
     listed.lines().map(str::to_owned).collect()
 }
 
-/// Waits until `directory` contains exactly `count` correctly named temporary files for `name`.
-fn await_temporary(cluster: &TestCluster, directory: &str, name: &str, count: usize) {
+/// Returns the number of staged files for paths in `directory`.
+fn staged(cluster: &TestCluster, directory: &str) -> usize {
+    let open = cluster.hadal("dfsadmin -listOpenFiles").ok().stdout;
+    let is_staged = |line: &&str| line.contains(directory) && line.contains("staged");
+    open.lines().filter(is_staged).count()
+}
+
+/// Waits until `count` files are staged for `directory`, and checks that it still looks empty.
+fn await_staged(cluster: &TestCluster, directory: &str, count: usize) {
     eventually("the copies are in progress", || {
-        let all = names(cluster, directory);
-        let start = format!("{directory}/.{name}.");
-        let is_temporary =
-            |path: &&String| path.starts_with(&start) && path.ends_with("._COPYING_");
-        let is_done = all.iter().filter(is_temporary).count() == count;
-        is_done.then_some(()).ok_or(format!("{all:?}"))
+        let found = staged(cluster, directory);
+        (found == count).then_some(()).ok_or(format!("{found} are"))
     });
+    assert_eq!(names(cluster, directory), [""; 0]);
 }
 
 /// Starts two `-put` commands with `options` that write their standard input to the same path.
@@ -94,7 +98,7 @@ fn two_puts(cluster: &TestCluster, directory: &str, options: &[&str]) -> [Runnin
         // amount.
         put.write(&letter.repeat(2 << 20));
     }
-    await_temporary(cluster, directory, "same", 2);
+    await_staged(cluster, directory, 2);
     puts
 }
 
@@ -225,7 +229,7 @@ fn is_ignored(signal: Signal) -> bool {
     ignored >> (signal as i32 - 1) & 1 == 1
 }
 
-fn interrupted_put_removes_its_temporary_file(cluster: &TestCluster) {
+fn interrupted_put_leaves_nothing_behind(cluster: &TestCluster) {
     cluster.dfs(&["-mkdir", "/signal"]).ok();
     for (signal, code) in [
         (Signal::SIGINT, 130),
@@ -239,11 +243,12 @@ fn interrupted_put_removes_its_temporary_file(cluster: &TestCluster) {
         }
         let mut put = RunningCommand::start(cluster, &["-put", "-", "/signal/new"]);
         put.write(&[7; 2 << 20]);
-        await_temporary(cluster, "/signal", "new", 1);
+        await_staged(cluster, "/signal", 1);
         put.signal(signal);
         let status = put.0.wait().expect("the command exits");
         assert_eq!(status.code(), Some(code), "{signal}");
         assert_eq!(names(cluster, "/signal"), [""; 0], "{signal}");
+        assert_eq!(staged(cluster, "/signal"), 0, "{signal}");
     }
     // An interrupted append keeps the bytes already written and closes the file.
     cluster.dfs(&["-touchz", "/signal/log"]).ok();

@@ -2,12 +2,28 @@
 
 use super::local_writer::LocalWriter;
 use super::source::local_argument;
-use super::target_file::Output;
 use crate::shell::context::Shell;
 use crate::shell::failure::{At, Failure};
 use crate::shell::fs::Reader;
 use crate::shell::fs::path::PathData;
+use bytes::Bytes;
+use hadal_client::FileWriter;
 use std::fs::File;
+
+/// A file that is open for writing.
+enum Output {
+    Cluster(FileWriter),
+    Local(LocalWriter),
+}
+
+impl Output {
+    async fn write(&mut self, bytes: Bytes, display_path: &str) -> Result<(), Failure> {
+        match self {
+            Self::Cluster(stream) => stream.write_bytes(bytes).await.at(display_path),
+            Self::Local(writer) => writer.write(bytes).await.at(display_path),
+        }
+    }
+}
 
 /// Runs `-appendToFile`.
 pub(crate) async fn run(shell: &Shell) -> Result<(), Failure> {

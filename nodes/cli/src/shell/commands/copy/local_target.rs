@@ -6,9 +6,9 @@
 //! break its hard links or change its owner.
 
 use super::local_writer::LocalWriter;
-use super::temporary::temporary_name;
 use crate::shell::failure::{At, Failure};
 use crate::shell::fs::local::rename_new;
+use hadal_client_core::temporary_name;
 use nix::unistd::{AccessFlags, access};
 use std::fs::{File, Metadata, OpenOptions};
 use std::io::{self, ErrorKind};
@@ -60,7 +60,8 @@ impl LocalTarget {
         let Some(name) = to.file_name() else {
             return Err(Failure::is_directory(display_path));
         };
-        let temp_path = to.with_file_name(temporary_name(&name.to_string_lossy()));
+        let random = getrandom::u64().expect("the operating system provides random numbers");
+        let temp_path = to.with_file_name(temporary_name(&name.to_string_lossy(), random));
         let directory = match to.parent() {
             Some(parent) if !parent.as_os_str().is_empty() => parent,
             _ => Path::new("."),

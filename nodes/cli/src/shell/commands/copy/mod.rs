@@ -8,7 +8,6 @@ mod merge;
 mod progress;
 mod source;
 mod target_file;
-mod temporary;
 mod tree;
 
 pub(crate) use append::run as append;

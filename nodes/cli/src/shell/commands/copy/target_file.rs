@@ -1,9 +1,7 @@
-//! Writes a file under a temporary name until it is complete, as FsShell does.
+//! Writes a file that appears only once it is complete, with the attributes of its source.
 
 use super::local_target::LocalTarget;
 use super::local_writer::LocalWriter;
-use super::temporary::temporary_name;
-use crate::common::paths::{join, name_of, parent_of};
 use crate::shell::context::Shell;
 use crate::shell::failure::{At, Failure};
 use crate::shell::fs::local;
@@ -11,23 +9,24 @@ use crate::shell::fs::path::PathData;
 use crate::shell::fs::system::discard;
 use crate::shell::interrupt::Unfinished;
 use bytes::Bytes;
-use hadal_client::{CreateOptions, FileWriter};
+use hadal_client::{
+    Condition, CreateOptions, FileWriter, PublishOptions, StageOptions, StagedWriter,
+};
 use hadal_client_core::{AclEntry, FileStatus};
-use hadal_proto::client::PATH_LEN_MAX;
 use hadal_proto::encryption::FILE_XATTR;
 use hadal_proto::xattr::is_raw_path;
 use std::fs::{File, FileTimes, Permissions};
 use std::io;
 use std::os::unix::fs::{PermissionsExt, fchown};
 use std::path::Path;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// Options for writing files.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct CopyFlags {
     /// Overwrite an existing file.
     pub(super) overwrite: bool,
-    /// Write to the cluster directly, without a temporary name.
+    /// Write to the cluster directly, so that the unfinished file is visible.
     pub(super) direct: bool,
     /// Store a single replica.
     pub(super) one_replica: bool,
@@ -159,7 +158,8 @@ impl Attributes {
         self.raw_xattrs.iter().any(|(it, _)| it == name)
     }
 
-    /// Applies the `raw.*` attributes, if there are any, to a path in `/.reserved/raw`.
+    /// Applies the `raw.*` attributes, if there are any, to a path in `/.reserved/raw`. They hold
+    /// the file's wrapped key, without which the copy is worthless.
     pub(super) async fn apply_raw(&self, target: &PathData) -> Result<(), Failure> {
         for (name, value) in self.raw_xattrs.iter().rev() {
             target.set_xattr(name, value).await?;
@@ -167,7 +167,52 @@ impl Attributes {
         Ok(())
     }
 
-    /// Applies all other attributes to a file or directory.
+    /// Returns whether some attributes can only be set on a file that has a path.
+    fn need_path(&self) -> bool {
+        !(self.acl.is_empty() && self.xattrs.is_empty() && self.raw_xattrs.is_empty())
+    }
+
+    /// Publishes a finished file with these attributes. A complete file is kept even if some of
+    /// them cannot be set, which the inner result reports.
+    async fn publish(
+        &self,
+        writer: &mut StagedWriter,
+        target: &PathData,
+    ) -> Result<Result<(), Failure>, Failure> {
+        let (mut options, mut applied) = (PublishOptions::new(), Ok(()));
+        if let Some(path) = writer.temporary_path().map(String::from) {
+            let file = PathData {
+                path,
+                ..target.clone()
+            };
+            self.apply_raw(&file).await?;
+            applied = self.apply(&file).await;
+        } else {
+            options =
+                options.permissions(self.permission.map(hadal_client::Permissions::from_mode));
+            if let Some((modified_ms, accessed_ms)) = self.times {
+                options = options.times(time(modified_ms), time(accessed_ms));
+            }
+            if self.owner.is_some() || self.group.is_some() {
+                let owned = options
+                    .clone()
+                    .owner(self.owner.as_deref(), self.group.as_deref());
+                match writer.publish_with(&owned).await {
+                    Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+                        applied = Err(error.into());
+                    }
+                    outcome => return outcome.at(&target.display_path).map(|_| Ok(())),
+                }
+            }
+        }
+        writer
+            .publish_with(&options)
+            .await
+            .at(&target.display_path)?;
+        Ok(applied)
+    }
+
+    /// Applies all but the `raw.*` attributes to a file or directory.
     pub(super) async fn apply(&self, target: &PathData) -> Result<(), Failure> {
         if *self == Self::default() {
             return Ok(());
@@ -203,9 +248,8 @@ impl Attributes {
 
     fn apply_local(&self, file: &File) -> io::Result<()> {
         if let Some((modified_ms, accessed_ms)) = self.times {
-            let at = |ms| UNIX_EPOCH + Duration::from_millis(ms);
-            let times = FileTimes::new().set_modified(at(modified_ms));
-            file.set_times(times.set_accessed(at(accessed_ms)))?;
+            let times = FileTimes::new().set_modified(time(modified_ms));
+            file.set_times(times.set_accessed(time(accessed_ms)))?;
         }
         // The cluster's users and groups may not exist on this host. `supergroup` rarely does.
         let owner = self.owner.as_deref().map_or(Ok(None), local::uid)?;
@@ -218,6 +262,10 @@ impl Attributes {
         }
         Ok(())
     }
+}
+
+fn time(ms: u64) -> SystemTime {
+    UNIX_EPOCH + Duration::from_millis(ms)
 }
 
 /// Returns whether both paths are in `/.reserved/raw`, in which case a copy always keeps its
@@ -244,19 +292,12 @@ pub(super) async fn zone_key(path: &PathData) -> Result<Option<String>, Failure>
         .map(|zone| zone.key_name().into()))
 }
 
-/// A file that is open for writing.
-pub(super) enum Output {
-    Cluster(FileWriter),
-    Local(LocalWriter),
-}
-
-impl Output {
-    pub(super) async fn write(&mut self, bytes: Bytes, display_path: &str) -> Result<(), Failure> {
-        match self {
-            Self::Cluster(stream) => stream.write_bytes(bytes).await.at(display_path),
-            Self::Local(writer) => writer.write(bytes).await.at(display_path),
-        }
-    }
+/// Where the data is written.
+enum Output {
+    Staged(StagedWriter),
+    /// The final path in the cluster, because `-d` is given.
+    Direct(FileWriter),
+    Local(LocalWriter, Box<LocalTarget>),
 }
 
 /// A new file that appears under its final name only once it is complete.
@@ -264,17 +305,8 @@ pub(super) struct TargetFile<'a> {
     shell: &'a Shell,
     target: &'a PathData,
     attributes: &'a Attributes,
-    overwrite: bool,
     output: Output,
-    staging: Staging,
     _unfinished: Unfinished,
-}
-
-/// Where the data is written until the file is complete.
-enum Staging {
-    /// A temporary path, or the final path if `-d` is given.
-    Cluster(String),
-    Local(Box<LocalTarget>),
 }
 
 impl<'a> TargetFile<'a> {
@@ -288,12 +320,11 @@ impl<'a> TargetFile<'a> {
         has_data: bool,
     ) -> Result<Self, Failure> {
         let unfinished = shell.interrupt.begin()?;
-        let (output, staging) = match target.fs.client() {
+        let output = match target.fs.client() {
             Some(client) => {
-                let temporary = temporary_path(&target.path).filter(|_| !flags.direct);
                 let mut options = CreateOptions::new()
                     .create_parents(false)
-                    .overwrite(flags.overwrite && temporary.is_none())
+                    .overwrite(flags.overwrite)
                     .preallocate(has_data)
                     .replication(flags.one_replica.then_some(1));
                 if let Some(permission) = attributes.permission {
@@ -301,16 +332,24 @@ impl<'a> TargetFile<'a> {
                     let writable = hadal_client::Permissions::from_mode(permission | 0o200);
                     options = options.permissions(writable);
                 }
-                let path = temporary.unwrap_or_else(|| target.path.clone());
-                // Do not let a signal interrupt this call. An interrupted call could leave behind a
-                // file that is never cleaned up.
-                let created = client
-                    .dfs
-                    .create_with(&path, &options)
-                    .await
-                    .at(&target.display_path);
-                let stream = created.map_err(|failure| failure.renamed(&path, &target.path))?;
-                (Output::Cluster(stream), Staging::Cluster(path))
+                // Do not let a signal interrupt these calls. An interrupted call could leave behind
+                // a file that is never cleaned up.
+                if flags.direct {
+                    let created = client.dfs.create_with(&target.path, &options).await;
+                    Output::Direct(created.at(&target.display_path)?)
+                } else {
+                    let options = StageOptions::new()
+                        .file(options)
+                        .condition(if flags.overwrite {
+                            Condition::Any
+                        } else {
+                            Condition::Absent
+                        })
+                        .force(true)
+                        .temporary_name(attributes.need_path());
+                    let staged = client.dfs.stage(&target.path, &options).await;
+                    Output::Staged(staged.at(&target.display_path)?)
+                }
             }
             None => {
                 let local = LocalTarget::new(
@@ -319,29 +358,32 @@ impl<'a> TargetFile<'a> {
                     flags.overwrite,
                 )?;
                 let writer = local.writer().at(&target.display_path)?;
-                (Output::Local(writer), Staging::Local(Box::new(local)))
+                Output::Local(writer, Box::new(local))
             }
         };
         Ok(Self {
             shell,
             target,
             attributes,
-            overwrite: flags.overwrite,
             output,
-            staging,
             _unfinished: unfinished,
         })
     }
 
     pub(super) async fn write(&mut self, bytes: Bytes) -> Result<(), Failure> {
-        self.output.write(bytes, &self.target.display_path).await
+        let path = &self.target.display_path;
+        match &mut self.output {
+            Output::Staged(writer) => writer.write_bytes(bytes).await.at(path),
+            Output::Direct(writer) => writer.write_bytes(bytes).await.at(path),
+            Output::Local(writer, _) => writer.write(bytes).await.at(path),
+        }
     }
 
     /// Returns the writer if it accepts bytes in any order. A file that is written in place does
     /// not qualify, because a failure would leave it with holes, and possibly at its full length.
     pub(super) fn random_access(&mut self) -> Option<&mut LocalWriter> {
-        match (&mut self.output, &self.staging) {
-            (Output::Local(writer), Staging::Local(local)) => {
+        match &mut self.output {
+            Output::Local(writer, local) => {
                 matches!(**local, LocalTarget::Staged { .. }).then_some(writer)
             }
             _ => None,
@@ -352,43 +394,42 @@ impl<'a> TargetFile<'a> {
     /// removes the file.
     pub(super) async fn finish(self, outcome: Result<(), Failure>) -> Result<(), Failure> {
         let (target, interrupt) = (self.target, &self.shell.interrupt);
-        match (self.output, self.staging, target.fs.client()) {
-            (Output::Cluster(mut stream), Staging::Cluster(path), Some(client)) => {
+        match self.output {
+            Output::Staged(mut writer) => {
+                let published = async {
+                    outcome?;
+                    let finishing = async { writer.finish().await.at(&target.display_path) };
+                    interrupt.unless_stopped(finishing).await?;
+                    self.attributes.publish(&mut writer, target).await
+                };
+                let published = published.await;
+                // Dropping the writer would not do, because the process may be about to exit.
+                if let Err(error) = writer.discard().await {
+                    tracing::warn!("could not discard the copy to {}: {error}", target.path);
+                }
+                published.flatten()
+            }
+            Output::Direct(mut writer) => {
                 let completed = async {
                     outcome?;
-                    let closing = async { stream.close().await.at(&target.display_path) };
+                    let closing = async { writer.close().await.at(&target.display_path) };
                     interrupt.unless_stopped(closing).await?;
-                    // Refer to the file by inode, in case its path changes in the meantime.
-                    let file = PathData {
-                        path: stream.pinned_path().into(),
-                        ..target.clone()
-                    };
                     // An inode path gives no access to `raw.*` attributes.
-                    let raw = PathData {
-                        path: path.clone(),
-                        ..target.clone()
-                    };
-                    // They hold the file's wrapped key, without which the copy is worthless.
-                    self.attributes.apply_raw(&raw).await?;
-                    // Keep a complete file even if its other attributes cannot be set.
-                    let applied = self.attributes.apply(&file).await;
-                    if path != target.path {
-                        let renamed = match self.overwrite {
-                            true => client.dfs.rename(&file.path, &target.path).await,
-                            false => client.dfs.rename_new(&file.path, &target.path).await,
-                        };
-                        renamed.at(&target.display_path)?;
-                    }
-                    Ok(applied)
+                    self.attributes.apply_raw(target).await
                 };
-                let completed: Result<_, Failure> = completed.await;
+                let completed = completed.await;
                 if completed.is_err() {
-                    discard(stream, &path).await;
+                    discard(writer, &target.path).await;
+                    return completed;
                 }
-                let completed = completed.flatten();
-                completed.map_err(|failure| failure.renamed(&path, &target.path))
+                // Refer to the file by inode, in case its path changes in the meantime.
+                let file = PathData {
+                    path: writer.pinned_path().into(),
+                    ..target.clone()
+                };
+                self.attributes.apply(&file).await
             }
-            (Output::Local(writer), Staging::Local(local), None) => {
+            Output::Local(writer, local) => {
                 let flushing = async {
                     outcome?;
                     writer.finish().await.at(&target.display_path)
@@ -398,17 +439,8 @@ impl<'a> TargetFile<'a> {
                 let apply = move |file: &File| attributes.apply_local(file);
                 local.finish(&target.display_path, written, apply).await
             }
-            _ => unreachable!("output and staging were created on the target's file system"),
         }
     }
-}
-
-/// Returns a temporary path in the same directory. Returns `None` if that path would be too long,
-/// in which case the file is written under its final name.
-fn temporary_path(path: &str) -> Option<String> {
-    let directory = parent_of(path).unwrap_or("/");
-    let temporary = join(directory, &temporary_name(name_of(path)));
-    (temporary.len() <= PATH_LEN_MAX).then_some(temporary)
 }
 
 #[cfg(test)]
@@ -441,17 +473,5 @@ mod tests {
         assert_eq!((of("p").permission, of("p").times), (Some(0o600), None));
         assert_eq!(of("a").permission, Some(0o600));
         assert!(matches!(Preserve::parse("q"), Err(Failure::Usage(_))));
-    }
-
-    #[test]
-    fn temporary_path_is_in_same_directory_unless_too_long() {
-        let temporary = temporary_path("/a/b").unwrap();
-        assert!(temporary.starts_with("/a/.b.") && temporary.ends_with("._COPYING_"));
-        assert!(temporary_path("/b").unwrap().starts_with("/.b."));
-        let longest = format!("{}/b", "/d".repeat((PATH_LEN_MAX - 2) / 2));
-        assert_eq!(
-            (longest.len(), temporary_path(&longest)),
-            (PATH_LEN_MAX, None)
-        );
     }
 }
