@@ -277,6 +277,10 @@ section! {
         /// the file.
         #[hadoop("dfs.namenode.lease-hard-limit-sec", Seconds)]
         pub lease_hard_limit: Duration = Duration(3_600_000),
+        /// How long the NameNode keeps a multipart upload that gets no new parts.
+        pub upload_expiry: Duration = Duration(7 * 24 * 3_600_000),
+        /// Maximum number of multipart uploads that one user can have in progress.
+        pub max_uploads_per_user: usize = 100_000,
         /// How long the NameNode remembers the result of a call, so that a retried call is not
         /// executed twice. Clients retry a call for at most 5 minutes, and the default is twice
         /// that.

@@ -109,6 +109,8 @@ impl<'a> Encoder<'a> {
             quota: _,
             xattrs: _,
             zone_key: _,
+            // HDFS never prunes a directory.
+            directory: _,
             // Reported by `check_directory`.
             conversion: _,
         } = inode.extras();

@@ -175,6 +175,8 @@ fn namesystem_config(config: &Config) -> Result<NamesystemConfig> {
         max_xattr_size: at_most("max_xattr_size", section.max_xattr_size.0, XATTR_SIZE_MAX)?,
         lease_soft_limit_ms: section.lease_soft_limit.0,
         lease_hard_limit_ms: section.lease_hard_limit.0,
+        upload_expiry_ms: section.upload_expiry.0,
+        max_uploads_per_user: section.max_uploads_per_user,
         retry_cache_ms: section.retry_cache.0,
         retry_cache_max: positive("retry_cache_entries", section.retry_cache_entries)?,
         max_blocks_per_file: positive("max_blocks_per_file", section.max_blocks_per_file)?,

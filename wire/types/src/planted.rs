@@ -100,6 +100,12 @@ faults! {
     ForgetRetries,
     /// Replies treat every directory as one that the caller may list.
     RevealNames,
+    /// A publish or a delete succeeds even though its condition does not hold.
+    IgnoreConditions,
+    /// A published file appears in the snapshots that were taken while it was staged.
+    PublishIntoSnapshots,
+    /// A part that is uploaded again keeps its old blocks.
+    LeakReplacedParts,
     /// A listing in key order does not search a large directory for names with colons.
     SkipColonsInListings,
     /// A policy that denies a path does not cover the path's copies in snapshots.

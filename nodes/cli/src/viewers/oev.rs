@@ -8,6 +8,7 @@
 mod delegation;
 mod erasure;
 mod object;
+mod staging;
 
 use super::{ViewerFiles, quota_limit, xattr_name, xml_value};
 use crate::common::console::Console;
@@ -362,6 +363,14 @@ fn fields(record: &Record, edit: &Edit) -> (&'static str, Fields) {
         RemoveXAttr "OP_REMOVE_XATTR" { inode "INODEID", name "NAME" }
         SetZone "OP_SET_ENCRYPTION_ZONE" { inode "INODEID", key_name "KEY_NAME" }
         SetFileKey "OP_SET_FILE_KEY" { inode "INODEID", key "XATTR" }
+        Stage "OP_STAGE" { file "FILE" }
+        Publish "OP_PUBLISH" { publication "FILE" }
+        DropStaged "OP_DROP_STAGED" { inode "INODEID" }
+        MarkDirectory "OP_MARK_DIRECTORY" { parent "PARENTID", directories "DIRECTORIES", kind "KIND", headers "XATTR" }
+        CreateUpload "OP_CREATE_UPLOAD" { spec "UPLOAD" }
+        CommitPart "OP_COMMIT_PART" { upload "UPLOADID", part "PART", last "BLOCK" }
+        DropUpload "OP_DROP_UPLOAD" { upload "UPLOADID" }
+        DeleteObject "OP_DELETE_OBJECT" { inode "INODEID", pruned "PRUNED" }
         SetQuota "OP_SET_QUOTA" { inode "INODEID", quota "QUOTA" }
         SetStoragePolicy "OP_SET_STORAGE_POLICY" { inode "INODEID", policy "POLICYID" }
         SetSnapshottable (if *allowed { "OP_ALLOW_SNAPSHOT" } else { "OP_DISALLOW_SNAPSHOT" }) {

@@ -6,7 +6,7 @@ use crate::lease::Leases;
 use crate::state::history::History;
 use crate::state::retry::RetryCache;
 use crate::state::{Format, State, View};
-use crate::tree::Tree;
+use crate::tree::{Tree, staging};
 use alloc::vec::Vec;
 use hadal_types::{BlockId, ClientId, InodeId};
 
@@ -18,7 +18,7 @@ impl View {
     /// represent. No edit records this, so the result must not be saved as one of Hadal's images.
     #[must_use]
     pub fn settled(self) -> Self {
-        if !self.has_garbage() && self.tree.retired.is_empty() {
+        if !self.has_garbage() && self.tree.retired.is_empty() && self.tree.staging.is_empty() {
             return self;
         }
         let mut state = State {
@@ -31,6 +31,10 @@ impl View {
         };
         let retired: Vec<_> = state.tree.retired.ids().collect();
         state.release(&retired, &mut Vec::new());
+        // HDFS has no staged files either.
+        let mut ignored = Vec::new();
+        let (tree, mut cleanup) = state.tree_and_cleanup(&mut ignored);
+        staging::clear(tree, &mut cleanup);
         while state.tree.has_garbage() {
             let mut effects = Vec::new();
             let (tree, mut cleanup) = state.tree_and_cleanup(&mut effects);

@@ -132,6 +132,8 @@ pub struct Resolved<'a> {
     pub(crate) is_raw: bool,
     /// The number of leading components that came from an inode ID and not from the caller.
     pub(crate) implied: usize,
+    /// The bucket's directory or the inode that the path started at, or else the root.
+    pub base: InodeId,
 }
 
 impl<'a> Resolved<'a> {
@@ -158,6 +160,7 @@ impl<'a> Resolved<'a> {
             snapshot: None,
             is_raw: false,
             implied: 0,
+            base: InodeId::ROOT,
         };
         let (mut hint_key, mut bucket) = (None, None);
         match resolved.components[..] {
@@ -191,8 +194,11 @@ impl<'a> Resolved<'a> {
         if resolved.entries.len() > PATH_DEPTH_MAX + 1 {
             return Err(too_long("lookup"));
         }
-        if let Some(record) = bucket.filter(|it| resolved.directory_of(it).is_none()) {
-            return Err(Fault::missing_bucket(&record.name));
+        if let Some(record) = bucket {
+            let directory = resolved.directory_of(record);
+            resolved.base = directory
+                .ok_or_else(|| Fault::missing_bucket(&record.name))?
+                .id;
         }
         if let Some((key, parent)) = hint_key.zip(resolved.parent()) {
             tree.hints.set(key, parent.id);
@@ -223,6 +229,7 @@ impl<'a> Resolved<'a> {
             components: entries[1..].iter().map(|it| it.name()).collect(),
             is_raw: false,
             implied: entries.len() - 1,
+            base: id,
             entries,
         })
     }
@@ -264,6 +271,7 @@ impl<'a> Resolved<'a> {
         let names = self.entries[1..].iter().map(|entry| entry.name());
         self.components.insert_many(0, names);
         self.implied = self.entries.len() - 1;
+        self.base = id;
         Ok(())
     }
 

@@ -13,6 +13,7 @@ mod path_hints;
 mod removal;
 pub mod retired;
 pub mod snapshot;
+pub mod staging;
 pub mod tokens;
 pub mod usage;
 
@@ -41,10 +42,11 @@ use path_hints::PathHints;
 use retired::Retired;
 use rpds::RedBlackTreeSetSync;
 use snapshot::Snapshots;
+use staging::Staging;
 use tokens::TokenTable;
 use usage::{Amount, Usage, UsageCounters};
 
-/// The parent of the root, of detached directories and of retired inodes.
+/// The parent of the root, of detached directories and of staged or retired inodes.
 pub const NO_PARENT: InodeId = InodeId(0);
 
 /// Inode and block counts.
@@ -106,6 +108,7 @@ pub struct Tree {
     pub(crate) hdfs_nodes: Arc<Vec<HdfsNode>>,
     pub(crate) features: FeatureCounts,
     pub(crate) snapshots: Snapshots,
+    pub(crate) staging: Staging,
     pub(crate) counters: UsageCounters,
     pub(crate) groups: Groups,
     pub(crate) conversion_rules: RedBlackTreeSetSync<InodeId>,
@@ -149,6 +152,11 @@ impl Tree {
     /// Returns the delegation tokens and their keys.
     pub fn tokens(&self) -> &TokenTable {
         &self.tokens
+    }
+
+    /// Returns the staged files and multipart uploads.
+    pub fn staging(&self) -> &Staging {
+        &self.staging
     }
 
     /// Returns the snapshots of all directories.

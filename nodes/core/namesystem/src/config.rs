@@ -81,6 +81,12 @@ pub struct NamesystemConfig {
     /// Lease hard limit in milliseconds. If a lease is not renewed within this time, the NameNode
     /// closes the file.
     pub lease_hard_limit_ms: u64,
+    /// How long a multipart upload is kept after its last new part, in milliseconds.
+    pub upload_expiry_ms: u64,
+    /// Maximum number of multipart uploads that one user can have in progress.
+    pub max_uploads_per_user: usize,
+    /// Maximum number of staged files that one user can have, including parts.
+    pub max_staged_files_per_user: usize,
     /// Interval between lease monitor runs, in milliseconds.
     pub lease_check_ms: u64,
     /// Maximum number of files the lease monitor recovers before yielding to other calls.
@@ -187,6 +193,9 @@ impl Default for NamesystemConfig {
             trash_checkpoint_ms: 3_600_000,
             lease_soft_limit_ms: 60_000,
             lease_hard_limit_ms: 3_600_000,
+            upload_expiry_ms: 7 * 24 * 3_600_000,
+            max_uploads_per_user: 100_000,
+            max_staged_files_per_user: 1_000_000,
             lease_check_ms: 2_000,
             lease_checks_max: 50,
             retry_cache_ms: 600_000,

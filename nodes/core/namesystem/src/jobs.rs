@@ -7,6 +7,7 @@ mod leases;
 mod nodes;
 mod recount;
 mod rules;
+mod staging;
 mod tokens;
 mod trash;
 
@@ -18,6 +19,7 @@ use leases::LeaseCheck;
 use nodes::NodeCheck;
 use recount::Recounter;
 use rules::RuleSweep;
+use staging::StagingSweep;
 use tokens::TokenSweep;
 use trash::TrashEmptier;
 
@@ -29,6 +31,7 @@ pub(crate) struct Jobs {
     pub(crate) recounter: Recounter,
     pub(crate) group_edits: GroupEdits,
     pub(crate) rules: RuleSweep,
+    pub(crate) staging: StagingSweep,
     pub(crate) tokens: TokenSweep,
     pub(crate) nodes: NodeCheck,
     pub(crate) leases: LeaseCheck,

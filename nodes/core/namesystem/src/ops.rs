@@ -32,6 +32,7 @@ pub(crate) mod reclaim;
 pub(crate) mod recovery;
 pub(crate) mod rename;
 mod snapshots;
+pub(crate) mod staging;
 mod storage_policy;
 mod synchronization;
 mod truncate;
@@ -161,6 +162,7 @@ fn execute(
         Request::CreateEncryptionZone { path, key_name } => {
             zones::create_zone(tx, context, path, key_name)
         }
+        Request::Stage { .. } | Request::StagePart { .. } => staging::stage(tx, context, &request),
         Request::Move { from, to } => rename::move_path(tx, context, from, to, checked),
         Request::Truncate { path, length } => truncate::truncate(tx, context, path, *length),
         _ => return Ok(dispatch(tx, context, request)?),
@@ -358,6 +360,15 @@ fn dispatch(
         } => conversion::convert(tx, context, &path, policy.as_deref(), &start_after),
         Request::Concat { target, sources } => concat::concat(tx, context, &target, &sources),
         Request::Discard { path, inode, last } => discard::discard(tx, context, &path, inode, last),
+        Request::Publish { .. }
+        | Request::PutDirectory { .. }
+        | Request::DeleteObject { .. }
+        | Request::CreateUpload { .. }
+        | Request::CommitPart { .. }
+        | Request::CompleteUpload { .. }
+        | Request::AbortUpload { .. }
+        | Request::ListParts { .. }
+        | Request::ListUploads { .. } => staging::dispatch(tx, context, request),
         Request::GetAclStatus { path } => acl::get_acl_status(tx.reader(), context, &path),
         Request::SetAcl { path, entries } => {
             acl::change_acl(tx, context, &path, AclChange::Replace(&entries))
@@ -512,6 +523,8 @@ fn dispatch(
         | Request::GetSpaceUsage { .. }
         | Request::Append { .. }
         | Request::Create { .. }
+        | Request::Stage { .. }
+        | Request::StagePart { .. }
         | Request::CreateEncryptionZone { .. }
         | Request::Truncate { .. }
         | Request::Delete { .. }
@@ -544,6 +557,8 @@ fn respond_to_retry(
             block: write::first_block_for_retry(tx, context, file.inode, request),
             status: created_status(tx.tree(), time_ms, *file)?,
         }),
+        (Retry::Published, Outcome::Published(it)) => Ok(Response::Published { receipt: *it }),
+        (Retry::Upload, Outcome::Upload(upload)) => Ok(Response::UploadCreated { upload }),
         (Retry::Appended, Outcome::Block { inode, block, .. }) => {
             let Request::Append {
                 path, writer_host, ..

@@ -340,7 +340,7 @@ calls! {
 
     /// Deletes a file that this client started writing and no longer needs. Returns `false` and
     /// deletes nothing if the path now resolves to a different inode, or if another client has
-    /// taken over or modified the file. For a staged file, only `inode` matters.
+    /// taken over or modified the file.
     33 => Discard {
         path: String,
         inode: InodeId,
@@ -376,7 +376,7 @@ calls! {
         audit = Audit::unless_false("create").with_ownership(), cost = Small;
 
     /// Creates a directory if needed, makes it a marker, and replaces its headers. For the
-    /// condition, an implicit directory is absent.
+    /// condition, an implicit directory with entries is absent.
     @since(7) 212 => PutDirectory { path: String, destination: Destination, headers: Vec<Header> }
     where kind = mutation("Cannot create directory ", Retry::Done), paths = [path],
         audit = Audit::always("mkdirs").with_ownership(), cost = Small;
@@ -461,7 +461,7 @@ calls! {
         audit = Audit::denials("recoverLease"), cost = Small;
 
     /// Like `RecoverLease`, but for a file that this client has stopped writing. Does nothing if
-    /// another client now holds the lease.
+    /// another client now holds the lease. A staged file is dropped.
     34 => ReleaseLease { inode: InodeId }
     where kind = mutation("Cannot release a lease", Retry::Execute), paths = [],
         audit = Audit::denials("releaseLease"), cost = Small;

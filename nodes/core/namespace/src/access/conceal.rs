@@ -126,6 +126,11 @@ impl Checker<'_> {
     /// it, to a place that the writer may not list.
     pub fn conceal_moved(&self, path: &str, file: InodeId, fault: Fault) -> Fault {
         let found = self.resolve(path, Intent::Read).ok();
+        let staged = found.as_ref().zip(self.tree.staging.target(file));
+        if staged.is_some_and(|(found, target)| names(target).eq(found.components.iter().copied()))
+        {
+            return fault;
+        }
         if found
             .filter(|it| !it.is_in_snapshots())
             .and_then(|it| it.target())

@@ -4,11 +4,12 @@ use super::records::{Reader, put_inode};
 use super::{ImageError, Section};
 use crate::inode::extras::Extras;
 use crate::inode::page::{InodeRef, SavedInode};
-use crate::tree::Tree;
 use crate::tree::groups::ConvertedGroup;
 use crate::tree::retired::Retirement;
 use crate::tree::snapshot::{FormerEntry, RetainedBlock, Snapshot, SnapshotId, Sweep, Version};
+use crate::tree::staging;
 use crate::tree::tokens::StoredToken;
+use crate::tree::{NO_PARENT, Tree};
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -22,6 +23,8 @@ use hadal_proto::erasure::{PolicyInfo, Verification};
 use hadal_proto::import::{HdfsNode, ImportInfo};
 use hadal_proto::nodes::NodeRecord;
 use hadal_proto::object::Digests;
+use hadal_proto::staging::edits::{StagedFile, UploadSpec};
+use hadal_proto::staging::{PartInfo, Receipt, UploadId};
 use hadal_proto::{Input, Output, Wire, wire_enum};
 use hadal_types::{Block, FormatVersion, InodeId, U48};
 
@@ -69,6 +72,12 @@ wire_enum! {
         @since(7) 226 => Retired { record: Retirement },
         /// Stored for the root, for each node that an import must account for.
         @since(7) 23 => HdfsNode { node: HdfsNode },
+        /// Follows the file's other facts.
+        @since(7) 210 => Staged { file: StagedFile },
+        /// Stored for the root, for each multipart upload.
+        @since(7) 211 => Upload { spec: UploadSpec, changed_ms: u64, receipt: Option<Receipt> },
+        /// Stored for the root, after the part's upload.
+        @since(7) 212 => Part { upload: UploadId, part: PartInfo },
         /// Stored for the root, for each bucket.
         @since(7) 230 => Bucket { record: BucketRecord },
     }
@@ -85,6 +94,7 @@ pub(super) fn is_used(tree: &Tree) -> bool {
         || tree.ec_policies.edited().next().is_some()
         || tree.buckets.count() > 0
         || !tree.groups.is_empty()
+        || !tree.staging.is_empty()
         || tree.tokens.newest_key().is_some()
         || tree.access_keys.count() > 0
         || tree.import.is_some()
@@ -133,6 +143,9 @@ impl<'a> FeatureWriter<'a> {
     /// Appends all records for one inode. Most inodes have none.
     pub(crate) fn put_inode(&mut self, id: InodeId, inode: InodeRef<'a>) {
         self.put_attributes_and_snapshots(id, inode);
+        if inode.parent() == NO_PARENT.0 {
+            self.put_staging(id);
+        }
         let tree = self.tree;
         if tree.groups.is_empty() {
             return;
@@ -147,6 +160,28 @@ impl<'a> FeatureWriter<'a> {
                 verification: Verification::clone(&record.verification),
             };
             self.put(id, &fact);
+        }
+    }
+
+    fn put_staging(&mut self, id: InodeId) {
+        let staging = &self.tree.staging;
+        if let Some(file) = staging.file(id).cloned() {
+            self.put(id, &Fact::Staged { file });
+        }
+        if id != InodeId::ROOT {
+            return;
+        }
+        for it in staging.uploads_after(UploadId::default()) {
+            let fact = Fact::Upload {
+                spec: UploadSpec::clone(&it.spec),
+                changed_ms: it.changed_ms,
+                receipt: it.receipt,
+            };
+            self.put(id, &fact);
+            for part in it.parts.values().cloned() {
+                let upload = it.spec.id;
+                self.put(id, &Fact::Part { upload, part });
+            }
         }
     }
 
@@ -373,6 +408,21 @@ pub(super) fn load(
                 if let Some(sweep) = sweep {
                     snapshots.sweeps.insert_mut(id, sweep);
                 }
+            }
+            Fact::Staged { file } if tree.staging.file(id).is_none() => {
+                staging::add_file(tree, id, file);
+            }
+            Fact::Upload {
+                spec,
+                changed_ms,
+                receipt,
+            } if tree.staging.upload(spec.id).is_none() => {
+                tree.staging.add_upload(Arc::new(spec), changed_ms, receipt);
+            }
+            Fact::Part { upload, part }
+                if tree.staging.upload(upload).is_some() && tree.file(part.inode).is_some() =>
+            {
+                staging::add_part(tree, upload, part);
             }
             other => return Err(malformed(other.name())),
         }

@@ -11,7 +11,7 @@ use crate::state::history::History;
 use crate::state::retry::{EditClock, RetryCache};
 use crate::state::verify::check_snapshot_records;
 use crate::state::{Counters, Format, State};
-use crate::tree::{Counts, NO_PARENT, Tree};
+use crate::tree::{Counts, NO_PARENT, Tree, staging};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -474,8 +474,11 @@ impl ImageLoader {
         if !self.tree.groups_match_files() {
             return Err(features::malformed("converted group"));
         }
-        // The root and the tops of deleted subtrees are not listed in any directory.
-        let mut detached_count = header.detached.len() as u64;
+        if !staging::is_consistent(&self.tree) {
+            return Err(features::malformed("staged file"));
+        }
+        // The root, staged files and the tops of deleted subtrees are not listed in any directory.
+        let mut detached_count = (header.detached.len() + self.tree.staging.file_count()) as u64;
         for (parent, id) in self.tree.snapshots.retained() {
             detached_count += 1;
             if self.tree.expect_inode(id).is_dir() {

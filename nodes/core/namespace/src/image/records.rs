@@ -15,6 +15,8 @@ use hadal_proto::access_key::AccessKeyId;
 use hadal_proto::client::{COMPONENT_LEN_MAX, NAME_LEN_MAX};
 use hadal_proto::datanode::{Newest, StampRange};
 use hadal_proto::edit::PipelineMember;
+use hadal_proto::object::{ETag, FileVersion};
+use hadal_proto::staging::{Receipt, UploadId};
 use hadal_proto::upgrade::OpenUpgrade;
 use hadal_types::{
     Block, BlockId, CallId, ClientId, DatanodeUuid, Epoch, FormatVersion, GenerationStamp, InodeId,
@@ -83,6 +85,7 @@ pub(crate) fn put_lease(out: &mut Vec<u8>, lease: &Lease, version: FormatVersion
 
 /// Appends a retry cache entry. The outcome tag is 0 for applied, 1 for recovering, 2 for a created
 /// file, 3 for a block, 4 for a generation stamp, 5 for a created striped file, and 6 for a token.
+/// Since format version 7, it is also 7 for a published file and 8 for an upload.
 pub(crate) fn put_retry(out: &mut Vec<u8>, entry: &RetryEntry) {
     out.extend_from_slice(&entry.client.0.to_le_bytes());
     put(out, entry.call.0);
@@ -116,6 +119,17 @@ pub(crate) fn put_retry(out: &mut Vec<u8>, entry: &RetryEntry) {
         Outcome::AccessKey(id) => {
             put(out, 237);
             out.extend_from_slice(&id.bytes);
+        }
+        Outcome::Published(it) => {
+            for value in [7, it.inode.0, it.length, it.modified_ms, it.version.value] {
+                put(out, value);
+            }
+            out.extend_from_slice(&it.etag.hash);
+            put(out, it.etag.parts.into());
+        }
+        Outcome::Upload(id) => {
+            put(out, 8);
+            put(out, id.value);
         }
         Outcome::Token(sequence) => {
             put(out, 6);
@@ -482,6 +496,21 @@ impl<'a> Reader<'a> {
                     .copy_from_slice(self.take(size_of::<AccessKeyId>())?);
                 Outcome::AccessKey(id)
             }
+            7 => Outcome::Published(Box::new(Receipt {
+                inode: InodeId(self.number()?),
+                length: self.number()?,
+                modified_ms: self.number()?,
+                version: FileVersion {
+                    value: self.number()?,
+                },
+                etag: ETag {
+                    hash: self.fixed_u128()?.to_le_bytes(),
+                    parts: self.number16()?,
+                },
+            })),
+            8 => Outcome::Upload(UploadId {
+                value: self.number()?,
+            }),
             _ => return Err(self.malformed("outcome")),
         };
         Ok(RetryEntry {

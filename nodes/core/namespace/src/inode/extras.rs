@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 use hadal_proto::client::{AclEntry, XAttr};
 use hadal_proto::erasure::{ConversionRule, EcPolicy, FileLayout};
 use hadal_proto::quota::Quota;
+use hadal_proto::staging::DirectoryKind;
 use hadal_proto::storage::StoragePolicy;
 use hadal_proto::wire_struct;
 
@@ -29,10 +30,20 @@ wire_struct! {
         pub conversion: Option<ConversionRule>,
         /// The name of the key, if the directory is the root of an encryption zone.
         @since(7, None) pub zone_key: Option<String>,
+        /// Why a directory exists.
+        @since(7, DirectoryKind::Ordinary) pub directory: DirectoryKind,
     }
 }
 
 impl Extras {
+    /// Returns whether a directory is implicit, and has no setting that pruning it would lose.
+    pub fn allow_pruning(&self) -> bool {
+        self.directory == DirectoryKind::Implicit
+            && !self.is_inheritable()
+            && self.quota.is_none()
+            && self.xattrs.is_empty()
+    }
+
     /// Returns whether any attribute is set that directories pass down.
     pub(crate) fn is_inheritable(&self) -> bool {
         self.storage_policy.is_some()
@@ -88,4 +99,5 @@ pub(crate) static NO_EXTRAS: Extras = Extras {
     layout: None,
     conversion: None,
     zone_key: None,
+    directory: DirectoryKind::Ordinary,
 };

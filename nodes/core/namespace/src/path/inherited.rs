@@ -103,6 +103,16 @@ impl<'a> Inherited<'a> {
 
     /// Returns an inode's current attributes. A retained inode inherits from its former parent.
     pub fn of(tree: &'a Tree, id: InodeId) -> Self {
+        if let Some(staged) = tree.staging.file(id) {
+            let zone = staged
+                .zone_key
+                .as_deref()
+                .map(|key_name| Zone { root: id, key_name });
+            return Self {
+                zone,
+                ..Self::along(tree.lineage(id))
+            };
+        }
         if tree.features.inheritable == 0 {
             return Self::default();
         }

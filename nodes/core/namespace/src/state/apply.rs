@@ -6,6 +6,7 @@
 //! identifies it.
 
 mod groups;
+mod staging;
 
 use super::State;
 use crate::inode::extras::Extras;
@@ -87,6 +88,14 @@ impl State {
             | EditOp::Detach { .. }
             | EditOp::Reclaim { .. } => self.apply_to_tree(op, time_ms, effects),
             EditOp::Release { inodes } => self.release(inodes, effects),
+            EditOp::Stage { .. }
+            | EditOp::Publish { .. }
+            | EditOp::DropStaged { .. }
+            | EditOp::MarkDirectory { .. }
+            | EditOp::CreateUpload { .. }
+            | EditOp::CommitPart { .. }
+            | EditOp::DropUpload { .. }
+            | EditOp::DeleteObject { .. } => self.apply_to_staging(op, time_ms, effects),
             EditOp::LowerCharge {
                 inode,
                 holder,
@@ -351,6 +360,12 @@ impl State {
 
     /// Applies edits that change an inode's attributes.
     fn apply_to_attributes(&mut self, op: &EditOp, effects: &mut Vec<Effect>) {
+        if let EditOp::SetPermission { inode, .. }
+        | EditOp::SetOwner { inode, .. }
+        | EditOp::SetAcl { inode, .. } = op
+        {
+            self.keep_directory(*inode);
+        }
         match op {
             EditOp::SetPermission { inode, permission } => {
                 self.tree.inode_mut(*inode).set_permission(*permission);

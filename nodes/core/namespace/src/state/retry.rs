@@ -39,6 +39,7 @@ use hadal_proto::access_key::AccessKeyId;
 use hadal_proto::client::{Response, Retry};
 use hadal_proto::edit::{Edit, EditOp};
 use hadal_proto::erasure::EcPolicy;
+use hadal_proto::staging::{Receipt, UploadId};
 use hadal_types::{BlockId, CallId, ClientId, GenerationStamp, InodeId, TxId};
 
 const CHUNK: usize = 256;
@@ -68,6 +69,10 @@ pub enum Outcome {
     Stamp(GenerationStamp),
     /// A delegation token with this sequence number was issued.
     Token(u32),
+    /// A staged file was published.
+    Published(Box<Receipt>),
+    /// A multipart upload was started.
+    Upload(UploadId),
     /// An access key was created.
     AccessKey(AccessKeyId),
 }
@@ -95,6 +100,10 @@ impl CreatedFile {
     /// Set if the file is encrypted. A retry takes the key from the inode, because a copy here
     /// would need more memory than the file itself.
     pub const HAS_KEY: u16 = 1 << 13;
+
+    fn flags(has_acl: bool, has_key: bool) -> u16 {
+        u16::from(has_acl) * Self::HAS_ACL + u16::from(has_key) * Self::HAS_KEY
+    }
 }
 
 /// One call and its outcome.
@@ -151,15 +160,26 @@ pub fn outcome_of(edit: &Edit) -> Option<Outcome> {
         } => Outcome::Created(Box::new(CreatedFile {
             inode: *inode,
             name: name.clone(),
-            permission: *permission
-                | acl.first().map_or(0, |_| CreatedFile::HAS_ACL)
-                | key.as_ref().map_or(0, |_| CreatedFile::HAS_KEY),
+            permission: *permission | CreatedFile::flags(!acl.is_empty(), key.is_some()),
             owner: owner.clone(),
             group: group.clone(),
             replication: *replication,
             block_size: *block_size,
             ec_policy: ec_policy.map(EcPolicy::id),
         })),
+        EditOp::Stage { file } => Outcome::Created(Box::new(CreatedFile {
+            inode: file.inode,
+            name: file.name.clone(),
+            permission: file.ownership.permission
+                | CreatedFile::flags(!file.ownership.acl.is_empty(), file.key.is_some()),
+            owner: file.ownership.owner.clone(),
+            group: file.ownership.group.clone(),
+            replication: file.staged.spec.replication,
+            block_size: file.staged.spec.block_size,
+            ec_policy: file.staged.spec.ec_policy.map(EcPolicy::id),
+        })),
+        EditOp::Publish { publication } => Outcome::Published(Box::new(publication.receipt)),
+        EditOp::CreateUpload { spec } => Outcome::Upload(spec.id),
         EditOp::AddBlock {
             inode,
             block,
@@ -208,6 +228,11 @@ pub fn outcome_of(edit: &Edit) -> Option<Outcome> {
         | EditOp::SetTimes { .. }
         | EditOp::SetReplication { .. }
         | EditOp::Concat { .. }
+        | EditOp::DropStaged { .. }
+        | EditOp::MarkDirectory { .. }
+        | EditOp::CommitPart { .. }
+        | EditOp::DropUpload { .. }
+        | EditOp::DeleteObject { .. }
         | EditOp::SetConversionRule { .. }
         | EditOp::SetQuota { .. }
         | EditOp::SetStoragePolicy { .. }
@@ -262,6 +287,16 @@ impl Outcome {
                     Retry::Truncated,
                     Self::Recovering,
                     Response::Flag { value: false }
+                )
+                | (
+                    Retry::Published,
+                    Self::Published(_),
+                    Response::Published { .. }
+                )
+                | (
+                    Retry::Upload,
+                    Self::Upload(_),
+                    Response::UploadCreated { .. }
                 )
                 | (Retry::Created, Self::Created(_), Response::Created { .. })
                 | (

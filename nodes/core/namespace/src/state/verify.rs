@@ -3,7 +3,7 @@
 use super::View;
 use crate::inode::striping::is_valid_id;
 use crate::tree::snapshot::Past;
-use crate::tree::{NO_PARENT, Tree};
+use crate::tree::{NO_PARENT, Tree, staging};
 use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
@@ -106,6 +106,9 @@ impl View {
         if !tree.groups_match_files() {
             return Err("a converted group does not match the blocks of its file".into());
         }
+        if !staging::is_consistent(tree) {
+            return Err("a staged file or its reservation has leaked".into());
+        }
         if tree.has_leaked_verification() {
             return Err("a verification record has outlived its group".into());
         }
@@ -124,6 +127,7 @@ impl View {
             tree.is_detached(*id)
                 && tree.newest_containing(*id).is_none()
                 && tree.retired.get(*id).is_none()
+                && tree.staging.file(*id).is_none()
         };
         match tree.entries().map(|entry| entry.id).find(is_leaked) {
             Some(id) if !tree.has_garbage() => Err(format!(

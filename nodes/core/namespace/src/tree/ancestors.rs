@@ -71,22 +71,22 @@ impl Tree {
     /// Returns whether an inode is known to be deleted, though not yet reclaimed or in a snapshot.
     /// An inode that is too deep to check is treated as present until it is reclaimed. No valid
     /// path leads to an inode that deep, so only a client that is still writing to it could notice
-    /// the difference.
+    /// the difference. Staged files count as detached too.
     pub fn is_detached(&self, id: InodeId) -> bool {
         if self.has_deleted_subtrees() {
             return self.ancestry(id, InodeId::ROOT) == Ancestry::Outside;
         }
-        // Retired inodes have no entries, so there is no need to climb.
-        !self.retired.is_empty()
+        // Retired and staged inodes have no entries, so there is no need to climb.
+        self.has_deleted()
             && id != InodeId::ROOT
             && self
                 .inode(id.0)
                 .is_some_and(|it| it.parent() == NO_PARENT.0)
     }
 
-    /// Returns whether the inode table contains any deleted inodes.
+    /// Returns whether the inode table may contain deleted or staged inodes.
     pub(crate) fn has_deleted(&self) -> bool {
-        self.has_deleted_subtrees() || !self.retired.is_empty()
+        self.has_deleted_subtrees() || !self.retired.is_empty() || !self.staging.is_empty()
     }
 
     fn has_deleted_subtrees(&self) -> bool {
@@ -106,6 +106,10 @@ impl Tree {
     /// Returns the name to use for an inode in messages and listings. This is its path if that is
     /// valid, and `/.reserved/.inodes/N` otherwise. A deleted inode gets its path in a snapshot.
     pub fn path_of(&self, id: InodeId) -> String {
+        if self.staging.file(id).is_some() {
+            let target = self.staging.target(id).unwrap_or("an ended upload");
+            return alloc::format!("{target} (staged as inode {id})");
+        }
         if let Some(snapshot) = self.retaining_snapshot(id) {
             return self.path_in(id, Some(snapshot));
         }

@@ -2,12 +2,14 @@
 
 use alloc::string::String;
 use hadal_proto::bucket::BucketRecord;
-use rpds::RedBlackTreeMapSync;
+use hadal_types::InodeId;
+use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 
 /// Every bucket, by name. Cloning is cheap.
 #[derive(Clone, Default)]
 pub struct Buckets {
     records: RedBlackTreeMapSync<String, BucketRecord>,
+    by_directory: RedBlackTreeSetSync<(InodeId, String)>,
     counts_by_owner: RedBlackTreeMapSync<String, usize>,
 }
 
@@ -16,6 +18,8 @@ impl Buckets {
         self.remove(&record.name);
         let count = self.count_of(&record.owner) + 1;
         self.counts_by_owner.insert_mut(record.owner.clone(), count);
+        self.by_directory
+            .insert_mut((record.inode, record.name.clone()));
         self.records.insert_mut(record.name.clone(), record);
     }
 
@@ -23,6 +27,8 @@ impl Buckets {
         if let Some(owner) = self.get(name).map(|it| it.owner.clone()) {
             let count = self.count_of(&owner) - 1;
             self.counts_by_owner.insert_mut(owner, count);
+            self.by_directory
+                .remove_mut(&(self.records[name].inode, String::from(name)));
             self.records.remove_mut(name);
         }
     }
@@ -39,6 +45,12 @@ impl Buckets {
     ) -> impl Iterator<Item = &'a BucketRecord> + use<'a> {
         let range = self.records.range(String::from(first)..);
         range.map(|(_, record)| record)
+    }
+
+    /// Returns whether a bucket was created for this directory.
+    pub fn has_directory(&self, id: InodeId) -> bool {
+        let first = self.by_directory.range((id, String::new())..).next();
+        first.is_some_and(|it| it.0 == id)
     }
 
     /// Returns the number of records.

@@ -46,7 +46,7 @@ pub enum Effect {
     Replication { block: BlockId, replication: u16 },
     /// An open file was deleted, but a snapshot retains it, so lease recovery must close it.
     LeaseRevoked { inode: InodeId },
-    /// A deleted inode that a snapshot retains now inherits from one of its former parents.
+    /// An inode now inherits from a directory: it was published, or a snapshot retains it there.
     Reparented { inode: InodeId },
     /// A former entry may be charged for more than its holder shows.
     Recount { holder: SnapshotId, inode: InodeId },

@@ -116,7 +116,7 @@ impl PolicyWalk {
         self.queue(top);
     }
 
-    /// Queues the retained subtrees that an edit has assigned to a directory.
+    /// Queues the new files and retained subtrees that an edit has assigned to a directory.
     pub fn after_edit(&mut self, tree: &Tree, effects: &[Effect]) {
         if self.is_dormant(tree) {
             return;

@@ -85,7 +85,15 @@ impl SummaryWalk {
             && checker.matches_paths()
             && !checker.is_unrestricted();
         let mut walk = Self {
-            charged: (reads_counter && !is_copy).then(current),
+            charged: (reads_counter && !is_copy).then(|| {
+                let mut usage = current();
+                usage.live = usage.live
+                    + tree
+                        .staging
+                        .reserved(top.id)
+                        .under(inherited.storage_policy);
+                usage
+            }),
             snapshot: path.snapshot().cloned(),
             usage,
             quota,

@@ -22,6 +22,7 @@ enum Timer {
     Tokens,
     Nodes,
     Leases,
+    Staging,
     StandbyReads,
 }
 
@@ -44,6 +45,7 @@ impl Timer {
         Self::Tokens,
         Self::Nodes,
         Self::Leases,
+        Self::Staging,
         Self::StandbyReads,
     ];
 
@@ -63,6 +65,7 @@ impl Timer {
             Self::Rules => "conversion rules",
             Self::Tokens => "token expiry",
             Self::Nodes => "node records",
+            Self::Staging => "staged file expiry",
             Self::Leases => "lease expiry",
             Self::StandbyReads => "standby reads",
         }
@@ -124,6 +127,7 @@ impl Namesystem {
             Timer::Rules => jobs.rules.next(ns, &backlog.rules).map(|(due, _)| due),
             Timer::Tokens => jobs.tokens.deadline(ns),
             Timer::Nodes => jobs.nodes.deadline(ns),
+            Timer::Staging => jobs.staging.deadline(ns),
             Timer::Leases => jobs.leases.deadline(ns),
             Timer::StandbyReads => self.parked.reads.poll_timeout(self.applied()),
         }
@@ -158,6 +162,7 @@ impl Namesystem {
             Timer::Rules => jobs.rules.step(&mut tx),
             Timer::Tokens => jobs.tokens.step(&mut tx),
             Timer::Nodes => jobs.nodes.step(&mut tx),
+            Timer::Staging => jobs.staging.step(&mut tx),
             Timer::Leases => jobs.leases.step(&mut tx),
             Timer::StandbyReads => {
                 self.serve_ready_standby_reads(now);

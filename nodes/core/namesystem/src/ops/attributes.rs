@@ -47,14 +47,7 @@ pub(super) fn set_owner(
     owner: &str,
     group: &str,
 ) -> Result<Response, Fault> {
-    for name in [owner, group] {
-        if name.len() > NAME_LEN_MAX {
-            return Err(invalid(format!(
-                "the owner or group name is {} bytes long, but the limit is {NAME_LEN_MAX}",
-                name.len()
-            )));
-        }
-    }
+    check_owner_names(owner, group)?;
     let inode = resolve_owned(tx.reader(), context, path)?;
     let tree = tx.tree();
     let entry = tree.expect(inode);
@@ -78,13 +71,7 @@ pub(crate) fn set_times(
     modified_ms: Option<u64>,
     accessed_ms: Option<u64>,
 ) -> Result<Response, Fault> {
-    for time_ms in [modified_ms, accessed_ms].into_iter().flatten() {
-        if time_ms > U48::MAX {
-            return Err(invalid(format!(
-                "timestamp {time_ms} ms is beyond the year 10000"
-            )));
-        }
-    }
+    check_times([modified_ms, accessed_ms].into_iter().flatten())?;
     let checker = tx.checker(context);
     let resolved = checker.resolve_for(path, Intent::Write, Access::target(WRITE))?;
     let Some(entry) = resolved.target() else {
@@ -138,4 +125,27 @@ pub(super) fn set_replication(
         tx.edit(context, EditOp::SetReplication { inode, replication });
     }
     Ok(Response::Flag { value: true })
+}
+
+pub(super) fn check_owner_names(owner: &str, group: &str) -> Result<(), Fault> {
+    for name in [owner, group] {
+        if name.len() > NAME_LEN_MAX {
+            return Err(invalid(format!(
+                "the owner or group name is {} bytes long, but the limit is {NAME_LEN_MAX}",
+                name.len()
+            )));
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn check_times(times: impl IntoIterator<Item = u64>) -> Result<(), Fault> {
+    for time_ms in times {
+        if time_ms > U48::MAX {
+            return Err(invalid(format!(
+                "timestamp {time_ms} ms is beyond the year 10000"
+            )));
+        }
+    }
+    Ok(())
 }

@@ -109,6 +109,25 @@ pub(super) fn create(
         ec_policy,
         key,
     };
+    log_creation(
+        tx,
+        context,
+        path,
+        op,
+        new.overwrite,
+        (new.first_block, new.writer_host),
+    )
+}
+
+/// Logs an edit that creates an open file, and adds the first block if the client asked for it.
+pub(super) fn log_creation(
+    tx: &mut Transaction<'_>,
+    context: Context<'_>,
+    path: &str,
+    op: EditOp,
+    overwrite: bool,
+    (first_block, writer_host): (bool, Option<IpAddr>),
+) -> Result<Progress, Fault> {
     let edit = Edit {
         subject: None,
         time_ms: tx.wall_ms,
@@ -121,9 +140,9 @@ pub(super) fn create(
     let Some(Outcome::Created(file)) = outcome_of(&edit) else {
         unreachable!("a client's create edit always has a Created outcome");
     };
-    tx.edit_with_option(context, new.overwrite, edit.op);
-    let block = if new.first_block {
-        add_first_block(tx, context, path, file.inode, new.writer_host)
+    tx.edit_with_option(context, overwrite, edit.op);
+    let block = if first_block {
+        add_first_block(tx, context, path, file.inode, writer_host)
     } else {
         None
     };
@@ -168,7 +187,7 @@ fn check_create<'a>(
     Ok((resolved, ec_policy))
 }
 
-fn check_block_size(ns: Reader<'_>, block_size: u64) -> Result<(), Fault> {
+pub(super) fn check_block_size(ns: Reader<'_>, block_size: u64) -> Result<(), Fault> {
     let (min, max) = (ns.config.min_block_size, ns.config.max_block_size);
     if block_size < min {
         return Err(refused(format!(

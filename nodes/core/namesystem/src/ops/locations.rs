@@ -16,7 +16,7 @@ use hadal_namespace::path::Resolved;
 use hadal_namespace::path::inherited::Inherited;
 use hadal_proto::client::{BlockToken, FileStatus, LocatedBlock, LocatedBlocks, Response};
 use hadal_proto::erasure::{BlockGroup, EcPolicy, GroupHealth, LocatedGroup, LocatedMember};
-use hadal_proto::{Fault, FaultClass};
+use hadal_proto::{Fault, FaultClass, inode_path};
 use hadal_types::{Block, BlockState, InodeId};
 
 /// The arguments of `GetBlockLocations`.
@@ -37,9 +37,31 @@ pub(super) fn get_block_locations(
     // name exists in a private directory.
     let locations = match ns.checker(context).resolve(path, Intent::Read) {
         Ok(resolved) => locate_for_reader(ns, context, path, &resolved, query)?,
-        Err(fault) => locate_retired(ns, context, path, query).ok_or(fault)??,
+        Err(fault) => match locate_part(ns, context, path, &query) {
+            Some(locations) => locations,
+            None => locate_retired(ns, context, path, query).ok_or(fault)??,
+        },
     };
     Ok(Response::Locations { locations })
+}
+
+/// Locates a committed part of a multipart upload, if `path` is its inode path and the caller
+/// uploaded it.
+fn locate_part(
+    ns: Reader<'_>,
+    context: Context<'_>,
+    path: &str,
+    query: &Query,
+) -> Option<LocatedBlocks> {
+    let (tree, id) = (ns.tree(), InodeId(path.rsplit('/').next()?.parse().ok()?));
+    tree.staging().file(id).filter(|_| path == inode_path(id))?;
+    let (inode, file) = (tree.expect_inode(id), tree.expect_file(id));
+    let (range, limit) = (query.range.clone(), query.limit as usize);
+    (!file.is_open && tree.owner(inode).0 == context.caller.user).then(|| LocatedBlocks {
+        is_readable: true,
+        encryption: Inherited::of(tree, id).encryption(tree, inode),
+        ..locate_range(ns, id, file, range, limit, query.reader_host)
+    })
 }
 
 /// Locates a file in its grace period, for a caller who could read it if it were still in place.

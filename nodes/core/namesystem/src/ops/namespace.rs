@@ -13,7 +13,7 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use hadal_namespace::access::acl::inherit;
-use hadal_namespace::access::authorizer::SubtreeRules;
+use hadal_namespace::access::authorizer::{SubtreeRules, WRITE};
 use hadal_namespace::access::{Access, Checker, Intent, denied};
 use hadal_namespace::path::{Resolved, check_length, check_not_reserved};
 use hadal_namespace::tree::Entry;
@@ -21,6 +21,7 @@ use hadal_namespace::walk::{Removal, Task, Walker};
 use hadal_proto::acl::split_scopes;
 use hadal_proto::client::{AclEntry, Response};
 use hadal_proto::edit::EditOp;
+use hadal_proto::staging::DirectoryKind;
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::InodeId;
 use smallvec::SmallVec;
@@ -98,6 +99,11 @@ pub(super) fn mkdirs(
                     format!("Path is not a directory: {path}"),
                 ));
             }
+            let op = edit_to_keep(tx.reader(), context, &resolved);
+            drop(resolved);
+            if let Some(op) = op {
+                tx.edit(context, op);
+            }
             return Ok(Response::Flag { value: true });
         }
         checker.check(&resolved, Access::ADD)?;
@@ -115,6 +121,22 @@ pub(super) fn mkdirs(
         unmasked.unwrap_or(implicit_permission(permission)),
     )?;
     Ok(Response::Flag { value: true })
+}
+
+/// Returns the edit with which `mkdirs` protects an existing directory from pruning, if it needs
+/// one and the caller could have created the directory or an entry in it.
+fn edit_to_keep(ns: Reader<'_>, context: Context<'_>, resolved: &Resolved<'_>) -> Option<EditOp> {
+    let directory = resolved
+        .target()
+        .filter(|it| it.inode.extras().directory == DirectoryKind::Implicit)?;
+    let checker = ns.checker(context).unrecorded();
+    let may = |access| checker.check(resolved, access).is_ok();
+    (may(Access::ADD) || may(Access::target(WRITE))).then_some(EditOp::MarkDirectory {
+        parent: directory.id,
+        directories: None,
+        kind: DirectoryKind::Ordinary,
+        headers: None,
+    })
 }
 
 /// Creates nested directories and returns the deepest one. The `permission` argument is the

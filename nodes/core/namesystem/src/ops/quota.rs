@@ -8,12 +8,14 @@ use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
+use hadal_namespace::tree::staging::reservation;
 use hadal_namespace::tree::usage::Amount;
 use hadal_namespace::tree::{NO_PARENT, Tree};
 use hadal_proto::client::{PATH_DEPTH_MAX, QuotaChange, Response};
 use hadal_proto::edit::EditOp;
 use hadal_proto::erasure::BlockGroup;
 use hadal_proto::quota::{Quota, TypeQuota};
+use hadal_proto::staging::edits::Publication;
 use hadal_proto::storage::{StoragePolicy, StorageType};
 use hadal_proto::{Fault, FaultClass, JavaException, inode_path};
 use hadal_types::{BlockId, InodeId};
@@ -98,6 +100,64 @@ pub(super) fn check_new_inode_quota(
     };
     let growth = Amount::name() - released_by(tree, replaced);
     check_growth(tree, parent, NO_PARENT, growth)
+}
+
+pub(super) fn check_new_directories_quota(
+    tx: &mut Transaction<'_>,
+    parent: InodeId,
+    count: usize,
+) -> Result<(), Fault> {
+    let Some(tree) = tree_with_quotas(tx) else {
+        return Ok(());
+    };
+    let growth = Amount {
+        directories: count as u64,
+        ..Amount::default()
+    };
+    check_growth(tree, parent, NO_PARENT, growth)
+}
+
+/// Checks that there is room for a published file with `bytes` per replica, and for its parents.
+pub(super) fn check_publish_quota(
+    tx: &mut Transaction<'_>,
+    new: &Publication,
+    bytes: u64,
+) -> Result<(), Fault> {
+    let Some(tree) = tree_with_quotas(tx).filter(|it| is_under_quota(it, new.parent)) else {
+        return Ok(());
+    };
+    tree.flush_usage();
+    let (tree, spec) = (&*tree, new.spec);
+    let added = Amount {
+        directories: new
+            .directories
+            .as_ref()
+            .map_or(0, |it| it.names.len() as u64),
+        files: 1,
+        ..Amount::in_file(bytes, spec.replication, spec.ec_policy).under(spec.storage_policy)
+    };
+    let growth = (added - released_by(tree, new.replaced)).under(tree.storage_policy(new.parent));
+    let upload = new.upload.and_then(|it| tree.staging().upload(it));
+    let parts = upload.into_iter().flat_map(|it| it.parts.values());
+    let consumed: BTreeSet<_> = parts
+        .map(|it| it.inode)
+        .chain([new.receipt.inode])
+        .collect();
+    quotas(tree, new.parent, NO_PARENT).try_for_each(|(id, quota)| {
+        // A quota that was set or moved here since the files were staged has not counted them.
+        let counted = consumed
+            .iter()
+            .filter(|it| payers_of_staged(tree, **it).contains(&id));
+        let reserved = counted.fold(Amount::default(), |sum, it| {
+            sum + reservation(tree.own_usage(*it).live)
+        });
+        check_directory(
+            tree,
+            id,
+            quota,
+            growth - reserved.under(tree.storage_policy(id)),
+        )
+    })
 }
 
 /// Checks that a file may grow by `added - freed` bytes per replica, while the converted groups
@@ -348,32 +408,44 @@ fn check_typed_growth(
         return Ok(());
     }
     tree.flush_usage();
-    quotas(tree, start, end).try_for_each(|(id, quota)| {
-        let used = tree
-            .flushed_usage(id)
-            .total()
-            .under(tree.storage_policy(id));
-        // A deleted directory's path leads through a snapshot that the caller may be unable to
-        // list.
-        let path = || {
-            if tree.is_detached(id) {
-                inode_path(id)
-            } else {
-                tree.path_of(id)
-            }
-        };
-        check_limits(quota, used, growth, path)
-    })
+    quotas(tree, start, end).try_for_each(|(id, quota)| check_directory(tree, id, quota, growth))
+}
+
+/// Checks one directory's quota. The usage counters must be up to date.
+fn check_directory(tree: &Tree, id: InodeId, quota: &Quota, growth: Amount) -> Result<(), Fault> {
+    let used = tree.flushed_usage(id).total() + tree.staging().reserved(id);
+    let used = used.under(tree.storage_policy(id));
+    // A deleted directory's path leads through a snapshot that the caller may be unable to
+    // list.
+    let path = || {
+        if tree.is_detached(id) {
+            inode_path(id)
+        } else {
+            tree.path_of(id)
+        }
+    };
+    check_limits(quota, used, growth, path)
 }
 
 pub(super) fn is_under_quota(tree: &Tree, id: InodeId) -> bool {
     tree.has_quotas() && quotas(tree, id, NO_PARENT).next().is_some()
 }
 
+/// Returns the directories whose quotas apply to the entries of `parent`.
+pub(super) fn directories_with_quotas(tree: &Tree, parent: InodeId) -> Vec<InodeId> {
+    let all = tree.has_quotas().then(|| quotas(tree, parent, NO_PARENT));
+    all.into_iter().flatten().map(|(id, _)| id).collect()
+}
+
+fn payers_of_staged(tree: &Tree, id: InodeId) -> &[InodeId] {
+    tree.staging().file(id).map_or(&[], |it| &it.payers)
+}
+
 fn quotas(tree: &Tree, start: InodeId, end: InodeId) -> impl Iterator<Item = (InodeId, &Quota)> {
     tree.self_and_payers(start)
+        .chain(payers_of_staged(tree, start).iter().copied())
         .take_while(move |id| *id != end)
-        .filter_map(|id| Some((id, tree.expect_inode(id).extras().quota.as_deref()?)))
+        .filter_map(|id| Some((id, tree.inode(id.0)?.extras().quota.as_deref()?)))
 }
 
 fn check_limits(

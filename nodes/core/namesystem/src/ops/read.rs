@@ -304,6 +304,11 @@ pub(super) fn suspect_blocks(
 /// Returns whether a file should appear in a listing of the files under `subtree_root`. A file
 /// that is too deep to check is included, so that the operator does not miss it.
 fn may_be_within(ns: Reader<'_>, file: InodeId, subtree_root: InodeId) -> bool {
+    if ns.tree().staging().file(file).is_some() {
+        let target = ns.tree().staging().target(file).unwrap_or("/");
+        let resolved = Resolved::unchecked(ns.tree(), target);
+        return resolved.is_ok_and(|it| it.entries.iter().any(|it| it.id == subtree_root));
+    }
     ns.tree().ancestry(file, subtree_root) != Ancestry::Outside
 }
 

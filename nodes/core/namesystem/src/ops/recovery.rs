@@ -71,6 +71,9 @@ pub(super) fn release_own_lease(
         let value = holder.is_none();
         return Ok(Response::Flag { value });
     }
+    if tx.tree().staging().file(inode).is_some() {
+        return release_lease(tx, inode).map(|value| Response::Flag { value });
+    }
     recover_lease(tx, context, &inode_path(inode))
 }
 
@@ -173,6 +176,11 @@ pub(crate) fn release_lease(tx: &mut Transaction<'_>, inode: InodeId) -> Result<
         tx.backlog.lease_monitor.remove(inode);
         return Ok(true);
     };
+    // Nobody has seen a staged file, so there is nothing to recover.
+    if tx.tree().staging().file(inode).is_some() {
+        tx.internal_edit(EditOp::DropStaged { inode });
+        return Ok(true);
+    }
     let file = tx.tree().expect_file(inode);
     let Some(last) = file.blocks.last() else {
         close(tx, inode, holder, None);

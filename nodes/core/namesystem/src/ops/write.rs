@@ -24,6 +24,7 @@ use hadal_namespace::tree::Entry;
 use hadal_proto::client::{LocatedBlock, ReplicaTarget, Request, Response};
 use hadal_proto::edit::EditOp;
 use hadal_proto::erasure::EcPolicy;
+use hadal_proto::staging::Written;
 use hadal_proto::{Fault, FaultClass, JavaException};
 use hadal_types::{Block, BlockId, BlockState, DatanodeUuid, InodeId};
 use targets::{choose_targets, usable_targets};
@@ -128,7 +129,8 @@ fn check_lease(
         )
     };
     let tree = ns.tree();
-    let Some(entry) = tree.get(inode).filter(|_| !tree.is_detached(inode)) else {
+    let is_live = !tree.is_detached(inode) || tree.staging().file(inode).is_some();
+    let Some(entry) = tree.get(inode).filter(|_| is_live) else {
         return Err(Fault::new(
             FaultClass::NotFound,
             format!(
@@ -315,6 +317,28 @@ pub(super) fn add_first_block(
     .ok()
 }
 
+/// Returns whether a request that creates a file asks for its first block, and the writer's host.
+pub(super) fn first_block(request: &Request) -> (bool, Option<IpAddr>) {
+    match *request {
+        Request::Create {
+            first_block,
+            writer_host,
+            ..
+        }
+        | Request::Stage {
+            first_block,
+            writer_host,
+            ..
+        }
+        | Request::StagePart {
+            first_block,
+            writer_host,
+            ..
+        } => (first_block, writer_host),
+        _ => (false, None),
+    }
+}
+
 /// Returns the first block for the response to a retried create. A client that never got the
 /// response has not written anything or requested another block, so the file must have exactly
 /// one block, which must be empty. Otherwise, another client has taken over the file.
@@ -327,12 +351,7 @@ pub(super) fn first_block_for_retry(
     inode: InodeId,
     request: &Request,
 ) -> Option<LocatedBlock> {
-    let Request::Create {
-        first_block: true,
-        writer_host,
-        ..
-    } = request
-    else {
+    let (true, writer_host) = first_block(request) else {
         return None;
     };
     if tx.state().leases().holder(inode) != Some(context.client()) {
@@ -342,7 +361,7 @@ pub(super) fn first_block_for_retry(
     let first = open
         .last
         .filter(|last| open.blocks == 1 && last.length == 0)?;
-    let placed = locate_last(tx, context, open, first, Preferences::near(*writer_host));
+    let placed = locate_last(tx, context, open, first, Preferences::near(writer_host));
     let nowhere = Targets::new(open.policy, ReportedTargets::default());
     Some(placed.unwrap_or_else(|_| nowhere.into_located(first, 0)))
 }
@@ -480,6 +499,40 @@ pub(super) fn complete(
         }
         Err(fault) => return Err(fault),
     };
+    if tx.tree().staging().file(open.inode).is_some() {
+        return Err(refused(format!("{path} is staged; publish it instead")));
+    }
+    let Some(Written { inode, last }) = finish(tx, context, path, open, last)? else {
+        return Ok(Response::Flag { value: false });
+    };
+    tx.edit(context, EditOp::Close { inode, last });
+    Ok(Response::Flag { value: true })
+}
+
+/// Like [`finish`], for a file that the caller must have staged.
+pub(super) fn finish_staged(
+    tx: &mut Transaction<'_>,
+    context: Context<'_>,
+    path: &str,
+    Written { inode, last }: Written,
+) -> Result<Option<Written>, Fault> {
+    if tx.tree().staging().file(inode).is_none() {
+        let message = format!("inode {inode} is no longer staged for {path}; write the file again");
+        return Err(Fault::new(FaultClass::LeaseExpired, message));
+    }
+    let open = check_lease(tx.reader(), context, path, inode)?;
+    finish(tx, context, path, open, last)
+}
+
+/// Commits a file's last block. Returns what the closing edit must record, or `None` if the file
+/// cannot be closed yet.
+fn finish(
+    tx: &mut Transaction<'_>,
+    context: Context<'_>,
+    path: &str,
+    open: OpenFile,
+    last: Option<Block>,
+) -> Result<Option<Written>, Fault> {
     let last = last.map(|block| translate_kept_stamp(tx, context, open.inode, block));
     let mut last = last.transpose()?;
     match (last, open.last) {
@@ -507,18 +560,14 @@ pub(super) fn complete(
     // The file stays open until the last two blocks are minimally replicated, and the client
     // keeps retrying. `AddBlock` has already checked the earlier blocks.
     if !has_redundancy(tx.reader(), open.penultimate) || !has_redundancy(tx.reader(), open.last) {
-        return Ok(Response::Flag { value: false });
+        return Ok(None);
     }
     let last = last.or_else(|| {
         let stored = tx.blocks.stored(open.last?.id)?;
         Some(stored.block)
     });
-    let op = EditOp::Close {
-        inode: open.inode,
-        last,
-    };
-    tx.edit(context, op);
-    Ok(Response::Flag { value: true })
+    let inode = open.inode;
+    Ok(Some(Written { inode, last }))
 }
 
 /// Returns whether this `complete` call is a retry of the one that closed the file.

@@ -44,6 +44,21 @@ pub(crate) fn subject_of(
                 others.push('/');
             }
         }
+        EditOp::Publish { publication } => {
+            let directories = publication.directories.iter().flat_map(|it| &it.names);
+            for name in directories.chain([&publication.name]) {
+                push_name(name, &mut path);
+            }
+        }
+        EditOp::MarkDirectory { directories, .. } => {
+            for name in directories.iter().flat_map(|it| &it.names) {
+                push_name(name, &mut path);
+            }
+        }
+        EditOp::DeleteObject {
+            pruned: Some(pruned),
+            ..
+        } => push_path(tree, *pruned, &mut others),
         EditOp::Close { last, .. } => length = closed_length(tree, inode, *last),
         _ => {}
     }
@@ -60,11 +75,14 @@ pub(crate) fn subject_of(
 fn anchor(op: &EditOp) -> Option<InodeId> {
     match op {
         EditOp::Mkdir { parent, .. } | EditOp::Create { parent, .. } => Some(*parent),
+        EditOp::MarkDirectory { parent, .. } => Some(*parent),
+        EditOp::Publish { publication } => Some(publication.parent),
         EditOp::Concat { target, .. } => Some(*target),
         EditOp::Close { inode, .. }
         | EditOp::Append { inode, .. }
         | EditOp::Rename { inode, .. }
         | EditOp::Delete { inode }
+        | EditOp::DeleteObject { inode, .. }
         | EditOp::Detach { inode }
         | EditOp::Truncate { inode, .. }
         | EditOp::SetTimes { inode, .. }

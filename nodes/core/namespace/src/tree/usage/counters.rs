@@ -306,6 +306,7 @@ impl Tree {
                 InodeId(inode.parent()),
                 self.share_of_parent(id, after - before),
             );
+            self.staging.charge(id, after.live - before.live);
         }
     }
 

@@ -1,0 +1,185 @@
+//! The checks on a target path. They run when a file is staged, so that a writer fails early, and
+//! again when it is published.
+
+use crate::ops::acl::unmasked_mode;
+use crate::ops::invalid;
+use crate::ops::namespace::{MissingDirectories, implicit_permission, parent_missing};
+use crate::ops::zones::key_name_for_new_file;
+use crate::transaction::context::Context;
+use crate::transaction::reader::Reader;
+use alloc::format;
+use alloc::string::String;
+use hadal_namespace::access::acl::inherit;
+use hadal_namespace::access::authorizer::WRITE;
+use hadal_namespace::access::{Access, Intent};
+use hadal_namespace::path::{Resolved, check_length};
+use hadal_namespace::tree::{Entry, Tree};
+use hadal_proto::feed::CONCAT_PATHS_MAX;
+use hadal_proto::object::ETag;
+use hadal_proto::staging::edits::{FileSpec, NewDirectories, Ownership};
+use hadal_proto::staging::{Condition, Destination, DirectoryKind, Parents};
+use hadal_proto::{Fault, FaultClass};
+use hadal_types::{InodeId, Planted};
+
+/// As an object, a directory is empty. This is the MD5 of no bytes.
+const DIRECTORY_ETAG: ETag = ETag {
+    hash: 0xd41d_8cd9_8f00_b204_e980_0998_ecf8_427e_u128.to_be_bytes(),
+    parts: 0,
+};
+
+/// A place in the tree where the caller may put a file.
+pub(super) struct Slot {
+    pub(super) missing: MissingDirectories,
+    pub(super) parents: Parents,
+    pub(super) name: String,
+    pub(super) replaced: Option<InodeId>,
+    /// The name of the key that must wrap the file's key.
+    pub(super) zone_key: Option<String>,
+}
+
+impl Slot {
+    pub(super) fn check<'a>(
+        ns: Reader<'a>,
+        context: Context<'a>,
+        path: &'a str,
+        destination: Destination,
+    ) -> Result<(Self, Resolved<'a>), Fault> {
+        check_length("create", path)?;
+        let checker = ns.checker(context);
+        let resolved = checker.resolve_for(path, Intent::Create, Access::ADD)?;
+        let target = resolved.target();
+        if target.is_some_and(|it| it.inode.is_dir()) {
+            let message = format!("{resolved} already exists as a directory");
+            return Err(Fault::new(FaultClass::IsDirectory, message));
+        }
+        // This comes first, so that a user who loses a race to another user learns just that.
+        check_condition(path, destination.condition, target)?;
+        if target.is_some() {
+            checker.check(&resolved, Access::REMOVE)?;
+            if !destination.force {
+                checker.check(&resolved, Access::target(WRITE))?;
+            }
+        }
+        let parents = destination.parents;
+        let slot = Self {
+            missing: missing_directories(ns, &resolved, resolved.components.len() - 1, parents)?,
+            parents,
+            name: resolved.name().into(),
+            replaced: target.map(|it| it.id),
+            zone_key: key_name_for_new_file(ns, context, path, &resolved)?,
+        };
+        Ok((slot, resolved))
+    }
+
+    pub(super) fn ownership(
+        &self,
+        ns: Reader<'_>,
+        context: Context<'_>,
+        spec: FileSpec,
+    ) -> Ownership {
+        let unmasked = unmasked_mode(ns, &self.missing.default_acl, spec.unmasked);
+        ownership(
+            context,
+            &self.missing,
+            unmasked.unwrap_or(spec.permission),
+            false,
+        )
+    }
+}
+
+fn ownership(
+    context: Context<'_>,
+    above: &MissingDirectories,
+    mode: u16,
+    is_dir: bool,
+) -> Ownership {
+    let (permission, acl) = inherit(&above.default_acl, mode, is_dir);
+    Ownership {
+        owner: context.caller.user.clone(),
+        group: above.group.clone(),
+        permission,
+        acl,
+    }
+}
+
+/// Like [`MissingDirectories::of`], but fails unless one edit can create the whole path.
+pub(super) fn missing_directories(
+    ns: Reader<'_>,
+    resolved: &Resolved<'_>,
+    depth: usize,
+    parents: Parents,
+) -> Result<MissingDirectories, Fault> {
+    if parents == Parents::Existing && resolved.parent().is_none() {
+        return Err(parent_missing(resolved));
+    }
+    let mut missing = MissingDirectories::of(ns, resolved, depth);
+    if let Some(fault) = missing.name_error.take() {
+        return Err(fault);
+    }
+    // The change feed repeats the path for each directory.
+    let path_len: usize = resolved.components.iter().map(|it| it.len() + 1).sum();
+    let count = missing.names.len();
+    if count * path_len > CONCAT_PATHS_MAX {
+        return Err(invalid(format!(
+            "the paths of the {count} missing directories are too long for one edit; create them first"
+        )));
+    }
+    Ok(missing)
+}
+
+/// As in `create`, the directories get their parent's mode.
+pub(super) fn new_directories(
+    tree: &Tree,
+    context: Context<'_>,
+    missing: MissingDirectories,
+    parents: Parents,
+) -> Option<NewDirectories> {
+    if missing.names.is_empty() {
+        return None;
+    }
+    let mode = implicit_permission(tree.expect_inode(missing.parent).permission());
+    Some(NewDirectories {
+        ownership: ownership(context, &missing, mode, true),
+        names: missing.names.into_vec(),
+        kind: match parents {
+            Parents::Implicit => DirectoryKind::Implicit,
+            Parents::Existing | Parents::Ordinary => DirectoryKind::Ordinary,
+        },
+    })
+}
+
+pub(super) fn check_condition(
+    path: &str,
+    condition: Condition,
+    found: Option<Entry<'_>>,
+) -> Result<(), Fault> {
+    let problem = match (condition, found) {
+        _ if Planted::IgnoreConditions.is_on() => return Ok(()),
+        (Condition::Any, _) | (Condition::Absent, None) => return Ok(()),
+        (_, None) => {
+            return Err(Fault::new(
+                FaultClass::NotFound,
+                format!("File does not exist: {path}"),
+            ));
+        }
+        (Condition::Absent, Some(_)) => "already exists",
+        (Condition::ETag { etag }, Some(it)) if etag_of(it) != Some(etag) => "has another ETag",
+        (Condition::Version { version }, Some(it)) if it.version() != Some(version) => {
+            "has changed"
+        }
+        (Condition::Exists | Condition::ETag { .. } | Condition::Version { .. }, _) => {
+            return Ok(());
+        }
+    };
+    Err(Fault::new(
+        FaultClass::ConditionFailed,
+        format!("{path} {problem}"),
+    ))
+}
+
+fn etag_of(entry: Entry<'_>) -> Option<ETag> {
+    match entry.inode.is_dir() {
+        true => Some(DIRECTORY_ETAG),
+        false => entry.etag(),
+    }
+}
