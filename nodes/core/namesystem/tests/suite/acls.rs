@@ -13,7 +13,7 @@ fn set(path: &str, spec: &str) -> Request {
     }
 }
 
-fn modify(path: &str, spec: &str) -> Request {
+pub(crate) fn modify(path: &str, spec: &str) -> Request {
     Request::ModifyAclEntries {
         path: path.into(),
         entries: AclEntry::parse_spec(spec).unwrap(),
@@ -27,7 +27,7 @@ fn remove(path: &str, spec: &str) -> Request {
     }
 }
 
-fn acl_of(world: &mut World, path: &str) -> String {
+pub(crate) fn acl_of(world: &mut World, path: &str) -> String {
     let request = Request::GetAclStatus { path: path.into() };
     let Response::Acl { status, entries } = world.ok(request) else {
         panic!("expected an ACL");

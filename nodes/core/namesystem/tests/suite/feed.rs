@@ -6,7 +6,7 @@ use hadal_proto::client::Request;
 use hadal_proto::feed::{Change, EventBatch};
 
 /// Returns the events since the last call.
-fn take_events(world: &mut World) -> Vec<(String, Change)> {
+pub(crate) fn take_events(world: &mut World) -> Vec<(String, Change)> {
     let edits = world.journal.drain(..);
     let batches = edits.filter_map(|(txid, edit)| EventBatch::from_edit(txid, edit));
     let events = batches.flat_map(|batch| batch.events);

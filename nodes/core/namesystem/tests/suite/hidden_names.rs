@@ -47,7 +47,8 @@ pub(crate) fn calls(path: &str, inode: InodeId, block: Block) -> Vec<Request> {
     let xattr = XAttr { name: s("user.a"), value: Vec::new() };
     let (names, space) = (QuotaChange::Clear, QuotaChange::Clear);
     let from = ListingCursor { path: 0, start_after: s("") };
-    vec![
+    let mut calls = crate::staging::calls(path, inode);
+    calls.extend([
         info(path), list(path, "", 0), list("/own", path, 0), locations(path),
         Request::GetLocatedFileInfo { path: p(), for_reading: true, reader_host: None },
         Request::GetObject { path: p(), offset: 0, limit: 1, with_parts: true, reader_host: None },
@@ -111,7 +112,8 @@ pub(crate) fn calls(path: &str, inode: InodeId, block: Block) -> Vec<Request> {
         Request::Move { from: p(), to: s("/own") }, list("/own", "", 0),
         rename("/own/f", path, false), rename(path, "/own/f/g", false), overwrite(path),
         Request::Discard { path: p(), inode, last: None }, delete(path, false), delete(path, true),
-    ]
+    ]);
+    calls
 }
 
 pub(crate) fn bob() -> Caller {

@@ -42,6 +42,8 @@ mod rules;
 mod snapshot_model;
 mod snapshots;
 mod space;
+mod staging;
+mod staging_model;
 mod stale_metadata;
 mod standby_reads;
 mod striped;

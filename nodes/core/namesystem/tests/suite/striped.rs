@@ -1,20 +1,22 @@
 //! Writing, recovering and locating striped files.
 
 use crate::datanode::{
-    NO, Node, YES, abandon, add, append, assert_replays, complete, expect_block, fsync, locate,
-    new_stamp, recover_lease, recoveries, register_nodes, truncate, with_length, with_stamp,
-    written,
+    NO, Node, YES, abandon, add, append, assert_replays, complete, expect_block, expect_created,
+    fsync, locate, new_stamp, recover_lease, recoveries, register_nodes, truncate, with_length,
+    with_stamp, written,
 };
 use crate::ec_policies::{set_policy, set_state};
 use crate::quotas::{space_quota, summary};
 use crate::snapshots::{take_snapshot, throws};
 use crate::space::usage;
+use crate::staging::Upload;
 use crate::support::{World, concat, create_sized, reload, set_replication};
 use hadal_proto::FaultClass;
 use hadal_proto::JavaException::{HadoopIllegalArgument, SpaceQuota};
 use hadal_proto::client::Request;
 use hadal_proto::datanode::ChangeKind;
 use hadal_proto::erasure::{BlockGroup, EcPolicy, LocatedMember, PolicyState};
+use hadal_proto::staging::Written;
 use hadal_proto::storage::{StoragePolicy, StorageType};
 use hadal_types::{Block, InodeId};
 
@@ -257,4 +259,29 @@ fn image_has_the_locations_of_members() {
     }
     let next = crate::locations::assert_confirmed_after_restart(&world, &nodes, &members);
     assert_eq!(next.ns.blocks().stats().safe, 2);
+}
+
+#[test]
+fn parts_keep_the_policy_that_their_upload_started_with() {
+    let (mut world, mut nodes) = cluster();
+    let upload = Upload::start(&mut world, "/d/a/f", BLOCK_SIZE);
+    world.ok(Request::UnsetErasureCodingPolicy { path: "/d".into() });
+    for number in [1, 2] {
+        let inode = expect_created(world.ok(upload.stage())).0.inode;
+        let writer = Writer::add_group(&mut world, inode);
+        let last = Some(writer.store(&mut world, &mut nodes, STRIPE + 1, 5));
+        assert_eq!(
+            world.ok(upload.commit(number, Written { inode, last })),
+            YES
+        );
+    }
+    assert_replays(&world);
+    world.ok(upload.complete(&[1, 2], |_| {}));
+    let located = locate(&mut world, "/d/a/f", 0, u64::MAX);
+    assert_eq!(
+        (located.ec_policy, located.file_length),
+        (Some(POLICY), 2 * STRIPE + 2)
+    );
+    assert!(located.blocks.iter().all(|it| it.locations.len() == 5));
+    world.ns.view().verify().unwrap();
 }
