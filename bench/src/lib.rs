@@ -48,6 +48,7 @@ pub mod recovery;
 pub mod replicas;
 pub mod report;
 pub mod restart;
+pub mod s3;
 pub mod settings;
 pub mod small_files;
 pub mod snapshots;

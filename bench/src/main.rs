@@ -9,7 +9,7 @@ use hadal_bench::settings::{Settings, normalize};
 use hadal_bench::{
     backends, background, block_report, compare, cores, curves, disk, edits, failover, fairness,
     flush, goals, hdfs, idle_peers, image, memory, namespace, network, pipeline, quic, ranger,
-    recovery, replicas, restart, small_files, snapshots,
+    recovery, replicas, restart, s3, small_files, snapshots,
 };
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -132,6 +132,9 @@ enum BenchCommand {
     },
     /// Compare disk I/O on threads with io_uring, and write a report to `--out`.
     Backends,
+    /// Compare the S3 gateway with SeaweedFS and MinIO, and write a report to `--out`. Requires
+    /// `weed` and `minio` on the PATH.
+    S3,
     /// Internal: the subprocess that `memory` spawns.
     #[command(hide = true)]
     Footprint,
@@ -358,6 +361,23 @@ fn run_backends(options: &Options, command: &str) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
+fn run_s3(options: &Options, command: String) -> Result<ExitCode> {
+    let settings = &options.settings;
+    let environment = print_environment(options);
+    let results = s3::run(settings)?;
+    let (tables, summary) = (print_tables(&results), s3::summary(&results));
+    println!("{summary}");
+    // A partial run must not overwrite the published page.
+    if settings.operations.is_empty() && settings.files.is_none() {
+        let title = "S3 compared with SeaweedFS and MinIO";
+        let page = page(title, &command, &environment, &(summary + &tables));
+        std::fs::create_dir_all(&options.out)?;
+        std::fs::write(options.out.join("s3.md"), page)?;
+    }
+    save_json(&Document::new(environment, command, results), options)?;
+    Ok(ExitCode::SUCCESS)
+}
+
 fn run_import(
     options: &Options,
     replicas: usize,
@@ -437,6 +457,7 @@ fn run(arguments: &Arguments, command: String) -> Result<ExitCode> {
     hadal_launcher::apply_disk_backend(&hadal_config::load(None, std::env::vars(), &[])?.config);
     match &arguments.benchmark {
         BenchCommand::Backends => run_backends(&arguments.options, &command),
+        BenchCommand::S3 => run_s3(&arguments.options, command),
         BenchCommand::One(benchmark) => run_benchmarks(&[*benchmark], &arguments.options, command),
         BenchCommand::All => run_benchmarks(&ALL, &arguments.options, command),
         BenchCommand::Goals { redraw: true } => {

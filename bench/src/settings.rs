@@ -38,7 +38,7 @@ pub struct Settings {
     #[arg(long, global = true)]
     pub connections: Option<usize>,
     /// Number of operations or files per run (namespace, small-files, image), or number of existing
-    /// files (failover, snapshots, import).
+    /// files (failover, snapshots, import, s3).
     #[arg(long, global = true)]
     pub files: Option<usize>,
     /// Calls per second of the clients whose latency is measured (fairness, snapshots).
@@ -46,7 +46,8 @@ pub struct Settings {
     pub rate: Option<f64>,
     /// What to run. For namespace: mkdirs, create, open, fileStatus, rename or delete. For hdfs:
     /// workload names. For network: cpu or links. For snapshots: flat (the default) or tree.
-    /// For backends: benchmark names. For large-cluster: event names.
+    /// For backends: benchmark names. For large-cluster: event names. For s3: 4KiB, 1MiB, 256MiB or
+    /// list.
     #[arg(long = "op", global = true, value_name = "OP", value_delimiter = ',')]
     pub operations: Vec<String>,
     /// Blocks per storage to measure, one value per row (block-report), or in total (large-cluster).

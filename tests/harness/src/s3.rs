@@ -243,17 +243,19 @@ impl Request {
         self.query("X-Amz-Signature", &signature)
     }
 
+    /// Returns the method, the path with its query, and the headers, for another HTTP client.
+    pub fn parts(&self) -> (&str, String, &BTreeMap<String, String>) {
+        let target = format!("{}?{}", self.path, self.query_text());
+        (&self.method, target, &self.headers)
+    }
+
     /// Returns the request line and the headers as they are sent.
     pub fn head(&self) -> String {
         if !self.is_final {
             return self.clone().signed().head();
         }
-        let mut head = format!(
-            "{} {}?{} HTTP/1.1\r\n",
-            self.method,
-            self.path,
-            self.query_text()
-        );
+        let (method, target, _) = self.parts();
+        let mut head = format!("{method} {target} HTTP/1.1\r\n");
         if !self.headers.contains_key("content-length")
             && !self.headers.contains_key("transfer-encoding")
         {
