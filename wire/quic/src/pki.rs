@@ -417,7 +417,9 @@ fn dns_name(name: &str) -> Result<SanType, PkiError> {
     let invalid_name = || PkiError::AlternativeName {
         name: name.to_owned(),
     };
-    rustls_pki_types::DnsName::try_from(name).map_err(|_| invalid_name())?;
+    // With S3's virtual-hosted addressing, each bucket is a subdomain.
+    let domain = name.strip_prefix("*.").unwrap_or(name);
+    rustls_pki_types::DnsName::try_from(domain).map_err(|_| invalid_name())?;
     Ok(SanType::DnsName(
         name.try_into().map_err(|_| invalid_name())?,
     ))
