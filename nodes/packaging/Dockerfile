@@ -11,10 +11,10 @@ ARG RUNTIME_IMAGE=docker.io/library/debian:trixie-slim
 FROM ${BUILD_IMAGE} AS build
 WORKDIR /source
 COPY . .
-RUN cargo build --profile dist --locked --package hadal && strip --strip-debug target/dist/hadal
+RUN cargo build --profile dist --locked --package hadal --package hadal-s3 && strip --strip-debug target/dist/hadal target/dist/hadal-s3
 
 FROM ${RUNTIME_IMAGE}
-COPY --from=build /source/target/dist/hadal /usr/bin/hadal
+COPY --from=build /source/target/dist/hadal /source/target/dist/hadal-s3 /usr/bin/
 COPY --from=build /source/LICENSE /source/nodes/packaging/NOTICE /usr/share/doc/hadal/
 # Hadal loads the Kerberos library at run time, and only if security.kerberos is on.
 # The Helm chart's Jobs call the Kubernetes API with curl and jq.
