@@ -61,6 +61,14 @@ datanode:
   resources:
     requests: {cpu: 100m, memory: 256Mi}
 
+# The S3 gateways. Their settings are in settings.s3, and changing those restarts no node. They take
+# the same scheduling values, `env` and `keytabSecret` as the nodes.
+gateway:
+  replicas: 0
+  serviceType: ClusterIP
+  resources:
+    requests: {cpu: 100m, memory: 256Mi}
+
 # The pod for `kubectl exec`, which has the superuser's certificate. The Jobs share these resources
 # and scheduling values, even if the pod is disabled.
 admin:
@@ -91,7 +99,8 @@ tls:
   # At least 21, so that the cluster survives two missed renewals.
   validityDays: 90
   renewalSchedule: "17 3 * * 1"
-  # To use your own CA, give a volume source for each of namenode, journalnode, datanode and admin.
+  # To use your own CA, give a volume source for each of namenode, journalnode, datanode and admin,
+  # and for gateway if there are any.
   volumes: {}
 
 # How long a deleted pod keeps serving while `hadal ok-to-stop` objects.

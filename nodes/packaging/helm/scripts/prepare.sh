@@ -100,10 +100,20 @@ issue() {
   [ -e "$1-tls/$2.pem" ] || hadal tls issue --role "$1" --name "$2" --days "$VALIDITY_DAYS" --out "$1-tls" "${@:3}" ca >/dev/null
 }
 
+# The gateways share one certificate, which also serves HTTPS.
+issue_gateway_certificate() {
+  local service=$RELEASE-gateway names
+  mapfile -t names < <(new '.s3Domains[] | ., "*.\(.)"')
+  names+=("$service" "$service.$namespace"{,.svc,".svc.$(new .clusterDomain)"})
+  [[ $(old .gateways) != 0 && $(old .s3Domains) = "$(new .s3Domains)" ]] || rm -f "gateway-tls/$service"{,-key}.pem
+  issue gateway "$service" "${names[@]/#/--san=}"
+  save_certificates gateway
+}
+
 issue_certificates() {
   local role issued domain ordinal
   load secrets ca
-  for role in "${roles[@]}" admin; do load secrets "$role-tls"; done
+  for role in "${roles[@]}" gateway admin; do load secrets "$role-tls"; done
   if [ ! -e ca/ca-key.pem ]; then
     issued=(./*-tls/*)
     [[ ${#issued[@]} = 0 && $is_installed = false ]] ||
@@ -120,6 +130,7 @@ issue_certificates() {
     done
     save_certificates "$role"
   done
+  [ "$(new .gateways)" = 0 ] || issue_gateway_certificate
   issue admin "$HADAL_TLS__NAME"
   save_certificates admin
   # This pod started before the Secret was saved.

@@ -3,8 +3,9 @@
 . /etc/hadal/common.sh
 
 load secrets ca
-for role in "${roles[@]}" admin; do
+for role in "${roles[@]}" gateway admin; do
   load secrets "$role-tls"
+  [[ $role != gateway || -e gateway-tls/ca.pem ]] || continue
   hadal tls renew --days "$VALIDITY_DAYS" --out "$role-tls" ca
   save_certificates "$role"
 done

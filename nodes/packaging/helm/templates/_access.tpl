@@ -24,7 +24,7 @@ rules:
   resources: [secrets]
   verbs: [get, update]
   resourceNames:
-    {{- range list "namenode" "journalnode" "datanode" "admin" }}
+    {{- range list "namenode" "journalnode" "datanode" "gateway" "admin" }}
     - {{ $.Release.Name }}-{{ . }}-tls
     {{- end }}
 - {apiGroups: [""], resources: [secrets], verbs: [get], resourceNames: [{{ .Release.Name }}-ca]}

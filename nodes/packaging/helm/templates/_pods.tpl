@@ -14,7 +14,7 @@ labels: {{ include "hadal.labels" . | fromYaml | toJson }}
 
 {{/* The component's key in the values. The Jobs share that of the admin pod. */}}
 {{- define "hadal.role" -}}
-{{ ternary (last .) "admin" (hasSuffix "node" (last .)) }}
+{{ ternary (last .) "admin" (regexMatch "node$|^gateway$" (last .)) }}
 {{- end }}
 
 {{/* The common part of a pod template. It ends in the list of volumes, which callers can extend. */}}
@@ -27,7 +27,7 @@ metadata:
   {{- $labels := include "hadal.labels" . | fromYaml }}
   {{- if $values.idle }}{{ $_ := set $labels "hadal/idle" "true" }}{{ end }}
   labels: {{ merge $labels ($values.podLabels | default dict) | toJson }}
-  {{- $annotations := dict "hadal/config" (include "hadal.toml" $) }}
+  {{- $annotations := dict "hadal/config" (include "hadal.toml" .) }}
   annotations: {{ merge $annotations ($values.podAnnotations | default dict) | toJson }}
 spec:
   # Only the Jobs call the Kubernetes API.
@@ -97,6 +97,9 @@ env:
   - {name: NODE_IP, valueFrom: {fieldRef: {fieldPath: status.hostIP}}}
   - {name: HADAL_TLS__NAME, value: $(POD_NAME)}
   - {name: KRB5RCACHEDIR, value: /var/lib/hadal}
+  {{- end }}
+  {{- if and (eq $role "gateway") $values.keytabSecret }}
+  - {name: KRB5_CLIENT_KTNAME, value: /etc/hadal-keytab/keytab}
   {{- end }}
   {{- if eq $role "datanode" }}
   {{- $podHost := printf "$(POD_NAME).%s" (include "hadal.domain" $) }}

@@ -10,6 +10,8 @@ nameservice: {{ include "hadal.nameservice" . | quote }}
 domain: {{ include "hadal.domain" . }}
 kerberos: {{ dig "security" "kerberos" false .Values.settings }}
 externalCa: {{ not (empty .Values.tls.volumes) }}
+gateways: {{ .Values.gateway.replicas }}
+s3Domains: {{ dig "s3" "domains" list .Values.settings | toJson }}
 disks: [{{ range .Values.datanode.disks }}{{ quote .name }}, {{ end }}]
 {{- range list "journalnode" "namenode" "datanode" }}
 {{ . }}:

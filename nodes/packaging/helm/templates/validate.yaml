@@ -39,8 +39,11 @@
   {{- end }}
 {{- end }}
 
-{{- if and .Values.tls.volumes (ne (len .Values.tls.volumes) 4) }}
+{{- if and .Values.tls.volumes (ne (len (omit .Values.tls.volumes "gateway")) 4) }}
   {{- fail "tls.volumes needs all of namenode, journalnode, datanode and admin" }}
+{{- end }}
+{{- if and .Values.tls.volumes .Values.gateway.replicas (not .Values.tls.volumes.gateway) }}
+  {{- fail "gateway.replicas needs tls.volumes.gateway, because the other certificates come from your own CA" }}
 {{- end }}
 {{- if and (not .Values.tls.volumes) (gt $datanodes 500) }}
   {{- fail "datanode.replicas is over 500, which is too many certificates for one Secret: use tls.volumes" }}
