@@ -19,6 +19,8 @@ hadal_settings: {}
 hadal_namenode: ""
 hadal_journalnode: ""
 hadal_datanode: ""
+# The ID of the host's S3 gateway. Its settings, including its ports, are in the section `s3`.
+hadal_s3_gateway: ""
 # Required. The absolute path of the .deb or the RPM on the control machine.
 hadal_package: ""
 # Required for DataNodes. One directory per disk, as in `datanode.dirs`.

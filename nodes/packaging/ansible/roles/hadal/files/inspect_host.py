@@ -20,6 +20,7 @@ import time
 BINARY = "/usr/bin/hadal"
 CONFIG = "/etc/hadal/hadal.toml"
 TLS = "/etc/hadal/tls/"
+S3 = "/etc/hadal/s3/"
 DROP_IN = "/etc/systemd/system/hadal-datanode@.service.d/ansible.conf"
 #: A file that shows that a node has used its directory.
 MARKERS = {"namenode": "VERSION", "journalnode": "promises", "datanode": "current/VERSION"}
@@ -84,6 +85,35 @@ def configuration():
     }
 
 
+def unit_state(name, node, binary, inputs):
+    unit = show(name)
+    # Pending restarts are derived from the process, so an interrupted run cannot lose one.
+    try:
+        has_old_binary = not os.path.samefile(f"/proc/{unit['MainPID']}/exe", binary)
+    except (FileNotFoundError, ProcessLookupError):
+        has_old_binary = False
+    age = time.monotonic() - int(unit["ExecMainStartTimestampMonotonic"]) / 1e6
+    inputs = filter(os.path.exists, inputs)
+    return {
+        "id": node,
+        "is_active": unit["ActiveState"] == "active",
+        "is_enabled": unit.get("UnitFileState") == "enabled",
+        "is_masked": unit["LoadState"] == "masked",
+        "has_old_binary": has_old_binary,
+        "has_old_config": any(time.time() - os.stat(it).st_ctime < age for it in inputs),
+    }
+
+
+def gateways():
+    """Returns the S3 gateways that the role has configured, by ID."""
+    found = {}
+    for path in glob.glob(S3 + "*.toml"):
+        name = path[len(S3) : -len(".toml")]
+        if read(path).startswith("# Managed by Ansible"):
+            found[name] = unit_state(f"hadal-s3@{name}", name, BINARY + "-s3", [path])
+    return found
+
+
 def units():
     """Returns the nodes that are enabled, masked or running, by unit name."""
     names = glob.glob("/etc/systemd/system/**/hadal-*.service", recursive=True)
@@ -91,22 +121,7 @@ def units():
     found = {}
     for role, node in set(re.findall(r"hadal-(\w+node)@(\S+)\.service", " ".join(names))):
         name = f"hadal-{role}@{node}"
-        unit = show(name)
-        # Pending restarts are derived from the process, so an interrupted run cannot lose one.
-        try:
-            has_old_binary = not os.path.samefile(f"/proc/{unit['MainPID']}/exe", BINARY)
-        except (FileNotFoundError, ProcessLookupError):
-            has_old_binary = False
-        age = time.monotonic() - int(unit["ExecMainStartTimestampMonotonic"]) / 1e6
-        inputs = filter(os.path.exists, (CONFIG, DROP_IN, f"/etc/hadal/{node}.env"))
-        found[name] = {
-            "id": node,
-            "is_active": unit["ActiveState"] == "active",
-            "is_enabled": unit.get("UnitFileState") == "enabled",
-            "is_masked": unit["LoadState"] == "masked",
-            "has_old_binary": has_old_binary,
-            "has_old_config": any(time.time() - os.stat(it).st_ctime < age for it in inputs),
-        }
+        found[name] = unit_state(name, node, BINARY, [CONFIG, DROP_IN, f"/etc/hadal/{node}.env"])
     return found
 
 
@@ -180,7 +195,7 @@ def inspect(wanted):
         paths = config["directories"][role] if config else [f"/var/lib/hadal/{role}"]
         paths = set(map(os.path.normpath, paths + wanted["directories"].get(role, [])))
         data[role] = sorted(it for it in paths if os.path.exists(f"{it}/{marker}"))
-    keys = [it[len(TLS) : -len("-key.pem")] for it in glob.glob(TLS + "*-key.pem")]
+    keys = [it[: -len("-key.pem")] for path in (TLS, S3) for it in glob.glob(path + "*-key.pem")]
     directories = sum(wanted["directories"].values(), [])
     # Only an import may create its directories, because a missing one may be an unmounted disk.
     imported = wanted["imported_directories"]
@@ -197,11 +212,12 @@ def inspect(wanted):
         "config": config,
         "is_configured": read(CONFIG, "rb") == wanted["toml"].encode(),
         "units": units(),
+        "gateways": gateways(),
         "data": data,
         "was_formatted": os.path.exists("/etc/hadal/formatted"),
         "missing_directories": [it for it in directories if needs_creation(it, user)],
         "trust": {name: read(TLS + name) for name in ("ca.pem", "crl.pem")},
-        "certificates": sorted(it for it in keys if os.path.exists(f"{TLS}{it}.pem")),
+        "certificates": sorted(os.path.basename(it) for it in keys if os.path.exists(f"{it}.pem")),
     }
 
 

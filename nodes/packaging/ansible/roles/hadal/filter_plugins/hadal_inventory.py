@@ -154,7 +154,7 @@ def value_problems(host):
     for key in ("nameservice", "package", *(["data_dirs"] if host["datanode"] else [])):
         if not host[key]:
             yield f"hadal_{key} is required."
-    for key in ("nameservice", *ROLES):
+    for key in ("nameservice", "s3_gateway", *ROLES):
         if host[key] and not NAME.match(host[key]):
             yield f"hadal_{key} cannot be {host[key]!r}. Use up to 64 letters, digits and dashes."
     for key in ("package", "keytab", "local_binary"):
@@ -212,7 +212,8 @@ def cluster_problems(hosts):
             yield f"No host has hadal_{role}. A cluster needs at least one."
     if counts["journalnode"] and counts["journalnode"] % 2 == 0 and not first["imported_settings"]:
         yield f"Use an odd number of JournalNodes, usually 3, not {counts['journalnode']}."
-    for name in duplicates([first.superuser, *(node["id"] for node in nodes)]):
+    gateways = filter(None, (host["s3_gateway"] for host in hosts))
+    for name in duplicates([first.superuser, *gateways, *(node["id"] for node in nodes)]):
         yield f"The ID {name} is used twice. Each node, and the superuser, needs its own."
     for address in duplicates(host.address for host in hosts):
         yield f"Several hosts have the address {address}. Correct hadal_address or ansible_host."
@@ -234,6 +235,7 @@ def hadal_cluster(names, hostvars):
         "problems": [],
         "members": members,
         "admin": hosts[0]["admin_host"] or namenode["host"],
+        "has_gateways": any(host["s3_gateway"] for host in hosts),
         "packages": sorted({host["package"] for host in hosts}),
         "selected": hosts[0]["nodes"].replace(",", " ").split(),
     }
@@ -287,6 +289,20 @@ def toml(settings):
     return "\n".join(lines) + "\n"
 
 
+def gateway_of(host, settings):
+    """Returns the host's S3 gateway, whose `id` is empty if there is none."""
+    probes = str(settings.get("s3.admin_listen", "127.0.0.1:9879"))
+    return {
+        "id": host["s3_gateway"],
+        "host": host.name,
+        "unit": f"hadal-s3@{host['s3_gateway']}",
+        "url": f"http://{probes}/readyz",
+        "names": [prefix + it for it in settings.get("s3.domains", []) for prefix in ("", "*.")],
+        "bucket_root": settings.get("s3.bucket_root", "/buckets"),
+        "toml": toml(settings),
+    }
+
+
 def hadal_host(name, hostvars, cluster):
     """Returns the state that the inventory describes for one host."""
     host = Host(name, hostvars)
@@ -294,7 +310,10 @@ def hadal_host(name, hostvars, cluster):
     certificates = {node["id"]: node["role"] for node in host.nodes}
     if name == cluster["admin"]:
         certificates[host.superuser] = "admin"
+    if host["s3_gateway"]:
+        certificates[host["s3_gateway"]] = "gateway"
     return {
+        "gateway": gateway_of(host, settings),
         "address": host.address,
         "nodes": host.nodes,
         "directories": host.directories,
@@ -308,7 +327,8 @@ def hadal_host(name, hostvars, cluster):
         "copies_keytab": bool(host["keytab"]),
         "package": host["package"],
         "settings": settings,
-        "toml": toml(settings),
+        # A change to the gateways' settings must not restart the nodes.
+        "toml": toml({key: it for key, it in settings.items() if not key.startswith("s3.")}),
     }
 
 

@@ -301,6 +301,19 @@ def hadal_all_nodes(names, hostvars):
     return [node for name in names for node in Host(name, hostvars).nodes]
 
 
+def hadal_due_gateways(names, hostvars, restarts_all):
+    """Returns the S3 gateways to start or restart. Those that are down come first."""
+    down, outdated = [], []
+    for host in (Host(name, hostvars) for name in sorted(names)):
+        gateway = {key: host.wanted["gateway"][key] for key in ("id", "host", "unit", "url")}
+        unit = host.found["gateways"].get(gateway["id"])
+        if unit and not (unit["is_active"] and unit["is_enabled"]):
+            down.append(gateway)
+        elif unit and (restarts_all or unit["has_old_binary"] or unit["has_old_config"]):
+            outdated.append(gateway)
+    return down + outdated
+
+
 def hadal_batches(nodes, active, racks, size):
     """Returns the groups of nodes that restart together, in order."""
 

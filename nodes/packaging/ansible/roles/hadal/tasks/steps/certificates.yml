@@ -11,7 +11,7 @@
     mkdir -p issued
     {% for name in _hadal_names %}
     {{ _hadal_local_binary | quote }} tls issue --role {{ _hadal.certificates[name] }} --name {{ name }} \
-      --san {{ ([_hadal.address] + _hadal_info.names) | unique | map('quote') | join(' --san ') }} \
+      --san {{ ([_hadal.address] + _hadal_info.names + (_hadal.gateway.names if name == hadal_s3_gateway else [])) | unique | map('quote') | join(' --san ') }} \
       --days {{ hadal_certificate_days }} --out $out ca >/dev/null
     cp $out/{{ name }}.pem issued/{{ name }}@$(date -u +%Y%m%dT%H%M%SZ).pem
     {% endfor %}
@@ -41,6 +41,13 @@
       base64 -d | tar -C $new -xm --no-same-owner
       find $new -type f ! -name {{ _hadal.superuser }}-key.pem -exec chown {{ _hadal_info.user }}: {} +
       sync $new/*
+      {% if hadal_s3_gateway %}
+      for file in ca.pem crl.pem {{ hadal_s3_gateway }}-key.pem {{ hadal_s3_gateway }}.pem; do
+        [ ! -e $new/$file ] || install -o hadal-s3 -m 600 $new/$file /etc/hadal/s3
+      done
+      sync /etc/hadal/s3/*.pem
+      rm -f $new/{{ hadal_s3_gateway }}-key.pem $new/{{ hadal_s3_gateway }}.pem
+      {% endif %}
       mv $new/* /etc/hadal/tls
     stdin: "{{ _hadal_issued.stdout }}"
   changed_when: true

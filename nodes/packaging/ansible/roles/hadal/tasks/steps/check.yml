@@ -31,7 +31,8 @@
       hadal={{ _hadal_local_binary | quote }}
       "$hadal" --config /dev/stdin getconf >/dev/null || exit
       "$hadal" --help | grep -q ok-to-stop || { echo "hadal_package must be newer than 0.3.0" >&2; exit 1; }
-    stdin: "{{ _hadal.toml }}"
+    # Unlike the nodes' file, this one has all settings.
+    stdin: "{{ _hadal.gateway.toml }}"
   changed_when: false
   delegate_to: localhost
   vars: { ansible_become: false }

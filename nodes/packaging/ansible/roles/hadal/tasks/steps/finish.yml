@@ -10,6 +10,10 @@
   changed_when: false
   when: _hadal_is_admin
 
+- name: Update the S3 gateways
+  ansible.builtin.include_tasks: "{{ role_path }}/tasks/steps/gateways.yml"
+  when: _hadal_cluster.has_gateways or _hadal_info.gateways | length > 0
+
 - name: Show the cluster's status
   ansible.builtin.debug:
     msg: "{{ _hadal_summary.stdout_lines }}"
