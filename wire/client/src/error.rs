@@ -27,6 +27,8 @@ pub enum Reason {
     InvalidPart,
     /// A part is below the [minimum length](crate::CompleteOptions::min_part_len) (`InvalidInput`).
     PartTooSmall,
+    /// A component of the path is longer than a file name can be (`InvalidInput`).
+    NameTooLong,
 }
 
 // `unwrap` and an error returned from `main` print this.
@@ -115,6 +117,9 @@ impl Error {
             FaultClass::NoSuchUpload => Some(Reason::NoSuchUpload),
             FaultClass::InvalidPart => Some(Reason::InvalidPart),
             FaultClass::PartTooSmall => Some(Reason::PartTooSmall),
+            _ if fault.exception == Some(hadal_proto::JavaException::PathComponentTooLong) => {
+                Some(Reason::NameTooLong)
+            }
             _ => fault.is_missing_bucket().then_some(Reason::NoSuchBucket),
         }
     }

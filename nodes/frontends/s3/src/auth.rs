@@ -112,8 +112,10 @@ fn move_parameters_to_headers(head: &mut Head) -> S3Result<()> {
         name.starts_with("x-amz-") || name == "content-type" || name == "content-md5"
     });
     for (name, value) in moved.iter() {
-        let (Ok(name), Ok(value)) = (HeaderName::try_from(name), HeaderValue::try_from(value))
-        else {
+        let (Ok(name), Ok(value)) = (
+            HeaderName::try_from(name),
+            HeaderValue::from_bytes(value.as_bytes()),
+        ) else {
             return Err(s3_error!(
                 InvalidArgument,
                 "The parameter {name:?} is not a valid header."

@@ -21,6 +21,7 @@ pub(crate) struct Context {
     pub(crate) query: Query,
     /// The whole body, unless that is an object's data.
     pub(crate) document: Bytes,
+    pub(crate) scheme: &'static str,
     pub(crate) region: Arc<str>,
     pub(crate) bucket_root: Arc<str>,
     pub(crate) progress: Arc<Progress>,

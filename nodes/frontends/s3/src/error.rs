@@ -32,6 +32,7 @@ pub(crate) fn from_client(error: Error) -> S3Error {
         Some(Reason::NoSuchBucket) => S3ErrorCode::NoSuchBucket,
         Some(Reason::NoSuchUpload) => S3ErrorCode::NoSuchUpload,
         Some(Reason::InvalidPart) => S3ErrorCode::InvalidPart,
+        Some(Reason::NameTooLong) => S3ErrorCode::KeyTooLongError,
         Some(Reason::PartTooSmall) => S3ErrorCode::EntityTooSmall,
         _ => match error.kind() {
             ErrorKind::NotFound => S3ErrorCode::NoSuchKey,

@@ -74,6 +74,7 @@ operations! {
     AbortMultipartUpload: DELETE Object ["uploadId"] &[];
 
     GetObjectAttributes: GET Object ["attributes"] &["versionId"];
+    GetObjectTagging: GET Object ["tagging"] &["versionId"];
     GetObject: GET Object [] READING;
     HeadObject: HEAD Object [] READING;
     PutObject: PUT Object [] &[];
@@ -188,7 +189,9 @@ fn allows_header(operation: Operation, name: &str, value: &[u8]) -> bool {
         | "object-attributes"
         | "part-number-marker"
         | "sdk-checksum-algorithm"
-        | "trailer" => true,
+        | "trailer"
+        | "website-redirect-location" => true,
+        "if-match-last-modified-time" | "if-match-size" => operation == DeleteObject,
         "copy-source-range" => operation == UploadPartCopy,
         "copy-source"
         | "copy-source-if-match"

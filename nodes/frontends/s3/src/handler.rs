@@ -36,6 +36,7 @@ pub(crate) struct Site {
     pub(crate) memory: Arc<Limit>,
     pub(crate) audit: Arc<Audit>,
     domains: Domains,
+    scheme: &'static str,
     region: Arc<str>,
     bucket_root: Arc<str>,
 }
@@ -48,6 +49,7 @@ impl Site {
             memory: Limit::new("s3.buffer_memory", settings.buffer_memory.0 as usize),
             audit: Audit::new(settings.log_requests),
             domains: Domains(settings.domains.as_slice().into()),
+            scheme: if settings.https { "https" } else { "http" },
             region: settings.region.as_str().into(),
             bucket_root: settings.bucket_root.as_str().into(),
         }
@@ -175,6 +177,7 @@ impl Handler {
             key: head.key,
             query: head.query,
             document,
+            scheme: site.scheme,
             region: Arc::clone(&site.region),
             bucket_root: Arc::clone(&site.bucket_root),
             progress,

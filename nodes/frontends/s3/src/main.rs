@@ -14,6 +14,7 @@ mod handler;
 mod head;
 mod limit;
 mod metrics;
+mod object;
 mod operations;
 mod payload;
 mod query;

@@ -7,6 +7,7 @@ use s3s::service::{S3Service, S3ServiceBuilder};
 pub(crate) fn service(domains: Domains) -> S3Service {
     let mut service = S3ServiceBuilder::new(Operations);
     service.set_host(domains);
+    service.set_route(crate::object::Route);
     service.build()
 }
 

@@ -1,0 +1,108 @@
+//! The content headers and user metadata that are stored with an object.
+
+use super::request::{Headers, Request};
+use super::response::{set, try_set};
+use crate::error;
+use data_encoding::BASE64;
+use hadal_client::{Attributes, Object};
+use hyper::{HeaderMap, StatusCode};
+use s3s::{S3Result, s3_error};
+
+/// The headers that are stored, besides user metadata.
+const STANDARD: [&str; 7] = [
+    "cache-control",
+    "content-disposition",
+    "content-encoding",
+    "content-language",
+    "content-type",
+    "expires",
+    REDIRECT,
+];
+/// In S3 too, this is mere metadata unless the bucket is a website.
+const REDIRECT: &str = "x-amz-website-redirect-location";
+const USER_PREFIX: &str = "x-amz-meta-";
+/// S3's limit on the names and values of user metadata, in bytes.
+const USER_BYTES_MAX: usize = 2 << 10;
+
+pub(super) fn parse(headers: &Headers) -> S3Result<Attributes> {
+    let user = || headers.with_prefix(USER_PREFIX);
+    let bytes: usize = user().map(|(name, value)| name.len() + value.len()).sum();
+    if bytes > USER_BYTES_MAX {
+        return Err(s3_error!(
+            MetadataTooLarge,
+            "The user metadata has {bytes} bytes, but the limit is {USER_BYTES_MAX}."
+        ));
+    }
+    if let Some(location) = headers.get(REDIRECT)
+        && !["/", "http://", "https://"]
+            .iter()
+            .any(|it| location.starts_with(it))
+    {
+        let message = format!("{REDIRECT} must be a path or an HTTP URL, but is {location:?}.");
+        return Err(error::custom(
+            StatusCode::BAD_REQUEST,
+            "InvalidRedirectLocation",
+            message,
+        ));
+    }
+    let standard = STANDARD
+        .iter()
+        .filter_map(|&name| Some((name, headers.get(name)?)));
+    let owned = |(name, value): (&str, &str)| (name.to_owned(), value.to_owned());
+    Ok(Attributes {
+        headers: standard.filter(|it| !it.1.is_empty()).map(owned).collect(),
+        user: user().map(owned).collect(),
+    })
+}
+
+/// Returns the attributes of a copy that keeps its source's. As in S3, a redirect is never copied.
+pub(super) fn copied(source: &Object, mut requested: Attributes) -> Attributes {
+    let mut attributes = source.attributes().clone();
+    attributes.headers.remove(REDIRECT);
+    attributes
+        .headers
+        .extend(requested.headers.remove_entry(REDIRECT));
+    attributes
+}
+
+/// Adds an object's attributes to the response to `request`.
+pub(super) fn write(request: &Request, object: &Object, headers: &mut HeaderMap) -> S3Result<()> {
+    let default_type = if object.metadata().is_dir() {
+        "application/x-directory"
+    } else {
+        "binary/octet-stream"
+    };
+    set(headers, "content-type", default_type);
+    // Other protocols can store any header, including `set-cookie` and ones that are not valid.
+    let (stored, mut invalid) = (object.attributes(), 0);
+    for name in STANDARD {
+        let parameter = ["response-", name].concat();
+        if let Some(value) = request.query(&parameter) {
+            if !try_set(headers, name, value) {
+                return Err(s3_error!(
+                    InvalidArgument,
+                    "{parameter} is not a valid header value: {value:?}."
+                ));
+            }
+        } else if let Some(value) = stored.headers.get(name) {
+            invalid += usize::from(!try_set(headers, name, value));
+        }
+    }
+    for (name, value) in &stored.user {
+        let name = [USER_PREFIX, name].concat();
+        invalid += usize::from(!try_set(headers, &name, &to_ascii(value)));
+    }
+    if invalid > 0 {
+        set(headers, "x-amz-missing-meta", invalid);
+    }
+    Ok(())
+}
+
+/// Like S3, encodes other text as in RFC 2047.
+fn to_ascii(value: &str) -> String {
+    if value.bytes().all(|it| matches!(it, b'\t' | b' '..=b'~')) {
+        value.into()
+    } else {
+        format!("=?UTF-8?B?{}?=", BASE64.encode(value.as_bytes()))
+    }
+}

@@ -1,0 +1,170 @@
+//! CopyObject and UploadPartCopy. A block belongs to one file, so the data passes through here.
+
+use super::conditions::{self, Verdict};
+use super::multipart::NewPart;
+use super::payload::Payload;
+use super::put::Put;
+use super::request::Request;
+use super::response::{Element, Response, keep_alive, quoted, xml_date};
+use super::target::{Target, etag};
+use super::{attributes, checksum};
+use crate::error::from_client;
+use hadal_client::{Checksum, Condition, ETag, File, Object, ObjectOptions};
+use percent_encoding::percent_decode_str;
+use s3s::{S3Result, dto, s3_error};
+use std::ops::Range;
+use std::time::SystemTime;
+
+pub(super) async fn copy_object(request: Request) -> S3Result<Response> {
+    let (target, source) = (request.target()?, source(&request)?);
+    let headers = &request.headers;
+    // Either way, the copy has no tags.
+    replaces(&request, "x-amz-tagging-directive")?;
+    let replaces_attributes = replaces(&request, "x-amz-metadata-directive")?;
+    let requested = attributes::parse(headers)?;
+    let algorithm = checksum::requested_algorithm(headers)?;
+    let condition = conditions::for_write(headers)?;
+    let (object, file) = open(&request, &source, 0).await?;
+
+    let is_in_place = source.path == target.path && source.key == target.key;
+    let sets_class = headers.get("x-amz-storage-class").is_some();
+    if is_in_place && !replaces_attributes && !sets_class && algorithm.is_none() {
+        return Err(s3_error!(
+            InvalidRequest,
+            "Copying an object to itself requires x-amz-metadata-directive: REPLACE."
+        ));
+    }
+    let old_algorithm = object.checksum().map(|it| it.algorithm);
+    let put = Put {
+        target,
+        attributes: if replaces_attributes {
+            requested
+        } else {
+            attributes::copied(&object, requested)
+        },
+        condition,
+        algorithm: algorithm.or(old_algorithm),
+    };
+    if is_in_place
+        && file.is_some()
+        && put.algorithm == old_algorithm
+        && condition == Condition::Any
+        && let Some(result) = update_in_place(&put, &object).await?
+    {
+        return Ok(result.into_response());
+    }
+    let payload = Payload::from_file(file.as_ref(), 0..object.metadata().len());
+    keep_alive(async move {
+        let (data, modified) = put.store(payload).await?;
+        Ok(copy_result(
+            ETag::from_md5(data.md5),
+            modified,
+            Some(&data.checksum),
+        ))
+    })
+    .await
+}
+
+/// Replaces only the attributes. Returns `None` if the file is no longer `object`.
+async fn update_in_place(put: &Put, object: &Object) -> S3Result<Option<Element>> {
+    let Target { client, path, .. } = &put.target;
+    let old = object.metadata();
+    let updated = client.set_attributes(path, Some(old.version()), &put.attributes);
+    if !updated.await.map_err(from_client)? {
+        return Ok(None);
+    }
+    let new = put.target.describe(&ObjectOptions::new()).await?;
+    let new = new.metadata();
+    // The tag of another writer's object would let the client overwrite it without having seen it.
+    let is_same = (new.ino(), new.len()) == (old.ino(), old.len());
+    let shown = if is_same { new } else { old };
+    Ok(Some(copy_result(
+        shown.etag(),
+        shown.modified(),
+        object.checksum(),
+    )))
+}
+
+fn copy_result(etag: ETag, modified: SystemTime, checksum: Option<&Checksum>) -> Element {
+    Element::new("CopyObjectResult")
+        .field("LastModified", xml_date(modified))
+        .field("ETag", quoted(etag))
+        .children(checksum::elements(checksum, etag.parts()))
+}
+
+pub(super) async fn copy_part(request: Request) -> S3Result<Response> {
+    let source = source(&request)?;
+    let range = request.headers.get("x-amz-copy-source-range");
+    let range = range.map(parse_range).transpose()?;
+    let part = NewPart::of(&request).await?;
+    let offset = range.as_ref().map_or(0, |it| it.start);
+    let (object, file) = open(&request, &source, offset).await?;
+    let len = object.metadata().len();
+    let range = range.unwrap_or(0..len);
+    if range.end > len {
+        return Err(s3_error!(
+            InvalidArgument,
+            "x-amz-copy-source-range exceeds the source, which has {len} bytes."
+        ));
+    }
+    let payload = Payload::from_file(file.as_ref(), range);
+    keep_alive(async move {
+        let (etag, checksum) = part.store(payload).await?;
+        Ok(Element::new("CopyPartResult")
+            .field("LastModified", xml_date(SystemTime::now()))
+            .field("ETag", quoted(etag))
+            .children(checksum.map(|it| checksum::element(&it, 0))))
+    })
+    .await
+}
+
+fn parse_range(text: &str) -> S3Result<Range<u64>> {
+    match dto::Range::parse(text) {
+        Ok(dto::Range::Int {
+            first,
+            last: Some(last),
+        }) => Ok(first..last + 1),
+        _ => Err(s3_error!(
+            InvalidArgument,
+            "x-amz-copy-source-range must be bytes=FIRST-LAST, but is {text:?}."
+        )),
+    }
+}
+
+fn replaces(request: &Request, directive: &str) -> S3Result<bool> {
+    match request.headers.get(directive) {
+        None | Some("COPY") => Ok(false),
+        Some("REPLACE") => Ok(true),
+        Some(other) => Err(s3_error!(
+            InvalidArgument,
+            "{directive} must be COPY or REPLACE, but is {other:?}."
+        )),
+    }
+}
+
+fn source(request: &Request) -> S3Result<Target> {
+    let text = request.headers.get("x-amz-copy-source").unwrap_or_default();
+    let invalid = |why: &str| s3_error!(InvalidArgument, "Invalid copy source {text:?}. {why}");
+    let (path, version) = match text.split_once("?versionId=") {
+        Some((path, version)) => (path, Some(version)),
+        None => (text, None),
+    };
+    let is_escape = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
+    let decoded = percent_decode_str(path).decode_utf8().ok();
+    let path = decoded
+        .filter(|_| path.split('%').skip(1).all(is_escape))
+        .ok_or_else(|| invalid("It must be URL-encoded UTF-8."))?;
+    let names = path.strip_prefix('/').unwrap_or(&path).split_once('/');
+    let (bucket, key) = names.ok_or_else(|| invalid("It must be BUCKET/KEY."))?;
+    Target::new(&request.context.client, bucket, key, version)
+        .map_err(|error| invalid(error.message().unwrap_or_default()))
+}
+
+async fn open(request: &Request, source: &Target, offset: u64) -> S3Result<(Object, Option<File>)> {
+    let (object, file) = source.open(&ObjectOptions::new().offset(offset)).await?;
+    let (etag, modified) = (etag(object.metadata()), object.metadata().modified());
+    match conditions::evaluate(&request.headers, "x-amz-copy-source-if-", etag, modified) {
+        Verdict::Proceed => Ok((object, file)),
+        Verdict::NotModified | Verdict::Failed => Err(conditions::failed()),
+    }
+}
