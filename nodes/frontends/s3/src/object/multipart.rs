@@ -6,8 +6,8 @@ use super::request::{Request, count, page_size};
 use super::response::{self, Element, Response, quoted, set, xml_date};
 use super::{attributes, conditions, put};
 use crate::bucket;
+use crate::encoding::Encoding;
 use crate::error::from_client;
-use crate::listing::Encoding;
 use hadal_client::{
     Checksum, ChecksumKind, ETag, PartInfo, Upload, UploadId, UploadInfo, shown_name, stored_name,
 };
