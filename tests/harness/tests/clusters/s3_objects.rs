@@ -1,0 +1,501 @@
+//! Tests S3's operations on objects, and what remains after they fail or race.
+
+use data_encoding::BASE64;
+use harness::kms::FakeKms;
+use harness::s3::{Client, Gateway, Reply, Request};
+use harness::{Pattern, Roles, TestClient, TestCluster, eventually, take_turn};
+use sha2::{Digest, Sha256};
+use std::io::Write;
+use std::net::TcpStream;
+
+const MIB: usize = 1 << 20;
+const DIGITS: &str = "123456789";
+const DIGITS_ETAG: &str = "\"25f9e794323b453885f5181f1b624d0b\"";
+const DIGITS_CRC32: &str = "y/Q5Jg==";
+
+/// The bucket `data`, through one gateway.
+struct Bucket(Client);
+
+impl Bucket {
+    fn new(gateway: &Gateway) -> Self {
+        let bucket = Self(gateway.dev_client());
+        bucket.request("PUT", "").send().ok();
+        bucket
+    }
+
+    fn request(&self, method: &str, key: &str) -> Request {
+        self.0.request(method, &format!("/data/{key}"))
+    }
+
+    fn get(&self, key: &str) -> Request {
+        self.request("GET", key)
+    }
+
+    fn put(&self, key: &str, body: impl AsRef<[u8]>) -> Request {
+        self.request("PUT", key).body(body)
+    }
+
+    fn copy(&self, from: &str, to: &str) -> Request {
+        self.put(to, "")
+            .header("x-amz-copy-source", &format!("/data/{from}"))
+    }
+
+    fn head(&self, key: &str) -> Reply {
+        self.request("HEAD", key)
+            .header("x-amz-checksum-mode", "ENABLED")
+            .send()
+    }
+
+    #[track_caller]
+    fn text(&self, key: &str) -> String {
+        self.get(key).send().ok().text()
+    }
+
+    fn keys(&self, prefix: &str) -> Vec<String> {
+        self.get("")
+            .query("prefix", prefix)
+            .send()
+            .ok()
+            .values("Key")
+    }
+
+    fn create_upload(&self, key: &str) -> Request {
+        self.request("POST", key).query("uploads", "")
+    }
+}
+
+#[track_caller]
+fn assert_fails(request: Request, status: u16, code: &str) {
+    let reply = request.send();
+    assert_eq!(
+        (reply.status, &*reply.code()),
+        (status, code),
+        "{}",
+        reply.text()
+    );
+}
+
+/// Like [`assert_fails`], for an operation that reports its error in the body if it is slow.
+#[track_caller]
+fn assert_reports(request: Request, code: &str) {
+    let text = request.send().text();
+    assert!(text.contains(&format!(">{code}")), "{text}");
+}
+
+#[track_caller]
+fn value(request: Request, tag: &str) -> String {
+    let reply = request.send().ok();
+    reply
+        .values(tag)
+        .pop()
+        .unwrap_or_else(|| panic!("no {tag} in {}", reply.text()))
+}
+
+#[track_caller]
+fn etag(reply: Reply) -> String {
+    reply.ok().header("etag").unwrap().into()
+}
+
+fn sha256(data: &[u8]) -> String {
+    BASE64.encode(&Sha256::digest(data))
+}
+
+fn await_staged(cluster: &TestCluster, count: usize) {
+    eventually(&format!("{count} files are staged"), || {
+        let open = cluster.run(&["dfsadmin", "-listOpenFiles"]).ok().stdout;
+        (open.matches("(staged").count() == count)
+            .then_some(())
+            .ok_or(open)
+    });
+}
+
+/// Sends all of a request except for its last byte.
+fn start_upload(request: Request, body: &[u8]) -> TcpStream {
+    let mut stream = request.body(body).start();
+    stream.write_all(&body[..body.len() - 1]).unwrap();
+    stream
+}
+
+#[test]
+fn objects_behave_as_in_s3() {
+    let _turn = take_turn();
+    let kms = FakeKms::start();
+    kms.create_key("key", 128);
+    let cluster = TestCluster::start_with_environment(1, &[("HADAL_KMS__URI", &kms.uri())]);
+    let gateways = [(); 2].map(|()| Gateway::start(&cluster, &[("client.block_size", "4MiB")]));
+    let [s3, other] = &gateways.each_ref().map(Bucket::new);
+    reads(s3);
+    names(s3);
+    copies(s3);
+    deletes(s3);
+    files_from_other_protocols(&cluster, s3);
+    read_survives_an_overwrite(s3);
+    s3.put("zone/", "").send().ok();
+    cluster
+        .script("hadal crypto -createZone -keyName key -path /buckets/data/zone")
+        .ok();
+    for key in ["parts", "zone/parts"] {
+        multipart_upload(s3, other, key);
+    }
+    upload_listings(s3);
+}
+
+fn reads(s3: &Bucket) {
+    let stored = [
+        ("content-type", "text/plain"),
+        ("content-disposition", "attachment; filename=\"résumé\""),
+        ("expires", "0"),
+        ("x-amz-meta-color", "red"),
+    ];
+    // This is how boto3 uploads over HTTPS. Neither the framing nor the trailer is data.
+    let framed = format!("9\r\n{DIGITS}\r\n0\r\nx-amz-checksum-crc32:{DIGITS_CRC32}\r\n\r\n");
+    let put = with_trailer(s3.put("digits", framed), DIGITS.len());
+    let put = stored.iter().fold(put, |put, it| put.header(it.0, it.1));
+    assert_eq!(etag(put.send()), DIGITS_ETAG);
+    assert_eq!(s3.text("digits"), DIGITS);
+    let head = s3.head("digits");
+    for (name, value) in stored {
+        assert_eq!(head.header(name), Some(value));
+    }
+    assert_eq!(head.header("content-length"), Some("9"));
+    assert_eq!(head.header("content-encoding"), None);
+    assert_eq!(head.header("x-amz-checksum-crc32"), Some(DIGITS_CRC32));
+
+    let get = || s3.get("digits").header("x-amz-checksum-mode", "ENABLED");
+    for (name, value, status, body) in [
+        ("range", "bytes=2-4", 206, "345"),
+        ("range", "bytes=7-99", 206, "89"),
+        ("range", "bytes=-1", 206, "9"),
+        ("range", "bytes=0-1,3-4", 200, DIGITS),
+        ("if-match", DIGITS_ETAG, 200, DIGITS),
+        ("if-none-match", DIGITS_ETAG, 304, ""),
+        (
+            "if-modified-since",
+            head.header("last-modified").unwrap(),
+            304,
+            "",
+        ),
+    ] {
+        let reply = get().header(name, value).send();
+        assert_eq!((reply.status, &*reply.text()), (status, body), "{value}");
+        assert_eq!(
+            reply.header("x-amz-checksum-crc32").is_some(),
+            status == 200
+        );
+    }
+    assert_fails(get().header("range", "bytes=9-"), 416, "InvalidRange");
+    assert_fails(get().header("if-match", "x"), 412, "PreconditionFailed");
+    assert_fails(get().query("versionId", "1"), 400, "InvalidArgument");
+    let overridden = get().query("response-content-type", "a/b").send();
+    assert_eq!(overridden.header("content-type"), Some("a/b"));
+    assert_eq!(value(s3.get("digits").query("tagging", ""), "TagSet"), "");
+}
+
+fn with_trailer(request: Request, len: usize) -> Request {
+    request
+        .header("x-amz-content-sha256", "STREAMING-UNSIGNED-PAYLOAD-TRAILER")
+        .header("content-encoding", "aws-chunked")
+        .header("x-amz-decoded-content-length", &len.to_string())
+        .header("x-amz-trailer", "x-amz-checksum-crc32")
+}
+
+fn names(s3: &Bucket) {
+    s3.put("logs/12:00", "noon").send().ok();
+    assert_eq!(s3.text("logs/12:00"), "noon");
+    for key in ["logs", "logs/", "logs/12:00/", "logs/12:00/below"] {
+        assert_fails(s3.get(key), 404, "NoSuchKey");
+        assert_eq!(s3.head(key).status, 404);
+        s3.request("DELETE", key).send().ok();
+    }
+    assert_eq!(s3.keys("logs"), ["logs/12:00"]);
+    for key in ["logs", "logs/12:00/", "logs/12:00/below"] {
+        assert_eq!(s3.put(key, "").send().status, 409, "{key}");
+    }
+    assert_fails(s3.put("logs/", "data"), 400, "InvalidRequest");
+    assert_fails(s3.put(&"n".repeat(256), ""), 400, "KeyTooLongError");
+    s3.put("logs/", "").header("x-amz-meta-a", "1").send().ok();
+    assert_eq!(s3.head("logs/").header("x-amz-meta-a"), Some("1"));
+
+    s3.0.request("PUT", "/other").send().ok();
+    s3.0.request("PUT", "/other/key").send().ok();
+    for method in ["GET", "PUT", "DELETE"] {
+        assert_fails(s3.request(method, "../other/key"), 400, "InvalidArgument");
+        assert_fails(s3.0.request(method, "/missing/key"), 404, "NoSuchBucket");
+    }
+    for source in ["../other/key", "%2e%2e%2fother/key"] {
+        assert_fails(s3.copy(source, "loot"), 400, "InvalidArgument");
+    }
+    assert_fails(
+        s3.get("key").query("uploadId", "../other"),
+        404,
+        "NoSuchUpload",
+    );
+}
+
+fn copies(s3: &Bucket) {
+    let copy = || s3.copy("digits", "copy");
+    assert_fails(
+        copy().header("x-amz-copy-source-if-match", "x"),
+        412,
+        "PreconditionFailed",
+    );
+    assert_eq!(value(copy(), "ChecksumCRC32"), DIGITS_CRC32);
+    assert_eq!(s3.head("copy").header("x-amz-meta-color"), Some("red"));
+    assert_reports(copy().header("if-none-match", "*"), "PreconditionFailed");
+
+    assert_fails(s3.copy("copy", "copy"), 400, "InvalidRequest");
+    let replace = s3
+        .copy("copy", "copy")
+        .header("x-amz-metadata-directive", "REPLACE");
+    assert_eq!(
+        value(replace.header("x-amz-meta-size", "9"), "ETag"),
+        DIGITS_ETAG
+    );
+    let head = s3.head("copy");
+    assert_eq!(head.header("x-amz-meta-color"), None);
+    assert_eq!(head.header("x-amz-meta-size"), Some("9"));
+    assert_eq!(s3.text("copy"), DIGITS);
+}
+
+fn deletes(s3: &Bucket) {
+    s3.put("tags/", "").send().ok();
+    for key in ["tags/v1/link", "tags/v2/link"] {
+        s3.put(key, DIGITS).send().ok();
+    }
+    let batch = s3.request("POST", "").query("delete", "").body(
+        "<Delete>
+           <Object><Key>tags/</Key></Object>
+           <Object><Key>tags/v1/link</Key><VersionId>null</VersionId></Object>
+           <Object><Key>tags/v2/link</Key><Size>8</Size></Object>
+           <Object><Key>missing</Key></Object>
+           <Object><Key>../other/key</Key></Object>
+         </Delete>",
+    );
+    assert_fails(
+        batch.clone().header("x-amz-checksum-crc32", DIGITS_CRC32),
+        400,
+        "BadDigest",
+    );
+    let reply = batch.send().ok();
+    assert_eq!(reply.values("Deleted").len(), 3);
+    assert_eq!(
+        reply.values("Code"),
+        ["PreconditionFailed", "InvalidArgument"]
+    );
+    // An empty directory that was left behind would be listed too.
+    assert_eq!(s3.keys("tags"), ["tags/v2/link"]);
+    let delete = |tag| s3.request("DELETE", "tags/v2/link").header("if-match", tag);
+    assert_fails(delete("x"), 412, "PreconditionFailed");
+    assert_eq!(delete(DIGITS_ETAG).send().status, 204);
+    assert!(s3.keys("tags").is_empty());
+}
+
+fn files_from_other_protocols(cluster: &TestCluster, s3: &Bucket) {
+    let script = "printf new | hadal dfs -put - /buckets/data/native
+                  hadal dfs -setfattr -n user.s3.set-cookie -v a=b /buckets/data/native
+                  printf 0 | hadal dfs -appendToFile - /buckets/data/copy";
+    cluster.script(script).ok();
+    assert_eq!(s3.head("native").ok().header("set-cookie"), None);
+    for key in ["native", "copy"] {
+        let tag = etag(s3.head(key));
+        assert!(tag.ends_with("-1\""), "{tag}");
+        assert_eq!(value(s3.get("").query("prefix", key), "ETag"), tag);
+    }
+    assert_eq!(s3.head("copy").header("x-amz-checksum-crc32"), None);
+    let update = |tag: &str| s3.put("copy", "").header("if-match", tag);
+    assert_fails(update(DIGITS_ETAG), 412, "PreconditionFailed");
+    update(&etag(s3.head("copy"))).send().ok();
+}
+
+fn read_survives_an_overwrite(s3: &Bucket) {
+    // More than the sockets and the gateway buffer, so the last blocks are opened afterward.
+    let old = Pattern(1).bytes(0, 24 * MIB);
+    let put = s3.put("large/object", &old);
+    put.header("x-amz-content-sha256", "UNSIGNED-PAYLOAD")
+        .send()
+        .ok();
+    let mut download = s3.get("large/object").start();
+    download.peek(&mut [0]).unwrap();
+    s3.put("large/object", "new").send().ok();
+    assert_eq!(s3.text("large/object"), "new");
+    s3.request("DELETE", "large/object").send().ok();
+    assert!(Reply::read(&mut download).ok().body == old);
+}
+
+fn multipart_upload(s3: &Bucket, other: &Bucket, key: &str) {
+    s3.put(key, "old").send().ok();
+    let create = s3
+        .create_upload(key)
+        .header("x-amz-checksum-algorithm", "SHA256");
+    let id = value(create.header("content-type", "a/b"), "UploadId");
+    let as_part =
+        |request: Request, number: &str| request.query("uploadId", &id).query("partNumber", number);
+    let entry = |number: &str, etag: String, data: &[u8]| {
+        format!(
+            "<Part><PartNumber>{number}</PartNumber><ETag>{etag}</ETag>\
+             <ChecksumSHA256>{}</ChecksumSHA256></Part>",
+            sha256(data)
+        )
+    };
+    let upload = |number: &str, data: &[u8]| {
+        let put =
+            as_part(other.put(key, data), number).header("x-amz-checksum-sha256", &sha256(data));
+        entry(number, etag(put.send()), data)
+    };
+    let data = Pattern(2).bytes(0, 5 * MIB + 1);
+    let (replaced, first, small) = (upload("1", b"x"), upload("1", &data), upload("2", b""));
+    let copy = as_part(s3.copy("digits", key), "7").header("x-amz-copy-source-range", "bytes=1-3");
+    let last = entry("7", value(copy, "ETag"), b"234");
+    let list = || s3.get(key).query("uploadId", &id);
+    let page = list().query("part-number-marker", "1").send().ok();
+    assert_eq!(page.values("Size"), ["0", "3"]);
+
+    let complete = |s3: &Bucket, parts: [&str; 2]| {
+        let body = format!(
+            "<CompleteMultipartUpload>{}</CompleteMultipartUpload>",
+            parts.concat()
+        );
+        s3.request("POST", key).query("uploadId", &id).body(body)
+    };
+    assert_fails(complete(s3, [&last, &first]), 400, "InvalidPartOrder");
+    assert_fails(complete(s3, [&replaced, &last]), 400, "InvalidPart");
+    assert_reports(complete(s3, [&small, &last]), "EntityTooSmall");
+    let valid = |s3: &Bucket| complete(s3, [&first, &last]);
+    assert_fails(
+        valid(s3).header("x-amz-checksum-sha256", &sha256(b"")),
+        400,
+        "BadDigest",
+    );
+    assert_reports(valid(s3).header("if-none-match", "*"), "PreconditionFailed");
+    assert_eq!(s3.text(key), "old");
+
+    // A client that has lost the response repeats its request, whose condition no longer holds.
+    let old = etag(s3.head(key));
+    let composite = sha256(&[Sha256::digest(&data), Sha256::digest("234")].concat()) + "-2";
+    for s3 in [s3, other] {
+        assert_eq!(
+            value(valid(s3).header("if-match", &old), "ChecksumSHA256"),
+            composite
+        );
+    }
+    assert_fails(list(), 404, "NoSuchUpload");
+    let whole = s3.get(key).send().ok();
+    assert!(whole.body == [&data[..], b"234"].concat());
+    assert_eq!(whole.header("content-type"), Some("a/b"));
+    let part = s3.get(key).query("partNumber", "2").send();
+    assert_eq!((part.status, &*part.text()), (206, "234"));
+    let attributes = s3.get(key).query("attributes", "");
+    assert_eq!(
+        value(
+            attributes.header("x-amz-object-attributes", "ObjectParts"),
+            "PartsCount"
+        ),
+        "2"
+    );
+}
+
+fn upload_listings(s3: &Bucket) {
+    let keys = ["a-b", "a-b", "a/1", "a/2", "a:", "ab"];
+    let ids = keys.map(|key| value(s3.create_upload(key), "UploadId"));
+    let list = || s3.get("").query("uploads", "");
+    assert_eq!(list().send().ok().values("UploadId"), ids);
+    let mut next = list().query("delimiter", "/").query("max-uploads", "1");
+    for expected in ["a-b", "a-b", "a/", "a:", "ab"] {
+        let page = next.send().ok();
+        assert_eq!(
+            [page.values("Key"), page.values("Prefix")].concat(),
+            [expected]
+        );
+        assert_eq!(page.values("IsTruncated"), [(expected != "ab").to_string()]);
+        next = next
+            .query("key-marker", &page.values("NextKeyMarker").concat())
+            .query(
+                "upload-id-marker",
+                &page.values("NextUploadIdMarker").concat(),
+            );
+    }
+    for (key, id) in keys.iter().zip(&ids) {
+        s3.request("DELETE", key).query("uploadId", id).send().ok();
+    }
+    assert!(list().send().ok().values("Key").is_empty());
+}
+
+#[test]
+fn failed_puts_keep_the_old_object_and_leak_nothing() {
+    let _turn = take_turn();
+    let cluster =
+        TestCluster::start_with_environment(1, &[("HADAL_NAMENODE__LEASE_SOFT_LIMIT", "4s")]);
+    let [gateway, mut doomed] = [(); 2].map(|()| Gateway::start(&cluster, &[]));
+    let s3 = Bucket::new(&gateway);
+    s3.put("key", "old").send().ok();
+    let await_replicas = |count: usize| {
+        eventually(&format!("the DataNode has {count} replicas"), || {
+            let found = cluster.replicas("dn1")?;
+            (found.len() == count)
+                .then_some(())
+                .ok_or(format!("{found:?}"))
+        });
+    };
+    let data = vec![7; MIB];
+    let _orphaned = start_upload(Bucket::new(&doomed).put("key", ""), &data);
+    let cut_off = ["key", "new/key"].map(|key| start_upload(s3.put(key, ""), &data));
+    await_replicas(4);
+    doomed.kill();
+    drop(cut_off);
+
+    let put = || s3.put("key", &data);
+    let trailer = format!("\r\n0\r\nx-amz-checksum-crc32:{DIGITS_CRC32}\r\n\r\n");
+    let framed = [format!("{MIB:x}\r\n").as_bytes(), &data, trailer.as_bytes()].concat();
+    for request in [
+        put().header("content-md5", &BASE64.encode(&[0; 16])),
+        put().header("x-amz-checksum-crc32", DIGITS_CRC32),
+        with_trailer(put().body(framed), MIB),
+    ] {
+        assert_fails(request, 400, "BadDigest");
+    }
+    await_replicas(1);
+    await_staged(&cluster, 0);
+    assert_eq!(s3.keys(""), ["key"]);
+    assert_eq!(s3.text("key"), "old");
+}
+
+#[test]
+fn racing_conditional_puts_have_one_winner_even_across_a_failover() {
+    const WRITERS: u8 = 8;
+    let _turn = take_turn();
+    let cluster = TestCluster::start_with(2, 1);
+    let gateways = [(); 2].map(|()| Gateway::start(&cluster, &[]));
+    let buckets = gateways.each_ref().map(Bucket::new);
+    let client = TestClient::new(&cluster);
+    let mut condition = ("if-none-match", "*".to_owned());
+    for round in 0..3 {
+        let (active, _) = Roles::new(&cluster, &client).settled();
+        let start = |writer: u8| {
+            let put = buckets[usize::from(writer % 2)].put("key", "");
+            let body = vec![round * WRITERS + writer; MIB / 4];
+            (
+                start_upload(put.header(condition.0, &condition.1), &body),
+                body,
+            )
+        };
+        let mut writers: Vec<_> = (0..WRITERS).map(start).collect();
+        // The condition has now held for every writer once.
+        await_staged(&cluster, writers.len());
+        for (index, (stream, body)) in writers.iter_mut().enumerate() {
+            stream.write_all(&body[..1]).unwrap();
+            if (round, index) == (2, 3) {
+                cluster.signal(&active, nix::sys::signal::Signal::SIGKILL);
+            }
+        }
+        writers.retain_mut(|(stream, _)| {
+            let reply = Reply::read(stream);
+            assert!([200, 412].contains(&reply.status), "{}", reply.text());
+            reply.status == 200
+        });
+        assert_eq!(writers.len(), 1, "round {round}");
+        let stored = buckets[0].get("key").send();
+        assert!(stored.body == writers[0].1);
+        condition = ("if-match", etag(stored));
+        await_staged(&cluster, 0);
+    }
+}
