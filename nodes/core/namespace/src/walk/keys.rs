@@ -32,6 +32,11 @@ pub fn directory_of(prefix: &str) -> &str {
     prefix.trim_end_matches(|it| it != '/')
 }
 
+/// Returns whether an inode has a key of its own.
+pub fn is_object(entry: Entry<'_>) -> bool {
+    entry.inode.extras().directory != DirectoryKind::Implicit || entry.inode.child_count() == 0
+}
+
 /// Lists one page. `start` is the [directory of](directory_of) the query's prefix, which the caller
 /// must be allowed to list. The work is deducted from `budget`, in units of visited inodes.
 ///
@@ -207,9 +212,8 @@ impl<'a> Lister<'a> {
 
     fn enter(&mut self, key: String, directory: Entry<'a>, inherited: Inherited<'a>) {
         if self.position.as_ref().is_some_and(|it| *it <= key) {
-            let is_key = directory.inode.extras().directory != DirectoryKind::Implicit
-                || directory.inode.child_count() == 0;
-            self.pass(key.clone(), is_key.then_some(directory), inherited);
+            let listed = is_object(directory).then_some(directory);
+            self.pass(key.clone(), listed, inherited);
         }
         self.stack.push(Frame {
             key,

@@ -16,7 +16,6 @@ use hadal_namespace::tree::{Entry, Tree};
 use hadal_proto::bucket::{BucketName, BucketRecord, BucketStatus};
 use hadal_proto::client::Response;
 use hadal_proto::edit::EditOp;
-use hadal_proto::staging::DirectoryKind;
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::FormatVersion;
 
@@ -70,32 +69,20 @@ pub(super) fn create_bucket(
             Some(MODE_WITH_ACL),
         )?;
     }
-    let (record, is_implicit) = {
+    let record = {
         let resolved = tx
             .checker(context)
             .resolve_for(path, Intent::Read, Access::OWNER)?;
         let directory = resolved.require_directory()?;
-        let record = Box::new(BucketRecord {
+        Box::new(BucketRecord {
             name: name.into(),
             path: resolved.to_string(),
             inode: directory.id,
             owner: tx.tree().owner(directory.inode).0.into(),
             created_ms: tx.wall_ms,
             owns_directory,
-        });
-        let is_implicit = directory.inode.extras().directory == DirectoryKind::Implicit;
-        (record, is_implicit && resolved.snapshot().is_none())
+        })
     };
-    // Otherwise, deleting the last key through an enclosing bucket would remove the directory.
-    if is_implicit {
-        let op = EditOp::MarkDirectory {
-            parent: record.inode,
-            directories: None,
-            kind: DirectoryKind::Ordinary,
-            headers: None,
-        };
-        tx.edit(context.without_call(), op);
-    }
     tx.edit(context, EditOp::PutBucket { record });
     Ok(Response::Flag { value: true })
 }

@@ -18,6 +18,7 @@ use hadal_namespace::access::authorizer::{Action, WRITE};
 use hadal_namespace::access::{Access, Intent};
 use hadal_namespace::path::{Resolved, check_length};
 use hadal_namespace::tree::Entry;
+use hadal_namespace::walk::keys::is_object;
 use hadal_proto::client::Response;
 use hadal_proto::edit::EditOp;
 use hadal_proto::object::{HEADER_XATTR_PREFIX, Header, check_headers};
@@ -147,9 +148,4 @@ fn outermost_prunable(
 
 fn is_base(resolved: &Resolved<'_>, directory: InodeId) -> bool {
     directory == resolved.base || resolved.tree.buckets().has_directory(directory)
-}
-
-/// Returns whether an inode has a key of its own.
-fn is_object(entry: Entry<'_>) -> bool {
-    entry.inode.extras().directory != DirectoryKind::Implicit || entry.inode.child_count() == 0
 }
