@@ -47,6 +47,7 @@ mod recovery;
 mod refresh;
 mod rolling_upgrade;
 mod s3_gateway;
+mod s3_listings;
 mod s3_objects;
 mod service_acls;
 mod shards;
