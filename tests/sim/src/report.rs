@@ -39,6 +39,8 @@ pub enum Invariant {
     P15,
     /// Each file in an encryption zone has its own key, and keeps it.
     P16,
+    /// Objects change atomically, running reads finish, and dead writers leak nothing.
+    P17,
 }
 
 impl fmt::Display for Invariant {

@@ -177,6 +177,7 @@ pub fn registry() -> &'static [&'static dyn Scenario] {
         &crate::scenarios::cluster::Erasure,
         &crate::scenarios::cluster::Tokens,
         &crate::scenarios::cluster::Zones,
+        &crate::scenarios::cluster::Objects,
         &crate::scenarios::cluster::Tiers,
         &crate::scenarios::duel::Duel,
         &crate::scenarios::contention::SharedNames,

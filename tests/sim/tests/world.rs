@@ -126,8 +126,8 @@ fn cluster_upholds_invariants() {
     // Deposed writers rarely get to write while leases are in effect, so `duel` covers that.
     events.retain(|event| *event != FENCED);
     events.extend(sim::nemesis::Fault::ALL.map(|fault| fault.counter()));
-    // Erasure coding, tokens and zones need different clusters, so they have their own scenarios.
-    let mut sent_elsewhere = ["erasure", "tokens", "zones"]
+    // These features need different clusters, so they have their own scenarios.
+    let mut sent_elsewhere = ["erasure", "tokens", "zones", "objects"]
         .map(|name| scenario(name).floors())
         .concat();
     // These need an imported cluster, which `ha/import.rs` provides.
@@ -154,6 +154,11 @@ fn delegation_tokens_survive_faults() {
 #[test]
 fn file_keys_survive_failovers_and_kms_outages() {
     assert_sweep_passes("zones", 8, 1, &[]);
+}
+
+#[test]
+fn objects_change_atomically_and_leak_nothing() {
+    assert_sweep_passes("objects", 6, 1, &[]);
 }
 
 #[test]
