@@ -48,6 +48,16 @@ impl TestClient {
         let authority = ClusterCa::load(&tls).expect("cannot load the cluster's CA");
         let issued = authority.issue_to(&tls, Role::Client, name, &[], Validity::days(1));
         issued.expect("cannot issue a certificate");
+        Self::with_certificate(cluster, name)
+    }
+
+    /// Creates a test client with one of the cluster's existing certificates.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the cluster's client configuration cannot be read.
+    #[must_use]
+    pub fn with_certificate(cluster: &TestCluster, name: &str) -> Self {
         let config = cluster.config("client");
         let line = config.lines().find(|line| line.starts_with("name = "));
         let line = line.expect("the configuration names a certificate");

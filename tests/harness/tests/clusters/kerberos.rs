@@ -62,6 +62,7 @@ fn service_acl_applies_to_every_credential() {
 fn native_clients_act_as_the_owner_of_their_ticket() {
     let target = Target::start(1, &[]);
     native::users_and_roles(&target);
+    native::access_keys(&target);
     native::foreign_realm(&target);
     native::unusable_tickets(&target);
 }

@@ -1,6 +1,7 @@
 //! Tests with real processes and real faults. They are built as a single binary, which only has to
 //! be linked once and can limit how many clusters run at a time.
 
+mod access_keys;
 mod addresses;
 mod audit;
 mod balancer;

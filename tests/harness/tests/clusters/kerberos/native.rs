@@ -3,6 +3,7 @@
 use super::connection::Outcome;
 use super::target::{LOOT, Target};
 use super::tickets::{self, FOREIGNER};
+use crate::access_keys::attack_with_gateway_certificate;
 use harness::assert_contains;
 use std::path::Path;
 
@@ -29,6 +30,12 @@ pub(super) fn users_and_roles(target: &Target) {
     let refusal = alice(&haadmin).unwrap_err();
     assert_contains(&refusal, &["Forbidden"]);
     hadal(target, &tickets::valid(&target.cluster, "hdfs"), &haadmin).unwrap();
+}
+
+pub(super) fn access_keys(target: &Target) {
+    let key = hadal(target, &target.alice, &["--json", "keys", "create"]).unwrap();
+    let key: serde_json::Value = serde_json::from_str(&key).unwrap();
+    attack_with_gateway_certificate(&target.cluster, key["id"].as_str().unwrap(), "alice");
 }
 
 pub(super) fn foreign_realm(target: &Target) {
