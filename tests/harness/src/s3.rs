@@ -37,10 +37,20 @@ pub struct Gateway {
 impl Gateway {
     /// Starts a gateway on free ports, with `settings` as for `-D`, and waits until it listens.
     pub fn start(cluster: &TestCluster, settings: &[(&str, &str)]) -> Self {
+        Self::start_with_environment(cluster, settings, &[])
+    }
+
+    /// Like [`Self::start`], with additional environment variables.
+    pub fn start_with_environment(
+        cluster: &TestCluster,
+        settings: &[(&str, &str)],
+        variables: &[(&str, &str)],
+    ) -> Self {
         let log = NamedTempFile::new().expect("create the log");
         let output = || log.as_file().try_clone().expect("share the log");
         let mut command = with_settings(&hadal_s3());
         command
+            .envs(variables.iter().copied())
             .args(["dev", "--port", "0", "--dir"])
             .arg(cluster.root());
         command.args(

@@ -38,7 +38,7 @@ pub(crate) async fn start(mut sources: Sources, options: Options) -> Result<Serv
     sources.config = Some(file);
     let superuser = sources
         .client()
-        .set("tls.prefer_ticket", false)
+        .set("tls.name", sources.load()?.cluster.superuser)
         .build()
         .await?;
 
@@ -55,6 +55,9 @@ pub(crate) async fn start(mut sources: Sources, options: Options) -> Result<Serv
         superuser
             .set_permissions(root, Permissions::from_mode(0o1777))
             .await?;
+        // Lets S3 clients change the directories that `hadal dfs` creates in a bucket.
+        let acl = format!("default:user:{USER}:rwx,default:group::r-x,default:other::r-x");
+        superuser.modify_acl_entries(root, &acl.parse()?).await?;
     }
     let gateway = sources.client().build().await?;
     let key = find_or_create_key(&superuser, &gateway).await;

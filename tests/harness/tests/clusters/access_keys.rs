@@ -30,11 +30,6 @@ fn assert_denied(reply: &Reply) {
     assert_eq!((reply.status, &*reply.code()), (403, "AccessDenied"));
 }
 
-#[track_caller]
-fn assert_allowed(reply: &Reply) {
-    assert!(reply.status < 300, "{}", reply.text());
-}
-
 #[test]
 fn keys_have_the_access_of_their_holders_and_no_more() {
     let _turn = take_turn();
@@ -95,6 +90,7 @@ fn keys_have_the_access_of_their_holders_and_no_more() {
     };
     fixture.modes_acls_and_ranger();
     fixture.quotas();
+    fixture.dev_user_shares_files_with_the_shell();
     fixture.zones();
     fixture.each_request_has_its_own_origin();
     attack_with_gateway_certificate(&fixture.cluster, &fixture.id, "ann");
@@ -143,8 +139,19 @@ impl Fixture {
         );
     }
 
+    fn dev_user_shares_files_with_the_shell(&self) {
+        let s3 = self.gateway.dev_client();
+        s3.request("PUT", "/shared").send().ok();
+        self.cluster.hadal("dfs -mkdir /buckets/shared/dir").ok();
+        s3.request("PUT", "/shared/dir/file")
+            .body("data")
+            .send()
+            .ok();
+        assert_eq!(self.cluster.cat("/buckets/shared/dir/file"), "data");
+    }
+
     fn quotas(&self) {
-        assert_allowed(&self.send("PUT", "names/first"));
+        self.send("PUT", "names/first").ok();
         for key in ["names/second", "space/first"] {
             assert_contains(&self.send("PUT", key).text(), &["quota"]);
             assert_eq!(self.send("HEAD", key).status, 404);
@@ -152,7 +159,7 @@ impl Fixture {
     }
 
     fn zones(&self) {
-        assert_allowed(&self.send("PUT", "zone/file"));
+        self.send("PUT", "zone/file").ok();
         assert_eq!(self.send("GET", "zone/file").text(), "zone/file");
         assert_eq!(self.kms.decrypters(), ["ann", "ann"]);
         let raw = self.cluster.hadal("dfs -cat /.reserved/raw/lake/zone/file");
@@ -196,14 +203,14 @@ impl Fixture {
         assert_contains(&listing, &[&self.id, "ann"]);
         let logs = find_files(&cluster.root().join("logs"), "");
         let logs = logs.iter().map(|it| fs::read_to_string(it).unwrap());
-        for text in logs.chain([edits, listing]) {
+        for text in logs.chain([edits, listing, self.gateway.log()]) {
             assert!(!text.contains(&self.secret));
         }
     }
 
     fn revocation(&self) {
         // This leaves the secret in the gateway's cache.
-        assert_allowed(&self.send("GET", "staff/new"));
+        self.send("GET", "staff/new").ok();
         let command = format!("-D tls.name=ann keys revoke {}", self.id);
         self.cluster.hadal(&command).ok();
         for method in ["GET", "PUT"] {

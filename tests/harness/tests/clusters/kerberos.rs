@@ -74,6 +74,7 @@ fn namenode_logs_in_to_the_kms() {
     let uri = server.uri().replace("127.0.0.1", "localhost");
     let target = Target::start(1, &[("HADAL_KMS__URI", uri.as_str())]);
     kms::keytab_login_is_repeated_only_when_the_cookie_expires(&target, &server);
+    kms::gateway_logs_in_for_its_users(&target, &server);
     kms::server_must_have_a_trusted_certificate(&target);
 }
 
