@@ -76,6 +76,10 @@ pub(crate) async fn create(
 }
 
 fn check_configuration(cx: &Context, configuration: &CreateBucketConfiguration) -> S3Result<()> {
+    // s3s does not know this element, and drops it.
+    if String::from_utf8_lossy(&cx.document).contains("</Tag>") {
+        return Err(s3_error!(NotImplemented, "Bucket tags are not supported"));
+    }
     if configuration.bucket.is_some() || configuration.location.is_some() {
         return Err(s3_error!(
             NotImplemented,

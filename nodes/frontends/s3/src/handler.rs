@@ -189,6 +189,9 @@ impl Handler {
         if let Some(error) = error::from_response(&response) {
             return Err(error);
         }
+        if !matches!(operation, Operation::GetObject) {
+            escape_carriage_returns(response.body_mut());
+        }
         // A page of long keys takes megabytes.
         if let Some(bytes) = response
             .body()
@@ -203,6 +206,16 @@ impl Handler {
             response.extensions_mut().insert(Arc::new(share));
         }
         Ok(response)
+    }
+}
+
+/// s3s writes these as they are, and XML parsers would read them as line feeds. They do occur in
+/// keys: macOS keeps a folder's icon in a file named `Icon\r`.
+fn escape_carriage_returns(xml: &mut Body) {
+    if let Some(bytes) = xml.bytes().filter(|it| it.contains(&b'\r')) {
+        *xml = String::from_utf8_lossy(&bytes)
+            .replace('\r', "&#13;")
+            .into();
     }
 }
 

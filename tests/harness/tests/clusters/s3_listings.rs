@@ -36,6 +36,7 @@ fn buckets_keys_and_listings_behave_as_in_s3() {
     keys_stay_in_their_bucket(&clients[0]);
     deleted_bucket_is_gone_from_every_gateway(&clients);
     existing_directory_can_be_a_bucket(&cluster, &clients[0]);
+    nothing_is_lost_in_xml(&clients[0]);
 }
 
 /// versitygw#1283 and #1515: `obj/` came before `obj+`, and pagination never ended.
@@ -174,6 +175,14 @@ fn deleted_bucket_is_gone_from_every_gateway([first, second]: &[Client; 2]) {
         &[("continuation-token", &token), ("prefix", "o")],
     );
     assert_eq!(page.values("Name"), ["order"]);
+}
+
+fn nothing_is_lost_in_xml(s3: &Client) {
+    let tagged = "<CreateBucketConfiguration><Tags><Tag><Key>a</Key><Value>b</Value></Tag></Tags>\
+                  </CreateBucketConfiguration>";
+    assert_eq!(s3.request("PUT", "/xml").body(tagged).send().status, 501);
+    fill(s3, "/xml", &["Icon\r"]);
+    assert_eq!(list(s3, "/xml", &[]).values("Key"), ["Icon&#13;"]);
 }
 
 /// Includes versitygw#2218 and ozone#6563: files that were written outside S3 had no ETags.
