@@ -202,3 +202,15 @@ fn snapshot_can_be_a_bucket() {
     assert_eq!(keys(world, BUCKET, "a/", "/").unwrap(), "a/ a/b");
     assert_eq!(world.fails(create(&format!("{BUCKET}/f"))).0, AccessDenied);
 }
+
+#[test]
+fn reading_through_a_snapshot_bucket_leaves_the_live_file_alone() {
+    let world = &mut World::new();
+    world.touch("/d/f");
+    take_snapshot(world, "/d", "s");
+    world.ok(create_bucket("/d/.snapshot/s", false));
+    let before = world.stat("/d/f");
+    world.wall_ms += 1 << 30;
+    world.ok(crate::support::locations(&format!("{BUCKET}/f")));
+    assert_eq!(world.stat("/d/f"), before);
+}

@@ -6,6 +6,7 @@ use crate::datanode::{
 };
 use crate::hidden_names::bob;
 use crate::snapshots::{delete_snapshot, take_snapshot};
+use crate::staging::{Upload, put};
 use crate::support::{
     World, chmod, concat, config, content_summary, create_sized, delete, locations, reload,
 };
@@ -164,4 +165,25 @@ fn limits_end_the_oldest_periods_of_the_same_size_first() {
     // Setting the clock back does not keep the rest indefinitely.
     world.wall_ms -= 10 * PERIOD_MS;
     assert_eq!(settle(&mut world, &nodes), 8);
+}
+
+#[test]
+fn flood_of_pruned_directories_spares_those_of_a_large_file() {
+    const LARGE: u64 = 1 << 30;
+    let (mut world, mut nodes) = cluster();
+    let upload = Upload::start(&mut world, "/a/b/large", LARGE);
+    let inode = upload.add(&mut world, &mut nodes, 1, &[LARGE]);
+    world.ok(upload.complete(&[1], |_| {}));
+    put(&mut world, "/a/last");
+    delete_object(&mut world, "/a/b/large");
+    let mut world = World::active(reload(&world.ns), 2);
+    world.wall_ms += 1_000;
+    delete_object(&mut world, "/a/last");
+    for _ in 0..5 {
+        put(&mut world, "/c/d/small");
+        delete_object(&mut world, "/c/d/small");
+    }
+    let nodes = register_nodes(&mut world, 3);
+    settle(&mut world, &nodes);
+    assert_eq!(readable(&mut world, inode), Some(LARGE));
 }

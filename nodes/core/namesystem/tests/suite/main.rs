@@ -30,6 +30,7 @@ mod loading;
 mod locations;
 mod long_names;
 mod metadata;
+mod mixed_calls;
 mod outage;
 mod permissions;
 mod quotas;

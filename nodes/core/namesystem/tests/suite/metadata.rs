@@ -14,7 +14,7 @@ use hadal_proto::object::{
     Checksum, ChecksumKind, Digests, ETag, FileVersion, Header, ObjectMetadata, ObjectPart,
 };
 
-fn digests(seed: u8, algorithm: ChecksumAlgorithm, parts: &[u64]) -> Digests {
+pub(crate) fn digests(seed: u8, algorithm: ChecksumAlgorithm, parts: &[u64]) -> Digests {
     let value = vec![seed; algorithm.width()];
     let part = |(number, length): (u16, &u64)| ObjectPart {
         number,
@@ -35,7 +35,7 @@ fn digests(seed: u8, algorithm: ChecksumAlgorithm, parts: &[u64]) -> Digests {
     }
 }
 
-fn metadata(digests: Option<Digests>, names: &[&str]) -> ObjectMetadata {
+pub(crate) fn metadata(digests: Option<Digests>, names: &[&str]) -> ObjectMetadata {
     let header = |name: &&str| Header {
         name: (*name).into(),
         value: b"text/plain".into(),
@@ -46,7 +46,7 @@ fn metadata(digests: Option<Digests>, names: &[&str]) -> ObjectMetadata {
     }
 }
 
-fn set(path: &str, version: Option<FileVersion>, metadata: &ObjectMetadata) -> Request {
+pub(crate) fn set(path: &str, version: Option<FileVersion>, metadata: &ObjectMetadata) -> Request {
     Request::SetObjectMetadata {
         path: path.into(),
         version,
@@ -64,7 +64,7 @@ fn get(path: &str, limit: u32) -> Request {
     }
 }
 
-fn head(world: &mut World, path: &str) -> (FileStatus, ObjectMetadata) {
+pub(crate) fn head(world: &mut World, path: &str) -> (FileStatus, ObjectMetadata) {
     match world.ok(get(path, 0)) {
         Response::Object { status, metadata } => (*status, *metadata),
         other => panic!("{other:?}"),
@@ -223,4 +223,38 @@ fn typical_object_costs_at_most_40_more_bytes() {
             assert!((20..=limit).contains(&cost), "{algorithm:?}: {cost} bytes");
         }
     }
+}
+
+#[test]
+fn edit_that_would_exceed_a_journal_record_is_rejected() {
+    let mut world = World::new();
+    world.touch("/f");
+    for number in 0..32 {
+        world.ok(crate::xattrs::set(
+            "/f",
+            &format!("user.s3.{number:016000}"),
+            "",
+        ));
+    }
+    let largest = digests(1, ChecksumAlgorithm::Sha512, &vec![0; 10_000]);
+    let request = set("/f", None, &metadata(Some(largest), &[]));
+    world.assert_fails(request, FaultClass::InvalidArgument, "setfattr");
+}
+
+#[test]
+fn directory_marker_respects_the_limit_on_attributes() {
+    let mut world = World::new();
+    world.mkdirs("/d");
+    for number in 0..9 {
+        world.ok(crate::xattrs::set("/d", &format!("user.{number}"), ""));
+    }
+    let mut request = crate::staging::put_directory("/d");
+    if let Request::PutDirectory { headers, .. } = &mut request {
+        headers.extend((0..120).flat_map(|it| metadata(None, &[&it.to_string()]).headers));
+    }
+    world.assert_fails(
+        request,
+        FaultClass::InvalidArgument,
+        "129 extended attributes",
+    );
 }

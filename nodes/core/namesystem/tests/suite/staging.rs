@@ -187,7 +187,13 @@ impl Upload {
         }
     }
 
-    fn add(&self, world: &mut World, nodes: &mut [Node], number: u16, lengths: &[u64]) -> InodeId {
+    pub(crate) fn add(
+        &self,
+        world: &mut World,
+        nodes: &mut [Node],
+        number: u16,
+        lengths: &[u64],
+    ) -> InodeId {
         let file = write(world, nodes, self.stage(), lengths);
         assert_eq!(world.ok(self.commit(number, file)), YES);
         file.inode
@@ -233,13 +239,18 @@ pub(crate) fn fill(
     blocks
 }
 
-fn write(world: &mut World, nodes: &mut [Node], stage: Request, lengths: &[u64]) -> Written {
+pub(crate) fn write(
+    world: &mut World,
+    nodes: &mut [Node],
+    stage: Request,
+    lengths: &[u64],
+) -> Written {
     let inode = expect_created(world.ok(stage)).0.inode;
     let last = fill(world, nodes, inode, lengths).pop();
     Written { inode, last }
 }
 
-fn put(world: &mut World, path: &str) {
+pub(crate) fn put(world: &mut World, path: &str) {
     let file = write(world, &mut [], stage(path), &[]);
     world.ok(publish(path, file, Condition::Any));
 }

@@ -8,6 +8,7 @@ use hadal_namesystem::{
 };
 use hadal_proto::client::{ClientCall, FileStatus, Listing, Reply, Request, Response};
 use hadal_proto::edit::Edit;
+use hadal_proto::qjournal::RECORD_CAP;
 use hadal_proto::{Fault, FaultClass, admin};
 use hadal_types::{CallId, ClientId, Epoch, FormatRange, InodeId, Tick, TxId};
 use std::collections::BTreeMap;
@@ -116,6 +117,7 @@ impl World {
                             let expected =
                                 self.journal.last().map_or(txid, |(last, _)| last.next());
                             assert_eq!(txid, expected, "edits must be emitted without gaps");
+                            assert!(record.len() <= RECORD_CAP, "the journal rejects this edit");
                             let edit = hadal_proto::decode_versioned(record, FormatRange::KNOWN)
                                 .expect("the record is a valid edit");
                             self.journal.push((txid, edit));

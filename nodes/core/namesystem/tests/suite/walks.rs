@@ -2,6 +2,7 @@
 //! are never visible.
 
 use crate::datanode::{YES, complete};
+use crate::staging::{put, put_directory};
 use crate::support::{
     World, chmod, chown, content_summary, create, delete, fresh, mkdirs, reload, rename,
     standby_call,
@@ -89,8 +90,11 @@ fn an_owner_deletes_a_large_directory_while_others_write() {
 /// permission when the walk started.
 #[test]
 fn delete_respects_permissions_changed_during_its_walk() {
-    let permission_changes: [fn(&mut World); 4] = [
+    let permission_changes: [fn(&mut World); 7] = [
         |world| drop(world.ok(chown("/big/7", "eve", ""))),
+        |world| put(world, "/big/7/new/f"),
+        |world| put(world, "/big/7/new/deep/f"),
+        |world| drop(world.ok(put_directory("/big/7/new/marker"))),
         |world| {
             world.ok(chmod("/big/7", 0o500));
         },

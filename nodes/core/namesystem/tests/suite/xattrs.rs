@@ -19,7 +19,7 @@ fn set_if(path: &str, name: &str, value: &str, create: bool, replace: bool) -> R
     }
 }
 
-fn set(path: &str, name: &str, value: &str) -> Request {
+pub(crate) fn set(path: &str, name: &str, value: &str) -> Request {
     set_if(path, name, value, true, true)
 }
 
