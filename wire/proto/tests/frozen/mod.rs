@@ -3,8 +3,8 @@
 mod samples;
 
 use hadal_proto::{
-    admin, client, datanode, edit, election, erasure, fault, feed, ha, image, import, qjournal,
-    snapshot, storage, ticket_login, transfer, upgrade,
+    admin, client, datanode, edit, election, erasure, fault, feed, ha, image, import, nodes,
+    object, qjournal, snapshot, staging, storage, ticket_login, transfer, upgrade, usage,
 };
 
 macro_rules! checks {
@@ -80,7 +80,19 @@ fn released_encodings_are_stable() {
         transfer::Request,
         transfer::Response,
         transfer::BlockChecksumKind,
-        upgrade::UpgradeAction
+        upgrade::UpgradeAction,
+        admin::StopStep,
+        election::Port,
+        import::HdfsNode,
+        nodes::NodeAction,
+        nodes::NodeRecord,
+        nodes::ServiceState,
+        object::ChecksumAlgorithm,
+        staging::Condition,
+        staging::DirectoryKind,
+        staging::Parents,
+        staging::edits::Purpose,
+        usage::SpaceOrder,
     ];
     let decoded = samples::decode_all(include_str!("messages.txt"), &types);
     expect_test::expect_file!["messages.txt"].assert_eq(&decoded);

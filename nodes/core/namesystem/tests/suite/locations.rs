@@ -11,7 +11,7 @@ use hadal_types::{Block, DatanodeUuid, DigestKey, DigestTree, StorageUuid};
 pub(crate) type Chunks = Vec<(Section, bytes::Bytes)>;
 
 /// Returns all the chunks that a driver would write.
-fn image(ns: &Namesystem) -> Chunks {
+pub(crate) fn image(ns: &Namesystem) -> Chunks {
     let mut chunks: Chunks = ImageSource::new(ns.view()).collect();
     let mut source = LocationSource::new(ns.view(), ns.blocks());
     while let Some(chunk) = source.next_chunk(ns.blocks()) {

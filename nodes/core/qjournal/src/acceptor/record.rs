@@ -137,7 +137,7 @@ mod tests {
 
     const VERSION: FormatVersion = FormatVersion::NEWEST;
 
-    /// The version 6 encoding must never change, because it exists on disk.
+    /// These encodings must never change, because they exist on disk.
     #[test]
     fn record_encoding_is_stable() {
         let record = AcceptorRecord {
@@ -186,6 +186,17 @@ mod tests {
              00000000000606060606060606060606060606060601000000030000006a6e320800000000000000efbe0000\
              0000000000000000000000000a00000000000000"
         );
+
+        // Version 7 appends the requested namespace, which is encoded like the first field.
+        let requested = record.info.clone().map(Box::new);
+        let newer = encode(
+            &AcceptorRecord {
+                requested,
+                ..record
+            },
+            FormatVersion::V7,
+        );
+        assert_eq!(newer, [&bytes[2..], &bytes[2..36]].concat());
     }
 
     /// Tries truncating the record at every byte, flipping every bit, and decoding random bytes.
