@@ -12,6 +12,7 @@ use alloc::format;
 use core::net::IpAddr;
 use hadal_namespace::access::authorizer::Actor;
 use hadal_namespace::access::caller::{Caller, Peer};
+use hadal_namespace::state::State;
 use hadal_namespace::tree::effect::Effect;
 use hadal_proto::client::ClientCall;
 use hadal_proto::edit::EditOp;
@@ -63,8 +64,8 @@ pub(crate) struct Parked {
 }
 
 impl Parked {
-    pub(crate) fn after_edit(&mut self, op: &EditOp, effects: &[Effect]) {
-        self.walks.edited(op);
+    pub(crate) fn after_edit(&mut self, state: &State, op: &EditOp, effects: &[Effect]) {
+        self.walks.edited(op, state.counters().inode);
         self.restores.after_edit(effects);
     }
 

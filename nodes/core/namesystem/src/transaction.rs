@@ -194,7 +194,7 @@ impl Transaction<'_> {
         let (op, effects) = (&edit.op, &mut log.effects);
         self.backlog.policy_walk.before_edit(state.tree(), op);
         let txid = state.apply(edit, effects);
-        self.parked.after_edit(op, effects);
+        self.parked.after_edit(state, op, effects);
         // A standby queues no work for jobs. It finds that work in the namespace when it takes
         // over.
         if self.role.is_active() {

@@ -22,6 +22,7 @@ use hadal_namespace::access::trail::DecidingPolicies;
 use hadal_namespace::state::View;
 use hadal_namespace::walk::{TaskResult, TreeWalk, Visit};
 use hadal_proto::edit::EditOp;
+use hadal_proto::staging::edits::NewDirectories;
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{InodeId, Tick, TxId};
 
@@ -171,11 +172,12 @@ impl Walks {
     }
 
     /// Records the inode that an edit changed, so that any delete whose walk is in progress can
-    /// recheck it.
-    pub(crate) fn edited(&mut self, op: &EditOp) {
+    /// recheck it. `newest` is the highest inode ID after the edit.
+    pub(crate) fn edited(&mut self, op: &EditOp, newest: InodeId) {
         if self.running.is_empty() {
             return;
         }
+        let outermost = |new: &NewDirectories| InodeId(newest.0 + 1 - new.names.len() as u64);
         let (inode, deep) = match op {
             EditOp::Mkdir { inode, .. }
             | EditOp::Create { inode, .. }
@@ -183,6 +185,14 @@ impl Walks {
             | EditOp::SetAcl { inode, .. }
             | EditOp::SetOwner { inode, .. } => (*inode, false),
             EditOp::Rename { inode, .. } => (*inode, true),
+            EditOp::Publish { publication } => match &publication.directories {
+                Some(new) => (outermost(new), true),
+                None => (publication.receipt.inode, false),
+            },
+            EditOp::MarkDirectory {
+                directories: Some(new),
+                ..
+            } => (outermost(new), true),
             _ => return,
         };
         for running in self.running.values_mut() {
