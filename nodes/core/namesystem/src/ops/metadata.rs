@@ -8,16 +8,21 @@ use crate::transaction::context::Context;
 use crate::transaction::reader::Reader;
 use alloc::boxed::Box;
 use alloc::format;
+use alloc::string::String;
 use alloc::vec::Vec;
 use hadal_namespace::access::authorizer::READ;
 use hadal_namespace::access::{Access, Intent};
 use hadal_namespace::path::status::target_status;
+use hadal_namespace::tree::Entry;
 use hadal_proto::client::Response;
 use hadal_proto::edit::EditOp;
-use hadal_proto::object::{FileVersion, HEADER_XATTR_PREFIX, ObjectMetadata};
+use hadal_proto::object::{FileVersion, HEADER_XATTR_PREFIX, Header, ObjectMetadata};
 use hadal_proto::xattr::XATTRS_MAX;
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{FormatVersion, U48};
+
+/// An edit lists the names that it removes, and must fit in a journal record with 10,000 parts.
+const REMOVED_BYTES_MAX: usize = 64 << 10;
 
 pub(super) fn get_object(
     ns: Reader<'_>,
@@ -70,17 +75,11 @@ pub(super) fn set_metadata(
     }
     metadata.check(file.map_or(0, |it| it.blocks.length()))?;
 
-    let (mut count, mut removed) = (metadata.headers.len(), Vec::new());
-    for xattr in &target.inode.extras().xattrs {
-        match xattr.name.strip_prefix(HEADER_XATTR_PREFIX) {
-            None => count += 1,
-            Some(name) if metadata.headers.iter().any(|it| it.name == name) => {}
-            Some(_) => removed.push(xattr.name.clone()),
-        }
-    }
-    if count > XATTRS_MAX {
+    let removed = check_replacement(path, target, &metadata.headers)?;
+    if removed.iter().map(String::len).sum::<usize>() > REMOVED_BYTES_MAX {
         return Err(invalid(format!(
-            "{path} would have {count} extended attributes, but the limit is {XATTRS_MAX}"
+            "the names of the {HEADER_XATTR_PREFIX}* attributes of {path} exceed {REMOVED_BYTES_MAX} \
+             bytes; remove some with `hadal dfs -setfattr -x`"
         )));
     }
     let op = EditOp::SetMetadata {
@@ -93,4 +92,26 @@ pub(super) fn set_metadata(
     };
     tx.edit(context, op);
     Ok(Response::Flag { value: true })
+}
+
+/// Checks that an inode has room for new headers, and returns the attributes that they remove.
+pub(super) fn check_replacement(
+    path: &str,
+    target: Entry<'_>,
+    headers: &[Header],
+) -> Result<Vec<String>, Fault> {
+    let (mut count, mut removed) = (headers.len(), Vec::new());
+    for xattr in &target.inode.extras().xattrs {
+        match xattr.name.strip_prefix(HEADER_XATTR_PREFIX) {
+            None => count += 1,
+            Some(name) if headers.iter().any(|it| it.name == name) => {}
+            Some(_) => removed.push(xattr.name.clone()),
+        }
+    }
+    if count > XATTRS_MAX {
+        return Err(invalid(format!(
+            "{path} would have {count} extended attributes, but the limit is {XATTRS_MAX}"
+        )));
+    }
+    Ok(removed)
 }

@@ -3,6 +3,7 @@
 
 use super::destination::{check_condition, missing_directories, new_directories};
 use crate::ops::invalid;
+use crate::ops::metadata::check_replacement;
 use crate::ops::namespace::check_unprotected;
 use crate::ops::quota::check_new_directories_quota;
 use crate::ops::reclaim::edit_and_reclaim;
@@ -43,7 +44,8 @@ pub(super) fn put_directory(
         } else if resolved.require_directory()?.inode.headers() == headers {
             checker.check(&resolved, Access::target(WRITE))?;
         } else {
-            resolve_for_xattr_change(ns, context, path, HEADER_XATTR_PREFIX)?;
+            let target = resolve_for_xattr_change(ns, context, path, HEADER_XATTR_PREFIX)?;
+            check_replacement(path, target, &headers)?;
         }
         check_condition(
             path,
