@@ -440,11 +440,13 @@ mod tests {
 
     use super::Fact;
     use super::samples::{RoundTrip, decode_all, round_trip};
+    use crate::tree::retired::Size;
 
     #[test]
     fn fact_encodings_are_stable() {
-        let check: RoundTrip = round_trip::<Fact>;
-        let decoded = decode_all(include_str!("frozen_facts.txt"), &[("Fact", check)]);
+        let types: [(_, RoundTrip); 2] =
+            [("Fact", round_trip::<Fact>), ("Size", round_trip::<Size>)];
+        let decoded = decode_all(include_str!("frozen_facts.txt"), &types);
         expect_test::expect_file!["frozen_facts.txt"].assert_eq(&decoded);
     }
 }

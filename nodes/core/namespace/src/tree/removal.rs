@@ -38,11 +38,13 @@ impl Tree {
             None => (inode.child_count() == 0 && !self.retired.is_empty(), 1),
         };
         if is_needed && !Planted::SkipGracePeriod.is_on() {
+            let space = self.own_usage(id).total().space();
             let record = Retirement {
                 time_ms,
                 parent: InodeId(inode.parent()),
-                space: self.own_usage(id).total().space(),
+                space,
                 weight: u32::try_from(weight).unwrap_or(u32::MAX),
+                size: self.retired.size_of(id, space),
             };
             self.retired.insert(id, record);
         }

@@ -4,7 +4,7 @@
 //! its blocks. Images, standbys and block reports need no special case for those blocks. Empty
 //! directories that disappear along with it are retired too, because they decide who may read it.
 
-use hadal_proto::wire_struct;
+use hadal_proto::{wire_enum, wire_struct};
 use hadal_types::InodeId;
 use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 
@@ -23,27 +23,21 @@ wire_struct! {
         pub space: u64,
         /// Its number of blocks, or 1 for a directory.
         pub weight: u32,
+        /// The queue that it waits in.
+        pub size: Size,
     }
 }
 
-/// Each size has its own queue, so that a flood of small files cannot cut a long read short.
-#[derive(Clone, Copy)]
-pub enum Size {
-    /// A file that takes a moment to read.
-    Small,
-    /// Any other file.
-    Large,
-    /// A directory.
-    Empty,
-}
-
-impl Retirement {
-    fn size(self) -> Size {
-        match self.space {
-            0 => Size::Empty,
-            1..=SMALL_SPACE_MAX => Size::Small,
-            _ => Size::Large,
-        }
+wire_enum! {
+    /// Each size has its own queue, so that a flood of small files cannot cut a long read short.
+    #[derive(Copy)]
+    pub enum Size {
+        /// A file that takes a moment to read.
+        0 => Small,
+        /// Any other file, or a directory above one.
+        1 => Large,
+        /// Any other directory.
+        2 => Empty,
     }
 }
 
@@ -62,6 +56,8 @@ pub struct Queue {
 pub struct Retired {
     records: RedBlackTreeMapSync<InodeId, Retirement>,
     queues: [Queue; 3],
+    /// The former parent and the ID of each [`Size::Large`] inode.
+    large: RedBlackTreeSetSync<(InodeId, InodeId)>,
 }
 
 impl Retired {
@@ -88,6 +84,16 @@ impl Retired {
         order.map(|(_, id)| (*id, self.records[id]))
     }
 
+    /// Chooses the queue for an inode that takes `space` bytes.
+    pub(super) fn size_of(&self, id: InodeId, space: u64) -> Size {
+        let entries = (id, InodeId(0))..=(id, InodeId(u64::MAX));
+        match space {
+            0 if self.large.range(entries).next().is_none() => Size::Empty,
+            1..=SMALL_SPACE_MAX => Size::Small,
+            _ => Size::Large,
+        }
+    }
+
     pub(crate) fn ids(&self) -> impl Iterator<Item = InodeId> {
         self.records.keys().copied()
     }
@@ -95,7 +101,10 @@ impl Retired {
     pub(crate) fn insert(&mut self, id: InodeId, record: Retirement) {
         debug_assert!(self.get(id).is_none(), "inode {id} is already retired");
         self.records.insert_mut(id, record);
-        let queue = &mut self.queues[record.size() as usize];
+        if record.size == Size::Large {
+            self.large.insert_mut((record.parent, id));
+        }
+        let queue = &mut self.queues[record.size as usize];
         queue.order.insert_mut((record.time_ms, id));
         queue.space += u128::from(record.space);
         queue.weight += u64::from(record.weight);
@@ -104,7 +113,10 @@ impl Retired {
     pub(super) fn remove(&mut self, id: InodeId) {
         let record = self.get(id).expect("only a retired inode can be released");
         self.records.remove_mut(&id);
-        let queue = &mut self.queues[record.size() as usize];
+        if record.size == Size::Large {
+            self.large.remove_mut(&(record.parent, id));
+        }
+        let queue = &mut self.queues[record.size as usize];
         queue.order.remove_mut(&(record.time_ms, id));
         queue.space -= u128::from(record.space);
         queue.weight -= u64::from(record.weight);
