@@ -96,6 +96,7 @@ struct Frame<'a> {
 }
 
 enum Step<'a> {
+    /// The key is relative. In a deep tree, a batch of full keys per level could take gigabytes.
     Visit(String, Entry<'a>),
     Advance(Option<String>),
 }
@@ -122,15 +123,12 @@ impl<'a> Frame<'a> {
             |it: &Entry<'_>| is_zone && it.inode.is_dir() && it.is_named(trash::ROOT_NAME);
         let with_key = |entry: Entry<'a>| {
             let slash = if entry.inode.is_dir() { "/" } else { "" };
-            (
-                [self.key.as_str(), &shown_name(entry.name()), slash].concat(),
-                entry,
-            )
+            ([&*shown_name(entry.name()), slash].concat(), entry)
         };
         let entries = batch.entries.into_iter().filter(|it| !is_trash(it));
         let mut entries: Vec<_> = entries.map(with_key).collect();
         entries.sort_unstable_by(|a, b| b.0.cmp(&a.0));
-        let copied = (1 + entries.len()) * self.key.len() / BYTES_PER_VISIT;
+        let copied = self.key.len() / BYTES_PER_VISIT;
         self.pending.push(Step::Advance(match batch.next {
             Some(next) => Some(format!("{}{next}", self.key)),
             None => successor(&self.key),
@@ -161,7 +159,10 @@ impl<'a> Lister<'a> {
                 }
             }
             Some(Step::Visit(key, entry)) => {
+                let position = &position[frame.key.len()..];
                 if key.as_str() >= position || entry.inode.is_dir() && position.starts_with(&key) {
+                    let key = [frame.key.as_str(), &key].concat();
+                    self.cost += (key.len() / BYTES_PER_VISIT) as u64;
                     self.visit(key, entry, above)?;
                 }
             }

@@ -70,7 +70,7 @@ impl StagingSweep {
         if tx.wall_ms.saturating_sub(upload.changed_ms) <= limit_ms
             && !is_orphaned(tx.tree(), upload)
         {
-            return Some(1);
+            return Some(tx.tree().cost_with_ancestors(upload.spec.base) as usize);
         }
         let cost = EDIT_COST + upload.parts.size() + upload.blocks;
         tx.internal_edit(EditOp::DropUpload {

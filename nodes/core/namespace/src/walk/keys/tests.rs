@@ -161,3 +161,24 @@ fn page_costs_the_same_with_a_thousand_keys_and_a_million() {
     });
     assert_eq!(small, large);
 }
+
+#[test]
+fn page_that_resumes_deep_in_a_tree_pays_for_its_long_keys() {
+    let mut tree = Tree::with_root("hdfs", "supergroup", 0o755, 0);
+    let (mut parent, name) = (InodeId::ROOT, "a".repeat(255));
+    for _ in 0..100 {
+        add(&mut tree, parent, "b", false);
+        parent = add(&mut tree, parent, &name, true);
+    }
+    let query = KeyQuery {
+        start_after: format!("{name}/").repeat(100),
+        limit: 1_000,
+        ..KeyQuery::default()
+    };
+    let entries = page(&tree, &query, &mut 1_000).entries;
+    let bytes: usize = entries.iter().map(|it| it.key.len()).sum();
+    assert!(
+        bytes > 0 && bytes < 1_000 * BYTES_PER_VISIT + LOOKUP_LEN_MAX,
+        "{bytes}"
+    );
+}
