@@ -476,6 +476,7 @@ pub(crate) mod tests {
             under_construction: false,
             blocks: replicas.iter().enumerate().map(block).collect(),
             is_readable: true,
+            is_in_snapshot: false,
             tail: None,
             ec_policy: None,
             encryption: None,

@@ -10,7 +10,7 @@ use crate::objects::Objects;
 use crate::options::{ClientOptions, CreateOptions};
 use crate::output::DfsOutputStream;
 use crate::peers::Peers;
-use crate::snapshot::{check_same_snapshot, pinned_path};
+use crate::snapshot::{check_same_snapshot, relocating_path};
 use crate::trash::Trash;
 use crate::writers::{Opening, Writers};
 use futures_channel::mpsc;
@@ -557,7 +557,7 @@ impl<R: Runtime> DistributedFileSystem<R> {
             && next < end
         {
             // Pin the path, because it may refer to a different file by now.
-            let next_page = page(pinned_path(path, all.inode), next).await?;
+            let next_page = page(relocating_path(path, &all), next).await?;
             check_same_snapshot(path, &all, &next_page)?;
             page_len = next_page.blocks.len();
             let blocks = all.blocks.into_iter().chain(next_page.blocks).collect();

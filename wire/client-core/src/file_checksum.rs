@@ -3,7 +3,7 @@
 
 use crate::dfs::DistributedFileSystem;
 use crate::error::{AttemptError, ClientError};
-use crate::snapshot::{is_snapshot_path, pinned_path};
+use crate::snapshot::{is_in_snapshot, relocating_path};
 use hadal_env::{Expect, Runtime, within};
 use hadal_proto::client::{LocatedBlock, LocatedBlocks};
 use hadal_proto::transfer::{BlockChecksum, BlockChecksumKind, Request, Response};
@@ -110,14 +110,13 @@ impl<R: Runtime> DistributedFileSystem<R> {
         file: &mut LocatedBlocks,
         index: usize,
     ) -> Result<BlockChecksum, ClientError> {
+        let (pinned, is_snapshot) = (relocating_path(path, file), is_in_snapshot(path, file));
         let rest = &mut file.blocks[index..];
         if let Ok(checksum) = self.query_replicas(path, &file.pool, &rest[0]).await {
             return Ok(checksum);
         }
         // Refresh the later blocks too, or each of them could run into the same timeouts.
-        let fresh = self
-            .locations(&pinned_path(path, file.inode), rest[0].offset, u64::MAX)
-            .await?;
+        let fresh = self.locations(&pinned, rest[0].offset, u64::MAX).await?;
         for (old, new) in rest
             .iter_mut()
             .zip(fresh.blocks.into_iter().filter(|it| it.block.length > 0))
@@ -125,7 +124,7 @@ impl<R: Runtime> DistributedFileSystem<R> {
             let mut expected = old.block;
             // An append to the live file changes the generation stamp of a snapshot's block, but
             // not the bytes that the snapshot contains.
-            if is_snapshot_path(path) {
+            if is_snapshot {
                 expected.generation_stamp = new.block.generation_stamp;
             }
             if new.block == expected {

@@ -14,7 +14,7 @@ use crate::encryption::FileCipher;
 use crate::error::ClientError;
 use crate::file_handle::FileHandle;
 use crate::local::LocalReads;
-use crate::snapshot::{check_same_snapshot, pinned_path, reopening_path};
+use crate::snapshot::{check_same_snapshot, relocating_path, reopening_path};
 use bytes::{Buf, Bytes};
 use fetch::Fetch;
 use hadal_datastream::{ReplicaChoice, SuspectReplicas};
@@ -164,6 +164,7 @@ impl<R: Runtime> DfsInputStream<R> {
             file_length: end,
             under_construction: true,
             is_readable: true,
+            is_in_snapshot: false,
             blocks: vec![block],
             tail: None,
             ec_policy: None,
@@ -250,7 +251,10 @@ impl<R: Runtime> DfsInputStream<R> {
     /// Returns a path to the file that was opened, as [`reopening_path`] does.
     #[must_use]
     pub fn pinned_path(&self) -> String {
-        reopening_path(&self.path, self.located.inode)
+        match self.located.is_in_snapshot {
+            true => self.path.clone(),
+            false => reopening_path(&self.path, self.located.inode),
+        }
     }
 
     /// Returns the offset at which the next read starts.
@@ -455,7 +459,7 @@ impl<R: Runtime> DfsInputStream<R> {
         let file = if Planted::ReadByPath.is_on() {
             self.path.clone()
         } else {
-            pinned_path(&self.path, self.located.inode)
+            relocating_path(&self.path, &self.located)
         };
         let located = self.dfs.locations(&file, self.position, span).await;
         let mut located = located.map_err(|error| {

@@ -39,6 +39,19 @@ pub fn reopening_path(path: &str, inode: InodeId) -> String {
     }
 }
 
+/// Returns whether `file`, which was found at `path`, is in a snapshot. Hadal 0.3.0 does not say.
+pub(crate) fn is_in_snapshot(path: &str, file: &LocatedBlocks) -> bool {
+    file.is_in_snapshot || is_snapshot_path(path)
+}
+
+/// Like [`pinned_path`], but also recognizes a bucket that is in a snapshot.
+pub(crate) fn relocating_path(path: &str, file: &LocatedBlocks) -> String {
+    match is_in_snapshot(path, file) {
+        true => path.to_owned(),
+        false => inode_path(file.inode),
+    }
+}
+
 /// Fails if `path` is in a snapshot and no longer has the contents that `known` describes. Backup
 /// scripts reuse snapshot names, and a reader must not mix data from two snapshots.
 pub(crate) fn check_same_snapshot(
@@ -51,7 +64,7 @@ pub(crate) fn check_same_snapshot(
         let last = file.last_block().map(|last| last.block.id);
         (file.inode, file.file_length, last)
     };
-    if is_snapshot_path(path) && identity(known) != identity(fresh) {
+    if is_in_snapshot(path, known) && identity(known) != identity(fresh) {
         return Err(ClientError::FileGone { path: path.into() });
     }
     Ok(())

@@ -430,8 +430,7 @@ wire_struct! {
         @since(7, false) pub is_encrypted: bool,
         /// The key of an encrypted file, unless the path started with `/.reserved/raw`.
         @since(7, None) pub encryption: Option<Box<FileEncryption>>,
-        /// The file's version. `None` for a directory, in the response to `Create`, and if the
-        /// NameNode runs 0.3.0.
+        /// The file's version. `None` for a directory, and if the NameNode runs 0.3.0.
         @since(7, None) pub version: Option<FileVersion>,
         /// The digest that the file was published with, unless its contents have changed since.
         @since(7, None) pub digest: Option<ETag>,
@@ -576,6 +575,8 @@ wire_struct! {
         pub ec_policy: Option<EcPolicy>,
         /// See [`FileStatus::encryption`].
         @since(7, None) pub encryption: Option<Box<FileEncryption>>,
+        /// Whether the path led into a snapshot, which a bucket's path does not show.
+        @since(7, false) pub is_in_snapshot: bool,
     }
 }
 

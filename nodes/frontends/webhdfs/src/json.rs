@@ -369,6 +369,7 @@ mod tests {
             under_construction: false,
             blocks: vec![block],
             is_readable: true,
+            is_in_snapshot: false,
             tail: None,
             ec_policy: None,
             encryption: None,

@@ -237,6 +237,7 @@ mod tests {
             under_construction: false,
             blocks: vec![located],
             is_readable: true,
+            is_in_snapshot: false,
             tail: None,
             ec_policy: Some(POLICY),
             encryption: None,

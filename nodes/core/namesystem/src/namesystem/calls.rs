@@ -20,12 +20,10 @@ use core::net::SocketAddr;
 use hadal_namespace::access::authorizer::{Actor, Authorizer};
 use hadal_namespace::access::caller::Peer;
 use hadal_namespace::access::trail::{DecidingPolicies, Trail};
-use hadal_namespace::path::names;
 use hadal_proto::access_key::AccessKeyId;
 use hadal_proto::admin::SafeModeAction;
 use hadal_proto::client::{ClientCall, Reply, Request};
 use hadal_proto::delegation::KeySecret;
-use hadal_proto::snapshot::SNAPSHOT_DIR;
 use hadal_proto::{Fault, FaultClass, admin, datanode};
 use hadal_types::{Planted, Principal, Tick};
 
@@ -96,9 +94,10 @@ impl Namesystem {
         let skip_barrier = Planted::SkipCommitBarrier.is_on()
             || (Planted::SkipReadBarrier.is_on() && !call.request.is_mutation());
         let rounds = checked.as_ref().map_or(0, |checked| checked.rounds);
-        let opens = matches!(&call.request,
-            Request::GetBlockLocations { opens: true, path, .. } | Request::GetObject { path, .. }
-            if !names(path).any(|name| name == SNAPSHOT_DIR));
+        let opens = matches!(
+            call.request,
+            Request::GetBlockLocations { opens: true, .. } | Request::GetObject { .. }
+        );
         let unwritten = unwritten_block(self.reader(), context, &call.request);
         let outcome = client_call(
             &mut self.transaction(now, wall_ms),
@@ -147,6 +146,7 @@ impl Namesystem {
         if opens
             && let Ok(reply) = &outcome
             && let Some(locations) = reply.response.located_files().next()
+            && !locations.is_in_snapshot
         {
             record_access(&mut self.transaction(now, wall_ms), locations.inode);
         }

@@ -291,8 +291,7 @@ fn list_entries<'a>(
                     .map_or(file.replication, |it| it.width().into());
                 let expected_replicas = file.blocks.len() * usize::from(per_block);
                 *replicas = replicas.saturating_sub(expected_replicas);
-                status.locations =
-                    Some(Box::new(locate_file(ns, &status, path.view_of(file), None)));
+                status.locations = Some(Box::new(locate_file(ns, path, &status, file, None)));
             }
         }
         page.push(status);

@@ -124,6 +124,7 @@ pub(super) fn locate_for_reader(
         return Err(ns.safe_mode_fault(&format!("Zero blocklocations for {path}")));
     }
     locations.is_readable = is_readable;
+    locations.is_in_snapshot = resolved.snapshot().is_some();
     locations.encryption = Inherited::above(resolved).encryption(ns.tree(), entry.inode);
     if !opens {
         add_converted_groups(ns, &mut locations);
@@ -143,15 +144,18 @@ fn add_converted_groups(ns: Reader<'_>, locations: &mut LocatedBlocks) {
     }
 }
 
-/// Locates all blocks of a file.
+/// Locates all blocks of a file at or under `path`.
 pub(super) fn locate_file(
     ns: Reader<'_>,
+    path: &Resolved<'_>,
     status: &FileStatus,
     file: FileRef<'_>,
     reader_host: Option<IpAddr>,
 ) -> LocatedBlocks {
+    let file = path.view_of(file);
     LocatedBlocks {
         encryption: status.encryption.clone(),
+        is_in_snapshot: path.snapshot().is_some(),
         ..locate_range(ns, status.inode, file, 0..u64::MAX, usize::MAX, reader_host)
     }
 }
@@ -216,6 +220,7 @@ fn locate_range(
         file_length: start,
         under_construction: is_file_open,
         is_readable: false,
+        is_in_snapshot: false,
         blocks,
         tail,
         ec_policy,

@@ -85,7 +85,7 @@ pub(super) fn get_located_file_info(
         checker.check(&resolved, Access::target(READ))?;
         check_cipher(context, &resolved)?;
     }
-    let mut locations = locate_file(ns, &status, resolved.view_of(file), reader_host);
+    let mut locations = locate_file(ns, &resolved, &status, file, reader_host);
     locations.is_readable = for_reading;
     status.locations = Some(Box::new(locations));
     Ok(Response::FileInfo {

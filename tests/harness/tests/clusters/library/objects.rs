@@ -4,8 +4,9 @@ use super::{content, kind, paths, with_cluster};
 use futures_util::TryStreamExt;
 use futures_util::future::try_join_all;
 use hadal_client::{
-    Attributes, Bytes, Checksum, ChecksumAlgorithm, Client, ClientBuilder, CompleteOptions,
-    Condition, CreateOptions, ETag, ObjectOptions, PublishOptions, Reason, Result, StageOptions,
+    Attributes, BucketName, Bytes, Checksum, ChecksumAlgorithm, Client, ClientBuilder,
+    CompleteOptions, Condition, CreateOptions, ETag, ObjectOptions, PublishOptions, Reason, Result,
+    StageOptions,
 };
 use std::io::ErrorKind;
 use std::time::Duration;
@@ -18,6 +19,7 @@ fn objects_change_atomically() {
         let client = builder.clone().build().await?;
         conditions_and_metadata(&client).await?;
         reader_finishes_a_replaced_file(&client).await?;
+        reader_stays_in_the_snapshot_of_its_bucket(&client).await?;
         abandoned_files_are_discarded(&client).await?;
         temporary_names_stand_in(&client).await?;
         multipart_upload(&client, &builder.clone().build().await?).await?;
@@ -111,6 +113,24 @@ async fn reader_finishes_a_replaced_file(client: &Client) -> Result<()> {
     let chunks: Vec<_> = file.relay(3..).try_collect().await?;
     assert!(chunks.concat() == data[3..]);
     assert_eq!(client.read_to_string("/old").await?, "new");
+    Ok(())
+}
+
+async fn reader_stays_in_the_snapshot_of_its_bucket(client: &Client) -> Result<()> {
+    let (data, bucket) = (content(1_500_000), BucketName::new("frozen").unwrap());
+    client.create_dir("/live").await?;
+    let options = StageOptions::new().file(CreateOptions::new().block_size(1 << 20));
+    let mut writer = client.stage("/live/f", &options).await?;
+    writer.write_bytes(data.clone().into()).await?;
+    writer.publish().await?;
+    client.admin().allow_snapshots("/live").await?;
+    let snapshot = client.create_snapshot("/live", None).await?;
+    client.add_bucket(&bucket, &snapshot).await?;
+    client.remove_file("/live/f").await?;
+    let (path, at_end) = (bucket.path() + "/f", ObjectOptions::new().offset(1_400_000));
+    let (_, file) = client.open_object_with(&path, &at_end).await?;
+    let chunks: Vec<_> = file.relay(..).try_collect().await?;
+    assert!(chunks.concat() == data);
     Ok(())
 }
 
