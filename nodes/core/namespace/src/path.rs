@@ -51,6 +51,22 @@ pub fn has_reserved_prefix(path: &str) -> bool {
     names.next() == Some(RESERVED) && matches!(names.next(), Some(INODES | RAW | BUCKETS))
 }
 
+/// Returns the path that `path` stands for, if it starts at a known bucket.
+pub fn expand_bucket(tree: &Tree, path: &str) -> Option<String> {
+    let mut rest = names(path);
+    if rest.next()? != RESERVED || rest.next()? != BUCKETS {
+        return None;
+    }
+    let mut expanded = tree.buckets.get(rest.next()?)?.path.clone();
+    for name in rest {
+        if !expanded.ends_with('/') {
+            expanded.push('/');
+        }
+        expanded.push_str(name);
+    }
+    Some(expanded)
+}
+
 /// Fails if a path is exactly `/.reserved`, which cannot be modified. As in HDFS, other spellings
 /// are simply not found.
 pub fn check_not_reserved(path: &str) -> Result<(), Fault> {

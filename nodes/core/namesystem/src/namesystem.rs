@@ -18,13 +18,14 @@ use crate::output::{Event, Limit, Output};
 use crate::parked::Parked;
 use crate::transaction::reader::{Reader, Role};
 use crate::transaction::{EditLog, Journaled, Transaction};
+use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use hadal_blocks::{BlockConfig, BlockEvent, BlockManager, Helpers, HostLists, Sorted, Sorting};
 use hadal_namespace::access::authorizer::Authorizer;
 use hadal_namespace::access::modes::Modes;
 use hadal_namespace::image::Loaded;
-use hadal_namespace::path::Resolved;
+use hadal_namespace::path::{Resolved, expand_bucket};
 use hadal_namespace::state::{State, View};
 use hadal_namespace::tree::Tree;
 use hadal_proto::edit::Edit;
@@ -293,6 +294,12 @@ impl Namesystem {
     /// Sets the helper threads used to process large block reports.
     pub fn set_helpers(&mut self, helpers: Arc<dyn Helpers>) {
         self.blocks.set_helpers(helpers);
+    }
+
+    /// See [`expand_bucket`]. This makes no permission checks.
+    #[must_use]
+    pub fn expand_bucket(&self, path: &str) -> Option<String> {
+        expand_bucket(self.state.tree(), path)
     }
 
     /// Returns the owner, group and permission bits of a path, without any permission checks.

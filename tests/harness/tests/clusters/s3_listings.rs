@@ -2,7 +2,7 @@
 //! gateways.
 
 use harness::s3::{Client, Gateway, Reply};
-use harness::{TestClient, TestCluster, assert_contains, take_turn};
+use harness::{TestClient, TestCluster, assert_contains, await_text, take_turn};
 use tokio::io::AsyncWriteExt;
 
 fn list(s3: &Client, bucket: &str, query: &[(&str, &str)]) -> Reply {
@@ -213,6 +213,13 @@ fn existing_directory_can_be_a_bucket(cluster: &TestCluster, s3: &Client) {
         );
         assert_eq!(page.values("ETag"), [object.header("etag").unwrap()]);
     }
+    assert_eq!(code(s3, "DELETE", "/sales/open"), "AccessDenied");
+    let log = cluster.root().join("logs/nn1-audit.log");
+    let lines = ["open", "delete"]
+        .map(|it| format!("cmd={it}\tsrc=/warehouse/open\tdst=null\tperm=null\tproto=s3"));
+    await_text(&[&lines[0], &lines[1]], || {
+        std::fs::read_to_string(&log).unwrap()
+    });
     assert_eq!(code(s3, "PUT", "/sales"), "BucketAlreadyExists");
     assert_eq!(code(s3, "DELETE", "/sales"), "AccessDenied");
     assert_eq!(list(s3, "/", &[("prefix", "s")]).values("Name"), ["sales"]);

@@ -126,27 +126,49 @@ pub(crate) struct AuditEvent {
 }
 
 impl AuditEvent {
-    /// Creates the event for a client call. Paths are logged exactly as the caller wrote them.
+    /// Creates the event for a client call, with its paths exactly as the caller wrote them.
     pub(crate) fn new(audit_user: &AuditUser, request: &Request) -> Self {
         let (command, [source, target]) = (request.audit(), request.paths());
         let file = target.single().or(source.single());
         let file = file.filter(|_| command.shows_ownership);
         let mut event = Self::begin(audit_user, command, file.unwrap_or_default());
+        event.put_subject(request, source, target);
+        event
+    }
+
+    /// Logs the paths that `replace` returns in place of the caller's.
+    pub(crate) fn replace_paths(
+        &mut self,
+        request: &Request,
+        replace: impl Fn(&str) -> Option<String>,
+    ) {
+        let [source, target] = request.paths();
+        let [new_source, new_target] = [source, target].map(|it| replace(it.single()?));
+        if new_source.is_some() || new_target.is_some() {
+            self.remove_paths();
+            self.put_subject(
+                request,
+                new_source.as_deref().map_or(source, Paths::One),
+                new_target.as_deref().map_or(target, Paths::One),
+            );
+        }
+    }
+
+    fn put_subject(&mut self, request: &Request, source: Paths<'_>, target: Paths<'_>) {
         match request {
             // HDFS logs the policy's name in place of a path.
-            Request::SetPolicyState { policy, .. } => event.put_paths(policy.into(), target),
+            Request::SetPolicyState { policy, .. } => self.put_paths(policy.into(), target),
             Request::RenewDelegationToken { token } | Request::CancelDelegationToken { token } => {
-                event.put_token(token)
+                self.put_token(token)
             }
-            Request::RevokeAccessKey { id } => event.put_paths(Paths::One(&id.to_string()), target),
+            Request::RevokeAccessKey { id } => self.put_paths(Paths::One(&id.to_string()), target),
             Request::ExplainAccess { user, .. }
             | Request::CreateAccessKey { user, .. }
             | Request::ListAccessKeys {
                 user: Some(user), ..
-            } => event.put_paths(source, user.into()),
-            _ => event.put_paths(source, target),
+            } => self.put_paths(source, user.into()),
+            _ => self.put_paths(source, target),
         }
-        event
     }
 
     /// Creates the event for an admin request, or returns `None` if the request is not audited.
@@ -211,7 +233,7 @@ impl AuditEvent {
         self.ownership_at = self.text.len();
     }
 
-    /// Undoes [`Self::put_paths`], for a call whose subject did not exist when the line was started.
+    /// Undoes [`Self::put_paths`], for a call whose subject was unknown when the line was started.
     fn remove_paths(&mut self) {
         let source_at = self.text.rfind("\tsrc=").expect("every line has a source");
         self.text.truncate(source_at);

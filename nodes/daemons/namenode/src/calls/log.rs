@@ -191,6 +191,12 @@ impl CallNotes {
         self.event.user_operation()
     }
 
+    /// Logs a bucket as its directory, so that a search for a file's path finds every protocol.
+    pub(crate) fn note_buckets(&mut self, namesystem: &Namesystem, request: &Request) {
+        self.event
+            .replace_paths(request, |path| namesystem.expand_bucket(path));
+    }
+
     /// Records that a service ACL refused the call.
     pub(crate) fn note_refused(&mut self, wall_ms: u64) {
         self.event.at_ms = wall_ms;

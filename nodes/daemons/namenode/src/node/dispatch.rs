@@ -137,6 +137,9 @@ impl<E: Env> Node<E> {
             let hint = self.role.active_hint(now, &self.config.name);
             namesystem.set_active_hint(hint);
         }
+        if self.config.audit.is_some() {
+            open.notes.note_buckets(namesystem, &call.request);
+        }
         let effective = self.admit(caller, &call, &mut open);
         // While the journal has no quorum, reads continue but see only committed edits, because
         // waiting for newer ones would hang. All other calls fail.
