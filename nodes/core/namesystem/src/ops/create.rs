@@ -157,11 +157,7 @@ fn check_create<'a>(
     path: &'a str,
     new: NewFile<'_>,
 ) -> Result<(Resolved<'a>, Option<EcPolicy>), Fault> {
-    check_length("create", path)?;
-    let is_in_reserved = path == "/.reserved" || path.starts_with("/.reserved/");
-    if is_in_reserved && !has_reserved_prefix(path) {
-        return Err(invalid_path(path));
-    }
+    check_new_path(path)?;
     let checker = ns.checker(context);
     let resolved = checker.resolve_for(path, Intent::Create, Access::ADD)?;
     match resolved.target() {
@@ -217,6 +213,16 @@ pub(super) fn check_replication(ns: Reader<'_>, path: &str, replication: u16) ->
         return Err(refused(format!(
             "Requested replication factor of {replication} is less than the required minimum of {min} for {path}"
         )));
+    }
+    Ok(())
+}
+
+/// The checks of a new file's path that come before it is resolved.
+pub(super) fn check_new_path(path: &str) -> Result<(), Fault> {
+    check_length("create", path)?;
+    let is_in_reserved = path == "/.reserved" || path.starts_with("/.reserved/");
+    if is_in_reserved && !has_reserved_prefix(path) {
+        return Err(invalid_path(path));
     }
     Ok(())
 }

@@ -2,6 +2,7 @@
 //! again when it is published.
 
 use crate::ops::acl::unmasked_mode;
+use crate::ops::create::check_new_path;
 use crate::ops::invalid;
 use crate::ops::namespace::{MissingDirectories, implicit_permission, parent_missing};
 use crate::ops::zones::key_name_for_new_file;
@@ -12,7 +13,7 @@ use alloc::string::String;
 use hadal_namespace::access::acl::inherit;
 use hadal_namespace::access::authorizer::WRITE;
 use hadal_namespace::access::{Access, Intent};
-use hadal_namespace::path::{Resolved, check_length};
+use hadal_namespace::path::Resolved;
 use hadal_namespace::tree::{Entry, Tree};
 use hadal_proto::feed::CONCAT_PATHS_MAX;
 use hadal_proto::object::ETag;
@@ -44,7 +45,7 @@ impl Slot {
         path: &'a str,
         destination: Destination,
     ) -> Result<(Self, Resolved<'a>), Fault> {
-        check_length("create", path)?;
+        check_new_path(path)?;
         let checker = ns.checker(context);
         let resolved = checker.resolve_for(path, Intent::Create, Access::ADD)?;
         let target = resolved.target();
