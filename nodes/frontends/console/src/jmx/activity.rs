@@ -15,15 +15,21 @@ const PERIOD: Duration = Duration::from_secs(10);
 /// HDFS's operation counters, and the calls that each one counts.
 const OPERATIONS: &[(&str, &[&str])] = &[
     ("AddBlockOps", &["AddBlock"]),
-    ("CreateFileOps", &["Create"]),
-    ("DeleteFileOps", &["Delete"]),
-    ("FileInfoOps", &["GetFileInfo", "GetLocatedFileInfo"]),
+    ("CreateFileOps", &["Create", "Stage", "CreateUpload"]),
+    ("DeleteFileOps", &["Delete", "DeleteObject"]),
+    (
+        "FileInfoOps",
+        &["GetFileInfo", "GetLocatedFileInfo", "GetObject"],
+    ),
     ("FilesAppended", &["Append"]),
     ("FilesRenamed", &["Rename"]),
     ("FilesTruncated", &["Truncate"]),
     ("GetAdditionalDatanodeOps", &["GetAdditionalDatanode"]),
     ("GetBlockLocations", &["GetBlockLocations"]),
-    ("GetListingOps", &["GetListing", "GetBatchedListing"]),
+    (
+        "GetListingOps",
+        &["GetListing", "GetBatchedListing", "ListKeys"],
+    ),
     ("AllowSnapshotOps", &["AllowSnapshot"]),
     ("DisallowSnapshotOps", &["DisallowSnapshot"]),
     ("CreateSnapshotOps", &["CreateSnapshot"]),
