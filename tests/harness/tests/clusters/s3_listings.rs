@@ -37,6 +37,7 @@ fn buckets_keys_and_listings_behave_as_in_s3() {
     deleted_bucket_is_gone_from_every_gateway(&clients);
     existing_directory_can_be_a_bucket(&cluster, &clients[0]);
     nothing_is_lost_in_xml(&clients[0]);
+    new_bucket_is_private(&cluster, &gateways[0]);
 }
 
 /// versitygw#1283 and #1515: `obj/` came before `obj+`, and pagination never ended.
@@ -175,6 +176,18 @@ fn deleted_bucket_is_gone_from_every_gateway([first, second]: &[Client; 2]) {
         &[("continuation-token", &token), ("prefix", "o")],
     );
     assert_eq!(page.values("Name"), ["order"]);
+}
+
+/// The default ACL of a development cluster's bucket root names the user `s3`.
+fn new_bucket_is_private(cluster: &TestCluster, gateway: &Gateway) {
+    let key = cluster.hadal("--json keys create --user ann").ok().json();
+    let [id, secret] = ["id", "secret"].map(|it| key[it].as_str().unwrap());
+    fill(&gateway.client(id, secret), "/private", &["key"]);
+    let s3 = gateway.dev_client();
+    assert_eq!(code(&s3, "GET", "/private/key"), "AccessDenied");
+    assert!(!list(&s3, "/", &[]).ok().text().contains("private"));
+    cluster.hadal("dfs -chmod 770 /buckets/private").ok();
+    s3.request("GET", "/private/key").send().ok();
 }
 
 fn nothing_is_lost_in_xml(s3: &Client) {

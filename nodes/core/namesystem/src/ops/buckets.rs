@@ -26,10 +26,8 @@ const PATH_BYTES_MAX: usize = 1_024;
 /// The total length of the paths that one page of a listing examines.
 const PAGE_BYTES: usize = 16 << 10;
 
-/// As in S3, a new bucket is private.
+/// As in S3, a new bucket is private. This mode also masks the entries of an inherited ACL.
 const MODE: u16 = 0o700;
-/// Applies instead of [`MODE`] under a default ACL, whose named entries should take effect.
-const MODE_WITH_ACL: u16 = 0o770;
 
 /// Returns a bucket's current owner, and its directory unless that is gone.
 fn inspect<'a>(tree: &'a Tree, record: &'a BucketRecord) -> (&'a str, Option<Entry<'a>>) {
@@ -60,14 +58,7 @@ pub(super) fn create_bucket(
     }
     if owns_directory {
         // If a failover loses the edit after this one, the retry adopts the directory.
-        mkdirs(
-            tx,
-            context.without_call(),
-            path,
-            MODE,
-            false,
-            Some(MODE_WITH_ACL),
-        )?;
+        mkdirs(tx, context.without_call(), path, MODE, false, None)?;
     }
     let record = {
         let resolved = tx
