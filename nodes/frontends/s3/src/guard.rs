@@ -176,6 +176,8 @@ fn allows_header(operation: Operation, name: &str, value: &[u8]) -> bool {
             "if-none-match" => reads || publishes || prepares,
             "if-modified-since" | "if-unmodified-since" => reads,
             "content-range" => false,
+            // hyper undoes only this coding, so any other would end up in the object.
+            "transfer-encoding" => value.eq_ignore_ascii_case(b"chunked"),
             _ => true,
         };
     };
@@ -257,6 +259,7 @@ mod tests {
             ("x-amz-write-offset-bytes", "5"),
             ("x-amz-not-invented-yet", "1"),
             ("content-range", "bytes 1-2/3"),
+            ("transfer-encoding", "gzip, chunked"),
         ] {
             assert_eq!(outcome("PUT /abc/k", &[header]), "NotImplemented");
         }

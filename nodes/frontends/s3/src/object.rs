@@ -71,6 +71,6 @@ impl S3Route for Route {
     async fn call(&self, mut request: S3Request<Body>) -> S3Result<Response> {
         let context: Context = request.extensions.remove().expect("the route matched");
         let handle = handler(context.operation).expect("the route matched");
-        handle(Request::new(context, request)?).await
+        handle(Request::new(context, request)).await
     }
 }

@@ -140,6 +140,12 @@ fn only_what_was_signed_takes_effect() {
     assert!(!gateway.log().contains("X-Amz-Signature="));
     let sample = r#"hadal_s3_requests_total{operation="GetObject",status="200"} 1"#;
     assert_contains(&probe(&gateway, "/metrics").text(), &[sample]);
+
+    let head = s3.request("GET", "/abc/a b").presigned(600).head();
+    let mut stream = TcpStream::connect(gateway.address).unwrap();
+    stream.write_all(head.trim_end().as_bytes()).unwrap();
+    stream.write_all(b"\r\ncookie: caf\xe9\r\n\r\n").unwrap();
+    assert_eq!(Reply::read(&mut stream).text(), "old");
 }
 
 #[test]

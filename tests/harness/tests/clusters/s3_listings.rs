@@ -196,6 +196,12 @@ fn nothing_is_lost_in_xml(s3: &Client) {
     assert_eq!(s3.request("PUT", "/xml").body(tagged).send().status, 501);
     fill(s3, "/xml", &["Icon\r"]);
     assert_eq!(list(s3, "/xml", &[]).values("Key"), ["Icon&#13;"]);
+
+    fill(s3, "/emoji", &["😀😀<&#128512;"]);
+    let xml = "<Delete><Object><Key>&#128512;&#x1F600;&#60;&amp;#128512;</Key></Object></Delete>";
+    let delete = s3.request("POST", "/emoji").query("delete", "");
+    delete.body(xml).send().ok();
+    assert!(list(s3, "/emoji", &[]).ok().values("Key").is_empty());
 }
 
 /// Includes versitygw#2218 and ozone#6563: files that were written outside S3 had no ETags.

@@ -21,13 +21,13 @@ pub(super) struct Request {
 }
 
 impl Request {
-    pub(super) fn new(context: Context, request: S3Request<Body>) -> S3Result<Self> {
-        Ok(Self {
+    pub(super) fn new(context: Context, request: S3Request<Body>) -> Self {
+        Self {
             context,
-            headers: Headers::new(&request.headers)?,
+            headers: Headers::new(&request.headers),
             body: request.input,
             uri: request.uri,
-        })
+        }
     }
 
     /// Returns the URL without its query.
@@ -78,28 +78,55 @@ impl Request {
                 "The request's XML has more than {TAGS_MAX} tags."
             ));
         }
-        let mut parser = Deserializer::new(xml);
+        let xml = str::from_utf8(xml)
+            .map(expand_supplementary_characters)
+            .map_err(|_| s3_error!(MalformedXML, "The request's XML is not UTF-8."))?;
+        let mut parser = Deserializer::new(xml.as_bytes());
         T::deserialize(&mut parser)
             .and_then(|document| parser.expect_eof().map(|()| document))
             .map_err(|error| s3_error!(MalformedXML, "The request's XML is invalid: {error}."))
     }
 }
 
+/// s3s rejects most character references beyond U+FFFF, such as `&#128512;`. Python's ElementTree
+/// writes emoji that way by default.
+fn expand_supplementary_characters(xml: &str) -> String {
+    fn split_reference(text: &str) -> Option<(char, &str)> {
+        let (number, rest) = text.split_once(';')?;
+        let (digits, radix) = number.strip_prefix('x').map_or((number, 10), |it| (it, 16));
+        let character = char::from_u32(u32::from_str_radix(digits, radix).ok()?)?;
+        (character > '\u{ffff}').then_some((character, rest))
+    }
+
+    let mut pieces = xml.split("&#");
+    let mut expanded = pieces.next().unwrap_or_default().to_owned();
+    for piece in pieces {
+        if let Some((character, rest)) = split_reference(piece) {
+            expanded.push(character);
+            expanded.push_str(rest);
+        } else {
+            expanded.extend(["&#", piece]);
+        }
+    }
+    expanded
+}
+
 /// A request's headers by their lowercase names. Repeated headers are joined with commas.
 pub(super) struct Headers(BTreeMap<String, String>);
 
 impl Headers {
-    fn new(headers: &HeaderMap) -> S3Result<Self> {
+    fn new(headers: &HeaderMap) -> Self {
         let mut joined = BTreeMap::<String, String>::new();
         for (name, value) in headers {
-            let value = str::from_utf8(value.as_bytes())
-                .map_err(|_| s3_error!(InvalidArgument, "The header {name} is not UTF-8."))?;
+            // HTTP's original character set is Latin-1, which a browser's cookies may still use.
+            let value = String::from_utf8(value.as_bytes().into())
+                .unwrap_or_else(|it| it.into_bytes().into_iter().map(char::from).collect());
             let entry = joined.entry(name.as_str().into());
             entry
-                .and_modify(|it| it.extend([",", value]))
-                .or_insert_with(|| value.into());
+                .and_modify(|it| it.extend([",", value.as_str()]))
+                .or_insert(value);
         }
-        Ok(Self(joined))
+        Self(joined)
     }
 
     #[cfg(test)]
