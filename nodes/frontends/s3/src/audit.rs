@@ -105,6 +105,9 @@ impl fmt::Display for Record {
 
 impl Drop for Record {
     fn drop(&mut self) {
+        if let Some(error) = self.progress.late_error.get() {
+            self.error = Some(error.clone());
+        }
         let (audit, operation, status) = (&self.audit, self.operation_name(), self.status);
         let metrics = &audit.metrics;
         let seconds = self.started.elapsed().as_secs_f64();

@@ -14,6 +14,12 @@ pub(crate) fn custom(status: StatusCode, code: &str, message: impl Into<String>)
     error
 }
 
+/// Returns the code and the message.
+pub(crate) fn describe(error: &S3Error) -> String {
+    let (code, message) = (error.code().as_str(), error.message().unwrap_or_default());
+    format!("{code}: {message}")
+}
+
 pub(crate) fn unknown_access_key() -> S3Error {
     s3_error!(
         InvalidAccessKeyId,

@@ -94,8 +94,7 @@ impl Handler {
         let outcome = self.run(peer, request, &mut record).await;
         let mut response = outcome.unwrap_or_else(|error| {
             let error = lock(&record.progress.failure).take().unwrap_or(error);
-            let (code, message) = (error.code().as_str(), error.message().unwrap_or_default());
-            record.error = Some(format!("{code}: {message}"));
+            record.error = Some(error::describe(&error));
             error::into_response(error, &record.id)
         });
 

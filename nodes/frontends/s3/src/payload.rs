@@ -68,7 +68,7 @@ impl Protection {
     }
 }
 
-/// What has become of a body that an operation is reading.
+/// What has become of an operation, and of the body that it reads.
 #[derive(Default)]
 pub(crate) struct Progress {
     /// The number of decoded bytes so far.
@@ -77,6 +77,8 @@ pub(crate) struct Progress {
     pub(crate) trailer: OnceLock<Trailer>,
     /// Why the body was rejected. This replaces the error that the operation returns.
     pub(crate) failure: Mutex<Option<S3Error>>,
+    /// Why the operation failed after its status 200 was sent.
+    pub(crate) late_error: OnceLock<String>,
 }
 
 pub(crate) struct Payload {

@@ -37,7 +37,7 @@ pub(super) async fn complete(request: Request) -> S3Result<Response> {
     let result = multipart::result("CompleteMultipartUploadResult", &request)
         .field("Location", request.url());
     // In an encryption zone, this copies the parts.
-    keep_alive(async move {
+    keep_alive(&request.context.progress, async move {
         let published = upload.complete(&tags, &options).await;
         let etag = published.map_err(from_client)?.etag();
         let checksum = match checksum {

@@ -54,7 +54,7 @@ pub(super) async fn copy_object(request: Request) -> S3Result<Response> {
         return Ok(result.into_response());
     }
     let payload = Payload::from_file(file.as_ref(), 0..object.metadata().len());
-    keep_alive(async move {
+    keep_alive(&request.context.progress, async move {
         let (data, modified) = put.store(payload).await?;
         Ok(copy_result(
             ETag::from_md5(data.md5),
@@ -108,7 +108,7 @@ pub(super) async fn copy_part(request: Request) -> S3Result<Response> {
         ));
     }
     let payload = Payload::from_file(file.as_ref(), range);
-    keep_alive(async move {
+    keep_alive(&request.context.progress, async move {
         let (etag, checksum) = part.store(payload).await?;
         Ok(Element::new("CopyPartResult")
             .field("LastModified", xml_date(SystemTime::now()))

@@ -1,8 +1,10 @@
 //! Builds responses.
 
+use crate::error::describe;
+use crate::payload::Progress;
 use bytes::Bytes;
 use chrono::{DateTime, SecondsFormat, Utc};
-use futures_util::{Stream, StreamExt, TryStreamExt, stream};
+use futures_util::{Stream, StreamExt, TryFutureExt, TryStreamExt, stream};
 use hadal_client::ETag;
 use http_body_util::StreamBody;
 use hyper::StatusCode;
@@ -12,6 +14,7 @@ use s3s::xml::{SerResult, Serialize, SerializeContent, Serializer};
 use s3s::{Body, S3Error, S3ErrorCode, S3Response, S3Result};
 use std::convert::Infallible;
 use std::io::Write;
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 use tokio::time::timeout;
 
@@ -140,21 +143,21 @@ fn xml_response(body: Body) -> Response {
 /// Responds with the result of `work`. If that takes long, this does what S3 does: it sends the
 /// status 200, then whitespace to keep the client waiting, and finally the result or the error.
 pub(super) async fn keep_alive(
+    progress: &Arc<Progress>,
     work: impl Future<Output = S3Result<Element>> + Send + 'static,
 ) -> S3Result<Response> {
     let mut work = Box::pin(work);
     if let Ok(result) = timeout(KEEP_ALIVE, &mut work).await {
         return Ok(result?.into_response());
     }
+    let progress = Arc::clone(progress);
+    let work = work.inspect_err(move |error| _ = progress.late_error.set(describe(error)));
     let rest = stream::unfold(Some(work), |work| async move {
         let mut work = work?;
         Some(match timeout(KEEP_ALIVE, &mut work).await {
             Err(_) => (Bytes::from_static(PADDING), Some(work)),
             Ok(Ok(result)) => (serialize(&[], &result), None),
-            Ok(Err(error)) => {
-                tracing::warn!(%error, "an operation failed after its status 200 was sent");
-                (serialize(&[], &late(&error)), None)
-            }
+            Ok(Err(error)) => (serialize(&[], &late(&error)), None),
         })
     });
     let chunks = stream::iter([Bytes::from_static(DECLARATION)]).chain(rest);
@@ -164,8 +167,7 @@ pub(super) async fn keep_alive(
 /// After the status 200, some clients recognize only `InternalError` and `SlowDown`, and take any
 /// other error for a success. A rename would then delete the only copy.
 fn late(error: &S3Error) -> S3Error {
-    let (code, message) = (error.code().as_str(), error.message().unwrap_or_default());
-    S3Error::with_message(S3ErrorCode::InternalError, format!("{code}: {message}"))
+    S3Error::with_message(S3ErrorCode::InternalError, describe(error))
 }
 
 #[cfg(test)]
@@ -177,8 +179,13 @@ mod tests {
             tokio::time::sleep(delay).await;
             result
         };
-        let mut body = keep_alive(work).await?.output;
+        let progress = Arc::<Progress>::default();
+        let mut body = keep_alive(&progress, work).await?.output;
         let xml = body.store_all_limited(1000).await.unwrap();
+        assert_eq!(
+            progress.late_error.get().is_some(),
+            xml.ends_with(b"</Error>")
+        );
         Ok(String::from_utf8(xml.strip_prefix(DECLARATION).unwrap().into()).unwrap())
     }
 
