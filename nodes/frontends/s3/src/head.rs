@@ -9,6 +9,10 @@ use s3s::path::{ParseS3PathError, parse_virtual_hosted_style};
 use s3s::{Body, HttpRequest, S3Result, s3_error};
 use std::sync::Arc;
 
+/// Bounds what is decoded, and quoted in errors, for a client that has not authenticated. This is
+/// enough for a presigned listing whose parameters are all percent-encoded keys.
+const TARGET_BYTES_MAX: usize = 16 << 10;
+
 /// The domains whose subdomains name buckets. Any other host uses path-style addressing, whereas
 /// s3s's own parsers would take it for a bucket.
 #[derive(Clone, Default)]
@@ -51,6 +55,13 @@ pub(crate) struct Head {
 
 impl Head {
     pub(crate) fn parse(parts: Parts, domains: &Domains) -> S3Result<Self> {
+        let target = parts.uri.path_and_query();
+        if target.is_some_and(|it| it.as_str().len() > TARGET_BYTES_MAX) {
+            return Err(s3_error!(
+                InvalidURI,
+                "The path and the query can have at most {TARGET_BYTES_MAX} bytes."
+            ));
+        }
         let host = parts.headers.get("host").and_then(|it| it.to_str().ok());
         let hosted = host.and_then(|host| domains.bucket_in(host));
         let path = parse_virtual_hosted_style(hosted.as_deref(), &decode(parts.uri.path())?);

@@ -64,6 +64,7 @@ fn only_what_was_signed_takes_effect() {
     let stranger = gateway.client(&"A".repeat(20), "secret");
     assert_rejected(stranger.request("GET", "/"), 403, "InvalidAccessKeyId");
     assert_rejected(put().unsigned(), 403, "AccessDenied");
+    assert_rejected(put().query("x-a", &"a".repeat(20_000)), 400, "InvalidURI");
     assert_rejected(put().at(long_ago), 403, "RequestTimeTooSkewed");
     assert_rejected(put().at(long_ago).presigned(60), 403, "AccessDenied");
     assert_rejected(
