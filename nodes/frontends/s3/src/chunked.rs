@@ -14,6 +14,7 @@ use s3s::{S3Error, S3Result, s3_error};
 
 /// The longest chunk header, and the most bytes that can follow the last one.
 const FRAMING_MAX: usize = 1024;
+const SIGNATURE_LEN: usize = 2 * digest::SHA256_OUTPUT_LEN;
 const EMPTY_SHA256: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
 
 /// A trailing header's lowercase name, and its value.
@@ -130,6 +131,9 @@ impl Decoder {
         if self.expecting == Expecting::Header {
             let (size, signature) = line.split_once(";chunk-signature=").unwrap_or((line, ""));
             let size = usize::from_str_radix(size, 16).map_err(|_| malformed())?;
+            if self.chain.is_some() && signature.len() != SIGNATURE_LEN {
+                return Err(malformed());
+            }
             signature.clone_into(&mut self.signature);
             if size > 0 {
                 self.expecting = Expecting::Data(size);
@@ -151,6 +155,13 @@ impl Decoder {
     pub(crate) fn finish(&mut self) -> S3Result<Option<Trailer>> {
         let text = str::from_utf8(&self.framing).map_err(|_| malformed_trailer())?;
         if self.expecting != Expecting::Trailer || !(text == "\r\n" || text.ends_with("\n\r\n")) {
+            return Err(malformed());
+        }
+        let needs_signature = self.chain.is_some() && !text.trim().is_empty();
+        let mut signatures = text
+            .lines()
+            .filter_map(|it| it.strip_prefix("x-amz-trailer-signature:"));
+        if needs_signature && !signatures.any(|it| it.trim().len() == SIGNATURE_LEN) {
             return Err(malformed());
         }
         let (mut trailer, mut signature) = (None, "");

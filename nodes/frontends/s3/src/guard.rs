@@ -110,6 +110,36 @@ const READING: &[&str] = &[
     "versionId",
 ];
 
+/// Rejects requests that match none of S3's operations. S3 does this before it authenticates them.
+pub(crate) fn check_form(head: &Head) -> S3Result<()> {
+    let (method, query) = (head.parts.method.as_str(), &head.query);
+    let is_object = !head.key.is_empty();
+    let may_copy = is_object && (method == "PUT" || query.has("uploads"));
+    Err(match method {
+        _ if !may_copy && head.parts.headers.contains_key("x-amz-copy-source") => {
+            s3_error!(InvalidArgument, "Only a copy can have x-amz-copy-source.")
+        }
+        "POST" if head.bucket.is_empty() || (is_object && query.iter().next().is_none()) => {
+            not_allowed(method)
+        }
+        "PUT" if query.has("uploadId") && !query.has("partNumber") => not_allowed(method),
+        "PUT" if query.has("partNumber") && !query.has("uploadId") => {
+            s3_error!(InvalidArgument, "A part needs an uploadId.")
+        }
+        "GET" if is_object && (query.has("uploads") || query.has("versions")) => {
+            s3_error!(InvalidRequest, "A listing takes a prefix instead of a key.")
+        }
+        _ => return Ok(()),
+    })
+}
+
+fn not_allowed(method: &str) -> S3Error {
+    s3_error!(
+        MethodNotAllowed,
+        "{method} is not allowed on this resource."
+    )
+}
+
 /// Returns the request's operation, provided that all of its parameters and headers are supported.
 pub(crate) fn resolve(head: &Head) -> S3Result<Operation> {
     let (method, query) = (head.parts.method.as_str(), &head.query);
@@ -145,10 +175,7 @@ pub(crate) fn resolve(head: &Head) -> S3Result<Operation> {
         }
     }
     let Some(&Route { operation, .. }) = route else {
-        return Err(s3_error!(
-            MethodNotAllowed,
-            "{method} is not allowed on this resource."
-        ));
+        return Err(not_allowed(method));
     };
     for (name, value) in &head.parts.headers {
         if !allows_header(operation, name.as_str(), value.as_bytes()) {
@@ -203,6 +230,7 @@ fn allows_header(operation: Operation, name: &str, value: &[u8]) -> bool {
         // These describe the client, or have no effect in S3 either if their feature is unused.
         "api-version"
         | "bypass-governance-retention"
+        | "object-annotation-directive"
         | "optional-object-attributes"
         | "request-payer"
         | "tagging-directive"
@@ -227,7 +255,8 @@ mod tests {
     use super::*;
 
     fn outcome(line: &str, headers: &[(&str, &str)]) -> String {
-        match resolve(&Head::example(line, headers)) {
+        let head = Head::example(line, headers);
+        match check_form(&head).and_then(|()| resolve(&head)) {
             Ok(operation) => operation.name().into(),
             Err(error) => error.code().as_str().into(),
         }
@@ -238,7 +267,8 @@ mod tests {
         for (line, expected) in [
             ("PUT /abc/k?x-id=PutObject", "PutObject"),
             ("PUT /abc/k?renameObject", "NotImplemented"),
-            ("PUT /abc/k?uploadId=1", "InvalidArgument"),
+            ("PUT /abc/k?uploadId=1", "MethodNotAllowed"),
+            ("PUT /abc/k?partNumber=1", "InvalidArgument"),
             ("DELETE /abc?acl", "NotImplemented"),
             ("DELETE /abc/?uploadId=1", "InvalidArgument"),
             ("DELETE /abc/k?tagging", "NotImplemented"),

@@ -137,6 +137,7 @@ impl Handler {
         let (parts, body) = request.into_parts();
         let mut head = Head::parse(parts, &site.domains)?;
         record.resource = format!("{}/{}", head.bucket, head.key);
+        guard::check_form(&head)?;
         let Caller { key, chain } = self
             .authenticator
             .authenticate(&mut head, &mut record.key_id)
