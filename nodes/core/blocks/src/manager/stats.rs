@@ -104,10 +104,11 @@ impl BlockManager {
         self.nodes.alive().len() as u64
     }
 
-    /// Returns the free space on live DataNodes in bytes, or `None` if there are none.
+    /// Returns the free and the total bytes on live DataNodes, or `None` if there are none.
     #[must_use]
-    pub fn remaining(&self) -> Option<u64> {
-        (self.nodes.total(Total::Capacity) > 0).then(|| self.nodes.total(Total::Remaining))
+    pub fn free_and_total_space(&self) -> Option<(u64, u64)> {
+        let total = self.nodes.total(Total::Capacity);
+        (total > 0).then(|| (self.nodes.total(Total::Remaining), total))
     }
 
     /// Returns cluster statistics. Byte counts cover only live DataNodes. The caller fills in

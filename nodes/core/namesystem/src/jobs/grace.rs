@@ -9,6 +9,9 @@ use hadal_types::{InodeId, Tick, TxId};
 
 /// The files of each size may take this fraction of the DataNodes' free space.
 const FREE_SPACE_DIVISOR: u64 = 10;
+/// They may always take this fraction of the capacity. Hung disks report no free space, and that is
+/// just when reads are slow.
+const CAPACITY_DIVISOR: u64 = 1_000;
 const CHECK_INTERVAL_MS: u64 = 1_000;
 /// The pause after a full batch, which lets calls run.
 const STEP_PAUSE_MS: u64 = 10;
@@ -29,7 +32,12 @@ impl GraceSweep {
 
     /// Releases one batch of each size.
     pub(crate) fn step(&mut self, tx: &mut Transaction<'_>) {
-        let space_max = tx.blocks.remaining().unwrap_or(u64::MAX) / FREE_SPACE_DIVISOR;
+        let space_max = tx
+            .blocks
+            .free_and_total_space()
+            .map_or(u64::MAX, |(free, total)| {
+                (free / FREE_SPACE_DIVISOR).max(total / CAPACITY_DIVISOR)
+            });
         self.next_step = tx.now.after_ms(CHECK_INTERVAL_MS);
         for size in [Size::Small, Size::Large, Size::Empty] {
             let mut budget = (tx.config.inodes_per_step / 2).max(1);

@@ -176,10 +176,8 @@ impl Client {
             .ledger
             .ended_before(key, status.version, self.world.now());
         let outcome = stream.read_to_end().await;
-        // The NameNodes' clocks can drift apart by a tenth of the time so far.
         let elapsed = self.world.now() - start;
-        let is_in_time = elapsed + self.world.now() / 10 < GRACE_PERIOD;
-        if is_in_time && matches!(outcome, Err(ClientError::FileGone { .. })) {
+        if elapsed < GRACE_PERIOD && matches!(outcome, Err(ClientError::FileGone { .. })) {
             self.ledger
                 .violate(format!("{key} was gone {elapsed:?} after it was opened"));
         }
