@@ -69,6 +69,13 @@ class HadalClient:
     def write(self, path: str, data: bytes, append: bool) -> None:
         self._dfs("-appendToFile" if append else "-put", "-", path, stdin=data)
 
+    def reset_times(self, path: str) -> None:
+        self._dfs("-touch", "-c", path)
+
+    def space_per_byte(self, path: str) -> float:
+        length, space, _ = self._dfs("-du", path).split()
+        return int(space) / int(length)
+
     def create_snapshot(self, path: str, name: str) -> None:
         self._dfs("-createSnapshot", path, name)
 

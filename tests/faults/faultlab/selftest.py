@@ -7,10 +7,12 @@ from pathlib import Path
 from unittest.mock import Mock
 
 from .clients import Absent, CallFailed
+from .conversions import await_conversion
 from .counter import Counter
 from .history import History
 from .ledger import File, Ledger
 from .resources import MIN_LIFETIME, Usage
+from .system import HarnessError
 from .workload import Step, Worker
 
 
@@ -141,6 +143,14 @@ class CounterTest(unittest.TestCase):
 
     def test_partial_object(self):
         self.assertFalse(self.accepts((b"0 0", CallFailed()), (b"1", True)))
+
+
+class ConversionTest(unittest.TestCase):
+    def test_file_that_keeps_its_replicas(self):
+        client = Mock(space_per_byte={"/converted": 1.6, "/replicated": 3}.get)
+        await_conversion(client, ["/converted"], limit=0)
+        with self.assertRaisesRegex(HarnessError, "s: /replicated$"):
+            await_conversion(client, ["/converted", "/replicated"], limit=0)
 
 
 class ResourcesTest(unittest.TestCase):

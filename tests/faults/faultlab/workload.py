@@ -9,6 +9,7 @@ from dataclasses import dataclass
 
 from .clients import Absent, CallFailed, Client, HadalClient, HadoopClient
 from .cluster import USER, Cluster
+from .conversions import await_conversion
 from .counter import Counter
 from .history import History
 from .ledger import File, Ledger, Status
@@ -129,6 +130,8 @@ class Workload:
             run(*self._cluster.command(*line.split()))
         self.counter.create(S3Client(self._cluster))
         HadoopClient.start_jvm(self._cluster)
+        # This gives even the first fault some converted blocks to hit.
+        self._check_conversions()
         self._threads = [spawn(lambda it=it: it.run(self._stop)) for it in self.workers]
 
     def stop(self) -> None:
@@ -164,7 +167,8 @@ class Workload:
         problems = []
         try:
             self.recover_leases()
-        except HarnessError as error:
+            self._check_conversions()
+        except (HarnessError, CallFailed, Absent) as error:
             problems.append(str(error))
         log(f"verifying {len(self.ledger.files())} files and {self.history.length} namespace calls")
         try:
@@ -181,6 +185,16 @@ class Workload:
             problems.append(f"the final check could not read everything: {error}")
         problems += dict.fromkeys(self.ledger.violations + self.counter.violations)
         return problems + self.history.violations()
+
+    def _check_conversions(self) -> None:
+        """Adds a file under the rule, and waits until all files there have been converted."""
+        client, file = HadalClient(self._cluster), self._new_file(_CONVERTED)
+        with self.ledger.writing(file, PART_BYTES) as data:
+            client.write(file.path, data, append=False)
+        file.status, file.permanent = Status.CLOSED, True
+        paths = [it.path for it in self.ledger.files() if it.path.startswith(_CONVERTED)]
+        await_conversion(client, paths)
+        log(f"converted files: {len(paths)}")
 
     def _increment(self, client: S3Client) -> None:
         # Both workers start on the same tick, or they would rarely race.
