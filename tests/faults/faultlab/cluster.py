@@ -36,12 +36,12 @@ class Cluster:
     """Every node has its own host, and the clients share another. All timers are the defaults."""
 
     def __init__(
-        self, host_names: bool, fake_clocks: bool, datanodes: int = 4, has_kerberos: bool = False
+        self, host_names: bool, fake_clocks: bool, datanodes: int = 6, has_kerberos: bool = False
     ):
         self.has_kerberos = has_kerberos
         #: The `id` and the `secret` of `USER`, once the cluster has started.
         self.access_key: dict[str, str] = {}
-        # The fourth DataNode lets writers replace a failed one.
+        # A striped group takes five DataNodes, and the sixth can replace a failed one.
         roles = _ROLES | {f"dn{n + 1}": DATANODE for n in range(datanodes)}
         self.network = Network([*roles, "client"])
         self.client_host = self.network.hosts["client"]

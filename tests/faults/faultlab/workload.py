@@ -24,8 +24,11 @@ _TEMPORARY_FILES = 60
 #: A tree that takes a thousand calls to list.
 WIDE_TREE = "/wide"
 _REPLICATED, _STRIPED, _CONVERTED = "/data", "/data/striped", "/data/converted"
-#: The only policy that leaves one of the four DataNodes to spare.
-_POLICY = "XOR-2-1-1024k"
+#: Hadoop's client skips a DataNode that is down. With only one parity block, the missing data could
+#: not be verified, so the cluster would never rebuild it.
+_STRIPING_POLICY = "RS-3-2-1024k"
+#: This one shrinks even a single block, so it does not matter where snapshots split a file.
+_CONVERSION_POLICY = "XOR-2-1-1024k"
 
 
 def _contended_directory() -> str:
@@ -121,9 +124,10 @@ class Workload:
         run(*self._cluster.command("dfs", "-mkdir", "-p", *directories, user=USER))
         for line in (
             "dfsadmin -allowSnapshot /data",
-            f"ec -enablePolicy -policy {_POLICY}",
-            f"ec -setPolicy -path {_STRIPED} -policy {_POLICY}",
-            f"ec -setConversion -path {_CONVERTED} -after 1s -policy {_POLICY}",
+            f"ec -enablePolicy -policy {_STRIPING_POLICY}",
+            f"ec -enablePolicy -policy {_CONVERSION_POLICY}",
+            f"ec -setPolicy -path {_STRIPED} -policy {_STRIPING_POLICY}",
+            f"ec -setConversion -path {_CONVERTED} -after 1s -policy {_CONVERSION_POLICY}",
             "bucket add data /data",
             "bucket add names /names",
         ):
