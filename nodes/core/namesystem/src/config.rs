@@ -85,8 +85,8 @@ pub struct NamesystemConfig {
     pub upload_expiry_ms: u64,
     /// Maximum number of multipart uploads that one user can have in progress.
     pub max_uploads_per_user: usize,
-    /// Maximum number of staged files that one user can have, including parts.
-    pub max_staged_files_per_user: usize,
+    /// Maximum bytes of memory for one user's staged files, parts and uploads.
+    pub max_staging_memory_per_user: usize,
     /// Interval between lease monitor runs, in milliseconds.
     pub lease_check_ms: u64,
     /// Maximum number of files the lease monitor recovers before yielding to other calls.
@@ -195,7 +195,7 @@ impl Default for NamesystemConfig {
             lease_hard_limit_ms: 3_600_000,
             upload_expiry_ms: 7 * 24 * 3_600_000,
             max_uploads_per_user: 100_000,
-            max_staged_files_per_user: 1_000_000,
+            max_staging_memory_per_user: 256 << 20,
             lease_check_ms: 2_000,
             lease_checks_max: 50,
             retry_cache_ms: 600_000,

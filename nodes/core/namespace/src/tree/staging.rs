@@ -17,6 +17,11 @@ use hadal_proto::staging::{PartInfo, Receipt, UploadId};
 use hadal_types::{InodeId, Planted};
 use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 
+/// The approximate bytes of memory for a staged file or an upload, without its strings and lists.
+const RECORD_MEMORY: usize = 600;
+/// The same for a header or an ACL entry.
+const ITEM_MEMORY: usize = 80;
+
 /// A multipart upload that is in progress, or was completed recently.
 #[derive(Clone)]
 pub struct Upload {
@@ -35,8 +40,8 @@ pub struct Upload {
 /// How much one user has staged.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
 pub struct UserCounts {
-    /// Staged files, including parts.
-    pub files: usize,
+    /// The estimated bytes of memory for staged files, parts and uploads, even completed ones.
+    pub memory: usize,
     /// Uploads in progress.
     pub uploads: usize,
 }
@@ -151,6 +156,7 @@ impl Staging {
         changed_ms: u64,
         receipt: Option<Receipt>,
     ) {
+        self.count(&spec.owner, |it| it.memory += upload_memory(&spec));
         if receipt.is_none() {
             self.count(&spec.owner, |it| it.uploads += 1);
             for entry in index_entries(&spec) {
@@ -171,6 +177,8 @@ impl Staging {
     pub(crate) fn take_upload(&mut self, id: UploadId) -> Upload {
         let upload = self.uploads[&id].clone();
         self.uploads.remove_mut(&id);
+        let memory = upload_memory(&upload.spec);
+        self.count(&upload.spec.owner, |it| it.memory -= memory);
         if upload.receipt.is_none() {
             self.count(&upload.spec.owner, |it| it.uploads -= 1);
             for entry in index_entries(&upload.spec) {
@@ -179,6 +187,25 @@ impl Staging {
         }
         upload
     }
+}
+
+fn upload_memory(spec: &UploadSpec) -> usize {
+    let headers = spec.metadata.headers.iter();
+    let headers = headers.map(|it| ITEM_MEMORY + it.name.len() + it.value.len());
+    // The index has a copy of the path.
+    RECORD_MEMORY + 2 * spec.path.len() + headers.sum::<usize>()
+}
+
+/// Counts only what cannot change while the file is staged.
+fn file_memory(tree: &Tree, id: InodeId) -> usize {
+    let (entry, file) = (tree.expect(id), &tree.staging.files[&id]);
+    let path = match &file.purpose {
+        Purpose::File { path } => path.len(),
+        Purpose::Part { .. } => 0,
+    };
+    let acl = entry.inode.extras().acl.iter();
+    let acl: usize = acl.map(|it| ITEM_MEMORY + it.name.len()).sum();
+    RECORD_MEMORY + entry.name().len() + path + acl
 }
 
 fn index_entries(spec: &UploadSpec) -> [IndexEntry; 2] {
@@ -198,13 +225,17 @@ pub fn reservation(usage: Amount) -> Amount {
 /// Marks a file that has no parent as staged.
 pub(crate) fn add_file(tree: &mut Tree, id: InodeId, file: StagedFile) {
     tree.staging.files.insert_mut(id, file);
-    account(tree, id, tree.own_usage(id).live, |it| it.files += 1);
+    let memory = file_memory(tree, id);
+    account(tree, id, tree.own_usage(id).live, |it| it.memory += memory);
 }
 
 /// Undoes [`add_file`]. The caller must link or delete the inode.
 pub(crate) fn take_file(tree: &mut Tree, id: InodeId) {
     assert!(tree.staging.file(id).is_some(), "inode {id} is not staged");
-    account(tree, id, (-tree.own_usage(id)).live, |it| it.files -= 1);
+    let memory = file_memory(tree, id);
+    account(tree, id, (-tree.own_usage(id)).live, |it| {
+        it.memory -= memory
+    });
     tree.staging.files.remove_mut(&id);
 }
 
@@ -253,7 +284,7 @@ pub(crate) fn link(tree: &mut Tree, id: InodeId, parent: InodeId, name: &str) {
 }
 
 /// Returns whether every staged file is either open or a part of exactly one upload, and whether
-/// the reservations equal a recount.
+/// the reservations and the memory equal a recount.
 pub(crate) fn is_consistent(tree: &Tree) -> bool {
     let staging = &tree.staging;
     let mut recount = Staging {
@@ -271,8 +302,12 @@ pub(crate) fn is_consistent(tree: &Tree) -> bool {
         }
         recount.charge(*id, tree.own_usage(*id).live);
     }
+    let files = staging.files.keys().map(|id| file_memory(tree, *id));
+    let uploads = staging.uploads.values().map(|it| upload_memory(&it.spec));
+    let memory: usize = staging.users.values().map(|it| it.memory).sum();
     let mut parts = staging.uploads.values().flat_map(|it| it.parts.values());
     parts.all(|it| closed.remove_mut(&it.inode))
         && closed.is_empty()
         && recount.reserved == staging.reserved
+        && files.chain(uploads).sum::<usize>() == memory
 }

@@ -70,13 +70,7 @@ pub(super) fn stage(
         }
         other => unreachable!("{} does not stage a file", other.name()),
     };
-    let count = ns.tree().staging().counts_of(&context.caller.user).files;
-    check_share(
-        context,
-        "staged files and parts",
-        count,
-        ns.config.max_staged_files_per_user,
-    )?;
+    check_memory(ns, context)?;
     let ownership = slot.ownership(ns, context, spec);
     let mut key = None;
     if let Some(key_name) = &slot.zone_key {
@@ -319,6 +313,14 @@ fn canonical(resolved: &Resolved<'_>) -> Result<String, Fault> {
     let path = resolved.to_string();
     check_length("create", &path)?;
     Ok(path)
+}
+
+/// Name quotas cannot bound what has no name yet, and a count would not allow for long paths and
+/// headers.
+fn check_memory(ns: Reader<'_>, context: Context<'_>) -> Result<(), Fault> {
+    let used = ns.tree().staging().counts_of(&context.caller.user).memory;
+    let what = "bytes of NameNode memory for staged files and uploads";
+    check_share(context, what, used, ns.config.max_staging_memory_per_user)
 }
 
 /// Checks that the caller, who has `count` of something, may have one more.

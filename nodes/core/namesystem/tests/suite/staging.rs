@@ -687,3 +687,27 @@ fn calls_require_format_7() {
         world.assert_fails(request, FaultClass::Unsupported, "format version 7");
     }
 }
+
+#[test]
+fn memory_limit_covers_long_paths_and_completed_uploads() {
+    let mut world = World::with(NamesystemConfig {
+        max_staging_memory_per_user: 10_000,
+        ..config()
+    });
+    world.ok(chmod("/", 0o777));
+    world.ok(modify("/", "default:user:ann:r--"));
+    let long = format!("/{}", "x".repeat(199)).repeat(15);
+    let upload = Upload::start(&mut world, &long, BLOCK);
+    upload.add(&mut world, &mut [], 1, &[]);
+    world.ok(stage(&long));
+    assert_eq!(world.fails(upload.stage()).0, QuotaExceeded);
+    world.ok(upload.complete(&[1], |_| {}));
+    for request in [stage("/f"), create_upload("/f", BLOCK)] {
+        world.assert_fails(request.clone(), QuotaExceeded, "NameNode memory");
+        as_bob(&mut world, request).unwrap();
+    }
+    reload(&world.ns).view().verify().unwrap();
+    world.wall_ms += 3_600_000;
+    world.advance(20_000);
+    world.ok(stage("/f"));
+}

@@ -2,7 +2,9 @@
 //! owners of the directories above its target may also list and abort it, since it uses their quota.
 
 use super::destination::Slot;
-use super::{Contents, NOT_YET, canonical, check_share, file_spec, final_blocks, publish};
+use super::{
+    Contents, NOT_YET, canonical, check_memory, check_share, file_spec, final_blocks, publish,
+};
 use crate::ops::invalid;
 use crate::ops::write::finish_staged;
 use crate::output::Limit;
@@ -69,6 +71,7 @@ pub(super) fn create(
     let count = tx.tree().staging().counts_of(&spec.owner).uploads;
     let what = "multipart uploads (namenode.max_uploads_per_user)";
     check_share(context, what, count, tx.config.max_uploads_per_user)?;
+    check_memory(tx.reader(), context)?;
     tx.edit(context, EditOp::CreateUpload { spec });
     Ok(Response::UploadCreated { upload })
 }
