@@ -97,7 +97,7 @@ wire_struct! {
         /// The canonical path of the target.
         pub path: String,
         /// The directory that the requested path started at, such as a bucket's or the root. The
-        /// upload ends when it is deleted.
+        /// upload ends when it is deleted or moved.
         pub base: InodeId,
         /// The user who started the upload.
         pub owner: String,

@@ -488,6 +488,23 @@ fn deleted_bucket_stays_deleted_and_loses_its_uploads() {
 }
 
 #[test]
+fn bucket_that_moves_away_loses_its_uploads() {
+    for (from, to) in [("/a/dir", "/trash/dir"), ("/a/dir", "/a/d"), ("/a", "/b")] {
+        let mut world = World::new();
+        world.mkdirs("/trash");
+        world.mkdirs("/a/dir");
+        create_bucket(&mut world, "data", "/a/dir");
+        let upload = Upload::start(&mut world, "/.reserved/.buckets/data/f", BLOCK);
+        upload.add(&mut world, &mut [], 1, &[]);
+        world.ok(rename(from, to, false));
+        world.mkdirs("/a/dir");
+        assert_eq!(world.fails(upload.list(0)).0, NoSuchUpload);
+        world.advance(20_000);
+        assert!(world.ns.view().tree().staging().is_empty());
+    }
+}
+
+#[test]
 fn pruning_spares_directories_that_somebody_wants() {
     let reasons: [fn(&mut World); 7] = [
         |it| it.mkdirs("/a/b"),

@@ -13,16 +13,16 @@ use crate::transaction::context::Context;
 use crate::transaction::reader::Reader;
 use alloc::boxed::Box;
 use alloc::format;
-use alloc::string::ToString;
+use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::ops::Bound::{Excluded, Unbounded};
 use hadal_namespace::access::authorizer::{Action, EXECUTE, READ};
 use hadal_namespace::access::{Access, Intent, denied};
-use hadal_namespace::path::Resolved;
 use hadal_namespace::path::inherited::Inherited;
+use hadal_namespace::path::{Resolved, names};
 use hadal_namespace::tree::Tree;
 use hadal_namespace::tree::staging::Upload;
-use hadal_proto::client::Response;
+use hadal_proto::client::{PATH_DEPTH_MAX, Response};
 use hadal_proto::edit::EditOp;
 use hadal_proto::object::{
     Checksum, Digests, ETag, ObjectMetadata, ObjectPart, PARTS_MAX, check_headers,
@@ -283,14 +283,15 @@ pub(super) fn list(
     let owner = (!owns_directory_on(ns, context, &resolved)).then_some(&*context.caller.user);
     let top = format!("{}/", resolved.to_string().trim_end_matches('/'));
     let (prefix, start) = (format!("{top}{prefix}"), format!("{top}{}", after.path));
+    let mut cost = 0;
     let (mut uploads, mut bytes, mut cursor) = (Vec::new(), 0, (&*after.path, after.id));
     let found = ns
         .tree()
         .staging()
         .uploads_by_key(owner, &prefix, (&start, after.id));
-    for (visited, upload) in (0..).zip(found) {
+    for upload in found {
         if uploads.len() >= limit as usize
-            || visited >= ns.config.listing_limit
+            || cost >= u64::from(ns.config.listing_limit)
             || bytes > PAGE_BYTES
         {
             let next = Some(UploadCursor {
@@ -303,6 +304,7 @@ pub(super) fn list(
             break;
         };
         cursor = (relative, upload.spec.id);
+        cost += ns.tree().cost_with_ancestors(upload.spec.base);
         if !is_orphaned(ns.tree(), upload) {
             bytes += relative.len();
             uploads.push(info(&upload.spec, relative));
@@ -314,9 +316,18 @@ pub(super) fn list(
     })
 }
 
-/// Returns whether an upload's bucket has been deleted. A new one with that name must not get it.
+/// Returns whether an upload's bucket has been deleted or moved away, for example to the trash. A
+/// new one with that name must not get the upload.
 pub(crate) fn is_orphaned(tree: &Tree, upload: &Upload) -> bool {
-    tree.get(upload.spec.base).is_none() || tree.is_detached(upload.spec.base)
+    let (base, target, mut path) = (upload.spec.base, &upload.spec.path, String::new());
+    if tree.get(base).is_none()
+        || tree.is_detached(base)
+        || !tree.push_path(base, PATH_DEPTH_MAX, target.len(), &mut path)
+    {
+        return true;
+    }
+    let mut expected = names(target);
+    !names(&path).all(|name| expected.next() == Some(name))
 }
 
 /// Looks up an upload in progress that the caller started.
