@@ -254,6 +254,16 @@ impl<'a> Checker<'a> {
         Ok(())
     }
 
+    /// See [`Authorizer::check_missing_directories`].
+    pub fn check_missing_directories(
+        &self,
+        path: &Resolved<'_>,
+        depth: usize,
+    ) -> Result<(), Fault> {
+        self.authorizer
+            .check_missing_directories(&self.actor, Lookup::new(path), depth)
+    }
+
     /// Returns whether the caller may look up an inode by its path, and read it.
     pub fn may_read(&self, id: InodeId) -> bool {
         let path = match self.tree.retaining_snapshot(id) {

@@ -40,6 +40,18 @@ pub trait Authorizer: Send + Sync {
     /// Decides whether a path may be looked up, which reveals its status or that it is missing.
     fn check_lookup(&self, actor: &Actor<'_>, lookup: Lookup<'_>) -> Result<(), Fault>;
 
+    /// Decides whether an object call may create and use the missing directories among the first
+    /// `depth` components of a path. Such directories come and go with their objects, so a rule on
+    /// one must also hold while it is gone.
+    fn check_missing_directories(
+        &self,
+        _actor: &Actor<'_>,
+        _lookup: Lookup<'_>,
+        _depth: usize,
+    ) -> Result<(), Fault> {
+        Ok(())
+    }
+
     /// Decides on one use of an existing inode.
     fn check(
         &self,
@@ -211,6 +223,12 @@ impl<'a> Lookup<'a> {
         let ancestors = self.entries.len().min(self.components.len());
         let targets = (0..ancestors).map(move |depth| self.prefix(depth).last());
         targets.filter(Target::is_dir)
+    }
+
+    /// Iterates over the paths of at most `depth` components that do not exist, shortest first.
+    pub(super) fn missing_paths(self, depth: usize) -> impl Iterator<Item = String> {
+        (self.entries.len()..=depth)
+            .map(move |len| without_snapshot(self.components[..len].iter().copied()))
     }
 
     /// Returns the path of the first `depth` components, which must exist.

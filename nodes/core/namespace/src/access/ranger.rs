@@ -75,6 +75,27 @@ impl Authorizer for Ranger {
         Ok(())
     }
 
+    fn check_missing_directories(
+        &self,
+        actor: &Actor<'_>,
+        lookup: Lookup<'_>,
+        depth: usize,
+    ) -> Result<(), Fault> {
+        if actor.caller.superuser {
+            return Ok(());
+        }
+        let route = lookup.innermost_container();
+        let container = route.last();
+        lookup.missing_paths(depth).try_for_each(|path| {
+            let inquiry = Inquiry {
+                path,
+                owner: &actor.caller.user,
+                ..Inquiry::new(self, actor, &container, route)
+            };
+            inquiry.require_not_denied(WRITE | EXECUTE)
+        })
+    }
+
     fn check(
         &self,
         actor: &Actor<'_>,
@@ -150,6 +171,7 @@ struct Inquiry<'a> {
     actor: &'a Actor<'a>,
     target: &'a Target<'a>,
     route: Lookup<'a>,
+    owner: &'a str,
     /// The path that the plug-in asks about, which includes any `.snapshot/NAME`.
     path: String,
     /// For an inode in a snapshot, the path without `.snapshot/NAME`. Only denies apply to it.
@@ -169,6 +191,7 @@ impl<'a> Inquiry<'a> {
             actor,
             target,
             route,
+            owner: target.owner().0,
             path: route.literal_path(),
             original_path: is_copy.then(|| route.path()),
         }
@@ -286,7 +309,7 @@ impl<'a> Inquiry<'a> {
             user: &self.actor.caller.user,
             groups: &self.actor.caller.groups,
             path,
-            owner: Some(self.target.owner().0),
+            owner: Some(self.owner),
             access,
         }
     }

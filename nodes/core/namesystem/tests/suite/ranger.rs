@@ -3,6 +3,7 @@
 use crate::authorizer::large_tree;
 use crate::hidden_names::{bob, calls, make_every_call, scene};
 use crate::snapshots::{diff, take_snapshot};
+use crate::staging::{create_upload, delete_object, put, put_directory, stage};
 use crate::support::{
     World, chmod, concat, content_summary, delete, info, list, locations, mkdirs, move_to, rename,
     root, trash,
@@ -10,6 +11,7 @@ use crate::support::{
 use hadal_namesystem::{Caller, DecidingPolicies, Ranger};
 use hadal_proto::access::AccessVerdict;
 use hadal_proto::client::{AclEntry, Request, Response};
+use hadal_proto::staging::Condition;
 use hadal_proto::usage::SpaceOrder;
 use hadal_proto::{FaultClass, inode_path};
 use hadal_ranger::PolicySet;
@@ -295,4 +297,22 @@ fn explanation_names_the_deciding_rule() {
         read(&mut world, bob()),
         on_file("denied by a Ranger policy")
     );
+}
+
+#[test]
+fn deny_outlasts_a_pruned_directory() {
+    let mut world = World::new();
+    enforce(&mut world, &[allow("/", 7), deny("/a/b", 2)], true);
+    put(&mut world, "/a/b/f");
+    world.ok(delete_object("/a/b/f", Condition::Any));
+    assert!(world.names("/").is_empty());
+    for request in [
+        stage("/a/b/f"),
+        create_upload("/a/b/c/f", 1 << 20),
+        put_directory("/a/b"),
+    ] {
+        assert!(!may(&mut world, request));
+        assert_eq!(take_policies(&mut world).denied_by, Some(2));
+    }
+    assert!(may(&mut world, stage("/a/other/f")));
 }

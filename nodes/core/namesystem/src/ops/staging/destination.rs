@@ -63,7 +63,13 @@ impl Slot {
         }
         let parents = destination.parents;
         let slot = Self {
-            missing: missing_directories(ns, &resolved, resolved.components.len() - 1, parents)?,
+            missing: missing_directories(
+                ns,
+                context,
+                &resolved,
+                resolved.components.len() - 1,
+                parents,
+            )?,
             parents,
             name: resolved.name().into(),
             replaced: target.map(|it| it.id),
@@ -103,9 +109,10 @@ fn ownership(
     }
 }
 
-/// Like [`MissingDirectories::of`], but fails unless one edit can create the whole path.
+/// Like [`MissingDirectories::of`], but fails unless the caller can create the path in one edit.
 pub(super) fn missing_directories(
     ns: Reader<'_>,
+    context: Context<'_>,
     resolved: &Resolved<'_>,
     depth: usize,
     parents: Parents,
@@ -125,6 +132,9 @@ pub(super) fn missing_directories(
             "the paths of the {count} missing directories are too long for one edit; create them first"
         )));
     }
+    // The limit above also bounds the cost of this.
+    ns.checker(context)
+        .check_missing_directories(resolved, depth)?;
     Ok(missing)
 }
 

@@ -54,6 +54,7 @@ pub(super) fn put_directory(
         )?;
         missing_directories(
             ns,
+            context,
             &resolved,
             resolved.components.len(),
             destination.parents,
