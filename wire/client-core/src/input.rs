@@ -14,12 +14,13 @@ use crate::encryption::FileCipher;
 use crate::error::ClientError;
 use crate::file_handle::FileHandle;
 use crate::local::LocalReads;
-use crate::snapshot::{check_same_snapshot, relocating_path, reopening_path};
+use crate::snapshot::{check_same_snapshot, relocating_path};
 use bytes::{Buf, Bytes};
 use fetch::Fetch;
 use hadal_datastream::{ReplicaChoice, SuspectReplicas};
 use hadal_env::Runtime;
 use hadal_proto::client::{BadReplica, LocatedBlock, LocatedBlocks, ReplicaTarget, Request};
+use hadal_proto::xattr::is_raw_path;
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{Block, BlockId, DatanodeUuid, InodeId, Planted};
 use locations::{FailedReplicas, LocationCache, block_at};
@@ -248,12 +249,12 @@ impl<R: Runtime> DfsInputStream<R> {
         self.located.inode
     }
 
-    /// Returns a path to the file that was opened, as [`reopening_path`] does.
+    /// Returns a path to the file that was opened, like [`crate::reopening_path`].
     #[must_use]
     pub fn pinned_path(&self) -> String {
-        match self.located.is_in_snapshot {
+        match is_raw_path(&self.path) {
             true => self.path.clone(),
-            false => reopening_path(&self.path, self.located.inode),
+            false => relocating_path(&self.path, &self.located),
         }
     }
 

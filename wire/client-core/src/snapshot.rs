@@ -3,6 +3,7 @@
 use crate::dfs::{DistributedFileSystem, call, unexpected};
 use crate::error::ClientError;
 use hadal_env::Runtime;
+use hadal_proto::bucket::is_bucket_path;
 use hadal_proto::client::{LocatedBlocks, Request, Response};
 use hadal_proto::inode_path;
 use hadal_proto::snapshot::SNAPSHOT_DIR;
@@ -18,10 +19,11 @@ pub fn is_snapshot_path(path: &str) -> bool {
 /// Returns the path to use for further calls about `inode`, which was found at `path`.
 ///
 /// For a live file, this is its [`inode_path`], which stays valid if the file is renamed. A path
-/// in a snapshot is returned unchanged, because the inode path would refer to the live file.
+/// in a snapshot is returned unchanged, because the inode path would refer to the live file. So is
+/// one that starts at a bucket, which may be in a snapshot.
 #[must_use]
 pub fn pinned_path(path: &str, inode: InodeId) -> String {
-    if is_snapshot_path(path) {
+    if is_snapshot_path(path) || is_bucket_path(path) {
         path.to_owned()
     } else {
         inode_path(inode)
@@ -44,7 +46,7 @@ pub(crate) fn is_in_snapshot(path: &str, file: &LocatedBlocks) -> bool {
     file.is_in_snapshot || is_snapshot_path(path)
 }
 
-/// Like [`pinned_path`], but also recognizes a bucket that is in a snapshot.
+/// Like [`pinned_path`], but also pins a bucket's file unless it is in a snapshot.
 pub(crate) fn relocating_path(path: &str, file: &LocatedBlocks) -> String {
     match is_in_snapshot(path, file) {
         true => path.to_owned(),

@@ -134,8 +134,8 @@ impl Metadata {
 
     /// Given the `path` that this metadata came from, returns a path that keeps referring to the
     /// same file after it is renamed, and never to a file that replaces it. A path in a snapshot or
-    /// in `/.reserved/raw` is returned unchanged. For a bucket that is in a snapshot, use
-    /// [`File::pinned_path`](crate::File::pinned_path) instead.
+    /// in `/.reserved/raw` is returned unchanged. So is one that starts at a bucket, which only
+    /// [`File::pinned_path`](crate::File::pinned_path) can pin.
     pub fn pinned_path(&self, path: &str) -> String {
         reopening_path(path, self.0.inode)
     }

@@ -9,6 +9,13 @@ use hadal_types::InodeId;
 
 const BUCKETS: &str = "/.reserved/.buckets/";
 
+/// Returns whether `path` starts at a bucket, as [`BucketName::path`] does.
+#[must_use]
+pub fn is_bucket_path(path: &str) -> bool {
+    let names = path.split('/').filter(|name| !name.is_empty());
+    names.take(2).eq(BUCKETS.trim_matches('/').split('/'))
+}
+
 /// A name that follows S3's rules for buckets, so it is also valid in a host name.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct BucketName(String);

@@ -126,8 +126,10 @@ async fn reader_stays_in_the_snapshot_of_its_bucket(client: &Client) -> Result<(
     client.admin().allow_snapshots("/live").await?;
     let snapshot = client.create_snapshot("/live", None).await?;
     client.add_bucket(&bucket, &snapshot).await?;
-    client.remove_file("/live/f").await?;
     let (path, at_end) = (bucket.path() + "/f", ObjectOptions::new().offset(1_400_000));
+    let refused = client.truncate(&path, 0).await;
+    assert_eq!(kind(refused), ErrorKind::PermissionDenied);
+    client.remove_file("/live/f").await?;
     let (_, file) = client.open_object_with(&path, &at_end).await?;
     let chunks: Vec<_> = file.relay(..).try_collect().await?;
     assert!(chunks.concat() == data);
