@@ -164,14 +164,16 @@ impl<R: Runtime> Objects<R> {
         call!(dfs, request, Response::UploadCreated { upload } => upload)
     }
 
-    /// Starts a part of an upload. See [`CreateOptions`](crate::CreateOptions) for `first_block`.
+    /// Starts a part of an upload. See [`CreateOptions`](crate::CreateOptions) for `first_block`,
+    /// and [`StageOptions`] for `expected_length`.
     pub async fn stage_part(
         &self,
         path: &str,
         upload: UploadId,
         first_block: bool,
+        expected_length: Option<u64>,
     ) -> Result<StagedFile<R>, ClientError> {
-        StagedFile::for_upload(&self.0, path, upload, first_block).await
+        StagedFile::for_upload(&self.0, path, upload, first_block, expected_length).await
     }
 
     /// Returns an upload's first `limit` parts with numbers above `after`, in as many calls as that
@@ -219,7 +221,7 @@ impl<R: Runtime> Objects<R> {
         let needs_copy = |error: &ClientError| error.class() == Some(FaultClass::NeedsCopy);
         let mut outcome = self.0.call(request(None)).await;
         if outcome.as_ref().is_err_and(needs_copy) {
-            let mut copy = self.stage_part(path, upload, false).await?;
+            let mut copy = self.stage_part(path, upload, false, None).await?;
             outcome = match self.copy_parts(path, upload, &completion, &mut copy).await {
                 Ok(()) => copy.hand_over(request(Some(copy.written()))).await,
                 // The parts may be gone because another client has completed or aborted the upload.

@@ -284,6 +284,8 @@ pub struct StageOptions {
     /// Whether the data comes from a peer that may stall. DataNodes then reserve no space in
     /// advance, and an unfinished stripe counts against the memory budget.
     pub is_relayed: bool,
+    /// The expected length in bytes, which lets a short file reserve less than a block of quota.
+    pub expected_length: Option<u64>,
     /// Whether to use a temporary name even if the cluster can stage files.
     pub needs_name: bool,
 }
@@ -297,6 +299,7 @@ impl StageOptions {
             destination,
             headers: Vec::new(),
             is_relayed: false,
+            expected_length: None,
             needs_name: false,
         }
     }

@@ -155,10 +155,19 @@ impl Upload {
         self.id
     }
 
-    /// Starts the part with a `number` from 1 to 10,000. Set `preallocate` unless it is empty.
-    pub async fn stage_part(&self, number: u16, preallocate: bool) -> Result<PartWriter> {
+    /// Starts the part with a `number` from 1 to 10,000. Set `preallocate` unless it is empty. See
+    /// [`StageOptions::expected_len`](crate::StageOptions::expected_len) for `expected_len`.
+    pub async fn stage_part(
+        &self,
+        number: u16,
+        preallocate: bool,
+        expected_len: Option<u64>,
+    ) -> Result<PartWriter> {
         let upload = self.id.0;
-        let file = self.dfs.stage_part(&self.path, upload, preallocate).await?;
+        let file = self
+            .dfs
+            .stage_part(&self.path, upload, preallocate, expected_len)
+            .await?;
         Ok(PartWriter {
             file,
             upload,

@@ -25,6 +25,7 @@ pub struct StageOptions {
     implicit_parents: bool,
     force: bool,
     relayed: bool,
+    expected_len: Option<u64>,
     temporary_name: bool,
 }
 
@@ -77,6 +78,13 @@ impl StageOptions {
         self
     }
 
+    /// Sets how many bytes will be written at most, so that a short file does not need quota for a
+    /// whole block. A file that turns out longer is stored in smaller blocks than usual.
+    pub fn expected_len(mut self, len: impl Into<Option<u64>>) -> Self {
+        self.expected_len = len.into();
+        self
+    }
+
     /// Sets whether to use a [temporary name](StagedWriter#temporary-names) on any cluster. This
     /// lets you give the file an ACL or extended attributes before you publish it.
     pub fn temporary_name(mut self, temporary_name: bool) -> Self {
@@ -100,6 +108,7 @@ impl StageOptions {
         core::StageOptions {
             headers: self.attributes.to_wire(),
             is_relayed: self.relayed,
+            expected_length: self.expected_len,
             needs_name: self.temporary_name,
             ..core::StageOptions::new(self.file.resolve(settings), self.destination())
         }

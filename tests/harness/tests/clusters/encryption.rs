@@ -158,7 +158,7 @@ impl Fixture {
             .create_upload("/zone/joined", &Default::default(), None)
             .await?;
         for (number, range) in [(2, 1_001..5_000), (1, 0..1_001)] {
-            let mut part = upload.stage_part(number, true).await?;
+            let mut part = upload.stage_part(number, true, None).await?;
             part.write_bytes(self.data.slice(range)).await?;
             part.finish([0; 16], None).await?;
         }

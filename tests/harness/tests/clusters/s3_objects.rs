@@ -138,6 +138,20 @@ fn objects_behave_as_in_s3() {
         multipart_upload(s3, other, key);
     }
     upload_listings(s3);
+    quota_can_be_smaller_than_a_block(&cluster, s3);
+}
+
+fn quota_can_be_smaller_than_a_block(cluster: &TestCluster, s3: &Bucket) {
+    s3.put("quota/", "").send().ok();
+    cluster
+        .script("hadal dfsadmin -setSpaceQuota 3m /buckets/data/quota")
+        .ok();
+    s3.put("quota/a", vec![1; MIB]).send().ok();
+    value(s3.copy("quota/a", "quota/b"), "ETag");
+    let id = value(s3.create_upload("quota/c"), "UploadId");
+    let part = s3.put("quota/c", DIGITS).query("uploadId", &id);
+    part.query("partNumber", "1").send().ok();
+    assert_fails(s3.put("quota/d", DIGITS), 403, "QuotaExceeded");
 }
 
 fn reads(s3: &Bucket) {

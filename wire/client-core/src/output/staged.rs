@@ -85,6 +85,7 @@ impl<R: Runtime> StagedFile<R> {
                 path: path.into(),
                 destination,
                 options: options.file.to_wire(&defaults),
+                expected_length: options.expected_length,
                 first_block: options.file.first_block,
                 writer_host: dfs.shared.namenodes.host(),
             };
@@ -115,10 +116,12 @@ impl<R: Runtime> StagedFile<R> {
         path: &str,
         upload: UploadId,
         first_block: bool,
+        expected_length: Option<u64>,
     ) -> Result<Self, ClientError> {
         let request = Request::StagePart {
             path: path.into(),
             upload,
+            expected_length,
             first_block,
             writer_host: dfs.shared.namenodes.host(),
         };

@@ -101,10 +101,14 @@ impl Dfs {
         path: &str,
         upload: UploadId,
         first_block: bool,
+        expected_length: Option<u64>,
     ) -> Operation<'static, Staged> {
         let (dfs, path) = (self.clone(), path.to_owned());
         self.uncancelable(Box::pin(async move {
-            let file = dfs.objects().stage_part(&path, upload, first_block).await?;
+            let file = dfs
+                .objects()
+                .stage_part(&path, upload, first_block, expected_length)
+                .await?;
             Ok(Staged::new(&dfs, file))
         }))
     }

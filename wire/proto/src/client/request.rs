@@ -357,6 +357,7 @@ calls! {
         path: String,
         destination: Destination,
         options: Box<FileOptions>,
+        expected_length: Option<u64>,
         first_block: bool,
         writer_host: Option<IpAddr>,
     }
@@ -403,6 +404,7 @@ calls! {
     @since(7) 217 => StagePart {
         path: String,
         upload: UploadId,
+        expected_length: Option<u64>,
         first_block: bool,
         writer_host: Option<IpAddr>,
     }

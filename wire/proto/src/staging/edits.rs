@@ -84,6 +84,8 @@ wire_struct! {
         pub storage_policy: Option<StoragePolicy>,
         /// The key, if the file is encrypted.
         pub key: Option<Box<WrappedKey>>,
+        /// The block size until it is published, which is smaller if it is expected to be short.
+        pub block_size: u64,
         /// The rest of its state.
         pub staged: StagedFile,
     }

@@ -54,7 +54,7 @@ impl Render for NewStagedFile {
             "PERMISSION_STATUS": self.ownership.render(),
             "CLIENT_NAME": self.holder.render(),
             "REPLICATION": self.staged.spec.replication,
-            "BLOCKSIZE": self.staged.spec.block_size,
+            "BLOCKSIZE": self.block_size,
             "ERASURE_CODING_POLICY": self.staged.spec.ec_policy.render(),
             "XATTR": self.key.render(),
         })

@@ -175,7 +175,7 @@ pub fn outcome_of(edit: &Edit) -> Option<Outcome> {
             owner: file.ownership.owner.clone(),
             group: file.ownership.group.clone(),
             replication: file.staged.spec.replication,
-            block_size: file.staged.spec.block_size,
+            block_size: file.block_size,
             ec_policy: file.staged.spec.ec_policy.map(EcPolicy::id),
         })),
         EditOp::Publish { publication } => Outcome::Published(Box::new(publication.receipt)),

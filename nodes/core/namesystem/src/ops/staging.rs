@@ -37,6 +37,9 @@ use hadal_types::{Block, FormatVersion, InodeId};
 /// The response while a file's last blocks have too few replicas.
 const NOT_YET: Response = Response::Flag { value: false };
 
+/// A [fitted](fitted_block_size) block is a multiple of this many bytes, or of a cell.
+const BLOCK_UNIT: u64 = 1 << 20;
+
 /// Executes `Stage` or `StagePart`.
 pub(super) fn stage(
     tx: &mut Transaction<'_>,
@@ -45,11 +48,12 @@ pub(super) fn stage(
 ) -> Result<Progress, Fault> {
     let ns = tx.reader();
     ns.require_format(FormatVersion::V7, "staging a file")?;
-    let (path, slot, spec, purpose) = match request {
+    let (path, slot, spec, length, purpose) = match request {
         Request::Stage {
             path,
             destination,
             options,
+            expected_length,
             ..
         } => {
             let (slot, resolved) = Slot::check(ns, context, path, *destination)?;
@@ -58,15 +62,27 @@ pub(super) fn stage(
                 path,
                 slot,
                 spec,
+                expected_length,
                 Purpose::File {
                     path: canonical(&resolved)?,
                 },
             )
         }
-        Request::StagePart { path, upload, .. } => {
+        Request::StagePart {
+            path,
+            upload,
+            expected_length,
+            ..
+        } => {
             let spec = &uploads::own_upload(ns, context, path, *upload)?.spec;
             let (slot, _) = Slot::check(ns, context, path, spec.destination)?;
-            (path, slot, spec.file, Purpose::Part { upload: *upload })
+            (
+                path,
+                slot,
+                spec.file,
+                expected_length,
+                Purpose::Part { upload: *upload },
+            )
         }
         other => unreachable!("{} does not stage a file", other.name()),
     };
@@ -87,6 +103,9 @@ pub(super) fn stage(
         holder: context.client(),
         storage_policy: spec.storage_policy.or_else(|| tree.storage_policy(parent)),
         key,
+        block_size: length.map_or(spec.block_size, |it| {
+            fitted_block_size(tx.reader(), spec, it)
+        }),
         staged: StagedFile {
             spec,
             payers: directories_with_quotas(tree, parent),
@@ -102,6 +121,18 @@ pub(super) fn stage(
         false,
         first_block(request),
     )
+}
+
+/// Returns the block size for writing `length` bytes. An open block counts as full, so ten small
+/// uploads would otherwise need gigabytes of quota. A writer that exceeds `length` adds blocks.
+fn fitted_block_size(ns: Reader<'_>, spec: FileSpec, length: u64) -> u64 {
+    let (members, unit) = match spec.ec_policy {
+        Some(policy) => (u64::from(policy.data()), policy.cell_size()),
+        None => (1, BLOCK_UNIT),
+    };
+    let needed = length.div_ceil(members).max(ns.config.min_block_size);
+    let units = needed.div_ceil(unit).max(1);
+    units.saturating_mul(unit).min(spec.block_size)
 }
 
 /// Executes the calls of this module that never wait.

@@ -47,6 +47,7 @@ pub(crate) fn stage(path: &str) -> Request {
         path: path.into(),
         destination: ANYWHERE,
         options: options(BLOCK),
+        expected_length: None,
         first_block: false,
         writer_host: None,
     }
@@ -135,6 +136,7 @@ impl Upload {
         Request::StagePart {
             path: self.path.clone(),
             upload: self.id,
+            expected_length: None,
             first_block: false,
             writer_host: None,
         }
@@ -432,6 +434,32 @@ fn staged_data_counts_toward_quotas_once() {
     world.ok(upload.complete(&[1], |_| {}));
     assert_eq!(summary(&mut world, "/d").space_consumed, 6 * BLOCK);
     put(&mut world, "/d/a/f");
+}
+
+#[test]
+fn announced_length_reserves_less_than_a_block() {
+    const MIB: u64 = 1 << 20;
+    let (mut world, mut nodes) = cluster();
+    world.mkdirs("/d");
+    world.ok(space_quota("/d", 6 * MIB));
+    let upload = Upload::start(&mut world, "/d/f", 128 * MIB);
+    let announce = |length| Request::StagePart {
+        path: upload.path.clone(),
+        upload: upload.id,
+        expected_length: Some(length),
+        first_block: false,
+        writer_host: None,
+    };
+    let huge = write(&mut world, &mut nodes, announce(u64::MAX), &[]);
+    assert_eq!(world.fails(add("", huge.inode, None)).0, QuotaExceeded);
+    // Understating the length gains nothing.
+    let file = write(&mut world, &mut nodes, announce(0), &[MIB, MIB]);
+    assert_eq!(world.fails(add("", file.inode, file.last)).0, QuotaExceeded);
+    assert_replays(&world);
+    assert_eq!(world.ok(upload.commit(1, file)), YES);
+    world.ok(upload.complete(&[1], |_| {}));
+    assert_eq!(world.stat("/d/f").unwrap().block_size, 128 * MIB);
+    assert_replays(&world);
 }
 
 #[test]

@@ -85,7 +85,10 @@ impl NewPart {
     pub(super) async fn store(self, mut payload: Payload) -> S3Result<(ETag, Option<Checksum>)> {
         let algorithm = self.kind.unwrap_or(checksum::DEFAULT).algorithm;
         let has_data = payload.prefetch().await?;
-        let staged = self.upload.stage_part(self.number, has_data).await;
+        let staged = self
+            .upload
+            .stage_part(self.number, has_data, payload.expected_len)
+            .await;
         let mut writer = staged.map_err(from_client)?;
         let data = payload.write_to(Sink::Part(&mut writer), algorithm).await?;
         let shown = data.claimed.or(self.kind.map(|_| data.checksum.clone()));

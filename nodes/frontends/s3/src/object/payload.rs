@@ -129,6 +129,8 @@ pub(super) struct Verified {
 
 /// The contents of a new object or part.
 pub(super) struct Payload {
+    /// The announced length in bytes, which may include chunk framing.
+    pub(super) expected_len: Option<u64>,
     prefetched: BytesMut,
     /// Fused, so it can be polled again after its end.
     rest: BoxStream<'static, S3Result<Bytes>>,
@@ -141,6 +143,7 @@ pub(super) struct Payload {
 impl Payload {
     fn new(chunks: BoxStream<'static, S3Result<Bytes>>) -> Self {
         Self {
+            expected_len: None,
             prefetched: BytesMut::new(),
             rest: chunks.fuse().boxed(),
             awaits_approval: false,
@@ -169,6 +172,7 @@ impl Payload {
             check_len(received).map(|()| chunk)
         });
         Ok(Self {
+            expected_len: len.or_else(|| headers.get("x-amz-decoded-content-length")?.parse().ok()),
             awaits_approval: is_large && headers.get("expect").is_some(),
             md5: content_md5(request)?,
             claim: Claim::parse(request)?,
@@ -178,8 +182,12 @@ impl Payload {
 
     /// A directory has no file, and no contents.
     pub(super) fn from_file(file: Option<&File>, range: Range<u64>) -> Self {
+        let expected_len = Some(range.end - range.start);
         let chunks = stream::iter(file.map(|it| it.relay(range))).flatten();
-        Self::new(chunks.map_err(from_client).boxed())
+        Self {
+            expected_len,
+            ..Self::new(chunks.map_err(from_client).boxed())
+        }
     }
 
     pub(super) fn claimed_algorithm(&self) -> Option<ChecksumAlgorithm> {

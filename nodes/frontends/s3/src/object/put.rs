@@ -66,6 +66,7 @@ impl Put {
             return Ok((data, SystemTime::now()));
         }
         let options = options.file(CreateOptions::new().preallocate(payload.prefetch().await?));
+        let options = options.expected_len(payload.expected_len);
         let mut writer = client.stage(path, &options).await.map_err(from_client)?;
         let data = payload.write_to(Sink::File(&mut writer), algorithm).await?;
         let digest = PublishOptions::new().digest(data.md5, Some(data.checksum.clone()));

@@ -186,7 +186,7 @@ async fn multipart_upload(client: &Client, other: &Client) -> Result<()> {
         .create_upload("/m", &StageOptions::new(), None)
         .await?;
     for (number, text) in [(7, "world"), (2, "hello, "), (3, "unused")] {
-        let mut part = upload.stage_part(number, true).await?;
+        let mut part = upload.stage_part(number, true, None).await?;
         part.write_bytes(text.into()).await?;
         part.finish([number as u8; 16], None).await?;
     }

@@ -146,6 +146,11 @@ impl FileMut<'_> {
         inode.file().expect("a FileMut always refers to a file")
     }
 
+    /// Sets the block size. No block may be larger.
+    pub(crate) fn set_block_size(&mut self, bytes: u64) {
+        self.0.change(|common| common.block_size = U48::new(bytes));
+    }
+
     /// Sets the replication factor.
     pub(crate) fn set_replication(&mut self, replication: u16) {
         self.0

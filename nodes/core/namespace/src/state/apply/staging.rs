@@ -85,7 +85,7 @@ impl State {
         self.claim_inode_id(id);
         let owner = self.tree.intern(&ownership.owner, &ownership.group);
         let file = Body::File(FileBody {
-            block_size: spec.block_size,
+            block_size: new.block_size,
             replication: spec.replication,
             is_open: true,
             blocks: BlockList::Empty,
@@ -117,6 +117,7 @@ impl State {
                 state.append_part(id, *part, effects);
             }
             let tree = &mut state.tree;
+            tree.file_mut(id).set_block_size(new.spec.block_size);
             let owner = tree.intern(&ownership.owner, &ownership.group);
             let mut inode = tree.inode_mut(id);
             inode.set_owner(owner);

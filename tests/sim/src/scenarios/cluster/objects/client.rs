@@ -298,7 +298,7 @@ impl Client {
             (2, draft.bytes.slice(middle..)),
             (1, draft.bytes.slice(..middle)),
         ] {
-            let mut part = objects.stage_part(&path, upload, true).await?;
+            let mut part = objects.stage_part(&path, upload, true, None).await?;
             part.write_bytes(bytes).await?;
             part.commit_part(upload, tag(number), None).await?;
         }
