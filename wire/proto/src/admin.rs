@@ -621,6 +621,8 @@ wire_struct! {
         @since(7, Vec::new()) pub limits: Vec<LimitCount>,
         /// The version of the Ranger policies in force, if there are any and they state it.
         @since(7, None) pub ranger_policy_version: Option<u64>,
+        /// The bytes on DataNodes of the files that are in their grace period.
+        @since(7, 0) pub grace_period_bytes: u64,
         /// The note attached to the namespace. Used only by upgrade tests.
         @since(FormatVersion::NEXT.0, String::new(), cfg(debug_assertions))
         pub note: String,

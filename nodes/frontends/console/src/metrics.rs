@@ -244,6 +244,8 @@ fn namespace_metrics(
         Gauge "namenode_capacity" in Bytes = fs.capacity;
         /// Space used by replicas
         Gauge "namenode_used" in Bytes = fs.used;
+        /// Space used by replaced and deleted objects during their grace period
+        Gauge "namenode_grace_period_used" in Bytes = stats.grace_period_bytes;
         /// Space available for replicas
         Gauge "namenode_remaining" in Bytes = fs.remaining;
         /// Number of DataNodes in each state

@@ -73,6 +73,12 @@ impl Retired {
         self.records.get(&id).copied()
     }
 
+    /// Returns the bytes that all retired files take on DataNodes.
+    pub fn space(&self) -> u64 {
+        let total: u128 = self.queues.iter().map(|it| it.space).sum();
+        u64::try_from(total).unwrap_or(u64::MAX)
+    }
+
     /// Returns the totals for one size.
     pub fn queue(&self, size: Size) -> &Queue {
         &self.queues[size as usize]

@@ -176,6 +176,7 @@ impl Namesystem {
         stats.leases_in_recovery = self.state.leases().recovering_count();
         stats.delegation_tokens = self.state.tree().tokens().count() as u64;
         stats.encryption_zones = self.state.tree().zone_count() as u64;
+        stats.grace_period_bytes = self.state.tree().retired().space();
         stats.retry_cache_entries = self.state.retry().count() as u64;
         stats.last_written = self.applied();
         stats.last_applied = self.applied();

@@ -37,7 +37,7 @@ fn delete_object(world: &mut World, path: &str) {
 }
 
 /// Lets background work run, and returns how many replicas a DataNode has been told to delete.
-fn settle(world: &mut World, nodes: &[Node]) -> usize {
+pub(crate) fn settle(world: &mut World, nodes: &[Node]) -> usize {
     world.advance(10_000);
     for node in nodes {
         node.send_heartbeat(world);

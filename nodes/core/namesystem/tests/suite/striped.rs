@@ -6,18 +6,19 @@ use crate::datanode::{
     with_stamp, written,
 };
 use crate::ec_policies::{set_policy, set_state};
+use crate::grace::settle;
 use crate::quotas::{space_quota, summary};
 use crate::snapshots::{take_snapshot, throws};
 use crate::space::usage;
-use crate::staging::Upload;
-use crate::support::{World, concat, create_sized, reload, set_replication};
-use hadal_proto::FaultClass;
+use crate::staging::{Upload, put};
+use crate::support::{World, concat, config, create_sized, reload, set_replication};
 use hadal_proto::JavaException::{HadoopIllegalArgument, SpaceQuota};
 use hadal_proto::client::Request;
 use hadal_proto::datanode::ChangeKind;
 use hadal_proto::erasure::{BlockGroup, EcPolicy, LocatedMember, PolicyState};
 use hadal_proto::staging::Written;
 use hadal_proto::storage::{StoragePolicy, StorageType};
+use hadal_proto::{FaultClass, inode_path};
 use hadal_types::{Block, InodeId};
 
 /// RS-3-2.
@@ -284,4 +285,27 @@ fn parts_keep_the_policy_that_their_upload_started_with() {
     );
     assert!(located.blocks.iter().all(|it| it.locations.len() == 5));
     world.ns.view().verify().unwrap();
+}
+
+#[test]
+fn replaced_file_keeps_its_members_for_the_grace_period() {
+    let (mut world, mut nodes) = cluster();
+    let writer = Writer::create(&mut world, "/d/f");
+    writer.close(&mut world, &mut nodes, STRIPE);
+    world.ok(Request::UnsetErasureCodingPolicy { path: "/d".into() });
+    put(&mut world, "/d/f");
+
+    let mut world = World::active(reload(&world.ns), 2);
+    let mut nodes = register_nodes(&mut world, 5);
+    writer.store(&mut world, &mut nodes, STRIPE, 5);
+    assert_eq!(settle(&mut world, &nodes), 0);
+    let located = locate(&mut world, &inode_path(writer.inode), 0, 1);
+    assert_eq!(located.ec_policy, Some(POLICY));
+    assert_eq!(located.blocks[0].locations.len(), 5);
+    assert_eq!(world.ns.namenode_stats().grace_period_bytes, 5 * CELL);
+
+    world.wall_ms += config().grace_period_ms;
+    settle(&mut world, &nodes);
+    assert!(nodes.iter().all(|it| it.deleted.borrow().len() == 1));
+    assert_eq!(world.ns.namenode_stats().grace_period_bytes, 0);
 }
