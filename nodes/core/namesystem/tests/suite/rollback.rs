@@ -4,6 +4,7 @@ use crate::datanode::{
     BLOCK, NO, Node, YES, add, append, assert_replays, cluster, complete, expect_block, recoveries,
     register_nodes, report_received, truncate, with_length, written,
 };
+use crate::staging::{Upload, stage, write};
 use crate::support::{World, config, delete, load, reload};
 use hadal_namesystem::View;
 use hadal_proto::admin;
@@ -100,4 +101,30 @@ fn rollback_restores_the_namespace_without_reusing_ids() {
         .for_each(|block| report_received(&mut world, &mut nodes, *block));
     let (_, newest) = written(&mut world, &mut nodes, "/newest", &[BLOCK]);
     assert!(newest[0].id > new[0].id && newest[0].generation_stamp > new[0].generation_stamp);
+}
+
+#[test]
+fn rollback_restores_uploads_and_expires_staged_files() {
+    let (mut world, mut nodes) = cluster();
+    let upload = Upload::start(&mut world, "/upload", BLOCK);
+    let part = write(&mut world, &mut nodes, upload.stage(), &[5]);
+    assert_eq!(world.ok(upload.commit(1, part)), YES);
+    write(&mut world, &mut nodes, stage("/staged"), &[BLOCK, 7]);
+    let (_, view) = prepare(&mut world);
+    world.ok(upload.abort());
+    let block = part.last.unwrap();
+    assert!(world.ns.blocks().is_needed_for_rollback(block.id));
+    let exported = view.clone().settled();
+    assert_eq!(exported.open_files().count() + exported.blocks().count(), 0);
+
+    let mut world = World::active(load(view, &config()), 9);
+    world.ns.roll_back(world.wall_ms);
+    world.pump();
+    let mut nodes = register_nodes(&mut world, 3);
+    report_received(&mut world, &mut nodes, block);
+    world.ok(upload.complete(&[1], |_| {}));
+    world.advance(3 * config().lease_soft_limit_ms);
+    assert_eq!(world.names("/"), ["upload"]);
+    assert_eq!(world.ns.view().blocks().count(), 1);
+    world.ns.view().verify().unwrap();
 }
