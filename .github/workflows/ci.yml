@@ -39,14 +39,23 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        # Together, the steps could exceed the time limit of a job.
-        steps: [deny sweeps planted upgrades previous_release suites programs import, crates fuzz ranger_engine operator benchmarks comparison, large_cluster large_ui, faults soak addresses packages image]
+        # Together, the steps could exceed the time limit of a job. `kubernetes` is left out, because
+        # it needs cgroup v1, which these runners lack.
+        steps:
+          - deny sweeps planted upgrades previous_release suites programs import
+          - crates fuzz ranger_engine operator benchmarks comparison
+          - large_cluster large_ui
+          - faults soak addresses packages image
+          - ansible hosts round_trips migration
+          - s3 s3_control s3_comparison s3_memory
     steps:
       - uses: actions/checkout@v4
         with:
           # `previous_release` builds an old commit.
           fetch-depth: 0
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
+      - if: contains(matrix.steps, 's3')
+        uses: mamba-org/setup-micromamba@v2
       # Several steps create network namespaces, which requires root.
       - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/full ${{ matrix.steps }}
       - if: always()
