@@ -1,5 +1,7 @@
 apiVersion: v2
 name: hadal
 description: A highly available file system that is compatible with HDFS
-version: 0.1.0
+# The chart is released with Hadal, so keep both versions equal to the one in Cargo.toml.
+version: 0.4.0
+appVersion: 0.4.0
 kubeVersion: ">=1.27.0-0"
