@@ -25,6 +25,8 @@ use std::time::Duration;
 const PIECE_BYTES: u64 = 64 << 10;
 /// The largest XML body, which is enough for 10,000 parts with their checksums.
 const DOCUMENT_MAX: u64 = 4 << 20;
+const NEEDS_STREAMING_TYPE: &str =
+    "An aws-chunked body needs a STREAMING type in x-amz-content-sha256.";
 
 /// How a body is protected, according to `x-amz-content-sha256`.
 #[derive(PartialEq, Eq)]
@@ -110,17 +112,20 @@ impl Payload {
         let decoded_length = protection.decoded_length(head)?;
         if let Some(length) = decoded_length {
             head.parts.headers.insert(CONTENT_LENGTH, length.into());
+            remove_chunked_encoding(head);
+        } else if protection == Protection::None
+            && !body.is_end_stream()
+            && encodings(head).any(is_chunked)
+        {
+            // With a hash, S3 instead stores the bytes that were signed, along with their encoding.
+            return Err(s3_error!(InvalidArgument, "{NEEDS_STREAMING_TYPE}"));
         } else if head
             .header("x-amz-decoded-content-length")
             .is_some_and(|it| it.parse().ok() != body.size_hint().exact())
         {
             // The framing would end up in the object.
-            return Err(s3_error!(
-                InvalidRequest,
-                "An aws-chunked body needs a STREAMING type in x-amz-content-sha256."
-            ));
+            return Err(s3_error!(InvalidRequest, "{NEEDS_STREAMING_TYPE}"));
         }
-        remove_chunked_encoding(head);
         let trailer_name = head.header("x-amz-trailer").filter(|it| !it.is_empty());
         Ok(Self {
             input: Bytes::new(),
@@ -250,16 +255,22 @@ impl Payload {
     }
 }
 
+fn encodings(head: &Head) -> impl Iterator<Item = &[u8]> {
+    let values = head.parts.headers.get_all(CONTENT_ENCODING).iter();
+    values.flat_map(|it| it.as_bytes().split(|byte| *byte == b','))
+}
+
+fn is_chunked(encoding: &[u8]) -> bool {
+    encoding.trim_ascii().eq_ignore_ascii_case(b"aws-chunked")
+}
+
 /// `aws-chunked` describes the request, whereas other encodings describe the object.
 fn remove_chunked_encoding(head: &mut Head) {
-    let headers = &mut head.parts.headers;
-    let is_chunked = |it: &[u8]| it.trim_ascii().eq_ignore_ascii_case(b"aws-chunked");
-    let values = headers.get_all(CONTENT_ENCODING).iter();
-    let encodings = values.flat_map(|it| it.as_bytes().split(|byte| *byte == b','));
-    let others = encodings
+    let others = encodings(head)
         .filter(|it| !is_chunked(it))
         .collect::<Vec<_>>()
         .join(&b',');
+    let headers = &mut head.parts.headers;
     match HeaderValue::from_bytes(others.trim_ascii()) {
         Ok(value) if !value.is_empty() => headers.insert(CONTENT_ENCODING, value),
         _ => headers.remove(CONTENT_ENCODING),

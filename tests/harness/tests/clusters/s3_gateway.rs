@@ -119,6 +119,19 @@ fn only_what_was_signed_takes_effect() {
     ] {
         assert_rejected(chunked(put(), length).body(body), 400, "IncompleteBody");
     }
+    let framed = |put: Request| {
+        put.header("content-encoding", "aws-chunked")
+            .body("0\r\n\r\n")
+    };
+    for unhashed in [
+        put().presigned(600),
+        put().header("x-amz-content-sha256", "UNSIGNED-PAYLOAD"),
+    ] {
+        assert_rejected(framed(unhashed), 400, "InvalidArgument");
+    }
+    framed(s3.request("PUT", "/abc/framed")).send().ok();
+    let stored = s3.request("HEAD", "/abc/framed").send();
+    assert_eq!(stored.header("content-encoding"), Some("aws-chunked"));
     // This client reads the error only after it has sent everything.
     assert_rejected(
         put().body(vec![0; 16 << 20]).unsigned(),
