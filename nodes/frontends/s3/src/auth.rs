@@ -88,10 +88,12 @@ impl Authenticator {
     }
 }
 
-/// s3s would read a form into memory, with its file.
+/// A form has its signature in the body. Other operations may have the same content type.
 fn reject_forms(head: &Head) -> S3Result<()> {
     let is_form = |it: &str| it.to_ascii_lowercase().starts_with("multipart/form-data");
-    if head.parts.method == Method::POST && head.header("content-type").is_some_and(is_form) {
+    let is_upload =
+        head.parts.method == Method::POST && head.key.is_empty() && !head.query.has("delete");
+    if is_upload && head.header("content-type").is_some_and(is_form) {
         return Err(unsupported(
             "uploads from forms. Use a presigned PUT instead",
         ));

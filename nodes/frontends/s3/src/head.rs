@@ -1,8 +1,9 @@
 //! The request line and headers, and the bucket and key that they address.
 
 use crate::query::{Query, decode};
-use hyper::Uri;
+use hyper::header::{CONTENT_TYPE, HeaderValue};
 use hyper::http::request::Parts;
+use hyper::{Method, Uri};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use s3s::host::{S3Host, VirtualHost};
 use s3s::path::{ParseS3PathError, parse_virtual_hosted_style};
@@ -104,6 +105,7 @@ impl Head {
             Uri::try_from(target).map_err(|error| s3_error!(InvalidURI, "{error}"))?;
         *request.method_mut() = self.parts.method.clone();
         *request.headers_mut() = std::mem::take(&mut self.parts.headers);
+        disable_form_parsing(&mut request);
         Ok(request)
     }
 
@@ -119,6 +121,17 @@ impl Head {
             &Domains::default(),
         )
         .unwrap()
+    }
+}
+
+/// s3s takes any POST of `multipart/form-data` for a form, even if that is the type of the object
+/// to be uploaded. A leading space hides the type from it, and does not change the signature.
+pub(crate) fn disable_form_parsing(request: &mut HttpRequest) {
+    if request.method() == Method::POST
+        && let Some(value) = request.headers_mut().get_mut(CONTENT_TYPE)
+    {
+        let padded = HeaderValue::from_bytes(&[b" ", value.as_bytes()].concat());
+        *value = padded.expect("a header can contain spaces");
     }
 }
 

@@ -12,6 +12,8 @@ const MIB: usize = 1 << 20;
 const DIGITS: &str = "123456789";
 const DIGITS_ETAG: &str = "\"25f9e794323b453885f5181f1b624d0b\"";
 const DIGITS_CRC32: &str = "y/Q5Jg==";
+/// This content type must not make a POST count as an upload from a form.
+const FORM: &str = "multipart/form-data; boundary=b";
 
 /// The bucket `data`, through one gateway.
 struct Bucket(Client);
@@ -290,7 +292,7 @@ fn deletes(s3: &Bucket) {
         400,
         "BadDigest",
     );
-    let reply = batch.send().ok();
+    let reply = batch.header("content-type", FORM).send().ok();
     assert_eq!(reply.values("Deleted").len(), 3);
     assert_eq!(
         reply.values("Code"),
@@ -341,7 +343,7 @@ fn multipart_upload(s3: &Bucket, other: &Bucket, key: &str) {
     let create = s3
         .create_upload(key)
         .header("x-amz-checksum-algorithm", "SHA256");
-    let id = value(create.header("content-type", "a/b"), "UploadId");
+    let id = value(create.header("content-type", FORM), "UploadId");
     let as_part =
         |request: Request, number: &str| request.query("uploadId", &id).query("partNumber", number);
     let entry = |number: &str, etag: String, data: &[u8]| {
@@ -374,7 +376,7 @@ fn multipart_upload(s3: &Bucket, other: &Bucket, key: &str) {
     assert_fails(complete(s3, [&last, &first]), 400, "InvalidPartOrder");
     assert_fails(complete(s3, [&replaced, &last]), 400, "InvalidPart");
     assert_reports(complete(s3, [&small, &last]), "EntityTooSmall");
-    let valid = |s3: &Bucket| complete(s3, [&first, &last]);
+    let valid = |s3: &Bucket| complete(s3, [&first, &last]).header("content-type", FORM);
     assert_fails(
         valid(s3).header("x-amz-checksum-sha256", &sha256(b"")),
         400,
@@ -395,7 +397,7 @@ fn multipart_upload(s3: &Bucket, other: &Bucket, key: &str) {
     assert_fails(list(), 404, "NoSuchUpload");
     let whole = s3.get(key).send().ok();
     assert!(whole.body == [&data[..], b"234"].concat());
-    assert_eq!(whole.header("content-type"), Some("a/b"));
+    assert_eq!(whole.header("content-type"), Some(FORM));
     let part = s3.get(key).query("partNumber", "2").send();
     assert_eq!((part.status, &*part.text()), (206, "234"));
     let attributes = s3.get(key).query("attributes", "");

@@ -6,7 +6,7 @@ use super::{EXPIRY_MAX_SECONDS, wrong_signature};
 use crate::chunked::SignatureChain;
 use crate::error::from_response;
 use crate::guard::unsupported;
-use crate::head::{Domains, Head};
+use crate::head::{Domains, Head, disable_form_parsing};
 use crate::query::Query;
 use chrono::{DateTime, NaiveDateTime};
 use hyper::header::HeaderValue;
@@ -191,6 +191,7 @@ impl Verifier {
             return Err(wrong_signature());
         }
         let mut request = HttpRequest::from_parts(head.parts.clone(), Body::empty());
+        disable_form_parsing(&mut request);
         // s3s does not fall back on the Date header.
         let time = HeaderValue::from_str(&claim.time).map_err(|_| wrong_signature())?;
         request.headers_mut().entry("x-amz-date").or_insert(time);

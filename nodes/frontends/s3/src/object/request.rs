@@ -119,7 +119,7 @@ impl Headers {
         let mut joined = BTreeMap::<String, String>::new();
         for (name, value) in headers {
             // HTTP's original character set is Latin-1, which a browser's cookies may still use.
-            let value = String::from_utf8(value.as_bytes().into())
+            let value = String::from_utf8(value.as_bytes().trim_ascii_start().into())
                 .unwrap_or_else(|it| it.into_bytes().into_iter().map(char::from).collect());
             let entry = joined.entry(name.as_str().into());
             entry
