@@ -1,6 +1,7 @@
 //! Finds out whose access key signed a request.
 
 mod secrets;
+mod throttle;
 mod v2;
 mod v4;
 
@@ -14,6 +15,10 @@ use hyper::Method;
 use hyper::header::{AUTHORIZATION, HeaderName, HeaderValue};
 use s3s::{S3Error, S3Result, s3_error};
 use secrets::Secrets;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+pub(crate) use throttle::Throttle;
 
 /// The longest lifetime of a presigned URL.
 const EXPIRY_MAX_SECONDS: i64 = 7 * 24 * 3600;
@@ -31,8 +36,8 @@ pub(crate) struct Authenticator {
 }
 
 impl Authenticator {
-    pub(crate) fn new(gateway: Gateway, domains: Domains) -> Self {
-        let secrets = Secrets::new(gateway);
+    pub(crate) fn new(gateway: Gateway, domains: Domains, throttle: Arc<Throttle>) -> Self {
+        let secrets = Secrets::new(gateway, throttle);
         Self {
             verifier: v4::Verifier::new(secrets.clone(), domains),
             secrets,
@@ -44,6 +49,7 @@ impl Authenticator {
     pub(crate) async fn authenticate(
         &self,
         head: &mut Head,
+        address: IpAddr,
         key_id: &mut String,
     ) -> S3Result<Caller> {
         reject_forms(head)?;
@@ -64,7 +70,7 @@ impl Authenticator {
                 claim.key_id.clone_into(key_id);
                 // This version signs the headers but not the query, so they must be moved first.
                 move_parameters_to_headers(head)?;
-                let key = self.secrets.get(key_id).await?;
+                let key = self.secrets.get(key_id, address).await?;
                 claim.verify(head, key.secret())?;
                 return Ok(Caller { key, chain: None });
             }
@@ -79,8 +85,8 @@ impl Authenticator {
         // s3s rejects these headers too if they are malformed, but not with S3's errors.
         let protection = Protection::of(head)?;
         protection.decoded_length(head)?;
+        let key = self.secrets.get(key_id, address).await?;
         self.verifier.verify(head, &claim).await?;
-        let key = self.secrets.get(key_id).await?;
         let chain = (protection == Protection::SignedChunks).then(|| claim.chain(key.secret()));
         head.parts.headers.remove(AUTHORIZATION);
         move_parameters_to_headers(head)?;

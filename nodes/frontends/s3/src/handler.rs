@@ -1,7 +1,7 @@
 //! Takes a request through authentication, the guard and its operation.
 
 use crate::audit::{Audit, Record};
-use crate::auth::{Authenticator, Caller};
+use crate::auth::{Authenticator, Caller, Throttle};
 use crate::context::Context;
 use crate::guard::{self, Operation};
 use crate::head::{Domains, Head};
@@ -35,6 +35,7 @@ pub(crate) struct Site {
     pub(crate) connections: Arc<Limit>,
     pub(crate) memory: Arc<Limit>,
     pub(crate) audit: Arc<Audit>,
+    lookups: Arc<Throttle>,
     domains: Domains,
     scheme: &'static str,
     region: Arc<str>,
@@ -48,6 +49,7 @@ impl Site {
             connections: Limit::new("s3.connections_max", settings.connections_max),
             memory: Limit::new("s3.buffer_memory", settings.buffer_memory.0 as usize),
             audit: Audit::new(settings.log_requests),
+            lookups: Arc::default(),
             domains: Domains(settings.domains.as_slice().into()),
             scheme: if settings.https { "https" } else { "http" },
             region: settings.region.as_str().into(),
@@ -74,7 +76,11 @@ pub(crate) struct Handler {
 impl Handler {
     pub(crate) fn new(site: Arc<Site>, gateway: Gateway) -> Self {
         Self {
-            authenticator: Authenticator::new(gateway.clone(), site.domains.clone()),
+            authenticator: Authenticator::new(
+                gateway.clone(),
+                site.domains.clone(),
+                Arc::clone(&site.lookups),
+            ),
             operations: operations::service(site.domains.clone()),
             site,
             gateway,
@@ -140,7 +146,7 @@ impl Handler {
         guard::check_form(&head)?;
         let Caller { key, chain } = self
             .authenticator
-            .authenticate(&mut head, &mut record.key_id)
+            .authenticate(&mut head, peer.address, &mut record.key_id)
             .await?;
         record.user = Some(key.user().into());
         let operation = guard::resolve(&head)?;

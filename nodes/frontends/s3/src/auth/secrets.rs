@@ -1,20 +1,19 @@
 //! Fetches access keys from the NameNode.
 
+use super::Throttle;
 use crate::error::unknown_access_key;
 use crate::limit::lock;
 use hadal_client::{AccessKey, Gateway};
 use s3s::auth::{S3Auth, SecretKey};
-use s3s::{S3Result, s3_error};
+use s3s::{S3Error, S3Result, s3_error};
 use std::collections::HashMap;
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
-use tokio::sync::Semaphore;
 
 /// The cache does not delay a revocation, because the NameNode checks the key on every call.
 const LIFETIME: Duration = Duration::from_secs(10);
 const CACHED_MAX: usize = 10_000;
-/// Anyone can make up key IDs, and their lookups must not crowd out the calls of real users.
-const LOOKUPS_MAX: usize = 8;
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(50);
 
 /// One thread's recently used keys. Clones share them.
@@ -22,38 +21,48 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(50);
 pub(super) struct Secrets {
     gateway: Gateway,
     cache: Arc<Mutex<HashMap<String, (AccessKey, Instant)>>>,
-    lookups: Arc<Semaphore>,
+    throttle: Arc<Throttle>,
 }
 
 impl Secrets {
-    pub(super) fn new(gateway: Gateway) -> Self {
+    pub(super) fn new(gateway: Gateway, throttle: Arc<Throttle>) -> Self {
         Self {
             gateway,
             cache: Arc::default(),
-            lookups: Arc::new(Semaphore::new(LOOKUPS_MAX)),
+            throttle,
         }
     }
 
-    pub(super) async fn get(&self, id: &str) -> S3Result<AccessKey> {
-        let is_known = match lock(&self.cache).get(id) {
-            Some((key, fetched)) if fetched.elapsed() < LIFETIME => return Ok(key.clone()),
+    /// Returns the key that the client at `address` claims to have.
+    pub(super) async fn get(&self, id: &str, address: IpAddr) -> S3Result<AccessKey> {
+        let is_known = match self.cached(id) {
+            Some((key, fetched)) if fetched.elapsed() < LIFETIME => return Ok(key),
             entry => entry.is_some(),
         };
-        let lookup = tokio::time::timeout(LOOKUP_TIMEOUT, async {
-            let _permit = if is_known {
-                None
-            } else {
-                self.lookups.acquire().await.ok()
-            };
-            self.gateway.look_up(id).await
-        });
-        // The cause names hosts, and this client has not logged in. The health check reports it.
-        let Ok(Ok(found)) = lookup.await else {
-            return Err(s3_error!(
-                ServiceUnavailable,
-                "The gateway cannot look up access keys. Its log has the reason."
-            ));
+        let first_lookup = async {
+            // A request that was ahead in the queue may have had the same key.
+            match self.cached(id) {
+                Some((key, _)) => Ok(key),
+                None => self.fetch(id).await,
+            }
         };
+        let lookup = Box::pin(async {
+            if is_known {
+                self.fetch(id).await
+            } else {
+                self.throttle.run(address, first_lookup).await
+            }
+        });
+        let outcome = tokio::time::timeout(LOOKUP_TIMEOUT, lookup).await;
+        outcome.map_err(|_| unavailable())?
+    }
+
+    fn cached(&self, id: &str) -> Option<(AccessKey, Instant)> {
+        lock(&self.cache).get(id).cloned()
+    }
+
+    async fn fetch(&self, id: &str) -> S3Result<AccessKey> {
+        let found = self.gateway.look_up(id).await.map_err(|_| unavailable())?;
         let mut cache = lock(&self.cache);
         let Some(key) = found else {
             cache.remove(id);
@@ -67,9 +76,19 @@ impl Secrets {
     }
 }
 
+/// The cause names hosts, and this client has not logged in. The health check reports it.
+fn unavailable() -> S3Error {
+    s3_error!(
+        ServiceUnavailable,
+        "The gateway cannot look up access keys. Its log has the reason."
+    )
+}
+
+/// s3s does not pass the client's address, so [`Secrets::get`] must have just cached the key.
 #[async_trait::async_trait]
 impl S3Auth for Secrets {
     async fn get_secret_key(&self, id: &str) -> S3Result<SecretKey> {
-        Ok(self.get(id).await?.secret().into())
+        let (key, _) = self.cached(id).ok_or_else(unavailable)?;
+        Ok(key.secret().into())
     }
 }
