@@ -34,7 +34,8 @@ section! {
         /// Further ones get `SlowDown`.
         pub connections_max: usize = 4096,
         /// Memory that all transfers share for read-ahead, unacknowledged writes and the stripes of
-        /// erasure-coded files. It replaces `client.memory_budget`.
+        /// erasure-coded files, of which one user can have three quarters. It replaces
+        /// `client.memory_budget`.
         pub stream_memory: Size = Size(256 << 20),
         /// Memory for large XML bodies and listings, of which one user can have three quarters.
         /// Further such requests get `SlowDown`.

@@ -121,7 +121,7 @@ impl<R: Runtime> DistributedFileSystem<R> {
     }
 
     /// Creates a client that acts for `user`, with its own leases but this client's connections
-    /// and memory budget.
+    /// and a share of its memory budget.
     pub(crate) fn as_user(&self, user: ProxiedUser) -> (Self, Background<R>) {
         let shared = &self.shared;
         let options = ClientOptions {
@@ -170,7 +170,10 @@ impl<R: Runtime> DistributedFileSystem<R> {
             inner.peers = Arc::clone(&parent.peers);
             inner.skip_list = Arc::clone(&parent.skip_list);
             inner.hedging = Arc::clone(&parent.hedging);
-            inner.budget = parent.budget.clone();
+            inner.budget = match &inner.options.proxied {
+                Some(user) => parent.budget.for_user(&user.name),
+                None => parent.budget.clone(),
+            };
         }
         let shared = Arc::new(inner);
         let background = Background {

@@ -308,7 +308,7 @@ impl<R: Runtime> Pipeline<R> {
                 let shared = &self.dfs.shared;
                 self.window = None;
                 let bytes = state.in_flight().min(shared.options.write_window_bytes);
-                let bytes = bytes.min(shared.budget.available());
+                let bytes = bytes.min(shared.budget.reservable());
                 self.window = shared.budget.try_reserve(bytes);
                 let window = if self.window.is_some() { bytes } else { 0 };
                 stream

@@ -84,7 +84,7 @@ impl ClientBuilder {
     }
 
     /// Sets the bytes that all open files share for read-ahead and unacknowledged writes
-    /// (`client.memory_budget`).
+    /// (`client.memory_budget`). If the client acts for other users, each can have three quarters.
     ///
     /// No file waits for memory. Once the budget has run out, each further stream buffers only one
     /// packet or stripe, and is slower. Bytes that a read has returned do not count. Where a round

@@ -211,7 +211,7 @@ impl<R: Runtime> StagedFile<R> {
         let bytes = policy.cell_size() as usize * usize::from(policy.data());
         let deadline = runtime.now().after_ms(options.stream_timeout_ms);
         while runtime.now() < deadline {
-            self.stripe = shared.budget.try_reserve(bytes.min(options.memory_budget));
+            self.stripe = shared.budget.try_reserve(bytes.min(shared.budget.limit()));
             if self.stripe.is_some() {
                 return Ok(());
             }
