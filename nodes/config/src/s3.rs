@@ -31,8 +31,8 @@ section! {
         /// Number of threads that serve requests. 0 means one per available CPU, up to 8.
         pub threads: u16 = 0,
         /// Maximum number of authenticated connections, of which one user can have three quarters.
-        /// Further ones get `SlowDown`.
-        pub connections_max: usize = 4096,
+        /// Further ones get `SlowDown`. Each can hold about half a megabyte.
+        pub connections_max: usize = 1400,
         /// Memory that all transfers share for read-ahead, unacknowledged writes and the stripes of
         /// erasure-coded files, of which one user can have three quarters. It replaces
         /// `client.memory_budget`.

@@ -200,8 +200,9 @@ fn a_gateway_sheds_clients_drains_and_reports_an_outage() {
 
 #[test]
 #[ignore = "moves gigabytes; `.ci/full s3_memory` runs it"]
-fn a_thousand_slow_clients_fit_in_a_gibibyte() {
-    const CLIENTS: usize = 1000;
+fn slow_clients_fit_in_a_gibibyte() {
+    // This leaves a few connections for requests that must still succeed.
+    let count = hadal_config::s3::S3::default().connections_max - 10;
     let _turn = take_turn();
     let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
     setrlimit(Resource::RLIMIT_NOFILE, hard, hard).unwrap();
@@ -214,6 +215,10 @@ fn a_thousand_slow_clients_fit_in_a_gibibyte() {
     for path in ["/plain/large", "/striped/large"] {
         put(path).body(vec![1; 64 << 20]).send().ok();
     }
+
+    cluster.hadal("dfs -chmod -R 777 /buckets").ok();
+    let key = cluster.hadal("--json keys create --user ann").ok().json();
+    let [id, secret] = ["id", "secret"].map(|it| key[it].as_str().unwrap());
 
     // Each upload stops just short of filling a packet, a stripe or an XML body.
     for (method, path, sent) in [
@@ -228,22 +233,12 @@ fn a_thousand_slow_clients_fit_in_a_gibibyte() {
             &[("s3.idle_timeout", "10m"), ("client.replication", "1")],
         );
         let s3 = gateway.dev_client();
-        let (mut request, mut body) = (s3.request(method, path), Vec::new());
-        if sent > 0 {
-            request = chunked(request, 4 << 20).header("content-length", "5000000");
-            body = [&b"400000\r\n"[..], &vec![b' '; sent]].concat();
-        }
-        if method == "POST" {
-            request = request.query("delete", "");
-        }
-        let mut clients: Vec<TcpStream> = (0..CLIENTS).map(|_| request.start()).collect();
-        for client in &mut clients {
-            // The gateway may turn away a request that needs a large buffer.
-            drop(client.write_all(&body));
-            if method == "GET" {
-                client.read_exact(&mut [0]).unwrap();
-            }
-        }
+        let other = gateway.client(id, secret);
+        let _first = stall(&s3, 1000, method, path, sent);
+        await_idle(&gateway);
+        let striped = other.request("PUT", "/striped/other");
+        striped.body(vec![2; 3 << 20]).send().ok();
+        let _rest = stall(&other, count - 1000, method, path, sent);
         await_idle(&gateway);
 
         let data = vec![2; 3 << 20];
@@ -258,9 +253,30 @@ fn a_thousand_slow_clients_fit_in_a_gibibyte() {
             .split_whitespace()
             .next();
         let peak_mib = peak.unwrap().parse::<u64>().unwrap() >> 10;
-        println!("{CLIENTS} stalled {method} {path}: {peak_mib} MiB");
+        println!("{count} stalled {method} {path}: {peak_mib} MiB");
         assert!(peak_mib < 1024);
     }
+}
+
+/// Starts `count` requests that stop after `sent` bytes of data, or after one byte of the response.
+fn stall(s3: &Client, count: usize, method: &str, path: &str, sent: usize) -> Vec<TcpStream> {
+    let (mut request, mut body) = (s3.request(method, path), Vec::new());
+    if sent > 0 {
+        request = chunked(request, 4 << 20).header("content-length", "5000000");
+        body = [&b"400000\r\n"[..], &vec![b' '; sent]].concat();
+    }
+    if method == "POST" {
+        request = request.query("delete", "");
+    }
+    let mut clients: Vec<TcpStream> = (0..count).map(|_| request.start()).collect();
+    for client in &mut clients {
+        // The gateway may turn away a request that needs a large buffer.
+        drop(client.write_all(&body));
+        if method == "GET" {
+            client.read_exact(&mut [0]).unwrap();
+        }
+    }
+    clients
 }
 
 /// Waits until the gateway has buffered all that it is going to, and hardly uses the CPU.
