@@ -135,7 +135,7 @@ impl CompleteOptions {
 /// A multipart upload, returned by [`Client::create_upload`](crate::Client::create_upload).
 ///
 /// The NameNode keeps its state, so any of the user's clients can continue it, and dropping this
-/// handle does not abort it. Once it has ended, calls fail with
+/// handle does not abort it. Once it has ended, all calls but an abort fail with
 /// [`Reason::NoSuchUpload`](crate::Reason::NoSuchUpload).
 #[derive(Clone)]
 pub struct Upload {
@@ -220,7 +220,7 @@ impl Upload {
         Ok(Published(completed.await?))
     }
 
-    /// Drops the upload and its parts.
+    /// Drops the upload and its parts. Does nothing if it has already ended, even by completion.
     pub async fn abort(&self) -> Result<()> {
         let (path, upload) = (self.path.clone(), self.id.0);
         self.dfs.call(Request::AbortUpload { path, upload }).await?;

@@ -430,9 +430,13 @@ fn upload_listings(s3: &Bucket) {
                 &page.values("NextUploadIdMarker").concat(),
             );
     }
+    let abort = |key: &str, id: &str| s3.request("DELETE", key).query("uploadId", id);
+    assert_fails(abort("ab", &ids[0]), 404, "NoSuchUpload");
+    assert_fails(abort("ab", &"f".repeat(16)), 404, "NoSuchUpload");
     for (key, id) in keys.iter().zip(&ids) {
-        s3.request("DELETE", key).query("uploadId", id).send().ok();
+        abort(key, id).send().ok();
     }
+    assert_eq!(abort(keys[0], &ids[0]).send().status, 204);
     assert!(list().send().ok().values("Key").is_empty());
 }
 

@@ -598,12 +598,9 @@ fn failed_complete_keeps_the_upload_and_a_successful_one_can_be_repeated() {
     let request = upload.complete(&[1, 3], |it| it.condition = Condition::Absent);
     let response = world.ok(request.clone());
     let mut next = World::active(reload(&world.ns), 2);
+    next.ok(upload.abort());
     assert_eq!(next.call_as(&root(), 9, request), Ok(response));
-    for request in [
-        upload.complete(&[1], |_| {}),
-        upload.abort(),
-        upload.stage(),
-    ] {
+    for request in [upload.complete(&[1], |_| {}), upload.stage()] {
         assert_eq!(next.fails(request).0, NoSuchUpload);
     }
 }

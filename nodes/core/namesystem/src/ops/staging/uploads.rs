@@ -241,7 +241,18 @@ pub(super) fn abort(
     path: &str,
     upload: UploadId,
 ) -> Result<Response, Fault> {
-    managed_upload(tx.reader(), context, path, upload)?;
+    // As in S3, aborting an upload that has ended succeeds. An aborted one leaves no record, so
+    // this goes for any ID that could have been issued.
+    let has_ended = match tx.tree().staging().upload(upload) {
+        Some(found) => found.receipt.is_some(),
+        None => upload.value < tx.next_inode().0,
+    };
+    match managed_upload(tx.reader(), context, path, upload) {
+        Err(fault) if has_ended && fault.class == FaultClass::NoSuchUpload => {
+            return Ok(Response::Done);
+        }
+        outcome => outcome?,
+    };
     tx.edit(context, EditOp::DropUpload { upload });
     Ok(Response::Done)
 }
