@@ -1,5 +1,6 @@
-//! The `encoding-type` parameter of listings.
+//! How keys are written in XML.
 
+use bytes::Bytes;
 use percent_encoding::{AsciiSet, CONTROLS, NON_ALPHANUMERIC, utf8_percent_encode};
 use s3s::dto::EncodingType;
 use s3s::{S3Result, s3_error};
@@ -47,4 +48,23 @@ impl Encoding {
         }
         Cow::from(utf8_percent_encode(&text, characters)).into_owned()
     }
+}
+
+/// Replaces control characters with references, as S3 does. s3s writes them as they are, so parsers
+/// would read a carriage return as a line feed. macOS keeps a folder's icon in the file `Icon\r`.
+pub(crate) fn escape_controls(xml: Bytes) -> Bytes {
+    let is_control = |byte: u8| byte < b' ' && byte != b'\t' && byte != b'\n';
+    // Unlike `any`, this is vectorized.
+    if !xml.iter().fold(false, |found, it| found | is_control(*it)) {
+        return xml;
+    }
+    let mut escaped = Vec::with_capacity(xml.len());
+    for byte in xml {
+        if is_control(byte) {
+            escaped.extend(format!("&#{byte};").bytes());
+        } else {
+            escaped.push(byte);
+        }
+    }
+    escaped.into()
 }

@@ -3,6 +3,7 @@
 use crate::audit::{Audit, Record};
 use crate::auth::{Authenticator, Caller, Throttle};
 use crate::context::Context;
+use crate::encoding::escape_controls;
 use crate::guard::{self, Operation};
 use crate::head::{Domains, Head};
 use crate::limit::{Limit, Share, lock};
@@ -195,8 +196,10 @@ impl Handler {
         if let Some(error) = error::from_response(&response) {
             return Err(error);
         }
-        if !matches!(operation, Operation::GetObject) {
-            escape_carriage_returns(response.body_mut());
+        if operation != Operation::GetObject
+            && let Some(xml) = response.body().bytes().filter(|it| !it.is_empty())
+        {
+            *response.body_mut() = escape_controls(xml).into();
         }
         // A page of long keys takes megabytes.
         if let Some(bytes) = response
@@ -212,16 +215,6 @@ impl Handler {
             response.extensions_mut().insert(Arc::new(share));
         }
         Ok(response)
-    }
-}
-
-/// s3s writes these as they are, and XML parsers would read them as line feeds. They do occur in
-/// keys: macOS keeps a folder's icon in a file named `Icon\r`.
-fn escape_carriage_returns(xml: &mut Body) {
-    if let Some(bytes) = xml.bytes().filter(|it| it.contains(&b'\r')) {
-        *xml = String::from_utf8_lossy(&bytes)
-            .replace('\r', "&#13;")
-            .into();
     }
 }
 

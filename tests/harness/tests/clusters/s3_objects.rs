@@ -140,6 +140,7 @@ fn objects_behave_as_in_s3() {
         multipart_upload(s3, other, key);
     }
     upload_listings(s3);
+    control_characters(s3);
     quota_can_be_smaller_than_a_block(&cluster, s3);
 }
 
@@ -438,6 +439,28 @@ fn upload_listings(s3: &Bucket) {
     }
     assert_eq!(abort(keys[0], &ids[0]).send().status, 204);
     assert!(list().send().ok().values("Key").is_empty());
+}
+
+fn control_characters(s3: &Bucket) {
+    let (key, escaped) = ("bell\u{7}\r", "bell&#7;&#13;");
+    let created = s3.create_upload(key).send().ok();
+    assert_eq!(created.values("Key"), [escaped]);
+    let parts = s3
+        .get(key)
+        .query("uploadId", &created.values("UploadId")[0]);
+    assert_eq!(
+        value(parts.query("encoding-type", "url"), "Key"),
+        "bell%07%0D"
+    );
+    s3.put(key, "").send().ok();
+    assert_eq!(s3.keys("bell"), [escaped]);
+    let batch = format!("<Delete><Object><Key>{escaped}</Key></Object></Delete>");
+    s3.request("POST", "")
+        .query("delete", "")
+        .body(batch)
+        .send()
+        .ok();
+    assert!(s3.keys("bell").is_empty());
 }
 
 #[test]

@@ -129,6 +129,7 @@ pub(super) async fn abort(request: Request) -> S3Result<Response> {
 pub(super) async fn list_parts(request: Request) -> S3Result<Response> {
     let limit = page_size("max-parts", request.query("max-parts"))?;
     let marker = count("part-number-marker", request.query("part-number-marker"))?.unwrap_or(0);
+    let encoding = Encoding::parse(request.query("encoding-type"))?;
     let after = u16::try_from(marker).unwrap_or(u16::MAX);
     let upload = upload(&request).await?;
     let page = upload.list_parts(after, limit).await.map_err(from_client)?;
@@ -142,7 +143,11 @@ pub(super) async fn list_parts(request: Request) -> S3Result<Response> {
             .children(checksum.map(|it| checksum::element(it, 0)))
     };
     let last = page.parts.last().map_or(0, |it| it.number);
-    Ok(describe(result("ListPartsResult", &request), &page.upload)
+    let result = Element::new("ListPartsResult")
+        .field("Bucket", &request.context.bucket)
+        .field("Key", encoding.apply(request.context.key.clone()))
+        .optional("EncodingType", request.query("encoding-type"));
+    Ok(describe(result, &page.upload)
         .field("PartNumberMarker", marker)
         .field("NextPartNumberMarker", last)
         .field("MaxParts", limit)

@@ -79,7 +79,7 @@ impl Request {
             ));
         }
         let xml = str::from_utf8(xml)
-            .map(expand_supplementary_characters)
+            .map(expand_references)
             .map_err(|_| s3_error!(MalformedXML, "The request's XML is not UTF-8."))?;
         let mut parser = Deserializer::new(xml.as_bytes());
         T::deserialize(&mut parser)
@@ -89,13 +89,13 @@ impl Request {
 }
 
 /// s3s rejects most character references beyond U+FFFF, such as `&#128512;`. Python's ElementTree
-/// writes emoji that way by default.
-fn expand_supplementary_characters(xml: &str) -> String {
+/// writes emoji that way by default. It also rejects the control characters of our own listings.
+fn expand_references(xml: &str) -> String {
     fn split_reference(text: &str) -> Option<(char, &str)> {
         let (number, rest) = text.split_once(';')?;
         let (digits, radix) = number.strip_prefix('x').map_or((number, 10), |it| (it, 16));
         let character = char::from_u32(u32::from_str_radix(digits, radix).ok()?)?;
-        (character > '\u{ffff}').then_some((character, rest))
+        (!(' '..='\u{ffff}').contains(&character)).then_some((character, rest))
     }
 
     let mut pieces = xml.split("&#");

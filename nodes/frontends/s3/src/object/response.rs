@@ -1,5 +1,6 @@
 //! Builds responses.
 
+use crate::encoding::escape_controls;
 use crate::error::describe;
 use crate::payload::Progress;
 use bytes::Bytes;
@@ -161,7 +162,9 @@ pub(super) async fn keep_alive(
         })
     });
     let chunks = stream::iter([Bytes::from_static(DECLARATION)]).chain(rest);
-    Ok(xml_response(streamed(chunks.map(Ok::<_, Infallible>))))
+    Ok(xml_response(streamed(
+        chunks.map(escape_controls).map(Ok::<_, Infallible>),
+    )))
 }
 
 /// After the status 200, some clients recognize only `InternalError` and `SlowDown`, and take any
@@ -192,8 +195,11 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn slow_operation_sends_whitespace_and_then_its_outcome() {
         let slow = KEEP_ALIVE * 3;
-        let done = after(slow, Ok(Element::new("Done"))).await.unwrap();
-        assert!(done.starts_with(' ') && done.ends_with("</Done>"), "{done}");
+        let done = after(slow, Ok(Element::leaf("Done", "\r"))).await.unwrap();
+        assert!(
+            done.starts_with(' ') && done.ends_with("&#13;</Done>"),
+            "{done}"
+        );
 
         let denied = || Err(S3ErrorCode::AccessDenied.into());
         assert!(after(Duration::ZERO, denied()).await.is_err());
