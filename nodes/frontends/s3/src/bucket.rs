@@ -2,7 +2,7 @@
 
 use crate::context::Context;
 use crate::error::from_client;
-use hadal_client::{BucketName, Key, ListKeys};
+use hadal_client::{BucketName, Client, Key, ListKeys};
 use hyper::header::HeaderValue;
 use s3s::dto::{self, BucketLocationConstraint, CreateBucketConfiguration, Owner};
 use s3s::{S3Response, S3Result, s3_error};
@@ -123,6 +123,22 @@ pub(crate) async fn require(cx: &Context, bucket: &str) -> S3Result<()> {
     };
     let listed = cx.client.list_keys(&name(bucket)?.path(), &nothing).await;
     listed.map(drop).map_err(from_client)
+}
+
+/// Fails unless the bucket's directory belongs to the user `expected`.
+pub(crate) async fn require_owner(
+    client: &Client,
+    bucket: &BucketName,
+    expected: &str,
+) -> S3Result<()> {
+    let directory = client.metadata(&bucket.path()).await.map_err(from_client)?;
+    if directory.owner() != expected {
+        return Err(s3_error!(
+            AccessDenied,
+            "The bucket {bucket} does not belong to the user {expected:?}."
+        ));
+    }
+    Ok(())
 }
 
 pub(crate) async fn head(

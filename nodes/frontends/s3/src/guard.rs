@@ -221,12 +221,14 @@ fn allows_header(operation: Operation, name: &str, value: &[u8]) -> bool {
         | "trailer"
         | "website-redirect-location" => true,
         "if-match-last-modified-time" | "if-match-size" => operation == DeleteObject,
+        "expected-bucket-owner" => !matches!(operation, ListBuckets | CreateBucket),
         "copy-source-range" => operation == UploadPartCopy,
         "copy-source"
         | "copy-source-if-match"
         | "copy-source-if-none-match"
         | "copy-source-if-modified-since"
-        | "copy-source-if-unmodified-since" => prepares || operation == CopyObject,
+        | "copy-source-if-unmodified-since"
+        | "source-expected-bucket-owner" => prepares || operation == CopyObject,
         // These describe the client, or have no effect in S3 either if their feature is unused.
         "api-version"
         | "bypass-governance-retention"

@@ -8,7 +8,7 @@ use crate::guard::{self, Operation};
 use crate::head::{Domains, Head};
 use crate::limit::{Limit, Share, lock};
 use crate::payload::Payload;
-use crate::{error, operations};
+use crate::{bucket, error, operations};
 use bytes::Bytes;
 use hadal_client::Gateway;
 use hadal_config::s3::S3 as Settings;
@@ -156,6 +156,12 @@ impl Handler {
             drop(peer.admitted.set(site.connections.try_take(key.user(), 1)?));
         }
 
+        let client = self.gateway.client(&key, record.address, &record.id);
+        if let Some(owner) = head.parts.headers.get("x-amz-expected-bucket-owner") {
+            let owner = String::from_utf8_lossy(owner.as_bytes());
+            bucket::require_owner(&client, &bucket::name(&head.bucket)?, &owner).await?;
+        }
+
         let mut memory = None;
         let progress = Arc::clone(&record.progress);
         let payload = Payload::new(
@@ -178,7 +184,7 @@ impl Handler {
         };
         let mut request = head.take_request(body)?;
         request.extensions_mut().insert(Context {
-            client: self.gateway.client(&key, record.address, &record.id),
+            client,
             operation,
             bucket: head.bucket,
             key: head.key,

@@ -256,6 +256,13 @@ fn copies(s3: &Bucket) {
         412,
         "PreconditionFailed",
     );
+    for name in [
+        "x-amz-expected-bucket-owner",
+        "x-amz-source-expected-bucket-owner",
+    ] {
+        assert_fails(copy().header(name, "ann"), 403, "AccessDenied");
+        assert_eq!(value(copy().header(name, "s3"), "ETag"), DIGITS_ETAG);
+    }
     assert_eq!(value(copy(), "ChecksumCRC32"), DIGITS_CRC32);
     assert_eq!(s3.head("copy").header("x-amz-meta-color"), Some("red"));
     assert_reports(copy().header("if-none-match", "*"), "PreconditionFailed");

@@ -8,6 +8,7 @@ use super::request::Request;
 use super::response::{Element, Response, keep_alive, quoted, xml_date};
 use super::target::{Target, etag};
 use super::{attributes, checksum};
+use crate::bucket;
 use crate::error::from_client;
 use hadal_client::{Checksum, Condition, ETag, File, Object, ObjectOptions};
 use percent_encoding::percent_decode_str;
@@ -161,6 +162,9 @@ fn source(request: &Request) -> S3Result<Target> {
 }
 
 async fn open(request: &Request, source: &Target, offset: u64) -> S3Result<(Object, Option<File>)> {
+    if let Some(owner) = request.headers.get("x-amz-source-expected-bucket-owner") {
+        bucket::require_owner(&source.client, &source.bucket, owner).await?;
+    }
     let (object, file) = source.open(&ObjectOptions::new().offset(offset)).await?;
     let (etag, modified) = (etag(object.metadata()), object.metadata().modified());
     match conditions::evaluate(&request.headers, "x-amz-copy-source-if-", etag, modified) {

@@ -22,7 +22,7 @@ pub(crate) fn etag(metadata: &Metadata) -> ETag {
 /// A valid key in a bucket, and the client that acts on it. Neither has to exist.
 pub(super) struct Target {
     pub(super) client: Client,
-    bucket: BucketName,
+    pub(super) bucket: BucketName,
     pub(super) key: Key,
     /// Has no trailing slash, even if the key does.
     pub(super) path: String,
