@@ -74,7 +74,10 @@ pub(crate) fn normalize(args: Vec<String>, root: &Command) -> Result<Vec<String>
             out.extend(rest.into_iter().map(convert_generic_option));
         }
         name if name != "help" && root.find_subcommand(name).is_none() => {
-            let hint = suggestion(name, "", subcommand_names(root));
+            let hint = match name {
+                "s3" => "The S3 gateway is a separate program: run `hadal-s3 --help'\n".into(),
+                _ => suggestion(name, "", subcommand_names(root)),
+            };
             return Err(UsageError(format!(
                 "{name}: Unknown command\n{hint}Run `hadal --help' for a list of commands"
             )));
@@ -399,6 +402,7 @@ mod tests {
         for (line, text) in [
             ("dfs -bogus /", "-bogus: Unknown command\n"),
             ("dfs bogus", "bogus: Unknown command\n"),
+            ("s3 dev", "s3: Unknown command\nThe S3 gateway is"),
             ("dfs ls /", "ls: Unknown command\nDid you mean -ls?"),
             ("dfsadmin -bogus", "bogus: Unknown command\n"),
             (

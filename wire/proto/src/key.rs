@@ -47,7 +47,10 @@ pub enum KeyError {
     /// The string is empty.
     #[error("a key cannot be empty")]
     Empty,
-    /// One of the parts between slashes is empty, `.`, `..` or `.snapshot`.
+    /// One of the parts between slashes is empty.
+    #[error("a key cannot start with a slash or have two slashes in a row")]
+    EmptyComponent,
+    /// One of the parts between slashes is `.`, `..` or `.snapshot`.
     #[error("a key cannot have the component {0:?}, because each component is a file name")]
     Component(String),
     /// The string contains NUL, or the character that stands for a colon.
@@ -69,10 +72,11 @@ impl Key {
             return Err(KeyError::Character(found));
         }
         let is_special = |name: &&str| matches!(*name, "" | "." | ".." | SNAPSHOT_DIR);
-        if let Some(name) = key.components().split('/').find(is_special) {
-            return Err(KeyError::Component(name.into()));
+        match key.components().split('/').find(is_special) {
+            Some("") => Err(KeyError::EmptyComponent),
+            Some(name) => Err(KeyError::Component(name.into())),
+            None => Ok(key),
         }
-        Ok(key)
     }
 
     /// Returns the key as it was given.

@@ -2,6 +2,7 @@
 
 use crate::common::console::{Console, printable};
 use crate::common::global::Global;
+use crate::common::humanize::Table;
 use crate::common::operator;
 use anyhow::{Result, ensure};
 use clap::Subcommand;
@@ -75,10 +76,13 @@ async fn list(client: &Client, console: &Console) -> Result<()> {
         console.json(&rows.collect());
         return Ok(());
     }
-    let width = buckets.iter().map(|it| it.name.len()).max().unwrap_or(0);
+    let mut table = Table::new(&[false; 3]);
+    table.row(["NAME", "OWNER", "DIRECTORY"].map(String::from));
     for it in buckets {
         let note = if it.has_directory { "" } else { " (gone)" };
-        let line = format!("{:width$}  {:12}  {}{note}", it.name, it.owner, it.path);
+        table.row([it.name, it.owner, it.path + note]);
+    }
+    for line in table.lines() {
         console.line(printable(&line));
     }
     Ok(())

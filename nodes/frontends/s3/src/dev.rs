@@ -2,9 +2,10 @@
 
 use crate::server::Server;
 use crate::sources::Sources;
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use hadal_client::{AccessKey, Client, Permissions};
 use hadal_config::dev_dir;
+use std::io;
 use std::path::PathBuf;
 
 /// The cluster's own user is the superuser, who cannot have an access key.
@@ -47,7 +48,14 @@ pub(crate) async fn start(mut sources: Sources, options: Options) -> Result<Serv
     sources.set("s3.admin_listen", "127.0.0.1:0");
     sources.set("s3.https", options.https);
     let config = sources.load()?;
-    let server = Server::start(&config, sources.client()).await?;
+    let server = Server::start(&config, sources.client()).await;
+    let server = server.map_err(|error| match error.downcast_ref().map(io::Error::kind) {
+        Some(io::ErrorKind::AddrInUse) => {
+            let address = config.s3.listen;
+            anyhow!("{address} is in use, perhaps by another gateway: stop that, or pass --port")
+        }
+        _ => error,
+    })?;
 
     let root = &config.s3.bucket_root;
     if !superuser.try_exists(root).await? {

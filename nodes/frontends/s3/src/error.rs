@@ -32,10 +32,16 @@ pub(crate) fn from_client(error: Error) -> S3Error {
     if error.is_invalid_access_key() {
         return unknown_access_key();
     }
-    let message = error.to_string();
+    // The client has never seen the path under which the gateway reaches its bucket.
+    let message = error.to_string().replace("/.reserved/.buckets/", "s3://");
     let code = match error.reason() {
         Some(Reason::ConditionFailed) => S3ErrorCode::PreconditionFailed,
-        Some(Reason::NoSuchBucket) => S3ErrorCode::NoSuchBucket,
+        Some(Reason::NoSuchBucket) => {
+            return s3_error!(
+                NoSuchBucket,
+                "{message}. Create it, or serve a directory with `hadal bucket add NAME DIRECTORY`."
+            );
+        }
         Some(Reason::NoSuchUpload) => S3ErrorCode::NoSuchUpload,
         Some(Reason::InvalidPart) => S3ErrorCode::InvalidPart,
         Some(Reason::NameTooLong) => S3ErrorCode::KeyTooLongError,

@@ -7,6 +7,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::process::Command;
 use std::time::{Duration, SystemTime};
 
 #[track_caller]
@@ -171,6 +172,15 @@ fn a_gateway_sheds_clients_drains_and_reports_an_outage() {
         &cluster,
         &[("s3.idle_timeout", "2s"), ("client.retry_window", "3s")],
     );
+    let mut second = Command::new(format!("/proc/{}/exe", other.pid()));
+    second.args(["dev", "--port", &other.address.port().to_string(), "--dir"]);
+    let stderr = second
+        .arg(cluster.root())
+        .env_clear()
+        .output()
+        .unwrap()
+        .stderr;
+    assert_contains(&String::from_utf8_lossy(&stderr), &["pass --port"]);
     other.dev_client().request("PUT", "/abc").send().ok();
     let mut stalled = other
         .dev_client()

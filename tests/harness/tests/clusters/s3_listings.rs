@@ -223,6 +223,8 @@ fn existing_directory_can_be_a_bucket(cluster: &TestCluster, s3: &Client) {
         cluster.run(&["bucket", "add", "sales", "/"]).error(),
         &["another directory"],
     );
+    let table = cluster.run(&["bucket", "list"]).ok().stdout;
+    assert_contains(&table, &["DIRECTORY\n", "/warehouse\n"]);
     let page = list(s3, "/sales", &[]).ok();
     for method in ["HEAD", "GET"] {
         let object = s3.request(method, "/sales/open").send().ok();

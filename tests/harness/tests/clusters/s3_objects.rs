@@ -3,7 +3,7 @@
 use data_encoding::BASE64;
 use harness::kms::FakeKms;
 use harness::s3::{Client, Gateway, Reply, Request};
-use harness::{Pattern, Roles, TestClient, TestCluster, eventually, take_turn};
+use harness::{Pattern, Roles, TestClient, TestCluster, assert_contains, eventually, take_turn};
 use sha2::{Digest, Sha256};
 use std::io::Write;
 use std::net::TcpStream;
@@ -232,6 +232,15 @@ fn names(s3: &Bucket) {
     assert_fails(s3.put(&"n".repeat(256), ""), 400, "KeyTooLongError");
     s3.put("logs/", "").header("x-amz-meta-a", "1").send().ok();
     assert_eq!(s3.head("logs/").header("x-amz-meta-a"), Some("1"));
+
+    for (path, expected) in [
+        ("/missing/key", "hadal bucket add"),
+        ("/data/a//b", "two slashes"),
+    ] {
+        assert_contains(&s3.0.request("PUT", path).send().text(), &[expected]);
+    }
+    let unknown = s3.get("key").query("uploadId", &"f".repeat(16));
+    assert_contains(&unknown.send().text(), &["s3://data/key"]);
 
     s3.0.request("PUT", "/other").send().ok();
     s3.0.request("PUT", "/other/key").send().ok();
