@@ -100,6 +100,8 @@ env:
   {{- end }}
   {{- if and (eq $role "gateway") $values.keytabSecret }}
   - {name: KRB5_CLIENT_KTNAME, value: /etc/hadal-keytab/keytab}
+  # krb5.conf may name a kernel keyring or a KCM daemon, which a container lacks.
+  - {name: KRB5CCNAME, value: "MEMORY:gateway"}
   {{- end }}
   {{- if eq $role "datanode" }}
   {{- $podHost := printf "$(POD_NAME).%s" (include "hadal.domain" $) }}
