@@ -53,6 +53,7 @@ impl Authenticator {
         key_id: &mut String,
     ) -> S3Result<Caller> {
         reject_forms(head)?;
+        reject_session_tokens(head)?;
         let v2 = head.query.extract(|name| v2::PARAMETERS.contains(&name));
         let v4 = head.query.extract(|name| v4::PARAMETERS.contains(&name));
         let is_used = |query: &Query| query.iter().next().is_some();
@@ -131,10 +132,17 @@ fn move_parameters_to_headers(head: &mut Head) -> S3Result<()> {
         };
         head.parts.headers.insert(name, value);
     }
-    if head
-        .header("x-amz-security-token")
-        .is_some_and(|it| !it.is_empty())
-    {
+    Ok(())
+}
+
+/// This comes first, because a token usually belongs to a key from AWS, and explains the failure.
+fn reject_session_tokens(head: &Head) -> S3Result<()> {
+    let tokens = [
+        head.header("x-amz-security-token"),
+        head.query.get("x-amz-security-token"),
+        head.query.get("X-Amz-Security-Token"),
+    ];
+    if tokens.iter().flatten().any(|it| !it.is_empty()) {
         return Err(s3_error!(
             InvalidToken,
             "Hadal issues no session tokens. Unset AWS_SESSION_TOKEN."

@@ -94,7 +94,12 @@ fn copy_result(etag: ETag, modified: SystemTime, checksum: Option<&Checksum>) ->
 }
 
 pub(super) async fn copy_part(request: Request) -> S3Result<Response> {
-    let source = source(&request)?;
+    let source = source(&request);
+    if source.is_err() {
+        // A missing bucket is reported first.
+        bucket::require(&request.context, &request.context.bucket).await?;
+    }
+    let source = source?;
     let range = request.headers.get("x-amz-copy-source-range");
     let range = range.map(parse_range).transpose()?;
     let part = NewPart::of(&request).await?;
