@@ -139,6 +139,7 @@ fn objects_behave_as_in_s3() {
     for key in ["parts", "zone/parts"] {
         multipart_upload(s3, other, key);
     }
+    upload_without_checksums(s3);
     upload_listings(s3);
     control_characters(s3);
     quota_can_be_smaller_than_a_block(&cluster, s3);
@@ -425,6 +426,21 @@ fn multipart_upload(s3: &Bucket, other: &Bucket, key: &str) {
         ),
         "2"
     );
+}
+
+fn upload_without_checksums(s3: &Bucket) {
+    let id = value(s3.create_upload("plain"), "UploadId");
+    let part = s3.put("plain", DIGITS).query("partNumber", "1");
+    part.query("uploadId", &id).send().ok();
+    let complete = s3.request("POST", "plain").body(format!(
+        "<CompleteMultipartUpload>
+           <Part><PartNumber>1</PartNumber><ETag>{DIGITS_ETAG}</ETag></Part>
+         </CompleteMultipartUpload>"
+    ));
+    value(complete.query("uploadId", &id), "ChecksumCRC64NVME");
+    let get = s3.get("plain").header("x-amz-checksum-mode", "ENABLED");
+    let part = get.query("partNumber", "1").send().ok();
+    assert_eq!(part.header("x-amz-checksum-crc64nvme"), None);
 }
 
 fn upload_listings(s3: &Bucket) {

@@ -20,7 +20,7 @@ use hadal_proto::inode_path;
 use hadal_proto::object::{Checksum, ChecksumAlgorithm, ChecksumKind, PARTS_MAX};
 use hadal_proto::staging::{
     Completion, Condition, Destination, FileOptions, Overrides, Parents, PartTag, UploadCursor,
-    UploadId, Written,
+    UploadId, UploadMetadata, Written,
 };
 use hadal_proto::storage::StoragePolicy;
 use hadal_types::{Block, FormatVersion, InodeId};
@@ -84,7 +84,10 @@ pub(crate) fn create_upload(path: &str, block_size: u64) -> Request {
         path: path.into(),
         destination: ANYWHERE,
         options: options(block_size),
-        metadata: Default::default(),
+        metadata: UploadMetadata {
+            checksum: checksum().map(|it| it.kind),
+            ..UploadMetadata::default()
+        },
     }
 }
 

@@ -158,6 +158,8 @@ pub(super) fn complete(
     let (slot, _) = Slot::check(ns, context, path, destination)?;
 
     let algorithm = completion.checksum.as_ref().map(|it| it.kind.algorithm);
+    // As in S3, parts keep their checksums only if the upload was created with one.
+    let algorithm = upload.spec.metadata.checksum.and(algorithm);
     let describe = |part: &&PartInfo| ObjectPart {
         number: part.tag.number,
         length: part.length,
