@@ -10,7 +10,7 @@ pub struct FormatVersion(pub u16);
 impl FormatVersion {
     /// The version of Hadal 0.3.0. No release created clusters with an earlier one.
     pub const V6: Self = Self(6);
-    /// The version of Hadal 0.4.0, which may still change until that release.
+    /// The version of Hadal 0.4.0.
     pub const V7: Self = Self(7);
 
     /// The oldest version that this software still supports.
