@@ -111,6 +111,17 @@ fn await_staged(cluster: &TestCluster, count: usize) {
     });
 }
 
+/// Waits until the IDs of the DataNode's blocks meet a condition, and returns them in order.
+fn await_blocks(cluster: &TestCluster, what: &str, holds: impl Fn(&[u64]) -> bool) -> Vec<u64> {
+    eventually(what, || {
+        let replicas = cluster.replicas("dn1")?;
+        let blocks: Vec<_> = replicas.iter().map(|it| it.block).collect();
+        holds(&blocks)
+            .then_some(blocks)
+            .ok_or(format!("{replicas:?}"))
+    })
+}
+
 /// Sends all of a request except for its last byte.
 fn start_upload(request: Request, body: &[u8]) -> TcpStream {
     let mut stream = request.body(body).start();
@@ -123,9 +134,17 @@ fn objects_behave_as_in_s3() {
     let _turn = take_turn();
     let kms = FakeKms::start();
     kms.create_key("key", 128);
-    let cluster = TestCluster::start_with_environment(1, &[("HADAL_KMS__URI", &kms.uri())]);
+    let cluster = TestCluster::start_with_environment(
+        1,
+        &[
+            ("HADAL_KMS__URI", &kms.uri()),
+            ("HADAL_NAMENODE__LEASE_SOFT_LIMIT", "4s"),
+        ],
+    );
     let gateways = [(); 2].map(|()| Gateway::start(&cluster, &[("client.block_size", "4MiB")]));
     let [s3, other] = &gateways.each_ref().map(Bucket::new);
+    // Its lease expires while the other cases run.
+    let orphan = failed_puts_keep_the_old_object_and_leak_nothing(&cluster, s3);
     reads(s3);
     names(s3);
     copies(s3);
@@ -142,6 +161,10 @@ fn objects_behave_as_in_s3() {
     upload_without_checksums(s3);
     upload_listings(s3);
     control_characters(s3);
+
+    await_blocks(&cluster, "the orphan is gone", |it| !it.contains(&orphan));
+    await_staged(&cluster, 0);
+    assert_eq!(s3.text("key"), "old");
     quota_can_be_smaller_than_a_block(&cluster, s3);
 }
 
@@ -495,26 +518,15 @@ fn control_characters(s3: &Bucket) {
     assert!(s3.keys("bell").is_empty());
 }
 
-#[test]
-fn failed_puts_keep_the_old_object_and_leak_nothing() {
-    let _turn = take_turn();
-    let cluster =
-        TestCluster::start_with_environment(1, &[("HADAL_NAMENODE__LEASE_SOFT_LIMIT", "4s")]);
-    let [gateway, mut doomed] = [(); 2].map(|()| Gateway::start(&cluster, &[]));
-    let s3 = Bucket::new(&gateway);
+/// Needs an empty cluster. Returns the block that a killed gateway was writing.
+fn failed_puts_keep_the_old_object_and_leak_nothing(cluster: &TestCluster, s3: &Bucket) -> u64 {
+    let mut doomed = Gateway::start(cluster, &[]);
     s3.put("key", "old").send().ok();
-    let await_replicas = |count: usize| {
-        eventually(&format!("the DataNode has {count} replicas"), || {
-            let found = cluster.replicas("dn1")?;
-            (found.len() == count)
-                .then_some(())
-                .ok_or(format!("{found:?}"))
-        });
-    };
     let data = vec![7; MIB];
     let _orphaned = start_upload(Bucket::new(&doomed).put("key", ""), &data);
+    let first = await_blocks(cluster, "one PUT has begun", |it| it.len() == 2);
     let cut_off = ["key", "new/key"].map(|key| start_upload(s3.put(key, ""), &data));
-    await_replicas(4);
+    await_blocks(cluster, "all PUTs have begun", |it| it.len() == 4);
     doomed.kill();
     drop(cut_off);
 
@@ -528,10 +540,10 @@ fn failed_puts_keep_the_old_object_and_leak_nothing() {
     ] {
         assert_fails(request, 400, "BadDigest");
     }
-    await_replicas(1);
-    await_staged(&cluster, 0);
+    await_blocks(cluster, "the others are gone", |it| first.starts_with(it));
     assert_eq!(s3.keys(""), ["key"]);
     assert_eq!(s3.text("key"), "old");
+    first[1]
 }
 
 #[test]
