@@ -27,6 +27,8 @@ def start(hosts: list[Host], user: str) -> None:
     KRB5_CONF.write_text(f"""[libdefaults]
     default_realm = {_REALM}
     udp_preference_limit = 1
+    # Otherwise, every new ticket waits up to 30 s for a DNS server that the sandbox cannot reach.
+    dns_lookup_kdc = false
 [realms]
     {_REALM} = {{
         kdc = {hosts[0].subnet}.1
