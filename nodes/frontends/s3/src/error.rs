@@ -101,7 +101,9 @@ pub(crate) fn from_response(response: &HttpResponse) -> Option<S3Error> {
 pub(crate) fn into_response(mut error: S3Error, request_id: &str) -> HttpResponse {
     let message = error.message().unwrap_or(error.code().as_str());
     // A message can quote a key, and XML cannot represent most control characters.
-    let message = message.replace(char::is_control, "\u{fffd}");
+    let message = message
+        .replace('\n', " ")
+        .replace(char::is_control, "\u{fffd}");
     error.set_message(message);
     error.set_request_id(request_id);
     let mut response = error
