@@ -157,6 +157,9 @@ impl Isolation {
         for port in admin {
             *port = shift(*port)?;
         }
+        for address in [&mut config.s3.listen, &mut config.s3.admin_listen] {
+            address.set_port(shift(address.port())?);
+        }
         Ok(())
     }
 }
