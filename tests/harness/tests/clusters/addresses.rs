@@ -13,7 +13,11 @@ fn cluster_serves_with_host_names_and_a_wildcard() {
     let config = dn1.config();
     let (data, http) = (config.datanode.address.port(), config.datanode.http.port());
     let namenode = config.cluster.namenodes[0].address.port();
-    let with_names = |id: &str| cluster.config(id).replace("\"127.0.0.1:", "\"localhost:");
+    let with_names = |id: &str| {
+        let text = cluster.config(id).replace("\"127.0.0.1:", "\"localhost:");
+        // Settings that only select an interface take no names.
+        text.replace("listen = \"localhost:", "listen = \"127.0.0.1:")
+    };
     for id in cluster.ids() {
         cluster.kill_node(&id);
         let mut text = with_names(&id);
