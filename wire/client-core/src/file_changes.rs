@@ -115,8 +115,7 @@ impl<R: Runtime> DistributedFileSystem<R> {
         call!(self, request, Response::Flag { value } => value)
     }
 
-    /// Returns the pinned path of the file that is currently at `path`. The pinned path keeps
-    /// referring to that file even if another file later replaces it at `path`.
+    /// Returns the [`pinned_path`] of the file that is currently at `path`.
     async fn pin(&self, path: &str) -> Result<String, ClientError> {
         Ok(pinned_path(path, self.file_status(path).await?.inode))
     }

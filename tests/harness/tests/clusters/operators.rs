@@ -117,6 +117,13 @@ fn corrupt_file_is_detected_and_salvaged() {
     cluster.write_local("tree/deep/x", "x");
     cluster.dfs(&["-moveFromLocal", "tree", "/"]).ok();
     assert!(!cluster.local("tree").exists());
+    cluster.hadal("bucket add tree /tree").ok();
+    let refused = cluster.hadal("dfs -moveToLocal /.reserved/.buckets/tree copy");
+    assert!(
+        refused.stderr.contains("copied but not removed"),
+        "{}",
+        refused.stderr
+    );
     cluster.dfs(&["-moveToLocal", "/tree", "back"]).ok();
     let back = std::fs::read(cluster.local("back/deep/x"));
     assert_eq!(back.expect("the file was moved back"), b"x");

@@ -63,8 +63,8 @@ impl PathData {
         Ok(Self { status, ..self })
     }
 
-    /// Returns a path that still refers to this file after a rename. A local path is
-    /// returned unchanged, because the local disk has no equivalent.
+    /// Returns this file's [`pinned_path`]. A local path is returned unchanged, because the local
+    /// disk has no equivalent.
     pub(crate) fn pinned(&self) -> Result<Self, Failure> {
         let mut pinned = self.clone();
         if !self.fs.is_local() {

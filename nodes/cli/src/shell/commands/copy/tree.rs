@@ -14,6 +14,7 @@ use crate::shell::fs::Reader;
 use crate::shell::fs::path::{Kind, PathData};
 use bytes::Bytes;
 use hadal_client::Order;
+use hadal_proto::bucket::is_bucket_path;
 use hadal_proto::encryption::ZONE_XATTR;
 use std::sync::Arc;
 
@@ -233,7 +234,7 @@ impl Copier {
         let attributes = self.preserved(directory).await?;
         attributes.apply(&directory.target).await?;
         if self.is_move {
-            directory.source.pinned()?.delete(false).await?;
+            removable(&directory.source)?.delete(false).await?;
         }
         Ok(())
     }
@@ -325,9 +326,18 @@ impl Copier {
     }
 }
 
+/// Returns a path that removes `source`, and never a file that has replaced it.
+fn removable(source: &PathData) -> Result<PathData, Failure> {
+    if is_bucket_path(&source.path) {
+        let problem = "copied but not removed; to move it, use the path of its bucket's directory";
+        return Err(Failure::path(&source.display_path, problem));
+    }
+    source.pinned()
+}
+
 /// Removes a source file after it is copied, unless it has changed since it was listed.
 async fn remove_copied(source: &PathData) -> Result<(), Failure> {
-    let current = source.pinned()?.refresh().await?;
+    let current = removable(source)?.refresh().await?;
     let (before, after) = (source.require()?, current.require()?);
     if after.under_construction
         || (after.inode, after.length, after.modified_ms)
