@@ -221,8 +221,15 @@ impl<R: Runtime> Objects<R> {
         let needs_copy = |error: &ClientError| error.class() == Some(FaultClass::NeedsCopy);
         let mut outcome = self.0.call(request(None)).await;
         if outcome.as_ref().is_err_and(needs_copy) {
-            let mut copy = self.stage_part(path, upload, false, None).await?;
-            outcome = match self.copy_parts(path, upload, &completion, &mut copy).await {
+            let parts = self.list_parts(path, upload, 0, u32::MAX).await;
+            let length = parts
+                .as_ref()
+                .ok()
+                .map(|it| it.parts.iter().map(|part| part.length).sum());
+            let mut copy = self.stage_part(path, upload, false, length).await?;
+            let copied =
+                async { self.copy_parts(path, parts?, &completion, &mut copy).await }.await;
+            outcome = match copied {
                 Ok(()) => copy.hand_over(request(Some(copy.written()))).await,
                 // The parts may be gone because another client has completed or aborted the upload.
                 Err(cause) => match self.0.call(request(None)).await {
@@ -241,12 +248,11 @@ impl<R: Runtime> Objects<R> {
     async fn copy_parts(
         &self,
         path: &str,
-        upload: UploadId,
+        uploaded: PartPage,
         completion: &Completion,
         copy: &mut StagedFile<R>,
     ) -> Result<(), ClientError> {
-        let parts = self.list_parts(path, upload, 0, u32::MAX).await?.parts;
-        let mut parts = parts.into_iter();
+        let mut parts = uploaded.parts.into_iter();
         for tag in &completion.parts {
             // The NameNode cannot tell which bytes were copied, so compare the digests here too.
             let Some(part) = parts.find(|part| part.tag == *tag) else {

@@ -179,6 +179,22 @@ fn quota_can_be_smaller_than_a_block(cluster: &TestCluster, s3: &Bucket) {
     let part = s3.put("quota/c", DIGITS).query("uploadId", &id);
     part.query("partNumber", "1").send().ok();
     assert_fails(s3.put("quota/d", DIGITS), 403, "QuotaExceeded");
+
+    // In a zone, completing an upload stages a copy of its parts.
+    let key = "zone/quota/a";
+    s3.put("zone/quota/", "").send().ok();
+    cluster
+        .hadal("dfsadmin -setSpaceQuota 3m /buckets/data/zone/quota")
+        .ok();
+    let id = value(s3.create_upload(key), "UploadId");
+    let part = s3.put(key, DIGITS).query("uploadId", &id);
+    part.query("partNumber", "1").send().ok();
+    let part = format!("<Part><PartNumber>1</PartNumber><ETag>{DIGITS_ETAG}</ETag></Part>");
+    let parts = format!("<CompleteMultipartUpload>{part}</CompleteMultipartUpload>");
+    value(
+        s3.request("POST", key).query("uploadId", &id).body(parts),
+        "ETag",
+    );
 }
 
 fn reads(s3: &Bucket) {
