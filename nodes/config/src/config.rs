@@ -281,6 +281,9 @@ section! {
         pub upload_expiry: Duration = Duration(7 * 24 * 3_600_000),
         /// Maximum number of multipart uploads that one user can have in progress.
         pub max_uploads_per_user: usize = 100_000,
+        /// Maximum memory for one user's staged files and multipart uploads. The default is enough
+        /// for about 400,000 parts.
+        pub max_staging_memory_per_user: Size = Size(256 * MIB),
         /// How long the NameNode remembers the result of a call, so that a retried call is not
         /// executed twice. Clients retry a call for at most 5 minutes, and the default is twice
         /// that.

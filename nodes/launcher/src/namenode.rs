@@ -177,6 +177,7 @@ fn namesystem_config(config: &Config) -> Result<NamesystemConfig> {
         lease_hard_limit_ms: section.lease_hard_limit.0,
         upload_expiry_ms: section.upload_expiry.0,
         max_uploads_per_user: section.max_uploads_per_user,
+        max_staging_memory_per_user: section.max_staging_memory_per_user.0 as usize,
         retry_cache_ms: section.retry_cache.0,
         retry_cache_max: positive("retry_cache_entries", section.retry_cache_entries)?,
         max_blocks_per_file: positive("max_blocks_per_file", section.max_blocks_per_file)?,

@@ -350,7 +350,7 @@ fn canonical(resolved: &Resolved<'_>) -> Result<String, Fault> {
 /// headers.
 fn check_memory(ns: Reader<'_>, context: Context<'_>) -> Result<(), Fault> {
     let used = ns.tree().staging().counts_of(&context.caller.user).memory;
-    let what = "bytes of NameNode memory for staged files and uploads";
+    let what = "bytes of NameNode memory (namenode.max_staging_memory_per_user)";
     check_share(context, what, used, ns.config.max_staging_memory_per_user)
 }
 
@@ -361,6 +361,6 @@ fn check_share(context: Context<'_>, what: &str, count: usize, limit: usize) -> 
     }
     let user = &context.caller.user;
     let message =
-        format!("{user} has reached the limit of {limit} {what}; complete or abort some uploads");
+        format!("{user} has reached the limit of {limit} {what}; abort some uploads, or wait");
     Err(Fault::new(FaultClass::QuotaExceeded, message))
 }
