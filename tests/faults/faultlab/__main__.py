@@ -3,7 +3,7 @@
 import argparse
 import sys
 
-from . import faults, report, rollouts, sandbox
+from . import faults, report, resources, rollouts, sandbox
 from .cluster import Cluster
 from .experiment import Experiment
 from .faults import KINDS, Case, Target
@@ -89,6 +89,8 @@ def main() -> int:
     if options.rollouts:
         rollouts.run(options.rollouts, options.kerberos)
         return 0
+    if options.soak:
+        resources.disable_huge_pages()
     commit = report.current_commit()
     title, cases = _plan(options)
     kinds = {kind.name for kind, _ in cases}

@@ -1,5 +1,6 @@
 """Samples each daemon's memory and file descriptors, and detects growth."""
 
+import ctypes
 import os
 import statistics
 import time
@@ -7,7 +8,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from .node import Node
-from .system import WORK, spawn
+from .system import WORK, HarnessError, spawn
 
 _INTERVAL = 2
 #: Seconds that a process must live to be judged. The retry cache alone takes ten minutes to fill.
@@ -15,6 +16,18 @@ MIN_LIFETIME = 30 * 60
 #: Growth counts if it exceeds this fraction plus the slack.
 _TOLERANCE = 0.1
 _SLACK = {"MiB": 8, "descriptors": 8}
+_PR_SET_THP_DISABLE = 41
+
+
+def disable_huge_pages() -> None:
+    """Turns off transparent huge pages for this process and its future children.
+
+    Whenever khugepaged gets to a process, it fills the gaps in its heap. That adds tens of MiB,
+    which can look like a leak, and can also hide one.
+    """
+    arguments = map(ctypes.c_ulong, (1, 0, 0, 0))
+    if ctypes.CDLL(None, use_errno=True).prctl(_PR_SET_THP_DISABLE, *arguments) != 0:
+        raise HarnessError(f"cannot disable huge pages: {os.strerror(ctypes.get_errno())}")
 
 
 @dataclass
