@@ -24,17 +24,11 @@ pub(super) enum System {
     HadalUnsynced,
     Seaweed,
     Minio,
-    MinioStandalone,
 }
 
 impl System {
-    pub(super) const ALL: [Self; 5] = [
-        Self::Hadal,
-        Self::HadalUnsynced,
-        Self::Seaweed,
-        Self::Minio,
-        Self::MinioStandalone,
-    ];
+    pub(super) const ALL: [Self; 4] =
+        [Self::Hadal, Self::HadalUnsynced, Self::Seaweed, Self::Minio];
 
     pub(super) fn name(self) -> &'static str {
         match self {
@@ -42,7 +36,6 @@ impl System {
             Self::HadalUnsynced => "Hadal, data not synced",
             Self::Seaweed => "SeaweedFS",
             Self::Minio => "MinIO",
-            Self::MinioStandalone => "MinIO, one server",
         }
     }
 
@@ -64,10 +57,9 @@ impl System {
                 version("weed", "version")?
             ),
             Self::Minio => format!(
-                "Two data and two parity shards, synced, on four servers; {}.",
+                "Two data and two parity shards, synced, in one process; {}.",
                 version("minio", "--version")?
             ),
-            Self::MinioStandalone => "The same shards on four drives of a single server.".into(),
         })
     }
 }
@@ -95,8 +87,7 @@ impl Server {
             System::Hadal => Self::hadal(settings, true)?,
             System::HadalUnsynced => Self::hadal(settings, false)?,
             System::Seaweed => Peer::new(settings)?.seaweed()?,
-            System::Minio => Peer::new(settings)?.minio(4)?,
-            System::MinioStandalone => Peer::new(settings)?.minio(1)?,
+            System::Minio => Peer::new(settings)?.minio()?,
         };
         server.retry(async |it| it.create_bucket().await).await?;
         // SeaweedFS creates buckets before its volume servers have registered. The load overwrites
@@ -199,8 +190,7 @@ impl Peer {
         Ok(self.into_server())
     }
 
-    /// Spreads four drives over one or four servers.
-    fn minio(mut self, servers: u16) -> Result<Server> {
+    fn minio(mut self) -> Result<Server> {
         let variables = [
             ("MINIO_ROOT_USER", KEY_ID),
             ("MINIO_ROOT_PASSWORD", SECRET),
@@ -210,18 +200,9 @@ impl Peer {
             // Allows drives on the root file system.
             ("MINIO_CI_CD", "on"),
         ];
-        let ports = self.ports.base()..self.ports.base() + servers;
-        let drives = if servers == 1 {
-            "drive{1...4}".to_owned()
-        } else {
-            let dir = self.dir.path().display();
-            let url = |port| format!("http://127.0.0.1:{port}{dir}/drive{port}");
-            ports.clone().map(url).collect::<Vec<_>>().join(" ")
-        };
-        for port in ports {
-            let words = format!("server --address 127.0.0.1:{port} --certs-dir certs {drives}");
-            self.spawn("minio", &words, &variables)?;
-        }
+        let port = self.ports.base();
+        let words = format!("server --address 127.0.0.1:{port} --certs-dir certs drive{{1...4}}");
+        self.spawn("minio", &words, &variables)?;
         Ok(self.into_server())
     }
 
