@@ -298,7 +298,7 @@ impl Client {
         Ok(StagedWriter(self.core().stage(path, options).await?))
     }
 
-    /// Starts a multipart upload to `path`. `checksum` is recorded for whoever completes it.
+    /// Starts a multipart upload to `path`. `checksum` is recorded for its completion.
     /// Without it, the file does not keep the checksums of its parts.
     pub async fn create_upload(
         &self,

@@ -158,7 +158,7 @@ wire_struct! {
     /// How a checksum is computed.
     #[derive(Copy, Hash)]
     pub struct ChecksumKind {
-        /// The algorithm.
+        /// The algorithm, which determines the length of the value.
         pub algorithm: ChecksumAlgorithm,
         /// Whether it covers the parts' concatenated checksums instead of the contents.
         pub is_composite: bool,

@@ -74,7 +74,7 @@ fn due(
         weight -= u64::from(it.weight);
         is_excess || it.time_ms.saturating_add(period_ms) <= wall_ms
     });
-    // If the clock was wrong and has been set back, these might otherwise stay for years.
+    // If the clock has jumped backward, these might otherwise stay for years.
     let postdated = (retired.by_age(size).rev())
         .take_while(move |(_, it)| it.time_ms > wall_ms.saturating_add(period_ms));
     oldest.chain(postdated)
