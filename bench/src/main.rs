@@ -133,7 +133,7 @@ enum BenchCommand {
     /// Compare disk I/O on threads with io_uring, and write a report to `--out`.
     Backends,
     /// Compare the S3 gateway with SeaweedFS and MinIO, and write a report to `--out`. Requires
-    /// `weed` and `minio` on the PATH.
+    /// root, and `weed` and `minio` on the PATH.
     S3,
     /// Internal: the subprocess that `memory` spawns.
     #[command(hide = true)]

@@ -4,6 +4,7 @@ mod connection;
 mod servers;
 
 use crate::cluster::one_worker;
+use crate::hosts::Hosts;
 use crate::load::{Measured, run_closed_loop, split_evenly};
 use crate::report::{BenchmarkResult, Better, Row, Run, number};
 use crate::settings::Settings;
@@ -13,7 +14,7 @@ use bytes::Bytes;
 use connection::{Connection, PAGE_KEYS};
 use futures_util::future::try_join_all;
 use harness::Pattern;
-use servers::{Server, System};
+use servers::{HOST, Server, System};
 use std::ops::Range;
 use std::time::Instant;
 
@@ -35,7 +36,7 @@ const FILL_CALLERS: usize = 64;
 /// Runs the benchmark, and returns one result per system.
 ///
 /// # Errors
-/// Fails if a server does not start, or gives a wrong response.
+/// Fails without root, or if a server does not start or gives a wrong response.
 pub fn run(settings: &Settings) -> Result<Vec<BenchmarkResult>> {
     for name in &settings.operations {
         ensure!(
@@ -43,6 +44,10 @@ pub fn run(settings: &Settings) -> Result<Vec<BenchmarkResult>> {
             "unknown --op {name}: use 4KiB, 1MiB, 256MiB or {LIST}"
         );
     }
+    Hosts::create(1500)?.within(HOST, || compare(settings))?
+}
+
+fn compare(settings: &Settings) -> Result<Vec<BenchmarkResult>> {
     let mut results = Vec::new();
     for system in System::ALL {
         results.push(BenchmarkResult {

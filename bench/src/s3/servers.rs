@@ -1,9 +1,9 @@
-//! Starts the systems under test on loopback. `README.md` compares their configurations.
+//! Starts the systems under test on one host. `README.md` compares their configurations.
 
 use super::connection::Connection;
 use crate::cluster::{Cluster, datagrams, reserve_ports};
 use crate::cpu::{own_cpu_seconds, process_seconds};
-use crate::hosts::{Process, finish};
+use crate::hosts::{Host, Process, finish};
 use crate::settings::Settings;
 use anyhow::{Context, Result};
 use bytes::Bytes;
@@ -14,6 +14,8 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
+/// Runs the client and all servers. In a container, MinIO rejects peers with a loopback address.
+pub(super) const HOST: Host = Host::FIRST;
 /// The access key for SeaweedFS and MinIO.
 const KEY_ID: &str = "benchmark";
 const SECRET: &str = "benchmark-secret";
@@ -24,11 +26,17 @@ pub(super) enum System {
     HadalUnsynced,
     Seaweed,
     Minio,
+    MinioStandalone,
 }
 
 impl System {
-    pub(super) const ALL: [Self; 4] =
-        [Self::Hadal, Self::HadalUnsynced, Self::Seaweed, Self::Minio];
+    pub(super) const ALL: [Self; 5] = [
+        Self::Hadal,
+        Self::HadalUnsynced,
+        Self::Seaweed,
+        Self::Minio,
+        Self::MinioStandalone,
+    ];
 
     pub(super) fn name(self) -> &'static str {
         match self {
@@ -36,6 +44,7 @@ impl System {
             Self::HadalUnsynced => "Hadal, data not synced",
             Self::Seaweed => "SeaweedFS",
             Self::Minio => "MinIO",
+            Self::MinioStandalone => "MinIO, one server",
         }
     }
 
@@ -57,9 +66,10 @@ impl System {
                 version("weed", "version")?
             ),
             Self::Minio => format!(
-                "Two data and two parity shards, synced, in one process; {}.",
+                "Two data and two parity shards, synced, on four servers; {}.",
                 version("minio", "--version")?
             ),
+            Self::MinioStandalone => "The same shards on four drives of a single server.".into(),
         })
     }
 }
@@ -87,7 +97,8 @@ impl Server {
             System::Hadal => Self::hadal(settings, true)?,
             System::HadalUnsynced => Self::hadal(settings, false)?,
             System::Seaweed => Peer::new(settings)?.seaweed()?,
-            System::Minio => Peer::new(settings)?.minio()?,
+            System::Minio => Peer::new(settings)?.minio(4)?,
+            System::MinioStandalone => Peer::new(settings)?.minio(1)?,
         };
         server.retry(async |it| it.create_bucket().await).await?;
         // SeaweedFS creates buckets before its volume servers have registered. The load overwrites
@@ -190,7 +201,8 @@ impl Peer {
         Ok(self.into_server())
     }
 
-    fn minio(mut self) -> Result<Server> {
+    /// Spreads four drives over one or four servers.
+    fn minio(mut self, servers: u16) -> Result<Server> {
         let variables = [
             ("MINIO_ROOT_USER", KEY_ID),
             ("MINIO_ROOT_PASSWORD", SECRET),
@@ -200,9 +212,18 @@ impl Peer {
             // Allows drives on the root file system.
             ("MINIO_CI_CD", "on"),
         ];
-        let port = self.ports.base();
-        let words = format!("server --address 127.0.0.1:{port} --certs-dir certs drive{{1...4}}");
-        self.spawn("minio", &words, &variables)?;
+        let ports = self.ports.base()..self.ports.base() + servers;
+        let drives = if servers == 1 {
+            "drive{1...4}".to_owned()
+        } else {
+            let dir = self.dir.path().display();
+            let url = |port| format!("http://{}:{port}{dir}/drive{port}", HOST.ip());
+            ports.clone().map(url).collect::<Vec<_>>().join(" ")
+        };
+        for port in ports {
+            let words = format!("server --address :{port} --certs-dir certs {drives}");
+            self.spawn("minio", &words, &variables)?;
+        }
         Ok(self.into_server())
     }
 
