@@ -89,8 +89,7 @@ def main() -> int:
     if options.rollouts:
         rollouts.run(options.rollouts, options.kerberos)
         return 0
-    if options.soak:
-        resources.disable_huge_pages()
+    resources.disable_huge_pages()
     commit = report.current_commit()
     title, cases = _plan(options)
     kinds = {kind.name for kind, _ in cases}
