@@ -32,7 +32,7 @@ use crate::settings::Settings;
 use anyhow::{Context, Result, bail, ensure};
 use clap::ValueEnum;
 use disks::Disks;
-use events::{Event, SPARE_FILES};
+use events::{COLD_START, Event, FIRST_WRITE, SPARE_FILES};
 use layout::Layout;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use results::Results;
@@ -53,16 +53,24 @@ const TIMERS: [&str; 3] = [
 ];
 
 /// Runs the benchmark and prints its results. A run of all events is also saved under `out`.
-/// Returns whether all goals were met.
+/// Returns whether all goals were met, except with `allow_slow` those for the duration of the cold
+/// start and the failover.
 ///
 /// # Errors
 /// Fails if a server exits, or if the cluster does not recover from an event.
-pub fn run(settings: &Settings, command: String, out: &Path) -> Result<bool> {
-    let results = measure(settings, command, &TIMERS)?;
+pub fn run(settings: &Settings, command: String, out: &Path, allow_slow: bool) -> Result<bool> {
+    let mut results = measure(settings, command, &TIMERS)?;
     println!("{}\n\n{results}", results.title());
     if settings.operations.is_empty() {
         results.save(&out.join("large-cluster"), &timeline::draw(&results))?;
         hdfs::page::refresh(out)?;
+    }
+    if allow_slow {
+        for outcome in &mut results.outcomes {
+            outcome
+                .figures
+                .retain(|it| ![COLD_START, FIRST_WRITE].contains(&&*it.name));
+        }
     }
     Ok(results.missed_goals().is_empty())
 }

@@ -129,6 +129,10 @@ enum BenchCommand {
         /// Hadal's saved results for the same size.
         #[arg(long)]
         hdfs: bool,
+        /// Report a slow cold start or failover without failing, for a size that saturates the
+        /// machine.
+        #[arg(long, conflicts_with = "hdfs")]
+        allow_slow: bool,
     },
     /// Compare disk I/O on threads with io_uring, and write a report to `--out`.
     Backends,
@@ -481,14 +485,14 @@ fn run(arguments: &Arguments, command: String) -> Result<ExitCode> {
             replicas,
             round_trip_only,
         } => run_import(&arguments.options, *replicas, *round_trip_only, &command),
-        BenchCommand::LargeCluster { hdfs } => {
+        BenchCommand::LargeCluster { hdfs, allow_slow } => {
             let Options { settings, out, .. } = &arguments.options;
             print_environment(&arguments.options);
             if *hdfs {
                 hadal_bench::large_cluster::hdfs::run(settings, &command, out)?;
                 return Ok(ExitCode::SUCCESS);
             }
-            let has_passed = hadal_bench::large_cluster::run(settings, command, out)?;
+            let has_passed = hadal_bench::large_cluster::run(settings, command, out, *allow_slow)?;
             Ok(ExitCode::from(if has_passed { 0 } else { FAILED }))
         }
         BenchCommand::Curves => run_curves(&arguments.options, command),

@@ -21,7 +21,9 @@ use std::time::Instant;
 use tokio::task::{spawn_blocking, yield_now};
 use tokio::time::sleep;
 
+pub(super) const COLD_START: &str = "seconds to the safe mode threshold";
 const COLD_START_GOAL_SECONDS: f64 = 60.0;
+pub(super) const FIRST_WRITE: &str = "ms to the first write";
 const FIRST_WRITE_GOAL_MS: f64 = 500.0;
 /// The calls in flight during the burst of edits, and the clients that abandon their files.
 const EDITS_IN_FLIGHT: usize = 1000;
@@ -107,11 +109,7 @@ async fn cold_start(bed: &mut Testbed) -> Result<()> {
     bed.servers.start_journal()?;
     // One after the other, because each would have its own cores in a real cluster.
     let seconds = start_namenode(bed, 0).await?;
-    bed.figure(
-        "seconds to the safe mode threshold",
-        seconds,
-        Some(COLD_START_GOAL_SECONDS),
-    );
+    bed.figure(COLD_START, seconds, Some(COLD_START_GOAL_SECONDS));
     bed.active().await?;
     bed.wait("the reports", |fleet, _| {
         fleet.has_reported(0).then_some(())
@@ -176,7 +174,7 @@ async fn kill(bed: &Testbed) -> Result<()> {
     let killed = bed.kill_namenode(active).await?;
     let wait = bed.await_successor(active).await? - killed;
     bed.figure(
-        "ms to the first write",
+        FIRST_WRITE,
         wait.as_secs_f64() * 1e3,
         Some(FIRST_WRITE_GOAL_MS),
     );
