@@ -4,6 +4,7 @@
 use super::cluster::{
     Cluster, automatic, journalnode_address, journalnode_name, purge_eagerly, with_lease_ttl,
 };
+use hadal_client_core::KeepStamp;
 use hadal_env::Expect;
 use hadal_proto::admin::{Diagnosis, Request, Response, SafeModeAction};
 use hadal_types::{HaState, Role};
@@ -295,6 +296,33 @@ fn file_is_written_within_a_second_of_the_active_going_silent() {
     }
 }
 
+/// A DataNode consults the active NameNode before it reopens a block.
+#[test]
+fn append_does_not_wait_for_a_silent_former_active() {
+    for seed in 0..4 {
+        let (cluster, active) = start(seed, &automatic().datanodes(3));
+        cluster.world.run_for(Duration::from_secs(5));
+        let (dfs, world) = (cluster.dfs.clone(), cluster.world.clone());
+        let namenode = cluster.namenodes[active];
+        let ((), elapsed_ms) = cluster.timed(cluster.admin, async move {
+            let mut file = dfs.create("/f", &Default::default()).await.unwrap();
+            file.write_all(b"old").await.unwrap();
+            file.close().await.unwrap();
+            let file = dfs.append_keeping_stamp("/f", KeepStamp::OrClose);
+            let mut file = file.await.unwrap();
+            match seed % 2 {
+                0 => world.pause(namenode),
+                _ => world.isolate(namenode),
+            }
+            file.write_all(b"new").await.unwrap();
+            file.close().await.unwrap();
+            let mut file = dfs.open("/f").await.unwrap();
+            assert_eq!(&file.read_to_end().await.unwrap()[..], b"oldnew");
+        });
+        assert!(elapsed_ms < 2_500, "seed {seed}: {elapsed_ms} ms");
+    }
+}
+
 /// Delays all traffic between NameNodes and JournalNodes.
 fn set_round_trip(cluster: &Cluster, round_trip_ms: u64) {
     let one_way = Duration::from_millis(round_trip_ms / 2);
@@ -308,7 +336,13 @@ fn set_round_trip(cluster: &Cluster, round_trip_ms: u64) {
 
 #[test]
 fn failover_works_over_a_long_round_trip() {
-    for (lease_ttl_ms, round_trip_ms) in [(250, 130), (250, 160), (3_000, 260), (3_000, 700)] {
+    for (lease_ttl_ms, round_trip_ms) in [
+        (250, 84),
+        (250, 130),
+        (250, 160),
+        (3_000, 260),
+        (3_000, 700),
+    ] {
         let setup = with_lease_ttl(automatic(), lease_ttl_ms);
         let (cluster, _) = start(74, &setup);
         set_round_trip(&cluster, round_trip_ms);
@@ -322,6 +356,12 @@ fn failover_works_over_a_long_round_trip() {
             cluster.state(1 - active) == Some(HaState::Active)
         });
         assert!(cluster.exists("/before"));
+        let epoch = cluster.stats(1 - active).epoch;
+        for number in 0..100 {
+            cluster.mkdirs(&format!("/{number}"));
+        }
+        let last_epoch = cluster.stats(cluster.elected()).epoch;
+        assert_eq!(last_epoch, epoch, "an election at {round_trip_ms} ms");
     }
 }
 

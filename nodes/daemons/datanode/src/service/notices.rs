@@ -5,10 +5,14 @@ use super::{BlockPoolService, fingerprints};
 use crate::shard::notice::Notice;
 use crate::transfer::group::serve_own_member;
 use crate::transfer::truncate_copy::read_source;
-use hadal_env::Env;
-use hadal_proto::datanode::ChangeKind;
+use hadal_env::{Env, within};
+use hadal_proto::datanode::{ChangeKind, Request, Response};
 use hadal_proto::{Fault, FaultClass};
+use std::pin::pin;
 use std::rc::Rc;
+
+/// How often a pending call checks whether its NameNode is still the active one.
+const FAILOVER_CHECK_MS: u64 = 100;
 
 /// Handles notices as they arrive, for the life of the process.
 pub(crate) async fn run<E: Env>(service: Rc<BlockPoolService<E>>) {
@@ -59,22 +63,39 @@ fn handle<E: Env>(service: &Rc<BlockPoolService<E>>, notice: Notice) {
         Notice::ForActive { request, answer } => {
             // The requester may have stopped waiting, so errors from sending these replies are
             // ignored.
-            let Some(client) = service.active_client() else {
-                let reason = "not connected to an active NameNode";
-                return drop(answer.try_send(Err(Fault::new(FaultClass::Retry, reason))));
-            };
+            let call = call_active(Rc::clone(service), request);
             service.env.spawn("datanode request", async move {
-                let outcome = client.call(&request).await;
-                let outcome = outcome.map_err(|error| match error.fault() {
-                    Some(fault) => fault.clone(),
-                    None => Fault::new(FaultClass::Retry, error.to_string()),
-                });
-                drop(answer.try_send(outcome));
+                drop(answer.try_send(call.await));
             });
         }
         Notice::Describe { answer } => drop(answer.try_send(datanode_info(service))),
         Notice::Operate { request, answer } => {
             drop(service.forwarded_admin.0.try_send((request, answer)));
+        }
+    }
+}
+
+/// Fails with [`FaultClass::Retry`] if there is no active NameNode, or if another one takes over.
+async fn call_active<E: Env>(
+    service: Rc<BlockPoolService<E>>,
+    request: Box<Request>,
+) -> Result<Response, Fault> {
+    let retry = |reason: &str| Fault::new(FaultClass::Retry, reason);
+    let active = || service.offer_service.borrow().active();
+    let (Some(callee), Some(client)) = (active(), service.active_client()) else {
+        return Err(retry("not connected to an active NameNode"));
+    };
+    let mut call = pin!(client.call(&request));
+    loop {
+        if let Some(outcome) = within(&service.env, FAILOVER_CHECK_MS, call.as_mut()).await {
+            return outcome.map_err(|error| match error.fault() {
+                Some(fault) => fault.clone(),
+                None => retry(&error.to_string()),
+            });
+        }
+        // The connection to a frozen or unreachable NameNode stays open until its idle timeout.
+        if active().is_some_and(|active| active != callee) {
+            return Err(retry("another NameNode has become active"));
         }
     }
 }
