@@ -24,7 +24,9 @@ use hadal_proto::encryption::PROTOCOL_VERSION;
 use hadal_proto::erasure::LocatedMember;
 use hadal_proto::{Fault, FaultClass, inode_path};
 use hadal_quic::host;
-use hadal_types::{Block, BlockPoolId, DatanodeUuid, GROUP_WIDTH_MAX, InodeId, StorageUuid};
+use hadal_types::{
+    Block, BlockPoolId, DatanodeUuid, GROUP_WIDTH_MAX, HaState, InodeId, StorageUuid,
+};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
@@ -35,7 +37,10 @@ const RETRY_WINDOW: Duration = Duration::from_secs(2);
 const RETRY_DELAY: Duration = Duration::from_millis(2);
 const RETRY_DELAY_MAX: Duration = Duration::from_millis(50);
 
-/// The delay between requests for a replacement while a DataNode restarts.
+/// How long a new block waits for DataNodes. This outlasts the 10 seconds in which a new active
+/// NameNode avoids one-node pipelines.
+const PLACEMENT_WINDOW: Duration = Duration::from_secs(12);
+/// The delay between requests for targets while a DataNode restarts.
 const RESTART_POLL: Duration = Duration::from_millis(200);
 
 /// Maximum number of favored nodes to resolve per block, and the total time allowed for resolving
@@ -240,14 +245,26 @@ impl<E: Sockets> RpcCall<'_, E> {
             writer_host: self.writer_host(!args.flags.is_empty()),
         };
         let client = &args.client_name;
-        let added = retry_while!(
-            self.front_end.env,
-            self.forward_as_writer(client, add()).await,
-            Err(Fault {
-                class: FaultClass::NotReplicatedYet,
-                ..
-            })
-        );
+        let deadline = env.now() + PLACEMENT_WINDOW;
+        let added = loop {
+            let added = retry_while!(
+                self.front_end.env,
+                self.forward_as_writer(client, add()).await,
+                Err(Fault {
+                    class: FaultClass::NotReplicatedYet,
+                    ..
+                })
+            );
+            // A client without HA never retries, so wait for DataNodes on its behalf. Unless this
+            // NameNode is active, that would only delay other clients' failover.
+            let should_wait = matches!(&added, Err(fault) if fault.class == FaultClass::Retry)
+                && env.now() < deadline
+                && matches!(self.service_state().await, Ok(HaState::Active));
+            if !should_wait {
+                break added;
+            }
+            env.sleep_until(env.now() + RESTART_POLL).await;
+        };
         let added = parts!(added?, Response::LocatedBlock { block: Some(block) } => block);
         let block = match &args.previous {
             Some(previous) => self.with_security(LocatedBlockProto::new(&previous.pool(), &added)),
