@@ -75,6 +75,7 @@ public final class Differential {
     Differential test = new Differential(hdfs, hadal, options);
     try {
       test.compareEvents();
+      test.compareAclOfSnapshotDirectory();
       for (long seed = Long.parseLong(seeds[0]); seed < Long.parseLong(seeds[1]); seed++) {
         test.runSequence(seed);
       }
@@ -128,6 +129,15 @@ public final class Differential {
     compare(Events.subscribe("alice"));
     compare(Events.subscribe(Cluster.SUPERUSER));
     compare(Events.everyKind());
+  }
+
+  private void compareAclOfSnapshotDirectory() throws Exception {
+    String user = Cluster.SUPERUSER;
+    Target target = Target.of("/.snapshot");
+    compare(new Call(Call.Route.DFS, "getAclStatus", false, user, List.of(target),
+        cluster -> cluster.dfs(user).getAclStatus(target.path(cluster))));
+    compare(new Call(Call.Route.WEB, "getAclStatus", false, user, List.of(target),
+        cluster -> cluster.web(user).getAclStatus(target.path(cluster))));
   }
 
   private void reset(Set<Feature> features) throws Exception {

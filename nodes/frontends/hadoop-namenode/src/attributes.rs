@@ -12,6 +12,7 @@ use hadal_hadoop::client::{
 use hadal_hadoop::exception;
 use hadal_hadoop::hdfs::{BlockStoragePolicyProto, FsPermissionProto};
 use hadal_proto::client::{AclEntry, QuotaChange, Request, Response};
+use hadal_proto::snapshot::SNAPSHOT_DIR;
 use hadal_proto::storage::StoragePolicy;
 
 pub(crate) fn storage_policies() -> CallResult {
@@ -30,7 +31,8 @@ impl<E: Sockets> RpcCall<'_, E> {
             group: status.group,
             sticky: status.permission & 0o1000 != 0,
             entries: entries.into_iter().map(Into::into).collect(),
-            permission: Some(FsPermissionProto {
+            // `.snapshot` has no inode, so HDFS reports no mode for it.
+            permission: (status.name != SNAPSHOT_DIR).then_some(FsPermissionProto {
                 perm: status.permission.into(),
             }),
         };

@@ -5,6 +5,7 @@ use crate::namespace::{PathRequest, empty_response};
 use hadal_client::{Acl, XAttrMode};
 use hadal_client_core::{AclEntry, AclStatus, Fault, XAttrEncoding};
 use hadal_http::exception::RemoteException;
+use hadal_proto::snapshot::SNAPSHOT_DIR;
 use serde_json::{Value, json};
 
 /// An operation on a path's ACL or extended attributes.
@@ -105,13 +106,17 @@ impl PathRequest<'_> {
 
 fn acl_json(acl: &AclStatus) -> Value {
     let entries: Vec<String> = acl.entries.iter().map(AclEntry::to_string).collect();
-    json!({"AclStatus": {
+    let mut fields = json!({
         "entries": entries,
         "group": acl.status.group,
         "owner": acl.status.owner,
-        "permission": format!("{:o}", acl.status.permission),
         "stickyBit": acl.status.permission & 0o1000 != 0,
-    }})
+    });
+    // `.snapshot` has no inode, so HDFS reports no mode for it.
+    if acl.status.name != SNAPSHOT_DIR {
+        fields["permission"] = format!("{:o}", acl.status.permission).into();
+    }
+    json!({"AclStatus": fields})
 }
 
 fn xattrs_json(xattrs: &[(String, Vec<u8>)], encoding: XAttrEncoding) -> Value {
