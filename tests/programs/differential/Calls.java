@@ -93,8 +93,16 @@ final class Calls {
       case "concat" -> call.route() == Call.Route.RPC && call.hasPath("(//\\.reserved/|/\\.reserved//).*");
       // HDFS ignores the snapshot in the path. Hadal rejects such a path.
       case "getSnapshotDiffReport", "getSnapshotDiffReportListing" -> call.hasPath(".*/\\.snapshot/.+");
+      case "create", "mkdirs" -> createsDotDot(call, 0);
+      case "rename", "rename2" -> createsDotDot(call, 1);
       default -> false;
     };
+  }
+
+  /** HDFS resolves {@code ..} only right after an inode ID. Further on, it creates that name. */
+  private static boolean createsDotDot(Call call, int argument) {
+    return call.route() == Call.Route.RPC && ((Target) call.arguments().get(argument)).text()
+        .matches("/\\.reserved/\\.inodes/[^/]+/.+/\\.\\.(/.*)?");
   }
 
   /** Creates a few directories and files with various owners and modes, as a sequence's starting state. */

@@ -251,6 +251,7 @@ public final class Differential {
       case "getSnapshotDiffReport", "getSnapshotDiffReportListing" ->
           expected.says("denied by sticky bit") || revealsNothingUnreadable(call, expected, actual)
               || skipsCheckOfCurrentState(call, expected, actual) || listsUnchangedDirectory(call, expected, actual)
+              || listsRenameToMissingPath(call, expected, actual)
               // HDFS compares a directory with a state in which it did not exist.
               || !expected.failed() && actual.says("Directory does not exist in snapshot");
       default -> false;
@@ -374,8 +375,11 @@ public final class Differential {
     boolean from = call.arguments().contains("from=");
     boolean to = call.arguments().contains("to=");
     String inode = ", inode=\"" + call.paths().get(0) + '"';
+    boolean bothRejectFile = actual.says(call.paths().get(0) + " (is not a directory)")
+        && (expected.says("Is not a directory") || expected.says("is neither snapshottable"));
     return call.route() == Call.Route.WEB
-        ? from && to && !expected.denied() && actual.says("access=EXECUTE" + inode)
+        ? from && to && !expected.denied()
+            && (actual.says("access=EXECUTE" + inode) || bothRejectFile)
         : from != to && !expected.failed() && actual.says("access=READ" + inode);
   }
 
@@ -392,6 +396,36 @@ public final class Differential {
     List<String> wanted = new ArrayList<>(expected.fields().items());
     return wanted.removeIf(line -> !found.contains(line) && line.startsWith("M\t")
         && unchanged.contains(line.substring(2))) && wanted.equals(found);
+  }
+
+  /**
+   * HDFS finds a rename's target by climbing through directories that may have arrived only after
+   * both snapshots. The inode had left, so Hadal must list it on one side, without its contents.
+   */
+  private boolean listsRenameToMissingPath(Call call, Outcome expected, Outcome actual) {
+    String from = call.named("from");
+    String to = call.named("to");
+    if (expected.failed() || actual.failed() || from.isEmpty() || to.isEmpty()) {
+      return false;
+    }
+    String top = call.paths().get(0);
+    List<String> wanted = new ArrayList<>();
+    List<String> departed = new ArrayList<>();
+    for (String line : expected.fields().items()) {
+      String[] ends = line.substring(2).split(" -> ");
+      boolean hasSource = hdfs.tree.snapshotContains(top, from, ends[0]);
+      if (ends.length == 2 && hasSource != hdfs.tree.snapshotContains(top, to, ends[1])) {
+        departed.add(ends[hasSource ? 0 : 1]);
+        wanted.add(hasSource ? "-\t" + ends[0] : "+\t" + ends[1]);
+      } else {
+        wanted.add(line);
+      }
+    }
+    for (String path : departed) {
+      wanted.removeIf(line -> line.equals("M\t" + path) || line.startsWith(path + "/", 2));
+    }
+    return !departed.isEmpty() && wanted.stream().sorted().toList()
+        .equals(actual.fields().items().stream().sorted().toList());
   }
 
   private void report(Call call, Tree before, String difference, String expected, String actual) {

@@ -117,6 +117,12 @@ record Tree(SortedMap<String, Tree.Entry> entries, Map<String, List<String>> sna
     return unchanged;
   }
 
+  /** Returns whether a snapshot has a path, which is relative to {@code top} as in a diff. */
+  boolean snapshotContains(String top, String snapshot, String relative) {
+    return entries.containsKey(inSnapshot(top, snapshot).replaceFirst("/$", "")
+        + relative.substring(1));
+  }
+
   private Map<Long, String> directoriesInSnapshot(String top, String snapshot) {
     String prefix = inSnapshot(top, snapshot) + "/";
     Map<Long, String> directories = new TreeMap<>();
