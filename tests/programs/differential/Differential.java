@@ -176,6 +176,9 @@ public final class Differential {
     if (difference != null) {
       report(call, before, difference, expected.contrast(actual), actual.contrast(expected));
     }
+    if (rejectsBlockSizeFirst(call, expected, actual)) {
+      return resynchronize(refreshTrees());
+    }
     // Reading the trees is slow. If a denied call changed a tree, the next comparison will catch it.
     if (!call.mutates() || expected.denied() && actual.denied()) {
       return true;
@@ -218,7 +221,7 @@ public final class Differential {
 
   /** Recognizes the differences from HDFS that nodes/handbook/differences.md lists. */
   private boolean isDeliberate(Call call, Outcome expected, Outcome actual) throws Exception {
-    if (hidesName(call, expected, actual)) {
+    if (hidesName(call, expected, actual) || rejectsBlockSizeFirst(call, expected, actual)) {
       return true;
     }
     return switch (call.method()) {
@@ -256,6 +259,12 @@ public final class Differential {
               || !expected.failed() && actual.says("Directory does not exist in snapshot");
       default -> false;
     };
+  }
+
+  /** HDFS's WebHDFS checks the block size only after it has created the file. */
+  private static boolean rejectsBlockSizeFirst(Call call, Outcome expected, Outcome actual) {
+    return call.name().equals("web.create") && expected.failed()
+        && actual.says("must divide block size");
   }
 
   /** HDFS reveals names in directories that the user may not list. */

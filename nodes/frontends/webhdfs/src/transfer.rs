@@ -7,6 +7,8 @@ use axum::http::{HeaderValue, StatusCode};
 use axum::response::IntoResponse;
 use futures_util::{StreamExt, stream};
 use hadal_client::{Client, CreateOptions, FileWriter, Permissions};
+use hadal_hadoop::exception::HADOOP_ILLEGAL_ARGUMENT;
+use hadal_hadoop::hdfs::bytes_per_checksum;
 use hadal_http::exception::{END_OF_FILE, FILE_NOT_FOUND, IO, RemoteException};
 use hadal_http::parameters::{Parameters, escape_path};
 use hadal_http::upload::Upload;
@@ -61,6 +63,10 @@ pub(crate) async fn create(
     authority: &str,
 ) -> Reply {
     let options = create_options(parameters)?;
+    if let Some(block_size) = parameters.number("blocksize", i64::MAX as u64)? {
+        let defaults = dfs.core().server_defaults().await?;
+        check_block_size(block_size, bytes_per_checksum(&defaults))?;
+    }
     let file = path.to_owned();
     let opening = async move { dfs.create_with(&file, &options).await };
     store(opening, upload).await?;
@@ -126,6 +132,17 @@ async fn store(
     }
 }
 
+/// Rejects a block size that would prevent Hadoop's Java client from appending to the file.
+fn check_block_size(block_size: u64, chunk: u32) -> Result<(), RemoteException> {
+    if block_size.is_multiple_of(u64::from(chunk)) {
+        return Ok(());
+    }
+    let message = format!(
+        "Invalid values: dfs.bytes-per-checksum (={chunk}) must divide block size (={block_size})."
+    );
+    Err(RemoteException::new(HADOOP_ILLEGAL_ARGUMENT, message))
+}
+
 fn create_options(parameters: &Parameters) -> Result<CreateOptions, RemoteException> {
     let flags = parameters.text("createflag").unwrap_or_default();
     let mut overwrite = parameters.flag("overwrite", false)?;
@@ -188,6 +205,14 @@ mod tests {
             .replication(2)
             .block_size(1 << 20);
         assert_eq!(options(all).unwrap(), expected);
+    }
+
+    #[test]
+    fn block_size_must_be_a_multiple_of_the_checksum_chunk() {
+        assert!(check_block_size(1536, 512).is_ok());
+        assert!(check_block_size(1500, 4).is_ok());
+        let error = check_block_size(1500, 512).unwrap_err();
+        assert_eq!(error.class, HADOOP_ILLEGAL_ARGUMENT);
     }
 
     #[test]
