@@ -3,7 +3,6 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.List;
-import java.util.Map;
 import java.util.Objects;
 import java.util.Set;
 import java.util.SortedSet;
@@ -171,7 +170,7 @@ public final class Differential {
     }
     boolean lostFile = losesOverwrittenFile(call, before, expected, actual);
     boolean deliberate = lostFile && !actual.denied() || isDeliberate(call, expected, actual)
-        || exceedsQuotaInHdfs(call, expected, actual);
+        || new QuotaDifferences(hdfs, hadal).explain(call, expected, actual);
     String difference = deliberate ? null : difference(expected, actual);
     if (difference != null) {
       report(call, before, difference, expected.contrast(actual), actual.contrast(expected));
@@ -327,18 +326,6 @@ public final class Differential {
     return call.method().matches("(un)?setStoragePolicy|rename2?") && hdfs.tree.hasMovedSinceSnapshot()
         && paths.stream().flatMap(path -> hdfs.tree.fields(path).differences(hadal.tree.fields(path)).stream())
             .allMatch(StorageCalls.TYPES.stream().map(Enum::name).toList()::contains);
-  }
-
-  /** HDFS accepts some renames and policy changes that leave a directory above its quota. */
-  private boolean exceedsQuotaInHdfs(Call call, Outcome expected, Outcome actual) throws Exception {
-    if (!call.method().matches("(un)?setStoragePolicy|rename2?") || expected.failed()
-        || !actual.kind().matches(".*Quota.*ExceededException")) {
-      return false;
-    }
-    Map<String, Long> before = hdfs.tree.overdrafts();
-    hdfs.refresh();
-    return hdfs.tree.overdrafts().entrySet().stream()
-        .anyMatch(it -> it.getValue() > before.getOrDefault(it.getKey(), 0L));
   }
 
   /**
