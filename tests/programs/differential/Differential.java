@@ -179,7 +179,9 @@ public final class Differential {
       return resynchronize(refreshTrees());
     }
     // Reading the trees is slow. If a denied call changed a tree, the next comparison will catch it.
-    if (!call.mutates() || expected.denied() && actual.denied()) {
+    // Even a denied web.append updates the access time in HDFS, which the next call cannot explain.
+    if (!call.mutates()
+        || expected.denied() && actual.denied() && !call.name().equals("web.append")) {
       return true;
     }
 
