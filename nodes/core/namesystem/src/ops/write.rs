@@ -273,7 +273,10 @@ fn allocate(
     let unused = committed.map_or(0, |it| {
         reserved.saturating_sub(stored_bytes(open.policy, it))
     });
-    check_file_growth(tx, open.inode, reserved, unused, None)?;
+    let over_quota = match check_file_growth(tx, open.inode, reserved, unused, None) {
+        Err(fault) if committed.is_none() => return Err(fault),
+        outcome => outcome.err(),
+    };
     let serial = tx.next_block();
     let block = Block {
         id: open.policy.map_or(serial, |_| serial.to_group()),
@@ -287,6 +290,14 @@ fn allocate(
         previous,
         pipeline: targets.to_members(tx.blocks),
     };
+    if let Some(fault) = over_quota {
+        // As in HDFS, the previous block is still committed, so that the file's length includes it.
+        // No edit does only that, so add the new block and abandon it.
+        tx.edit(context.without_call(), op);
+        let (inode, block) = (open.inode, block.id);
+        tx.internal_edit(EditOp::AbandonBlock { inode, block });
+        return Err(fault);
+    }
     tx.edit(context, op);
     let recorded_length = open.last.map_or(0, |last| last.length);
     let added = previous.map_or(0, |previous| previous.length);

@@ -1,8 +1,8 @@
 //! Examples of HDFS's rules and messages for quotas.
 
 use crate::datanode::{
-    BLOCK, abandon, add, append, assert_replays, cluster, complete, expect_block, expect_created,
-    open_replicated, truncate, with_length, written,
+    BLOCK, YES, abandon, add, append, assert_replays, cluster, complete, expect_block,
+    expect_created, open_replicated, report_received, truncate, with_length, written,
 };
 use crate::rollback::prepare;
 use crate::snapshots::{delete_snapshot, take_snapshot, throws};
@@ -96,6 +96,26 @@ fn open_block_counts_at_full_size() {
     world.ok(space_quota("/d", 5 * BLOCK));
     world.ok(add("/d/g", inode, None));
     throws(&mut world, set_replication("/d/f", 5), SpaceQuota);
+}
+
+#[test]
+fn previous_block_is_committed_when_the_next_exceeds_the_quota() {
+    for length in [BLOCK, BLOCK / 2] {
+        let (mut world, mut nodes) = cluster();
+        let inode = open_replicated(&mut world, "/d/f");
+        world.ok(space_quota("/d", 3 * BLOCK));
+        let first = expect_block(world.ok(add("/d/f", inode, None))).block;
+        let first = with_length(first, length);
+        report_received(&mut world, &mut nodes, first);
+        world.fails(add("/d/f", inode, Some(first)));
+        assert!(world.ns.blocks().is_complete(first.id));
+        let total = summary(&mut world, "/d");
+        assert_eq!((total.length, total.space_consumed), (length, 3 * length));
+        // Another attempt writes no edits.
+        throws(&mut world, add("/d/f", inode, Some(first)), SpaceQuota);
+        assert_eq!(world.ok(complete("/d/f", inode, Some(first))), YES);
+        assert_replays(&world);
+    }
 }
 
 #[test]
