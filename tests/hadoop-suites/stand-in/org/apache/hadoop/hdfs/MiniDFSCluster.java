@@ -565,6 +565,14 @@ public class MiniDFSCluster implements AutoCloseable {
       return null;
     }
     DataNodeProperties dataNode = dataNodes.remove(index);
+    if (hadal.isRunning(dataNode.node)) {
+      try {
+        // After SIGTERM, writers would wait for the node to come back.
+        requestShutdown(dataNode, false);
+      } catch (IOException e) {
+        System.err.println("Falling back to SIGTERM for " + dataNode.node + ": " + e);
+      }
+    }
     stopNode(dataNode.node);
     return dataNode;
   }
@@ -579,17 +587,20 @@ public class MiniDFSCluster implements AutoCloseable {
   }
 
   public DataNodeProperties stopDataNodeForUpgrade(int index) throws IOException {
-    DataNodeProperties dataNode = dataNodes.get(index);
+    requestShutdown(dataNodes.get(index), true);
+    return stopDataNode(index);
+  }
+
+  private void requestShutdown(DataNodeProperties dataNode, boolean forUpgrade) throws IOException {
     ClientDatanodeProtocol proxy = DFSUtilClient.createClientDatanodeProtocolProxy(
         new InetSocketAddress("localhost", dataNode.getDatanode().getIpcPort()), superuser, RemoteNameNode.ADMIN_CONF,
         SocketFactory.getDefault());
     try {
-      proxy.shutdownDatanode(true);
+      proxy.shutdownDatanode(forUpgrade);
     } finally {
       RPC.stopProxy(proxy);
     }
     await(dataNode.node + " to exit", () -> !hadal.isRunning(dataNode.node));
-    return stopDataNode(index);
   }
 
   /**
