@@ -8,6 +8,7 @@ use hadal_client_core::KeepStamp;
 use hadal_env::Expect;
 use hadal_proto::admin::{Diagnosis, Request, Response, SafeModeAction};
 use hadal_types::{HaState, Role};
+use sim::daemons::datanode_name;
 use sim::{ClusterBuilder, Crash, Hang, NodeId, logged};
 use std::time::Duration;
 
@@ -302,24 +303,39 @@ fn append_does_not_wait_for_a_silent_former_active() {
     for seed in 0..4 {
         let (cluster, active) = start(seed, &automatic().datanodes(3));
         cluster.world.run_for(Duration::from_secs(5));
-        let (dfs, world) = (cluster.dfs.clone(), cluster.world.clone());
-        let namenode = cluster.namenodes[active];
-        let ((), elapsed_ms) = cluster.timed(cluster.admin, async move {
+        let (dfs, world) = (cluster.dfs.clone(), &cluster.world);
+        world.block_on(cluster.admin, async move {
             let mut file = dfs.create("/f", &Default::default()).await.unwrap();
             file.write_all(b"old").await.unwrap();
             file.close().await.unwrap();
+        });
+        // The client can still reopen the file, but the DataNode's call gets no response.
+        let namenode = cluster.namenodes[active];
+        for index in 0..3 {
+            world.cut(namenode, world.node(&datanode_name(index)).unwrap());
+        }
+        let dfs = cluster.dfs.clone();
+        let content = cluster.begin(cluster.admin, async move {
             let file = dfs.append_keeping_stamp("/f", KeepStamp::OrClose);
             let mut file = file.await.unwrap();
-            match seed % 2 {
-                0 => world.pause(namenode),
-                _ => world.isolate(namenode),
-            }
             file.write_all(b"new").await.unwrap();
             file.close().await.unwrap();
             let mut file = dfs.open("/f").await.unwrap();
-            assert_eq!(&file.read_to_end().await.unwrap()[..], b"oldnew");
+            file.read_to_end().await.unwrap()
         });
-        assert!(elapsed_ms < 2_500, "seed {seed}: {elapsed_ms} ms");
+        world.run_for(Duration::from_millis(200));
+        assert!(content.borrow().is_none());
+        match seed % 2 {
+            0 => world.pause(namenode),
+            _ => world.isolate(namenode),
+        }
+        // This is half of a connection's idle timeout.
+        world.run_for(Duration::from_millis(2_500));
+        assert_eq!(
+            content.take().as_deref(),
+            Some(&b"oldnew"[..]),
+            "seed {seed}"
+        );
     }
 }
 
