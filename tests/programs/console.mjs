@@ -206,6 +206,8 @@ try {
   await missing.getByRole('link', { name: 'Show affected files' }).click();
   await missing.getByText('Only superusers can list these files').waitFor();
   await missing.getByRole('button', { name: `act as ${user}` }).click();
+  // The files take two pages, and are not sorted by name.
+  await missing.getByRole('button', { name: 'Show more' }).click();
   await missing.getByText('/warehouse/sales/part-0').waitFor();
   await missing.screenshot({ path: `${screenshots}/missing-files.png` });
   assertOnlyErrors('403');
