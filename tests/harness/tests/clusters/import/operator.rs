@@ -231,6 +231,8 @@ impl Operator {
             return;
         };
         let client = self.hosts.client();
+        // A decommissioned DataNode has no disks left, but is listed until it is declared dead.
+        let keeps_replica = |it: &String| it != host && self.datanodes.contains(&it.as_str());
         for path in self.files.keys() {
             let must_survive =
                 self.hosts.originals.contains_key(path) && !self.destroyed.contains(path);
@@ -238,7 +240,7 @@ impl Operator {
                 let survives = client
                     .holders(path)?
                     .iter()
-                    .all(|all| all.iter().any(|it| it != host));
+                    .all(|all| all.iter().any(keeps_replica));
                 (survives || !must_survive)
                     .then_some(survives)
                     .ok_or_else(|| path.clone())
