@@ -22,7 +22,7 @@ import org.apache.hadoop.security.UserGroupInformation;
  * Hadal cluster with one DataNode. All files on that cluster are deleted. Options:
  *
  * <ul>
- *   <li>{@code --seeds FIRST..END}: run one sequence of calls per seed, excluding END
+ *   <li>{@code --seeds FIRST..END,...}: run one sequence of calls per seed, excluding END
  *   <li>{@code --features acls,quotas}: use exactly these {@link Feature}s, or {@code none}
  *   <li>{@code --messages}: also compare the first lines of exception messages
  *   <li>{@code --trace}: print every call, followed by a count of each outcome
@@ -62,7 +62,7 @@ public final class Differential {
   private static boolean run(List<String> arguments) throws Exception {
     List<String> options = arguments.subList(3, arguments.size());
     int at = options.lastIndexOf("--seeds");
-    String[] seeds = (at < 0 ? "0..100" : options.get(at + 1)).split("\\.\\.");
+    String[] ranges = (at < 0 ? "0..100" : options.get(at + 1)).split(",");
 
     Configuration conf = configuration(Path.of(arguments.get(0)));
     UserGroupInformation.setConfiguration(conf);
@@ -75,8 +75,11 @@ public final class Differential {
     try {
       test.compareEvents();
       test.compareAclOfSnapshotDirectory();
-      for (long seed = Long.parseLong(seeds[0]); seed < Long.parseLong(seeds[1]); seed++) {
-        test.runSequence(seed);
+      for (String range : ranges) {
+        String[] seeds = range.split("\\.\\.");
+        for (long seed = Long.parseLong(seeds[0]); seed < Long.parseLong(seeds[1]); seed++) {
+          test.runSequence(seed);
+        }
       }
     } finally {
       if (options.contains("--trace")) {
