@@ -182,7 +182,9 @@ fn update_mask(
         return Ok(());
     }
     let is_mask = |entry: &AclEntry| entry.is_default == is_default && entry.kind == AclKind::Mask;
-    let mask = acl.extract_if(.., |entry| is_mask(entry)).last();
+    // HDFS keeps the last mask in sorted order, so a valid mask never hides one that has a name.
+    let masks = acl.extract_if(.., |entry| is_mask(entry));
+    let mask = masks.max_by(|a, b| a.name.cmp(&b.name));
     // HDFS drops a mask that is the only entry in its scope.
     if scope(acl, is_default).next().is_none() {
         return Ok(());

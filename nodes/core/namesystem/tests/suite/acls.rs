@@ -87,6 +87,10 @@ fn invalid_acl_is_rejected_and_changes_nothing() {
         (remove("/f", "mask::"), "mask is required"),
         (modify("/f", "user:a:r--,user:a:rw-"), "multiple entries"),
         (modify("/f", "mask:a:r--"), "must not have a name"),
+        (
+            set("/f", "user::rw-,group::r--,other::---,mask:a:r--,mask::r--"),
+            "must not have a name",
+        ),
         (modify("/f", "default:user:a:r--"), "only directories"),
         (modify("/f", &many.join(",")), "33 access entries"),
         (
