@@ -59,7 +59,7 @@ fn check_concat(
         return Err(invalid("No sources given".to_string()));
     }
     let mut paths = core::iter::once(target).chain(sources.iter().map(String::as_str));
-    if let Some(path) = paths.find(|path| has_reserved_prefix(path)) {
+    if let Some(path) = paths.find(|path| path.starts_with('/') && has_reserved_prefix(path)) {
         return Err(refused(format!(
             "Concat operation doesn't support .reserved relative path : {path}"
         )));

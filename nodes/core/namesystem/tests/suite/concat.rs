@@ -71,6 +71,7 @@ fn concat_rejects_invalid_requests() {
     for (request, text) in [
         (concat("", &["/d/b"]), "Target file name is empty"),
         (concat("/d/a", &[]), "No sources given"),
+        (concat("/d/a", &[".reserved/raw/d/b"]), "Absolute path"),
         (
             concat("/d/a", &["/e/c"]),
             "is not in the same directory with the target",
