@@ -60,6 +60,7 @@ final class Cluster {
   private final Map<String, DistributedFileSystem> rpcClients = new HashMap<>();
   private final Map<String, FileSystem> webClients = new HashMap<>();
   private final Map<Long, Integer> stepByTime = new HashMap<>();
+  private final Map<Integer, Tree> treeBySnapshotId = new HashMap<>();
 
   Cluster(Configuration conf, URI rpc, URI web) throws Exception {
     for (String user : USERS) {
@@ -126,6 +127,7 @@ final class Cluster {
     }
     resetAttributes("/");
     stepByTime.clear();
+    treeBySnapshotId.clear();
     step = 0;
   }
 
@@ -143,6 +145,28 @@ final class Cluster {
       }
     }
     return snapshots;
+  }
+
+  /** Keeps the current tree, because a snapshot does not show its storage policies and quotas. */
+  void recordNewSnapshots() throws IOException {
+    for (String directory : tree.snapshots().keySet()) {
+      for (var snapshot : namenode(SUPERUSER).getSnapshotListing(directory)) {
+        treeBySnapshotId.putIfAbsent(snapshot.getSnapshotID(), tree);
+      }
+    }
+  }
+
+  /** Returns the tree from when a snapshot at or above a path was taken, or null. */
+  Tree treeAtSnapshot(String path, String name) throws IOException {
+    for (String directory : tree.snapshots().keySet()) {
+      for (var snapshot : namenode(SUPERUSER).getSnapshotListing(directory)) {
+        if ((path + "/").startsWith(Tree.child(directory, ""))
+            && snapshot.getDirStatus().getLocalName().equals(name)) {
+          return treeBySnapshotId.get(snapshot.getSnapshotID());
+        }
+      }
+    }
+    return null;
   }
 
   void deleteSnapshots() throws IOException {

@@ -190,6 +190,9 @@ public final class Differential {
 
     SortedSet<String> paths = refreshTrees();
     findings.countTree();
+    if (call.method().equals("createSnapshot")) {
+      hdfs.recordNewSnapshots();
+    }
     boolean explained = deliberate
         ? lostFile || expected.failed() != actual.failed()
         : difference != null && !expected.kind().equals(actual.kind());
@@ -257,7 +260,8 @@ public final class Differential {
       case "getQuotaUsage" -> expected.says("denied by sticky bit") && !actual.failed();
       case "getSnapshotDiffReport", "getSnapshotDiffReportListing" ->
           expected.says("denied by sticky bit") || revealsNothingUnreadable(call, expected, actual)
-              || skipsCheckOfCurrentState(call, expected, actual) || listsUnchangedDirectory(call, expected, actual)
+              || skipsCheckOfCurrentState(call, expected, actual)
+              || comparesWithCurrentInode(call, expected, actual)
               || listsRenameToMissingPath(call, expected, actual)
               // HDFS compares a directory with a state in which it did not exist.
               || !expected.failed() && actual.says("Directory does not exist in snapshot");
@@ -385,18 +389,30 @@ public final class Differential {
   }
 
   /**
-   * After a no-op metadata change between two snapshots, HDFS compares the directory with its
-   * current inode. A later change then adds an M entry to the diff between those snapshots.
+   * If a directory's metadata was set between two snapshots, HDFS compares the earlier state with
+   * the current inode. A later change then adds or removes an M entry in the diff between them.
    */
-  private boolean listsUnchangedDirectory(Call call, Outcome expected, Outcome actual) {
+  private boolean comparesWithCurrentInode(Call call, Outcome expected, Outcome actual)
+      throws Exception {
     if (expected.failed() || actual.failed()) {
       return false;
     }
-    Set<String> unchanged = hdfs.tree.unchangedDirectories(call.paths().get(0), call.named("from"), call.named("to"));
-    List<String> found = actual.fields().items();
+    String top = call.paths().get(0);
+    String from = call.named("from");
+    String to = call.named("to");
+    Set<String> unchanged = hdfs.tree.unchangedDirectories(top, from, to);
+    Tree first = hdfs.treeAtSnapshot(top, from);
+    Tree second = hdfs.treeAtSnapshot(top, to);
+    Set<String> changed = first == null || second == null ? Set.of()
+        : hdfs.tree.directoriesWithSameEntries(top, from, to,
+            (a, b) -> !first.liveMetadata(a).equals(second.liveMetadata(b)));
+    List<String> found = new ArrayList<>(actual.fields().items());
     List<String> wanted = new ArrayList<>(expected.fields().items());
-    return wanted.removeIf(line -> !found.contains(line) && line.startsWith("M\t")
-        && unchanged.contains(line.substring(2))) && wanted.equals(found);
+    boolean adds = wanted.removeIf(line -> !found.contains(line) && line.startsWith("M\t")
+        && unchanged.contains(line.substring(2)));
+    boolean omits = found.removeIf(line -> !wanted.contains(line) && line.startsWith("M\t")
+        && changed.contains(line.substring(2)));
+    return (adds || omits) && wanted.equals(found);
   }
 
   /**

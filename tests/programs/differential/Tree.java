@@ -7,6 +7,7 @@ import java.util.SortedMap;
 import java.util.SortedSet;
 import java.util.TreeMap;
 import java.util.TreeSet;
+import java.util.function.BiPredicate;
 import java.util.function.Predicate;
 import org.apache.hadoop.hdfs.protocol.ClientProtocol;
 import org.apache.hadoop.hdfs.protocol.DirectoryListing;
@@ -104,17 +105,34 @@ record Tree(SortedMap<String, Tree.Entry> entries, Map<String, List<String>> sna
    * Paths are relative, as in a snapshot diff. A renamed directory appears under both of its paths.
    */
   Set<String> unchangedDirectories(String top, String from, String to) {
-    Set<String> unchanged = new TreeSet<>();
+    return directoriesWithSameEntries(top, from, to,
+        (a, b) -> Set.of("name", "mtime").containsAll(a.fields.differences(b.fields)));
+  }
+
+  /** The attributes that a snapshot diff compares, as an entry's inode has them in this tree. */
+  List<String> liveMetadata(Entry entry) {
+    List<String> names = List.of("owner", "group", "mode", "acl", "xattrs", "flags",
+        "storagePolicy", "quota", "spaceQuota", "SSDQuota", "DISKQuota", "ARCHIVEQuota");
+    return paths(it -> it.status.getFileId() == entry.status.getFileId()).stream()
+        .filter(path -> !isInSnapshot(path))
+        .flatMap(path -> names.stream().map(fields(path)::get))
+        .toList();
+  }
+
+  /** Like {@link #unchangedDirectories}, but {@code filter} compares the metadata. */
+  Set<String> directoriesWithSameEntries(
+      String top, String from, String to, BiPredicate<Entry, Entry> filter) {
+    Set<String> matches = new TreeSet<>();
     Map<Long, String> others = directoriesInSnapshot(top, to);
     directoriesInSnapshot(top, from).forEach((id, path) -> {
       String other = others.get(id);
       if (other != null && childIds(path).equals(childIds(other))
-          && Set.of("name", "mtime").containsAll(fields(path).differences(fields(other)))) {
-        unchanged.add("." + path.substring(inSnapshot(top, from).length()));
-        unchanged.add("." + other.substring(inSnapshot(top, to).length()));
+          && filter.test(entries.get(path), entries.get(other))) {
+        matches.add("." + path.substring(inSnapshot(top, from).length()));
+        matches.add("." + other.substring(inSnapshot(top, to).length()));
       }
     });
-    return unchanged;
+    return matches;
   }
 
   /** Returns whether a snapshot has a path, which is relative to {@code top} as in a diff. */
