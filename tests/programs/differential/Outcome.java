@@ -42,7 +42,8 @@ record Outcome(Fields fields, String exception, String message) {
   }
 
   boolean crashed() {
-    return failed() && CRASHES.contains(exception);
+    // The WebHDFS client reports an Error on the server as an IOException.
+    return failed() && CRASHES.contains(exception) || says("java.lang.AssertionError: ");
   }
 
   /** The exception's simple name, a boolean or null result, or "returns". */

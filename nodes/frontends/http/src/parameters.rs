@@ -174,10 +174,11 @@ impl Parameters {
         absolute(name, self.required(name)?)
     }
 
-    /// Parses a comma-separated list of absolute paths.
+    /// Parses a comma-separated list of paths. As in HDFS, trailing commas are ignored, and the
+    /// namespace validates the paths.
     pub fn paths(&self, name: &str) -> Result<Vec<String>, RemoteException> {
-        let paths = self.required(name)?.split(',');
-        paths.map(|path| absolute(name, path)).collect()
+        let paths = self.required(name)?.trim_end_matches(',').split(',');
+        Ok(paths.map(str::to_owned).collect())
     }
 
     /// Builds a query string from these parameters, omitting those in `omitted` and prepending
@@ -297,6 +298,12 @@ mod tests {
             missing,
             "Required param other for op: NULL is null or empty"
         );
+    }
+
+    #[test]
+    fn path_lists_are_split_as_in_java() {
+        let paths = parse("sources=/a,,b,,").paths("sources").unwrap();
+        assert_eq!(paths, ["/a", "", "b"]);
     }
 
     #[test]
