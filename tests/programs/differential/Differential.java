@@ -11,7 +11,9 @@ import java.util.regex.Pattern;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
 import org.apache.hadoop.conf.Configuration;
+import org.apache.hadoop.fs.permission.FsAction;
 import org.apache.hadoop.hdfs.HdfsConfiguration;
+import org.apache.hadoop.security.AccessControlException;
 import org.apache.hadoop.security.UserGroupInformation;
 
 /**
@@ -374,9 +376,11 @@ public final class Differential {
 
   /**
    * For the current state, HDFS's RPC checks the path {@code .snapshot/}, which has no inode, so it
-   * requires only EXECUTE. Its WebHDFS checks the directory itself, so it requires only READ.
+   * requires only EXECUTE, and takes the mode from the newest snapshot. Its WebHDFS checks the
+   * directory itself, so it requires only READ.
    */
-  private static boolean skipsCheckOfCurrentState(Call call, Outcome expected, Outcome actual) {
+  private boolean skipsCheckOfCurrentState(Call call, Outcome expected, Outcome actual)
+      throws Exception {
     boolean from = call.arguments().contains("from=");
     boolean to = call.arguments().contains("to=");
     String inode = ", inode=\"" + call.paths().get(0) + '"';
@@ -385,7 +389,19 @@ public final class Differential {
     return call.route() == Call.Route.WEB
         ? from && to && !expected.denied()
             && (actual.says("access=EXECUTE" + inode) || bothRejectFile)
-        : from != to && !expected.failed() && actual.says("access=READ" + inode);
+        : from != to && !expected.failed() && actual.says("access=READ" + inode)
+            || (from || to) && !expected.denied() && actual.says("access=EXECUTE" + inode)
+                && isLockedOut(call.user(), call.paths().get(0));
+  }
+
+  /** Returns whether HDFS itself denies a user entry to a directory as it is now. */
+  private boolean isLockedOut(String user, String directory) throws Exception {
+    try {
+      hdfs.dfs(user).getClient().checkAccess(directory, FsAction.EXECUTE);
+      return false;
+    } catch (AccessControlException e) {
+      return true;
+    }
   }
 
   /**
