@@ -263,6 +263,7 @@ public final class Differential {
       case "getSnapshotDiffReport", "getSnapshotDiffReportListing" ->
           expected.says("denied by sticky bit") || revealsNothingUnreadable(call, expected, actual)
               || skipsCheckOfCurrentState(call, expected, actual)
+              || comparesForbiddenDirectory(call, expected, actual)
               || comparesWithCurrentInode(call, expected, actual)
               || listsRenameToMissingPath(call, expected, actual)
               // HDFS compares a directory with a state in which it did not exist.
@@ -379,8 +380,7 @@ public final class Differential {
    * requires only EXECUTE, and takes the mode from the newest snapshot. Its WebHDFS checks the
    * directory itself, so it requires only READ.
    */
-  private boolean skipsCheckOfCurrentState(Call call, Outcome expected, Outcome actual)
-      throws Exception {
+  private static boolean skipsCheckOfCurrentState(Call call, Outcome expected, Outcome actual) {
     boolean from = call.arguments().contains("from=");
     boolean to = call.arguments().contains("to=");
     String inode = ", inode=\"" + call.paths().get(0) + '"';
@@ -389,15 +389,34 @@ public final class Differential {
     return call.route() == Call.Route.WEB
         ? from && to && !expected.denied()
             && (actual.says("access=EXECUTE" + inode) || bothRejectFile)
-        : from != to && !expected.failed() && actual.says("access=READ" + inode)
-            || (from || to) && !expected.denied() && actual.says("access=EXECUTE" + inode)
-                && isLockedOut(call.user(), call.paths().get(0));
+        : from != to && !expected.failed() && actual.says("access=READ" + inode);
   }
 
-  /** Returns whether HDFS itself denies a user entry to a directory as it is now. */
-  private boolean isLockedOut(String user, String directory) throws Exception {
+  /**
+   * HDFS checks the tree under {@code PATH/.snapshot/NAME}, which does not exist for a subdirectory
+   * or for the current state. It must agree that the user lacks the access that Hadal demands.
+   */
+  private boolean comparesForbiddenDirectory(Call call, Outcome expected, Outcome actual)
+      throws Exception {
+    Matcher denial = Pattern.compile("access=(READ|EXECUTE), inode=\"([^\"]*)\"")
+        .matcher(String.valueOf(actual.message()));
+    if (expected.denied() || !denial.find()) {
+      return false;
+    }
+    String path = denial.group(2);
+    Tree.Entry entry = hdfs.tree.entries().get(path);
+    boolean unchecked = Tree.isInSnapshot(path)
+        ? !hdfs.tree.snapshots().containsKey(call.paths().get(0))
+        : call.route() != Call.Route.WEB
+            && (call.named("from").isEmpty() || call.named("to").isEmpty());
+    // Hadal does not enter a new directory, so it needs no access to it.
+    if (!unchecked || entry == null
+        || hdfs.tree.paths(it -> it.status().getFileId() == entry.status().getFileId()).stream()
+            .noneMatch(Tree::isInSnapshot)) {
+      return false;
+    }
     try {
-      hdfs.dfs(user).getClient().checkAccess(directory, FsAction.EXECUTE);
+      hdfs.dfs(call.user()).getClient().checkAccess(path, FsAction.valueOf(denial.group(1)));
       return false;
     } catch (AccessControlException e) {
       return true;
