@@ -199,6 +199,7 @@ public final class Differential {
         ? lostFile || expected.failed() != actual.failed()
         : difference != null && !expected.kind().equals(actual.kind());
     if (!paths.isEmpty() && !explained && !isLookupCountedAsAccess(call, paths)
+        && !touchesParentInFailedRename(call, before, expected, paths)
         && !isChargeForMovedInode(call, paths) && !leavesParentsBehind(call, before, actual, paths)) {
       String path = paths.last();
       Fields wanted = hdfs.tree.fields(path);
@@ -230,7 +231,9 @@ public final class Differential {
 
   /** Recognizes the differences from HDFS that nodes/handbook/differences.md lists. */
   private boolean isDeliberate(Call call, Outcome expected, Outcome actual) throws Exception {
-    if (hidesName(call, expected, actual) || rejectsBlockSizeFirst(call, expected, actual)) {
+    if (hidesName(call, expected, actual) || rejectsBlockSizeFirst(call, expected, actual)
+        || treatsRootAsSnapshottable(expected, actual)
+        || countsLiveChildren(call, expected, actual)) {
       return true;
     }
     return switch (call.method()) {
@@ -278,6 +281,39 @@ public final class Differential {
         && actual.says("must divide block size");
   }
 
+  /** HDFS sees nesting in a rename into the root, even if the root does not allow snapshots. */
+  private boolean treatsRootAsSnapshottable(Outcome expected, Outcome actual) {
+    return expected.says(" and / is a descent of a snapshottable directory")
+        && !hdfs.tree.snapshots().containsKey("/") && !actual.failed();
+  }
+
+  /** In a listing of {@code .snapshot}, HDFS gives every snapshot the live directory's count. */
+  private boolean countsLiveChildren(Call call, Outcome expected, Outcome actual) {
+    if (!call.hasPath(".*/\\.snapshot/*") || expected.failed() || actual.failed()
+        || !expected.fields().kindsOfDifference(actual.fields()).equals(Set.of("children"))) {
+      return false;
+    }
+    List<String> live = call.paths().stream()
+        .map(path -> path.replaceFirst("(?<=^/)\\.snapshot$|(?<=.)/\\.snapshot$", ""))
+        .map(path -> hdfs.tree.fields(path).get("children")).toList();
+    return expected.fields().differences(actual.fields()).stream()
+        .allMatch(name -> live.contains(expected.fields().get(name)));
+  }
+
+  /**
+   * HDFS notices a reserved name only after it has removed the source. Putting the source back
+   * copies its modification time to the parent.
+   */
+  private boolean touchesParentInFailedRename(
+      Call call, Tree before, Outcome expected, SortedSet<String> paths) {
+    String parent = paths.first();
+    return call.method().matches("rename2?") && paths.size() == 1
+        && (expected.says("is a reserved name") || expected.says("is reserved and cannot"))
+        && call.paths().get(0).startsWith(Tree.child(parent, ""))
+        && before.fields(parent).differences(hdfs.tree.fields(parent)).equals(Set.of("mtime"))
+        && before.fields(parent).differences(hadal.tree.fields(parent)).isEmpty();
+  }
+
   /** HDFS reveals names in directories that the user may not list. */
   private static boolean hidesName(Call call, Outcome expected, Outcome actual) {
     if (call.user().equals(Cluster.SUPERUSER) || expected.denied()) {
@@ -303,7 +339,9 @@ public final class Differential {
     String path = call.paths().get(0) + "/";
     // HDFS reads the live directory's attributes even for a path in a snapshot.
     String live = Tree.livePath(path);
-    return hdfs.tree.paths(entry -> entry.fields().get("xattrs") != null).stream()
+    // A directory's storage policy is a hidden extended attribute.
+    return hdfs.tree.paths(entry -> entry.fields().get("xattrs") != null
+            || entry.status().isDirectory() && entry.status().getStoragePolicy() != 0).stream()
         .anyMatch(directory -> path.startsWith(directory + "/") || live.startsWith(directory + "/"))
         && nearestEcPolicy(live).equals(actual.fields().get("ecPolicy"));
   }
