@@ -53,7 +53,8 @@ final class ApacheHdfs {
     Cluster cluster = new Cluster(common, rpc, web);
     Method recount = FSDirectory.class.getDeclaredMethod("updateCountForQuota");
     recount.setAccessible(true);
-    cluster.recount = () -> recount.invoke(namenode.getNamesystem().getFSDirectory());
+    cluster.inodes = namenode.getNamesystem().getFSDirectory();
+    cluster.recount = () -> recount.invoke(cluster.inodes);
     return cluster;
   }
 

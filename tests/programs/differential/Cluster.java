@@ -22,6 +22,7 @@ import org.apache.hadoop.hdfs.protocol.ClientProtocol;
 import org.apache.hadoop.hdfs.protocol.HdfsConstants;
 import org.apache.hadoop.hdfs.protocol.HdfsFileStatus;
 import org.apache.hadoop.hdfs.protocol.SnapshottableDirectoryStatus;
+import org.apache.hadoop.hdfs.server.namenode.FSDirectory;
 import org.apache.hadoop.ipc.RemoteException;
 import org.apache.hadoop.security.UserGroupInformation;
 
@@ -52,6 +53,9 @@ final class Cluster {
    * recounted.
    */
   Callable<?> recount = () -> null;
+
+  /** HDFS's inodes, for recognizing bugs whose cause no client can see. Null for Hadal. */
+  FSDirectory inodes;
 
   DFSInotifyEventInputStream events;
   Tree tree;

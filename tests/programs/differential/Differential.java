@@ -198,6 +198,7 @@ public final class Differential {
     boolean explained = deliberate
         ? lostFile || expected.failed() != actual.failed()
         : difference != null && !expected.kind().equals(actual.kind());
+    explained |= new QuotaDifferences(hdfs, hadal).explainTrees(paths);
     if (!paths.isEmpty() && !explained && !isLookupCountedAsAccess(call, paths)
         && !touchesParentInFailedRename(call, before, expected, paths)
         && !isChargeForMovedInode(call, paths) && !leavesParentsBehind(call, before, actual, paths)) {
@@ -339,11 +340,15 @@ public final class Differential {
     String path = call.paths().get(0) + "/";
     // HDFS reads the live directory's attributes even for a path in a snapshot.
     String live = Tree.livePath(path);
-    // A directory's storage policy is a hidden extended attribute.
-    return hdfs.tree.paths(entry -> entry.fields().get("xattrs") != null
-            || entry.status().isDirectory() && entry.status().getStoragePolicy() != 0).stream()
+    return hdfs.tree.paths(this::hasXAttrs).stream()
         .anyMatch(directory -> path.startsWith(directory + "/") || live.startsWith(directory + "/"))
         && nearestEcPolicy(live).equals(actual.fields().get("ecPolicy"));
+  }
+
+  /** Includes the hidden attribute in which HDFS keeps a directory's storage policy. */
+  private boolean hasXAttrs(Tree.Entry entry) {
+    var inode = hdfs.inodes.getInode(entry.status().getFileId());
+    return entry.fields().get("xattrs") != null || inode != null && inode.getXAttrFeature() != null;
   }
 
   /** The policy of the nearest directory along a path that has one in HDFS, or the empty string. */
