@@ -16,7 +16,7 @@ pub use tree::{File, FileState, Inode, Tree};
 
 use hadal_proto::Fault;
 use hadal_proto::client::{Request, Response};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The directory that the workload runs in. Nothing else may modify it.
 pub const BASE: &str = "/archive";
@@ -83,6 +83,8 @@ pub struct Model {
     tagged: BTreeSet<u64>,
     /// (ID, [`Inode::moves`]) for each location that a rename has vacated.
     vacated: BTreeSet<(u64, u32)>,
+    /// The files that were open when they last left the tree, by ID.
+    removed_open: BTreeMap<u64, File>,
     last_id: u64,
 }
 

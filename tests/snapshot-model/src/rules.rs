@@ -1,7 +1,7 @@
 //! What each mutation does, and when it must be rejected.
 
 use crate::tree::{Attributes, copy, is_within, lineage, parent, subtree};
-use crate::{BASE, Checked, Driver, File, Inode, Model, Snapshot, status};
+use crate::{BASE, Checked, Driver, File, FileState, Inode, Model, Snapshot, status};
 use hadal_proto::FaultClass;
 use hadal_proto::client::{QuotaChange, Request, Response};
 use hadal_proto::storage::StoragePolicy;
@@ -238,6 +238,12 @@ impl Model {
                 .iter()
                 .any(|it| is_within(&it.directory, top)),
         )?;
+        for (_, inode) in subtree(&self.live, top) {
+            match inode.file.clone().filter(|it| it.state == FileState::Open) {
+                Some(file) => self.removed_open.insert(inode.id, file),
+                None => self.removed_open.remove(&inode.id),
+            };
+        }
         self.live.retain(|path, _| !is_within(path, top));
         Some(())
     }

@@ -45,7 +45,7 @@ impl Model {
         if versions().any(|it| it.is_uncertain()) {
             return (0, u64::MAX);
         }
-        let (mut blocks, mut replication) = (BTreeMap::new(), 0);
+        let (mut blocks, mut replication) = (BTreeMap::new(), u64::from(live.replication));
         for file in versions().filter_map(|it| it.file.as_ref()) {
             replication = u64::from(file.replication).max(replication);
             // A block may have grown after its last snapshot.
@@ -72,10 +72,12 @@ impl Model {
                         max = add_bounds(max, (1, shown.file.as_ref().map_or(0, space)));
                     }
                 } else if counted.insert(inode.id) {
-                    // A deleted file may still be waiting for lease recovery.
+                    // A deleted file may still be waiting for lease recovery, and keeps all of its
+                    // blocks and replicas until then.
+                    let open = self.removed_open.get(&inode.id).cloned();
                     let deleted = File {
                         state: FileState::Open,
-                        ..File::default()
+                        ..open.unwrap_or_default()
                     };
                     max = add_bounds(max, (1, self.space_bounds(inode.id, &deleted).1));
                 }

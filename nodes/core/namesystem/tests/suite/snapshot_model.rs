@@ -479,6 +479,11 @@ fn snapshots_and_quotas_match_the_model() {
     }
 }
 
+#[test]
+fn model_allows_for_a_file_that_grew_after_a_snapshot_and_was_deleted_while_open() {
+    run_seed(606_555_738, false);
+}
+
 #[cfg(planted_faults)]
 #[test]
 fn planted_snapshot_and_quota_faults_are_detected() {
