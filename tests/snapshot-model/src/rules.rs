@@ -100,11 +100,10 @@ impl Model {
                 replication,
                 ..
             } => {
-                require(
-                    self.live
-                        .get(path)
-                        .is_none_or(|it| *overwrite && it.file.is_some()),
-                )?;
+                if let Some(existing) = self.live.get(path) {
+                    require(*overwrite && existing.file.is_some())?;
+                    self.remove(path)?;
+                }
                 let file = File {
                     replication: *replication,
                     ..File::default()
