@@ -30,7 +30,11 @@ final class RandomSample extends Case {
     for (int seed = Integer.parseInt(args[2]); seed <= Integer.parseInt(args[3]); seed++) {
       new History(fs, policies, seed, 0).run(Integer.parseInt(args[4]));
     }
+    // Named like an unused seed for which all fields are compared.
+    EqualXAttrs.addExamples(fs, Manifest.path("/-3"), policies.get(0));
     fs.setSafeMode(SafeModeAction.ENTER);
+    fs.saveNamespace();
+    EqualXAttrs.intern(namenode.getNamesystem().getFSDirectory());
     // HDFS's usage counters drift until it restarts, and the image does not store them.
     var recount = FSDirectory.class.getDeclaredMethod("updateCountForQuota");
     recount.setAccessible(true);
@@ -38,7 +42,6 @@ final class RandomSample extends Case {
     Map<String, JsonObject> manifest = Manifest.of(fs);
     markUnreliableFields(manifest);
     Manifest.save(manifest, args[1]);
-    fs.saveNamespace();
     // The DataNodes die with the JVM, in the middle of writing the open files.
     namenode.stop();
   }
