@@ -23,6 +23,7 @@ import org.apache.hadoop.hdfs.protocol.HdfsFileStatus;
 import org.apache.hadoop.hdfs.protocol.HdfsLocatedFileStatus;
 import org.apache.hadoop.hdfs.protocol.OpenFileEntry;
 import org.apache.hadoop.hdfs.protocol.OpenFilesIterator.OpenFilesType;
+import org.apache.hadoop.ipc.RemoteException;
 import org.apache.hadoop.util.functional.FunctionRaisingIOE;
 import org.apache.hadoop.util.functional.RemoteIterators;
 
@@ -274,10 +275,35 @@ final class RoundTrip extends Case {
     List<String> rest = new ArrayList<>(List.of(historyOf(name)));
     snapshots.stream().filter(it -> historyOf(it).equals(historyOf(name))).forEach(rest::add);
     Map<String, String> before = list(fs, rest);
+    Map<String, String> shown = list(fs, List.of(name));
     System.out.println("delete exported snapshot " + name);
-    fs.deleteSnapshot(new Path(name).getParent().getParent(), new Path(name).getName());
+    try {
+      fs.deleteSnapshot(new Path(name).getParent().getParent(), new Path(name).getName());
+    } catch (RemoteException e) {
+      // HDFS also fails on its own history: mkdir d, snapshot, create d/f, snapshot s, truncate
+      // d/f, delete d, delete s. It lowers the replication of blocks that it has just freed. By
+      // then the snapshot is gone from memory, and the callers' checkpoints make that permanent.
+      boolean hitFreedBlock = e.getMessage().contains("\"bc\" is null")
+          && e.getMessage().contains("FSDirectory.updateReplicationFactor");
+      if (!hitFreedBlock || !freesChildOfDeletedDirectory(shown, before)) {
+        throw e;
+      }
+      check(!fs.exists(new Path(name)), name + " still exists");
+      System.out.println("HDFS threw a NullPointerException after deleting " + name);
+    }
     checkSame(before, list(fs, rest), "deleting " + name);
     return name;
+  }
+
+  /** Whether only {@code snapshot} has some child of a deleted directory that others still show. */
+  private static boolean freesChildOfDeletedDirectory(
+      Map<String, String> snapshot, Map<String, String> rest) {
+    Set<Long> kept = inodes(rest);
+    Set<Long> live = inodes(Maps.filterKeys(rest, it -> !Manifest.isInSnapshot(it)));
+    return snapshot.entrySet().stream()
+        .filter(it -> !kept.contains(inode(it.getValue())))
+        .map(it -> snapshot.get(new Path(it.getKey()).getParent().toString()))
+        .anyMatch(it -> it != null && kept.contains(inode(it)) && !live.contains(inode(it)));
   }
 
   /** Describes everything under some directories. This is much faster than a {@link Manifest}. */
@@ -325,5 +351,14 @@ final class RoundTrip extends Case {
 
   private static long inode(JsonObject entry) {
     return entry.get("inode").getAsLong();
+  }
+
+  /** Returns the inode ID in a value from {@link #list}. */
+  private static long inode(String fields) {
+    return Long.parseLong(fields.substring(1, fields.indexOf(',')));
+  }
+
+  private static Set<Long> inodes(Map<String, String> listing) {
+    return listing.values().stream().map(RoundTrip::inode).collect(Collectors.toSet());
   }
 }
