@@ -7,12 +7,16 @@ import java.io.IOException;
 import java.util.ArrayList;
 import java.util.Collection;
 import java.util.Collections;
+import java.util.Comparator;
 import java.util.EnumSet;
+import java.util.HashMap;
+import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Random;
 import java.util.Set;
 import java.util.TreeMap;
+import java.util.TreeSet;
 import java.util.stream.Collectors;
 import java.util.stream.IntStream;
 import org.apache.commons.codec.digest.DigestUtils;
@@ -72,6 +76,53 @@ final class RoundTrip extends Case {
     // HDFS's usage counters drift until it restarts.
     hdfs.values().forEach(it -> it.remove("usage"));
     checkNoDifferences(hdfs, describe(fs));
+    for (Path snapshot : snapshotsWithLaterBlocks(Manifest.load(ORIGINAL_MANIFEST))) {
+      System.out.println("delete snapshot that HDFS corrupted " + snapshot);
+      fs.deleteSnapshot(snapshot.getParent().getParent(), snapshot.getName());
+    }
+  }
+
+  /**
+   * If a file is moved out of a snapshot's directory, truncated and appended to, HDFS shows the new
+   * blocks in that snapshot. Returns the snapshots for which a version in between lacks such a
+   * block. The export refuses those, because HDFS could free the block too early.
+   */
+  private static Set<Path> snapshotsWithLaterBlocks(Map<String, JsonObject> manifest) {
+    List<String> files = new ArrayList<>(pathsWith("blocks", manifest));
+    files.sort(Comparator.comparing(RoundTrip::stepOf).reversed());
+    Set<Path> corrupt = new TreeSet<>();
+    Set<Long> seen = new HashSet<>();
+    Map<Long, Set<Long>> newerBlocks = new HashMap<>();
+    for (String path : files) {
+      JsonObject file = manifest.get(path);
+      Set<Long> blocks = blocksWithinLength(file);
+      Set<Long> newer = newerBlocks.getOrDefault(inode(file), blocks);
+      if (blocks.stream().anyMatch(it -> seen.contains(it) && !newer.contains(it))) {
+        corrupt.add(new Path(path.replaceFirst("(/\\.snapshot/[^/]+).*", "$1")));
+      } else {
+        seen.addAll(blocks);
+        newerBlocks.put(inode(file), blocks);
+      }
+    }
+    return corrupt;
+  }
+
+  /** Returns the step of the {@link History} at which a path's snapshot was taken. */
+  private static int stepOf(String path) {
+    String step = path.replaceFirst(".*/\\.snapshot/s(\\d+).*", "$1");
+    return Manifest.isInSnapshot(path) ? Integer.parseInt(step) : Integer.MAX_VALUE;
+  }
+
+  private static Set<Long> blocksWithinLength(JsonObject file) {
+    Set<Long> ids = new HashSet<>();
+    long remaining = file.get("length").getAsLong();
+    for (var block : file.getAsJsonArray("blocks")) {
+      if (remaining > 0) {
+        ids.add(block.getAsJsonArray().get(0).getAsLong());
+        remaining -= block.getAsJsonArray().get(2).getAsLong();
+      }
+    }
+    return ids;
   }
 
   private static void writeToHadal() throws Exception {
