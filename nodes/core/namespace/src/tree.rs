@@ -277,6 +277,12 @@ impl Tree {
             .unwrap_or_else(|| panic!("inode {id} does not exist"))
     }
 
+    /// Loads some inodes into the processor's cache.
+    pub(crate) fn prefetch(&self, ids: impl Iterator<Item = InodeId>) {
+        let slots = ids.filter_map(|id| Some((self.inodes.page(id.0)?, slot(id.0))));
+        InodePage::prefetch(&slots.collect::<Vec<_>>());
+    }
+
     /// Looks up a file by ID.
     pub fn file(&self, id: InodeId) -> Option<FileRef<'_>> {
         self.inode(id.0)?.file()

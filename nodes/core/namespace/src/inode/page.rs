@@ -404,6 +404,31 @@ impl InodePage {
         Some(self.name_of(slot))
     }
 
+    /// Loads the inodes in some slots into the processor's cache. Each pass follows one more pointer
+    /// for all of them, so that their cache misses overlap.
+    pub(crate) fn prefetch(slots: &[(&Self, u32)]) {
+        for &(page, slot) in slots {
+            let lens = [
+                page.records.len(),
+                page.common.len(),
+                page.name_lens.get(slot),
+            ];
+            black_box((page.present, lens, page.unshared.with_digests()));
+        }
+        for &(page, slot) in slots {
+            black_box(
+                page.name_with_prefetch(slot)
+                    .and_then(<[u8]>::last)
+                    .copied(),
+            );
+            black_box(page.unshared.keys().get(0));
+        }
+        for &(page, slot) in slots {
+            let columns = page.unshared.with_digests().zip(page.at(slot));
+            black_box(columns.and_then(|(it, at)| it.packed_digests.get(at).copied()));
+        }
+    }
+
     /// Returns a mutable reference to the inode in `slot`.
     pub(crate) fn get_mut(&mut self, slot: u32) -> Option<InodeMut<'_>> {
         let at = self.at(slot)?;

@@ -19,7 +19,11 @@ impl<T> Default for Column<T> {
 impl<T: Clone> Column<T> {
     #[inline]
     fn find(&self, at: usize) -> Result<usize, usize> {
-        self.0.binary_search_by_key(&at, |it| it.0.into())
+        match self.0.get(at) {
+            // Usually every record has a value, which saves the cache misses of a search.
+            Some((index, _)) if usize::from(*index) == at => Ok(at),
+            _ => self.0.binary_search_by_key(&at, |it| it.0.into()),
+        }
     }
 
     #[inline]

@@ -16,6 +16,8 @@ use hadal_types::Planted;
 
 /// The most names that are sorted at once. Tests use a tiny value to exercise the searches.
 const BATCH_MAX: usize = if cfg!(test) { 3 } else { 128 };
+/// How many inodes are loaded into the processor's cache at a time.
+const PREFETCH_BATCH: usize = 32;
 /// The cost of a binary search, in units of visited inodes.
 const SEARCH_COST: u64 = 8;
 /// Comparing or copying this many bytes of a name costs as much as visiting an inode.
@@ -144,8 +146,16 @@ impl<'a> Scan<'a> {
         {
             return None;
         }
-        let names = self.names_from(prefix).take_while(|it| has_prefix(it.0));
-        let names: Vec<_> = names.take(BATCH_MAX + 1).collect();
+        let matches = self.names_from(prefix).take_while(|it| has_prefix(it.0));
+        // Inodes are stored in order of creation, so those of adjacent names can be far apart.
+        let mut ahead = self.tree.child_ids_after(self.directory.inode, prefix);
+        let mut names = Vec::new();
+        for name in matches.take(BATCH_MAX + 1) {
+            if names.len() % PREFETCH_BATCH == 0 {
+                self.tree.prefetch(ahead.by_ref().take(PREFETCH_BATCH));
+            }
+            names.push(name);
+        }
         let bytes: usize = names.iter().map(|it| it.0.len()).sum();
         self.cost += (names.len() + bytes / BYTES_PER_VISIT) as u64;
         if names.len() > BATCH_MAX {
