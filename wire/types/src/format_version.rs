@@ -12,6 +12,8 @@ impl FormatVersion {
     pub const V6: Self = Self(6);
     /// The version of Hadal 0.4.0.
     pub const V7: Self = Self(7);
+    /// The version of Hadal 0.5.0. It can change until that release.
+    pub const V8: Self = Self(8);
 
     /// The oldest version that this software still supports.
     pub const OLDEST: Self = Self::V6;
@@ -27,7 +29,7 @@ impl FormatVersion {
     pub const NEWEST: Self = Self::CURRENT;
 
     /// The version of new clusters, and the newest one that nodes use by default.
-    pub const CURRENT: Self = Self::V7;
+    pub const CURRENT: Self = Self::V8;
 
     /// A placeholder for the next version, used in tests.
     #[cfg(debug_assertions)]

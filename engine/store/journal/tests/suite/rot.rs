@@ -324,7 +324,7 @@ fn zeros_are_not_parsed_as_records() {
 fn unknown_version_is_reported() {
     let (disk, path) = disk_with_segment(false);
     let mut bytes = disk.content(&path);
-    bytes[8] = 9;
+    bytes[8] = 99;
     let crc = store_record::checksum::crc32c_append(
         store_record::checksum::crc32c(&bytes[..12]),
         &bytes[16..4096],
@@ -334,5 +334,5 @@ fn unknown_version_is_reported() {
     let error = block_on(Journal::open(&disk, Path::new(DIRECTORY), OPTIONS, TxId(0)))
         .err()
         .expect("the unknown version should be rejected");
-    assert!(error.to_string().contains("format version 9"), "{error}");
+    assert!(error.to_string().contains("format version 99"), "{error}");
 }
