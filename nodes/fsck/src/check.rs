@@ -168,6 +168,8 @@ pub(crate) struct FileCheck {
     is_encrypted: bool,
     pub(crate) striping: Option<EcPolicy>,
     pub(crate) open: bool,
+    /// Whether block recovery left the file shorter than its recorded length.
+    pub(crate) has_lost_bytes: bool,
     pub(crate) pool: BlockPoolId,
     pub(crate) blocks: Vec<BlockCheck>,
 }
@@ -190,6 +192,7 @@ impl FileCheck {
             is_encrypted: status.is_encrypted,
             striping: located.ec_policy,
             open: located.under_construction,
+            has_lost_bytes: status.has_lost_bytes,
             pool: located.pool,
             blocks,
         }
@@ -227,12 +230,13 @@ impl FileCheck {
         self.blocks.iter().any(BlockCheck::is_lost)
     }
 
-    /// Returns whether every block is free of problems.
+    /// Returns whether the file and all its blocks are free of problems.
     pub(crate) fn has_no_problems(&self) -> bool {
-        self.blocks.iter().all(|block| {
-            matches!(block.condition, Condition::Healthy | Condition::Open)
-                && block.overloaded_rack.is_none()
-        })
+        !self.has_lost_bytes
+            && self.blocks.iter().all(|block| {
+                matches!(block.condition, Condition::Healthy | Condition::Open)
+                    && block.overloaded_rack.is_none()
+            })
     }
 
     /// Takes any `.Trash` in a zone for the zone's own, which saves a call per file.
@@ -274,6 +278,7 @@ pub(crate) struct Tally {
     pub(crate) knows_racks: bool,
     pub(crate) default_replication: u16,
     pub(crate) directories: u64,
+    pub(crate) files_with_lost_bytes: u64,
     pub(crate) replicated: Totals,
     pub(crate) coded: Totals,
     pub(crate) policies: PolicySummary,
@@ -372,6 +377,7 @@ impl Tally {
     /// Adds a checked file to the totals.
     pub(crate) fn add(&mut self, file: &FileCheck) {
         self.totals(file.ec_policy().is_some()).files += 1;
+        self.files_with_lost_bytes += u64::from(file.has_lost_bytes);
         if let Some(lost) = file.blocks.iter().find(|block| block.is_lost()) {
             self.totals(lost.group().is_some()).corrupt_files += 1;
         }
@@ -398,9 +404,9 @@ impl Tally {
         }
     }
 
-    /// Returns whether every block is readable.
+    /// Returns whether every block is readable, and no file has lost bytes.
     pub(crate) fn is_healthy(&self) -> bool {
-        self.replicated.missing == 0 && self.coded.missing == 0
+        self.replicated.missing == 0 && self.coded.missing == 0 && self.files_with_lost_bytes == 0
     }
 }
 
@@ -467,6 +473,7 @@ pub(crate) mod tests {
             version: None,
             digest: None,
             checksum_kind: None,
+            has_lost_bytes: false,
             encryption: None,
         };
         let located = LocatedBlocks {
@@ -554,6 +561,18 @@ pub(crate) mod tests {
             file("/f", &[1], true).blocks[0].condition,
             Condition::Corrupt
         );
+    }
+
+    #[test]
+    fn shortened_file_is_reported_but_not_eligible_for_deletion() {
+        let shortened = FileCheck {
+            has_lost_bytes: true,
+            ..file("/a", &[3], false)
+        };
+        let mut tally = Tally::default();
+        tally.add(&shortened);
+        assert!(!tally.is_healthy() && !shortened.has_no_problems());
+        assert!(!shortened.has_lost_blocks());
     }
 
     #[test]

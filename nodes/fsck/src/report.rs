@@ -7,6 +7,7 @@ use crate::check::{
 use crate::group;
 use hadal_proto::client::ReplicaTarget;
 use hadal_proto::erasure::{GroupHealth, LocatedGroup};
+use hadal_proto::xattr::LOST_BYTES_XATTR;
 use hadal_types::Block;
 use serde_json::{Value, json};
 
@@ -78,6 +79,11 @@ fn damage(file: &FileCheck, pool: &str) -> Vec<String> {
 /// Describes what is wrong with a file, with HDFS's spacing and punctuation.
 fn findings(file: &FileCheck, pool: &str, args: &FsckArgs) -> Vec<String> {
     let mut findings = Vec::new();
+    if file.has_lost_bytes {
+        findings.push(format!(
+            " LOST BYTES: block recovery found less data than was written. Restore the file, or accept the loss by removing its attribute {LOST_BYTES_XATTR}."
+        ));
+    }
     for (condition, word) in [
         (Condition::Missing, "MISSING"),
         (Condition::Corrupt, "CORRUPT"),
@@ -218,6 +224,9 @@ pub(crate) fn summary(tally: &Tally) -> Vec<String> {
         format!(" Total dirs:\t\t\t{}", tally.directories),
         " Total symlinks:\t\t0".into(),
     ];
+    if let count @ 1.. = tally.files_with_lost_bytes {
+        lines.push(format!(" FILES WITH LOST BYTES:\t{count}"));
+    }
     lines.extend(section(&tally.replicated, &REPLICATED, Some(tally)));
     lines.extend(section(&tally.coded, &ERASURE_CODED, None));
     lines.extend([
@@ -360,6 +369,7 @@ pub(crate) fn summary_json(tally: &Tally) -> Value {
         "missing_bytes": replicated.missing_bytes + coded.missing_bytes,
         "corrupt_blocks": replicated.corrupt + coded.corrupt,
         "corrupt_files": replicated.corrupt_files + coded.corrupt_files,
+        "files_with_lost_bytes": tally.files_with_lost_bytes,
         "groups": {
             "total": coded.blocks,
             "low_redundancy": coded.under,
@@ -395,6 +405,7 @@ pub(crate) fn file_json(file: &FileCheck, blocks: bool) -> Value {
         "replication": file.replication,
         "ec_policy": file.ec_policy().map(|policy| policy.to_string()),
         "open": file.open,
+        "has_lost_bytes": file.has_lost_bytes,
         "under_replicated": count(Condition::UnderReplicated),
         "over_replicated": count(Condition::OverReplicated),
         "badly_distributed": badly_distributed.count(),

@@ -579,6 +579,9 @@ wire_struct! {
         pub leases_in_recovery: u64,
         /// Files closed by lease recovery since startup.
         pub leases_recovered: u64,
+        /// Bytes that the NameNode had recorded but that block recovery found on no DataNode, since
+        /// startup.
+        @since(8, 0) pub recovery_lost_bytes: u64,
         /// This NameNode's most recent promotions to active, oldest first.
         pub promotions: Vec<Promotion>,
         /// Requests since startup, broken down by the shard that accepted them.

@@ -436,6 +436,8 @@ wire_struct! {
         @since(7, None) pub digest: Option<ETag>,
         /// The kind of checksum that is stored with the digest, if any.
         @since(7, None) pub checksum_kind: Option<ChecksumKind>,
+        /// Whether the file has the attribute [`crate::xattr::LOST_BYTES_XATTR`].
+        @since(8, false) pub has_lost_bytes: bool,
     }
 }
 

@@ -14,6 +14,10 @@ pub const XATTR_SIZE_MAX: usize = 32 << 10;
 /// The maximum number of attributes per inode in all namespaces, regardless of the configuration.
 pub const XATTRS_MAX: usize = 128;
 
+/// Marks a file that block recovery left shorter than its recorded length. The value describes the
+/// loss. `fsck` reports the file until a superuser removes the attribute.
+pub const LOST_BYTES_XATTR: &str = "trusted.hadal.lost-bytes";
+
 // All of an inode's attributes must fit in one response.
 const _: () = assert!(XATTRS_MAX * XATTR_SIZE_MAX <= CALL_FRAME_CAP / 2);
 

@@ -720,6 +720,7 @@ pub(crate) fn created_status(
         version: Some(FileVersion::new(file.inode, time_ms, None)),
         digest: None,
         checksum_kind: None,
+        has_lost_bytes: false,
     });
     zones::status_for_writer(tree, status, file.permission & CreatedFile::HAS_KEY != 0)
 }

@@ -78,6 +78,15 @@ pub enum Event {
         /// The file that was closed.
         inode: InodeId,
     },
+    /// Block recovery found fewer bytes than the NameNode had recorded.
+    BytesLost {
+        /// The file's absolute path.
+        path: String,
+        /// The file's last block.
+        block: BlockId,
+        /// How many bytes are missing from the end of the block.
+        bytes: u64,
+    },
     /// The trash emptier deleted an expired checkpoint.
     TrashDeleted {
         /// The checkpoint's absolute path.

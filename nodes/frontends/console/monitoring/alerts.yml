@@ -60,6 +60,12 @@ groups:
         annotations:
           summary: "{{ $value }} blocks are missing"
           description: Parts of some files cannot be read because no valid replica is available. Run `hadal fsck / -list-corruptfileblocks` to list the files.
+      - alert: HadalRecoveryLostBytes
+        expr: increase(hadal_namenode_recovery_lost_bytes_total[1h]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: Open files have lost bytes
+          description: Block recovery found fewer bytes than the NameNode had recorded. Run `hadal fsck /` to list the files.
       - alert: HadalUnderReplicated
         expr: hadal_namenode_under_replicated_blocks > 0
         for: 1h

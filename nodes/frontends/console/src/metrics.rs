@@ -139,6 +139,8 @@ impl Collector for NamenodeMetrics {
         metrics! { out;
             /// Audit log lines that could not be written
             Counter "namenode_lost_audit_lines" = local.stats.lost_audit_lines;
+            /// Recorded bytes of open files that block recovery found on no DataNode
+            Counter "namenode_recovery_lost_bytes" = local.stats.recovery_lost_bytes;
             /// Results of calls that the retry cache holds
             Gauge "namenode_retry_cache_entries" = local.stats.retry_cache_entries;
             /// Calls rejected or entries dropped because of a limit. The log names the remedy

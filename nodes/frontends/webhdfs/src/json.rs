@@ -331,6 +331,7 @@ mod tests {
             version: None,
             digest: None,
             checksum_kind: None,
+            has_lost_bytes: false,
         }
     }
 

@@ -289,6 +289,7 @@ pub(super) mod tests {
             version: None,
             digest: None,
             checksum_kind: None,
+            has_lost_bytes: false,
         }
     }
 

@@ -69,6 +69,7 @@ impl NameCache {
             version: None,
             digest: None,
             checksum_kind: None,
+            has_lost_bytes: false,
         }
     }
 }

@@ -7,6 +7,7 @@ use crate::tree::{Entry, Tree};
 use alloc::string::String;
 use hadal_proto::client::FileStatus;
 use hadal_proto::storage::StoragePolicy;
+use hadal_proto::xattr::LOST_BYTES_XATTR;
 use hadal_types::InodeId;
 
 /// Returns the status of a path's target, if it exists.
@@ -81,6 +82,7 @@ pub fn status_in(
         version: entry.version(),
         digest,
         checksum_kind: checksum_kind.flatten(),
+        has_lost_bytes: extras.has_xattr(LOST_BYTES_XATTR),
         locations: None,
     }
 }
@@ -113,5 +115,6 @@ pub fn reserved_status(name: &str, permission: u16, group: &str) -> FileStatus {
         version: None,
         digest: None,
         checksum_kind: None,
+        has_lost_bytes: false,
     }
 }

@@ -312,9 +312,16 @@ pub(super) fn close_without_replicas(
         // The block did contain data, because a flush or a truncate recorded its length.
         // Silently shortening the file would hide the loss, so keep the block and let it show
         // up as missing.
+        report_loss(tx, inode, last.id, last.length);
         write_off(tx, last.id);
         close(tx, inode, holder, Some(last));
     }
+}
+
+/// Has the driver log and count the loss of the last `bytes` bytes of a file.
+pub(super) fn report_loss(tx: &mut Transaction<'_>, inode: InodeId, block: BlockId, bytes: u64) {
+    let path = tx.tree().path_of(inode);
+    tx.event(Event::BytesLost { path, block, bytes });
 }
 
 fn write_off(tx: &mut Transaction<'_>, block: BlockId) {

@@ -1,13 +1,16 @@
 //! The `commitBlockSynchronization` operation. A DataNode reports the result of a block recovery,
 //! and the NameNode closes the file.
 
-use super::recovery::{close, close_without_replicas};
+use super::recovery::{close, close_without_replicas, report_loss};
 use super::write::{ReportedTargets, Targets};
 use crate::transaction::Transaction;
 use alloc::format;
 use alloc::string::String;
 use hadal_namespace::inode::striping::capacity;
 use hadal_namespace::lease::TRUNCATE_HOLDER;
+use hadal_proto::client::XAttr;
+use hadal_proto::edit::EditOp;
+use hadal_proto::xattr::LOST_BYTES_XATTR;
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{Block, BlockId, GenerationStamp};
 
@@ -84,6 +87,17 @@ pub(super) fn commit_synchronization(
                 last_block.length
             ),
         ));
+    }
+    if length < last_block.length {
+        // What is left is healthy, so only this mark lets `fsck` show the loss. It is written first,
+        // so that no failover can separate a shortened file from its mark.
+        let bytes = last_block.length - length;
+        let xattr = XAttr {
+            name: LOST_BYTES_XATTR.into(),
+            value: format!("{bytes} bytes at the end of {block}").into_bytes(),
+        };
+        tx.internal_edit(EditOp::SetXAttr { inode, xattr });
+        report_loss(tx, inode, block, bytes);
     }
     let recovered = Block {
         id: block,

@@ -170,6 +170,25 @@ fn lost_hsynced_data_is_reported_as_a_missing_block() {
 }
 
 #[test]
+fn recovery_below_the_recorded_length_marks_the_file() {
+    for found in [150, 200, 250] {
+        let (mut world, mut nodes) = cluster();
+        start_block_write(&mut world, &mut nodes);
+        world.ok(fsync("/f", Default::default(), Some(200)));
+        assert_eq!(world.ok(recover_lease("/f")), NO);
+        let (primary, work) = recoveries(&mut world, &nodes).remove(0);
+        nodes[primary]
+            .ask(&mut world, recovery_result(&work, found))
+            .unwrap();
+        let is_loss = |it: &Event| matches!(it, Event::BytesLost { bytes: 50, .. });
+        assert_eq!(world.events.iter().any(is_loss), found < 200);
+        let status = world.stat("/f").unwrap();
+        assert_eq!((status.length, status.has_lost_bytes), (found, found < 200));
+        assert_replays(&world);
+    }
+}
+
+#[test]
 fn unwritten_blocks_of_recovered_files_do_not_prolong_safe_mode() {
     let (mut world, _nodes) = cluster();
     let paths = ["/a", "/b", "/c"];

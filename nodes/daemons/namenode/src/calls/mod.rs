@@ -79,6 +79,7 @@ pub(crate) struct Calls {
     /// The number of requests accepted by each shard, indexed by shard number.
     requests: RefCell<Vec<Rc<Cell<u64>>>>,
     leases_recovered: Cell<u64>,
+    recovery_lost_bytes: Cell<u64>,
     /// See [`LocalCalls::tokens_cancelled`](crate::LocalCalls::tokens_cancelled).
     pub(crate) tokens_cancelled: Arc<AtomicU64>,
     token_removal_mark: Cell<u32>,
@@ -102,6 +103,7 @@ impl Calls {
             pauses: RefCell::default(),
             requests: RefCell::default(),
             leases_recovered: Cell::new(0),
+            recovery_lost_bytes: Cell::new(0),
             tokens_cancelled: Arc::default(),
             token_removal_mark: Cell::new(0),
         }
@@ -220,6 +222,7 @@ impl Calls {
         stats.limits = self.limits.report();
         stats.pauses.clone_from(&self.pauses.borrow());
         stats.leases_recovered = self.leases_recovered.get();
+        stats.recovery_lost_bytes = self.recovery_lost_bytes.get();
         let requests = self.requests.borrow();
         stats.requests = (0..)
             .zip(requests.iter())
@@ -241,6 +244,12 @@ impl Calls {
     /// Counts a file that the NameNode closed on behalf of its writer.
     pub(crate) fn note_lease_recovered(&self) {
         self.leases_recovered.set(self.leases_recovered.get() + 1);
+    }
+
+    /// Counts recorded bytes that block recovery did not find.
+    pub(crate) fn note_lost_bytes(&self, bytes: u64) {
+        self.recovery_lost_bytes
+            .update(|it| it.saturating_add(bytes));
     }
 
     /// Returns the counter of requests accepted by the given shard.

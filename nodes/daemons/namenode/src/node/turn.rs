@@ -74,6 +74,7 @@ impl<E: Env> Node<E> {
                         self.env.count_event("lease recoveries");
                         self.calls.note_lease_recovered();
                     }
+                    NamesystemEvent::BytesLost { bytes, .. } => self.calls.note_lost_bytes(*bytes),
                     NamesystemEvent::LimitReached { limit, count } => {
                         self.calls.limits.reached(self.env.now(), *limit, *count);
                     }
@@ -163,6 +164,10 @@ fn log_event(event: &NamesystemEvent, limit: &LogLimit, now: Tick) {
                 tracing::info!("lease recovery closed inode {inode}{suppressed}");
             }
         }
+        NamesystemEvent::BytesLost { path, block, bytes } => tracing::error!(
+            "{path:?} has lost its last {bytes} bytes: no DataNode has an intact copy of the end of \
+             {block}; restore the file from its source"
+        ),
         NamesystemEvent::TrashDeleted { path } => {
             tracing::info!("deleted trash checkpoint {path:?}")
         }
