@@ -11,7 +11,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use hadal_types::{
-    Block, BlockPoolId, ClientId, CrcType, DatanodeUuid, GenerationStamp, NamespaceInfo,
+    Block, BlockId, BlockPoolId, ClientId, CrcType, DatanodeUuid, GenerationStamp, NamespaceInfo,
     ReplicaState, StorageUuid, TraceContext, TxId, WriterCrc,
 };
 
@@ -218,6 +218,21 @@ wire_enum! {
             recovery_id: GenerationStamp,
             /// See [`crate::datanode::RecoveryWork::source`].
             source: Option<Block>,
+            /// Whether the caller handles [`ReplicaInfo::damage`]. If not, the call fails for a
+            /// damaged replica.
+            @since(8, false) accepts_damage: bool,
+        },
+        /// Returns the first part of `start..end`, verified, from a replica that is under recovery.
+        @since(8) 190 => ReadPatch { pool: BlockPoolId, id: BlockId, recovery_id: GenerationStamp, start: u64, end: u64 },
+        /// Durably replaces the whole chunks in `start..end` with those of the replica on `source`.
+        /// Both replicas must be under recovery.
+        @since(8) 191 => PatchReplica {
+            pool: BlockPoolId,
+            id: BlockId,
+            recovery_id: GenerationStamp,
+            source: ReplicaTarget,
+            start: u64,
+            end: u64,
         },
         /// The last step of block recovery. Sets the replica's new generation stamp and length.
         2 => UpdateReplica {
@@ -273,6 +288,8 @@ impl Request {
             | Self::GetChunkSize { pool, .. }
             | Self::InitReplicaRecovery { pool, .. }
             | Self::UpdateReplica { pool, .. }
+            | Self::ReadPatch { pool, .. }
+            | Self::PatchReplica { pool, .. }
             | Self::GetBlockChecksum { pool, .. }
             | Self::GetGroupChecksum { pool, .. }
             | Self::TransferReplica { pool, .. }
@@ -292,11 +309,13 @@ wire_enum! {
         @since(7) 170 => ChunkSize { bytes_per_checksum: u32 },
         /// Response to `InitReplicaRecovery`. `info` is `None` if there is no such replica.
         1 => ReplicaInfo { info: Option<ReplicaInfo> },
+        /// Response to `ReadPatch`: whole chunks, and one little-endian CRC32C for each.
+        @since(8) 190 => Patch { data: Bytes, checksums: Bytes },
         /// Response to `UpdateReplica`.
         2 => Updated { storage: StorageUuid },
         /// Response to `GetBlockChecksum` and `GetGroupChecksum`.
         3 => Checksum { checksum: BlockChecksum },
-        /// Response to `TransferReplica` and `ReplaceBlock`.
+        /// Response to `TransferReplica`, `ReplaceBlock` and `PatchReplica`.
         4 => Done,
         /// Response to `OpenLocal`.
         5 => Local { local: LocalReplica },
@@ -482,9 +501,35 @@ wire_struct! {
     pub struct ReplicaInfo {
         /// The block ID, generation stamp and on-disk length.
         pub block: Block,
-        /// The replica's state before recovery began.
+        /// The replica's state before recovery began. An open replica counts as RWR whenever it may
+        /// lack bytes that were acknowledged or read, even if its DataNode has not restarted.
         pub state: ReplicaState,
         /// The storage that holds the replica.
         pub storage: StorageUuid,
+        /// `None` if every byte matches its checksum.
+        @since(8, None) pub damage: Option<ReplicaDamage>,
+    }
+}
+
+wire_struct! {
+    /// The parts of a replica that are unreadable or do not match their checksums.
+    pub struct ReplicaDamage {
+        /// The replica's chunk size.
+        pub bytes_per_checksum: u32,
+        /// Disjoint runs of chunks, in order.
+        pub ranges: Vec<DamagedRange>,
+    }
+}
+
+wire_struct! {
+    /// A run of damaged chunks.
+    #[derive(Copy)]
+    pub struct DamagedRange {
+        /// The first byte's offset in the block.
+        pub start: u64,
+        /// The offset just past the last byte.
+        pub end: u64,
+        /// Whether the chunks were intact once. If not, a power failure may have torn their write.
+        pub is_rot: bool,
     }
 }

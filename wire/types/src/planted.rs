@@ -227,6 +227,8 @@ faults! {
     SkipEpochOnNewDisk,
     /// Block recovery is told that there is no replica although a volume has not been loaded yet.
     DenyUnloadedReplicas,
+    /// Block recovery lets a replica limit the length although it may have missed bytes.
+    RecoverToShortest,
     /// An unregistered DataNode continues as if it were registered.
     IgnoreRegister,
     /// Replicas are not synced, either on `hsync` or when they are finalized.

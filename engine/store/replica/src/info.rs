@@ -58,7 +58,8 @@ impl ReplicaInfo {
 pub struct RecoveryInfo {
     /// Block ID, generation stamp and number of bytes on disk.
     pub block: Block,
-    /// State before the recovery.
+    /// State before the recovery. An RBW replica counts as RWR if it may lack bytes that another
+    /// node has shown to readers.
     pub original_state: ReplicaState,
 }
 
@@ -128,6 +129,8 @@ pub struct StartupReport {
     /// Corrupt replicas, which the caller should report as bad blocks. They are not in the map, and
     /// their files have been renamed and kept.
     pub corrupt: Vec<CorruptReplica>,
+    /// FINALIZED replicas that are in the map, although some of their chunks have suffered bit rot.
+    pub damaged: Vec<BlockId>,
     /// Number of slots with a corrupt header. It is unknown which blocks these slots hold.
     pub damaged_slots: usize,
     /// The extent path and byte offset of each slot whose header cannot be read. It is unknown

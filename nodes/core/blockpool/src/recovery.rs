@@ -2,19 +2,23 @@
 //! the block's final length.
 //!
 //! The primary queries every location for its replica ([`LocationResponse`]), chooses a length
-//! ([`plan`]), updates the participants and combines the results ([`conclude`]). It then sends the
-//! outcome to the active NameNode.
+//! ([`plan`]), repairs and updates the participants, and combines the results ([`conclude`]). It
+//! then sends the outcome to the active NameNode.
 
+#[cfg(test)]
+mod model;
+mod salvage;
 mod striped;
 
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt::Write;
+use core::ops::Range;
 use hadal_proto::client::ReplicaTarget;
 use hadal_proto::datanode::RecoveryWork;
 use hadal_proto::erasure::{BlockGroup, LocatedMember};
 use hadal_proto::transfer::ReplicaInfo;
-use hadal_types::{Block, BlockId, GenerationStamp, ReplicaState, StorageUuid};
+use hadal_types::{Block, BlockId, GenerationStamp, Planted, ReplicaState, StorageUuid};
 use thiserror::Error;
 
 /// One location's response to InitReplicaRecovery.
@@ -34,7 +38,7 @@ pub enum LocationResponse {
 }
 
 /// A replica that participates in the recovery.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Participant {
     /// Index into [`locations`].
     pub location: usize,
@@ -42,7 +46,21 @@ pub struct Participant {
     pub old_length: u64,
     /// The replica's length after recovery. In a striped group, this depends on the index.
     pub new_length: u64,
+    /// The repairs to make before the replica is updated.
+    pub patches: Vec<Patch>,
 }
+
+/// Damaged chunks of a participant that another replica has intact.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Patch {
+    /// The replica to copy from, as an index into [`locations`].
+    pub source: usize,
+    /// The byte offsets of whole chunks.
+    pub range: Range<u64>,
+}
+
+/// A usable replica, with its index into [`locations`].
+type Replica<'a> = (usize, &'a ReplicaInfo);
 
 /// The primary's decision on how to recover the block.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -97,12 +115,12 @@ pub enum RecoveryError {
         /// Why the other locations did not respond.
         reasons: String,
     },
-    /// All the replicas that were found are RWR (waiting to be recovered after a restart), so they
-    /// may have lost flushed data. A location that did not respond may still have that data.
+    /// Every replica that was found is damaged or may have missed data. A location that did not
+    /// respond may still have that data.
     #[error(
-        "cannot recover {block} yet: only DataNodes that have restarted (RWR) have data for it, and others did not respond: {reasons}"
+        "cannot recover {block} yet: the replicas that were found are damaged or may be incomplete (RWR), and other DataNodes did not respond: {reasons}"
     )]
-    OnlyRestarted {
+    MayBeIncomplete {
         /// The block being recovered.
         block: Block,
         /// Why the other locations did not respond.
@@ -180,17 +198,17 @@ fn join_reasons<'a>(
 /// [`locations`]. The `striped` module has the rules for striped groups.
 ///
 /// A replica is a candidate if its generation stamp is at least the block's, it is not empty, and
-/// it was FINALIZED, RBW or RWR before the recovery. The best state among the candidates determines
-/// the outcome:
+/// it was FINALIZED, RBW or RWR before the recovery. The best state among the undamaged candidates
+/// determines the outcome:
 ///
-/// * FINALIZED: The block keeps the length of the finalized replicas, which must all agree. RBW
-///   replicas of that length also participate.
-/// * RBW: The shortest RBW replica sets the length. This is safe because acknowledged data is on
-///   every node in the pipeline. RWR replicas are excluded because they may be missing flushed
-///   data.
-/// * RWR: The shortest RWR replica sets the length, but only if every location responded. An
-///   unresponsive location may have data that the restarted ones lost. Unlike in HDFS, the recovery
-///   fails until that location responds or the NameNode declares it dead and excludes it.
+/// * FINALIZED: The block keeps the length of the finalized replicas. RBW replicas of that length
+///   also participate.
+/// * RBW: The shortest RBW replica sets the length, because each of them has every byte that was
+///   acknowledged or read. Every replica that has those bytes intact participates.
+/// * Otherwise, any replica may be missing data, so the block keeps as much as possible (see the
+///   `salvage` module). An unresponsive location may have more, so the recovery fails until that
+///   location responds or the NameNode declares it dead and excludes it. HDFS does not wait, and
+///   keeps only the shortest replica's bytes.
 ///
 /// For a truncation, the length is given, and every replica in the best state that is long enough
 /// participates. Their lengths can differ, because an earlier attempt may have truncated some of
@@ -229,16 +247,16 @@ pub fn plan(work: &RecoveryWork, responses: &[LocationResponse]) -> Result<Plan,
         let reasons = reasons();
         return Err(RecoveryError::AllFailed { block, reasons });
     }
-    let replicas = usable_replicas(block, responses);
+    let mut replicas = usable_replicas(block, responses);
     if let Some(located) = &work.group {
         return striped::plan(work, located, responses, &replicas).ok_or_else(|| {
             let reasons = reasons();
             RecoveryError::Undecided { block, reasons }
         });
     }
-    let non_empty = replicas.iter().filter(|it| it.1.block.length > 0);
-    let Some(best) = non_empty.clone().map(|(_, info)| info.state).max() else {
-        let is_known_empty = replicas.iter().any(|it| it.1.state != ReplicaState::Rwr);
+    let is_known_empty = replicas.iter().any(|it| it.1.state != ReplicaState::Rwr);
+    replicas.retain(|it| it.1.block.length > 0);
+    if replicas.is_empty() {
         if !is_known_empty && (work.has_missing_member || !failures.is_empty()) {
             let reasons = reasons();
             return Err(RecoveryError::Unknown { block, reasons });
@@ -247,38 +265,58 @@ pub fn plan(work: &RecoveryWork, responses: &[LocationResponse]) -> Result<Plan,
             length: 0,
             participants: Vec::new(),
         });
+    }
+    let undamaged = || {
+        replicas
+            .iter()
+            .map(|it| it.1)
+            .filter(|it| it.damage.is_none())
     };
+    let finalized: Vec<Block> = undamaged()
+        .filter(|it| it.state == ReplicaState::Finalized)
+        .map(|it| it.block)
+        .collect();
+    let shortest_complete = undamaged()
+        .filter(|it| it.state == ReplicaState::Rbw || Planted::RecoverToShortest.is_on())
+        .map(|it| it.block.length)
+        .filter(|length| *length >= block.length)
+        .min();
     let is_silent = |response: &LocationResponse| matches!(response, LocationResponse::Silent(_));
-    if best == ReplicaState::Rwr && (work.has_missing_member || responses.iter().any(is_silent)) {
+    if finalized.is_empty()
+        && shortest_complete.is_none()
+        && (work.has_missing_member || responses.iter().any(is_silent))
+    {
         let reasons = reasons();
-        return Err(RecoveryError::OnlyRestarted { block, reasons });
+        return Err(RecoveryError::MayBeIncomplete { block, reasons });
     }
-    let candidates: Vec<_> = non_empty.filter(|it| it.1.state == best).copied().collect();
     if let Some(wanted) = work.truncate_to {
-        return plan_truncation(block, wanted, &candidates);
+        return plan_truncation(block, wanted, &replicas);
     }
-    let lengths = candidates.iter().map(|(_, info)| info.block.length);
-    let shortest = lengths.clone().min().expect("the best state has a replica");
-    let longest = lengths.max().expect("the best state has a replica");
-    if best == ReplicaState::Finalized && shortest != longest {
-        return Err(RecoveryError::Inconsistent {
-            block,
-            one: shortest,
-            other: longest,
-        });
-    }
-    let equals_finalized = |info: &ReplicaInfo| {
-        best == ReplicaState::Finalized
-            && info.state == ReplicaState::Rbw
-            && info.block.length == shortest
+    let length = match finalized_length(block, &finalized)? {
+        Some(length) => {
+            replicas.retain(|(_, it)| it.state != ReplicaState::Rwr && it.block.length == length);
+            length
+        }
+        None => shortest_complete.unwrap_or_else(|| salvage::length(&replicas)),
     };
-    let participants = replicas.iter().filter(|(_, info)| {
-        info.block.length > 0 && (info.state == best || equals_finalized(info))
-    });
     Ok(Plan {
-        length: shortest,
-        participants: participants.map(|it| participant(it, shortest)).collect(),
+        length,
+        participants: salvage::participants(length, &replicas),
     })
+}
+
+/// Returns the length of the FINALIZED replicas, if there are any. Two interrupted recoveries may
+/// have chosen different lengths, but never under the same generation stamp.
+fn finalized_length(block: Block, finalized: &[Block]) -> Result<Option<u64>, RecoveryError> {
+    for one in finalized {
+        let contradicts =
+            |it: &&Block| it.generation_stamp == one.generation_stamp && it.length > one.length;
+        if let Some(other) = finalized.iter().find(contradicts) {
+            let (one, other) = (one.length, other.length);
+            return Err(RecoveryError::Inconsistent { block, one, other });
+        }
+    }
+    Ok(finalized.iter().map(|it| it.length).max())
 }
 
 /// Treats each location that has a replica from an abandoned history as unresponsive, because what
@@ -296,7 +334,7 @@ fn without_foreign(work: &RecoveryWork, responses: &[LocationResponse]) -> Vec<L
 
 /// Returns the replicas that were up to date and readable or writable before the recovery, each
 /// with its location index.
-fn usable_replicas(block: Block, responses: &[LocationResponse]) -> Vec<(usize, &ReplicaInfo)> {
+fn usable_replicas(block: Block, responses: &[LocationResponse]) -> Vec<Replica<'_>> {
     let replicas = responses.iter().enumerate();
     let replicas = replicas.filter_map(|(index, response)| match response {
         LocationResponse::Replica(info) => Some((index, info)),
@@ -315,12 +353,15 @@ fn usable_replicas(block: Block, responses: &[LocationResponse]) -> Vec<(usize, 
 fn plan_truncation(
     block: Block,
     wanted: u64,
-    candidates: &[(usize, &ReplicaInfo)],
+    replicas: &[Replica<'_>],
 ) -> Result<Plan, RecoveryError> {
-    let long_enough = candidates
-        .iter()
-        .filter(|(_, info)| info.block.length >= wanted);
-    let participants: Vec<Participant> = long_enough.map(|it| participant(it, wanted)).collect();
+    let mut participants = salvage::participants(wanted, replicas);
+    let state = |it: &Participant| {
+        let replica = replicas.iter().find(|replica| replica.0 == it.location);
+        replica.map(|replica| replica.1.state)
+    };
+    let best = participants.iter().filter_map(state).max();
+    participants.retain(|it| state(it) == best);
     if participants.is_empty() {
         return Err(RecoveryError::TooShort { block, wanted });
     }
@@ -330,11 +371,12 @@ fn plan_truncation(
     })
 }
 
-fn participant((location, info): &(usize, &ReplicaInfo), new_length: u64) -> Participant {
+fn participant((location, info): &Replica<'_>, new_length: u64) -> Participant {
     Participant {
         location: *location,
         old_length: info.block.length,
         new_length,
+        patches: Vec::new(),
     }
 }
 
@@ -393,7 +435,7 @@ pub fn conclude(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use RecoveryError::{OnlyRestarted, Preempted, TooShort, Unknown, UpdatesFailed};
+    use RecoveryError::{MayBeIncomplete, Preempted, TooShort, Unknown, UpdatesFailed};
     use ReplicaState::{Finalized, Rbw, Rwr};
     use alloc::format;
     use alloc::string::ToString;
@@ -446,7 +488,7 @@ mod tests {
         let absent = plan(&work, &[LocationResponse::Absent]);
         assert!(matches!(absent, Err(Unknown { .. })));
         let restarted = plan(&work, &[replica(ReplicaState::Rwr, 7)]);
-        assert!(matches!(restarted, Err(OnlyRestarted { .. })));
+        assert!(matches!(restarted, Err(MayBeIncomplete { .. })));
         let running = plan(&work, &[replica(ReplicaState::Rbw, 7)]);
         assert_eq!(running.map(|plan| plan.length), Ok(7));
     }
@@ -460,6 +502,7 @@ mod tests {
             block: block(6, M),
             state: Finalized,
             storage: StorageUuid(1),
+            damage: None,
         });
         let planned = plan(&work, &[foreign.clone(), replica(Rbw, N)]).unwrap();
         assert_eq!((planned.length, planned.participants.len()), (N, 1));
@@ -472,6 +515,7 @@ mod tests {
             block: block(5, length),
             state,
             storage: StorageUuid(1),
+            damage: None,
         })
     }
 
@@ -510,21 +554,47 @@ mod tests {
     }
 
     #[test]
-    fn rwr_is_excluded_when_better_replicas_exist() {
+    fn rwr_does_not_affect_the_length_when_better_replicas_exist() {
         for length in [M, N, N + 1] {
             let mixed = [replica(Rwr, length), replica(Finalized, N)];
             assert_eq!(decide(&mixed), Ok((N, vec![1])));
             let mixed = [replica(Rbw, N), replica(Rwr, length)];
-            assert_eq!(decide(&mixed), Ok((N, vec![0])));
+            let participants = if length < N { vec![0] } else { vec![0, 1] };
+            assert_eq!(decide(&mixed), Ok((N, participants)));
         }
     }
 
     #[test]
-    fn shortest_open_replica_sets_the_length() {
-        for state in [Rbw, Rwr] {
-            let pairs = [replica(state, N), replica(state, M)];
-            assert_eq!(decide(&pairs), Ok((M, vec![0, 1])));
-        }
+    fn shortest_rbw_or_else_longest_rwr_sets_the_length() {
+        assert_eq!(
+            decide(&[replica(Rbw, N), replica(Rbw, M)]),
+            Ok((M, vec![0, 1]))
+        );
+        assert_eq!(
+            decide(&[replica(Rwr, N), replica(Rwr, M)]),
+            Ok((N, vec![0]))
+        );
+    }
+
+    #[test]
+    fn replica_below_the_recorded_length_does_not_set_the_length() {
+        let work = RecoveryWork {
+            block: block(5, M + 1),
+            ..work(2, None)
+        };
+        let planned = plan(&work, &[replica(Rbw, M), replica(Rwr, N)]);
+        assert_eq!(planned.map(|it| it.length), Ok(N));
+    }
+
+    #[test]
+    fn interrupted_recoveries_with_different_lengths_do_not_block_the_next() {
+        let later = LocationResponse::Replica(ReplicaInfo {
+            block: block(7, M),
+            state: Finalized,
+            storage: StorageUuid(1),
+            damage: None,
+        });
+        assert_eq!(decide(&[replica(Finalized, N), later]), Ok((N, vec![0])));
     }
 
     /// An unresponsive location may have all the flushed data. A location that rejects the request
@@ -534,7 +604,7 @@ mod tests {
         let silent = || LocationResponse::Silent("cut off".into());
         for known in [LocationResponse::Absent, replica(Rwr, M), failed()] {
             let error = decide(&[replica(Rwr, N), known, silent()]).unwrap_err();
-            assert!(matches!(error, OnlyRestarted { .. }), "{error:?}");
+            assert!(matches!(error, MayBeIncomplete { .. }), "{error:?}");
         }
         assert_eq!(decide(&[replica(Rwr, N), failed()]), Ok((N, vec![0])));
         for better in [Rbw, Finalized] {
@@ -601,6 +671,7 @@ mod tests {
             block: block(4, N),
             state: Finalized,
             storage: StorageUuid(1),
+            damage: None,
         });
         assert_eq!(decide(&[old, replica(Rwr, M)]), Ok((M, vec![1])));
     }

@@ -210,6 +210,7 @@ fn replicas_on_an_unloaded_volume_are_not_denied() {
             block: block(*id, 1, 0),
             recovery_id: GenerationStamp(2),
             source: None,
+            accepts_damage: true,
         };
         host.scene.call_as_datanode(0, request).is_ok()
     };

@@ -124,10 +124,8 @@ fn recovery_skips_dead_and_unresponsive_nodes() {
     assert_recovered(&scene, &[0], 9, &data);
 }
 
-/// If all nodes have restarted, the shortest replica determines the length. If any replica is still
-/// open, the replicas on restarted nodes are ignored.
 #[test]
-fn recovery_prefers_open_replicas_over_restarted_ones() {
+fn restarted_replicas_take_part_if_they_have_all_bytes() {
     for restarted in [&[1][..], &[0, 1][..]] {
         let scene = Scene::ready(&Plan::new(2));
         let data = content(4, 3_000);
@@ -151,9 +149,8 @@ fn recovery_prefers_open_replicas_over_restarted_ones() {
         recover(&scene, 0, 1, 9, None);
         let commit = committed(&scene, 0);
         assert_eq!(commit.length, 3_000);
-        let participants = if restarted.len() == 2 { 2 } else { 1 };
-        assert_eq!(commit.nodes.len(), participants);
-        assert_recovered(&scene, &[0], 9, &data);
+        assert_eq!(commit.nodes.len(), 2);
+        assert_recovered(&scene, &[0, 1], 9, &data);
     }
 }
 
@@ -252,6 +249,7 @@ fn only_datanodes_may_start_replica_recovery() {
         block: block(ID, 1, 0),
         recovery_id: GenerationStamp(9),
         source: None,
+        accepts_damage: true,
     };
     let result = scene.call(0, request);
     assert_eq!(
@@ -381,7 +379,85 @@ fn recovery_keeps_bytes_that_were_forwarded_during_a_slow_sync() {
         block: block(ID, 1, 0),
         recovery_id: GenerationStamp(9),
         source: None,
+        accepts_damage: true,
     };
     scene.call_as_datanode(0, freeze).unwrap();
     assert_eq!(length(), data.len() as u64);
+}
+
+/// The first node gives up on its queue, and ends up shorter than what the second has shown.
+#[test]
+fn recovery_keeps_bytes_that_a_stalled_node_forwarded_but_dropped() {
+    let scene = Scene::ready(&Plan::new(2));
+    let data = content(5, 20_000);
+    let writer = scene.begin(block(ID, 1, 0), &[0, 1], &data[..100], FrameKind::Sync);
+    let disk = scene.world.disk_of(scene.nodes[0]);
+    disk.set_slow(10_000);
+    let (writer, _) = scene
+        .push(writer, &data[..200], 100, FrameKind::Sync)
+        .unwrap();
+    let writer = scene.push(writer, &data, 200, FrameKind::Flush).unwrap();
+    assert!((0..100).any(|_| scene.read(1, ID).is_ok_and(|read| read == data)));
+    drop(writer);
+    scene.world.run_for(Duration::from_secs(5));
+    disk.set_slow(1);
+    scene.world.run_for(Duration::from_secs(60));
+    assert!(scene.replica(0, ID).unwrap().block.length <= 200);
+    recover(&scene, 0, 1, 9, None);
+    assert_eq!(committed(&scene, 0).length, data.len() as u64);
+    assert_recovered(&scene, &[1], 9, &data);
+}
+
+/// Syncs `data` to three nodes, flips a bit at each node's offset, and recovers the block.
+fn recover_after_rot(data: &[u8], offsets: &[u64], restarts: bool) -> (Scene, Commit) {
+    let scene = Scene::ready(&Plan::new(3));
+    drop(scene.begin(block(ID, 1, 0), &[0, 1, 2], data, FrameKind::Sync));
+    for (node, offset) in offsets.iter().enumerate() {
+        let replica = scene.replica(node, ID).unwrap();
+        let disk = scene.world.disk_of(scene.nodes[node]);
+        assert!(disk.flip_bit(Path::new(&replica.file), (replica.file_offset + offset) * 8));
+    }
+    for node in scene.nodes.iter().filter(|_| restarts) {
+        scene.world.crash(*node, Crash::Power);
+        scene.world.restart(*node);
+    }
+    scene.world.run_for(Duration::from_secs(10));
+    recover(&scene, 0, 1, 9, None);
+    let commit = committed(&scene, 0);
+    (scene, commit)
+}
+
+#[test]
+fn recovery_keeps_every_byte_that_escaped_bit_rot_on_some_node() {
+    for (length, restarts) in [
+        (8_000, false),
+        (8_000, true),
+        (70_000, false),
+        (70_000, true),
+    ] {
+        let data = content(4, length);
+        for (offsets, kept) in [
+            (&[5_000][..], &[1, 2][..]),
+            (&[100, 5_000], &[2]),
+            (&[5_000, 100, 7_000], &[0, 1, 2]),
+        ] {
+            let (scene, commit) = recover_after_rot(&data, offsets, restarts);
+            assert_eq!(
+                (commit.length, commit.nodes.len()),
+                (length as u64, kept.len())
+            );
+            assert_recovered(&scene, kept, 9, &data);
+        }
+    }
+}
+
+#[test]
+fn bit_rot_that_no_replica_escaped_is_reported_instead_of_cut_off() {
+    for restarts in [false, true] {
+        let (scene, commit) = recover_after_rot(&content(4, 70_000), &[5_000; 3], restarts);
+        assert_eq!(commit.length, 70_000);
+        scene.until("the damage is reported", |scene| {
+            scene.namenodes[0].count("dn1", "ReportBadBlocks") > 0
+        });
+    }
 }

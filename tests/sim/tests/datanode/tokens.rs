@@ -90,13 +90,35 @@ const CLIENT_OPERATIONS: [(&str, Access, Operation); 9] = [
 ];
 
 /// Operations that are restricted to a single role, regardless of the token.
-const INTERNAL_OPERATIONS: [(&str, Role, Operation); 6] = [
+const INTERNAL_OPERATIONS: [(&str, Role, Operation); 8] = [
     ("start of replica recovery", Role::Datanode, |scene| {
         let request = Request::InitReplicaRecovery {
             pool: pool(),
             block: block(1, 1, LENGTH),
             recovery_id: GenerationStamp(9),
             source: None,
+            accepts_damage: true,
+        };
+        scene.call(0, request).map(drop)
+    }),
+    ("read of a patch", Role::Datanode, |scene| {
+        let request = Request::ReadPatch {
+            pool: pool(),
+            id: block(1, 1, 0).id,
+            recovery_id: GenerationStamp(9),
+            start: 0,
+            end: 512,
+        };
+        scene.call(0, request).map(drop)
+    }),
+    ("patch", Role::Datanode, |scene| {
+        let request = Request::PatchReplica {
+            pool: pool(),
+            id: block(1, 1, 0).id,
+            recovery_id: GenerationStamp(9),
+            source: scene.target(1),
+            start: 0,
+            end: 512,
         };
         scene.call(0, request).map(drop)
     }),

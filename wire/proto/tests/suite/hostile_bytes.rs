@@ -51,7 +51,12 @@ fn fuzz<T: Wire + PartialEq + std::fmt::Debug>(seed: u64, count: u32) -> u32 {
 }
 
 /// These variants contain textual addresses, which random bytes never produce.
-const WITH_ADDRESSES: [&str; 3] = ["Register", "ReplaceBlock", "TriggerBlockReportTo"];
+const WITH_ADDRESSES: [&str; 4] = [
+    "Register",
+    "PatchReplica",
+    "ReplaceBlock",
+    "TriggerBlockReportTo",
+];
 
 /// Decodes random values of every variant. Then corrupts each value's encoding by flipping every
 /// bit in turn, and by truncating it at every length.

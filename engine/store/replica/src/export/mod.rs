@@ -132,6 +132,7 @@ impl<D: Disk> ReplicaExport<D> {
     pub async fn open(store: &ReplicaStore<D>, id: BlockId) -> Result<Self, StoreError> {
         let replica = store.find(id)?;
         assert!(replica.adopted().is_none(), "{id} is in HDFS's files");
+        replica.check_not_shortened()?;
         let info = replica.info();
         let shape = Shape {
             block: info.block,

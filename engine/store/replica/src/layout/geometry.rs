@@ -102,6 +102,12 @@ impl Geometry {
         (2 * PAGE + TAIL_SLOTS * (PAGE + self.unit)) as u64 + group * self.head as u64
     }
 
+    /// Offset in the meta file of the checksum that covers byte `position` of a complete unit.
+    pub(crate) fn checksum_offset(&self, position: u64) -> u64 {
+        let (chunk, group) = (self.bytes_per_checksum as u64, self.group as u64);
+        self.head_offset(position / group) + position % group / chunk * 4
+    }
+
     /// Rounds `length` down to a whole number of units.
     #[must_use]
     pub fn whole(&self, length: u64) -> u64 {

@@ -1,5 +1,6 @@
 //! The on-disk formats, and where each byte of a replica is stored.
 
+pub(crate) mod damage;
 pub(crate) mod format;
 pub(crate) mod geometry;
 pub(crate) mod identity;

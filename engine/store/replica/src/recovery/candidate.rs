@@ -3,7 +3,9 @@
 
 use super::inspect::InspectedFile;
 use super::table::{Data, Decision, Header, decide};
+use crate::layout::damage::Integrity;
 use crate::layout::geometry::Geometry;
+use crate::replica::history::Remnant;
 use crate::volume::extent::Extent;
 use hadal_env::Disk;
 use hadal_types::{Block, GenerationStamp};
@@ -21,7 +23,30 @@ pub(crate) struct Candidate<D: Disk> {
     /// Set if a slot's header says FINALIZED but some of its data fails verification.
     pub(crate) overstated: bool,
     pub(crate) durable: u64,
+    /// All zeros if the data was not read.
+    pub(crate) integrity: Integrity,
     pub(crate) location: CandidateLocation<D>,
+}
+
+impl<D: Disk> Candidate<D> {
+    /// Describes the damage that ends the verified prefix of an open replica, unless it is just a
+    /// torn tail.
+    pub(crate) fn remnant(&self) -> Option<Remnant> {
+        let Integrity {
+            verified,
+            written,
+            reach,
+        } = self.integrity;
+        let is_rot = verified < written.max(self.durable);
+        (self.decision != Decision::Finalized && (is_rot || verified < reach)).then_some(Remnant {
+            length: reach,
+            tail: match &self.location {
+                CandidateLocation::Slot(..) => None,
+                CandidateLocation::File(file) => file.last_tail,
+            },
+            is_rot,
+        })
+    }
 }
 
 pub(crate) enum CandidateLocation<D: Disk> {
@@ -49,6 +74,7 @@ pub(crate) fn classify_file<D: Disk>(found: InspectedFile) -> Candidate<D> {
         intact: found.evidence.data == Data::All,
         overstated: false,
         durable: found.durable,
+        integrity: found.integrity,
         location: CandidateLocation::File(Box::new(found)),
     }
 }

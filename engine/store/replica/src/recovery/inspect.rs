@@ -3,8 +3,9 @@
 
 use super::table::{Data, Evidence, Header, LocationKind};
 use crate::StoreError;
+use crate::layout::damage::Integrity;
 use crate::layout::format::{
-    FILE_HEADER, FileHeader, Found, StoredState, TailRecord, decode_checksums, verified,
+    FILE_HEADER, FileHeader, Found, StoredState, TailRecord, decode_checksums,
 };
 use crate::layout::geometry::{Geometry, PAGE, TAIL_SLOTS};
 use crate::replica::file::{FileSnapshot, ReplicaFile, TailRef};
@@ -12,6 +13,7 @@ use crate::replica::names::meta_path;
 use crate::volume::Volume;
 use hadal_env::{Disk, File, OpenOptions};
 use hadal_types::BlockId;
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::rc::Rc;
 
@@ -24,7 +26,7 @@ const HEADER_BYTES: usize = 2 * PAGE;
 pub(crate) struct InspectedFile {
     pub(crate) id: BlockId,
     pub(crate) path: PathBuf,
-    data_length: u64,
+    pub(crate) data_length: u64,
     meta_length: u64,
     pub(crate) header: Option<FileHeader>,
     /// The header page to write next, which is the one that does not hold the newest header.
@@ -36,6 +38,9 @@ pub(crate) struct InspectedFile {
     /// Bytes known to have been durable.
     pub(crate) durable: u64,
     tail: Option<TailRef>,
+    pub(crate) integrity: Integrity,
+    /// The tail record that [`Integrity::reach`] ends in, if any.
+    pub(crate) last_tail: Option<TailRef>,
     pub(crate) last_sequence: u64,
 }
 
@@ -63,6 +68,8 @@ impl InspectedFile {
             length: 0,
             durable: 0,
             tail: None,
+            integrity: Integrity::default(),
+            last_tail: None,
             last_sequence: 0,
         }
     }
@@ -168,6 +175,8 @@ pub(crate) async fn inspect<D: Disk>(
         length: 0,
         durable: 0,
         tail: None,
+        integrity: Integrity::default(),
+        last_tail: None,
         last_sequence: header.map_or(0, |header| header.sequence),
     };
     if let (Some(header), Some(geometry)) = (header, geometry) {
@@ -189,7 +198,7 @@ pub(crate) async fn inspect<D: Disk>(
 struct InspectedTail {
     tail: TailRef,
     synced_length: u64,
-    verified: usize,
+    integrity: Integrity,
 }
 
 /// Reads a file's valid tail records and verifies their data.
@@ -224,7 +233,12 @@ async fn read_tails<D: Disk>(
                 bytes: record.bytes,
             },
             synced_length: record.synced_length,
-            verified: verified(geometry.bytes_per_checksum, data, &record.checksums),
+            integrity: Integrity::default().add(
+                0,
+                geometry.bytes_per_checksum,
+                data,
+                &record.checksums,
+            ),
         });
     }
     Ok(tails)
@@ -249,7 +263,7 @@ async fn inspect_settled<D: Disk>(
         let tails = read_tails(volume, file, found, geometry).await?;
         let tail = tails.iter().find(|tail| {
             (tail.tail.sequence, tail.tail.unit) == (header.tail_sequence, unit)
-                && tail.verified as u64 >= partial
+                && tail.integrity.verified >= partial
         });
         found.tail = tail.map(|tail| tail.tail);
         found.evidence.whole &= tail.is_some();
@@ -287,41 +301,64 @@ async fn inspect_data<D: Disk>(
         .max()
         .unwrap_or(0);
     let synced = synced.max(header.synced_length).min(claimed_length);
-    let unit = units / geometry.unit as u64;
-    let best = tails
-        .iter()
-        .filter(|tail| tail.tail.unit == unit && tail.verified > 0)
-        .max_by_key(|tail| (tail.verified, tail.tail.sequence));
-    found.tail = best.map(|tail| tail.tail);
-    found.length = (units + best.map_or(0, |tail| tail.verified as u64)).min(claimed_length);
-    found.durable = synced;
-    found.evidence.data = match found.length {
-        length if length < synced => Data::Short,
-        length if length < claimed_length && header.state == StoredState::Finalized => Data::Prefix,
-        _ => Data::All,
+    // Returns how far the best tail record for one of the units in `starts` extends the data.
+    let extend = |starts: RangeInclusive<u64>, usable: fn(Integrity) -> u64| {
+        let start = |it: &InspectedTail| it.tail.unit.saturating_mul(geometry.unit as u64);
+        let (end, tail) = tails
+            .iter()
+            .filter(|it| starts.contains(&start(it)) && usable(it.integrity) > 0)
+            .map(|it| (start(it) + usable(it.integrity), it))
+            .max_by_key(|(end, it)| (*end, it.integrity.verified, it.tail.sequence))
+            .map_or((*starts.start(), None), |(end, it)| (end, Some(it.tail)));
+        (end.min(claimed_length), tail)
+    };
+    let at = |length| geometry.whole(length)..=geometry.whole(length);
+    let (verified, tail) = extend(at(units.verified), |it| it.verified);
+    let (written, written_tail) = extend(at(units.written), |it| it.written);
+    let (reach, last_tail) = match written_tail {
+        // This record may have the only copy of synced bytes. Going past its torn unit would hide it.
+        Some(_) if written >= synced => (written, written_tail),
+        // Synced units are included even if they are damaged, so that their loss is reported.
+        _ => extend(
+            geometry.whole(units.reach.max(synced.min(found.data_length)))
+                ..=found.data_length.min(claimed_length),
+            |it| it.written,
+        ),
+    };
+    found.integrity = Integrity {
+        verified,
+        written,
+        reach,
+    };
+    (found.durable, found.last_tail) = (synced, last_tail);
+    let length = (header.state == StoredState::Finalized).then_some(header.length);
+    found.evidence.data = Data::of(found.integrity, header.state, length, synced);
+    (found.length, found.tail) = match found.evidence.data {
+        Data::Rotted => (written, written_tail),
+        _ => (verified, tail),
     };
     Ok(())
 }
 
-/// Returns the length of the longest prefix of complete units that passes verification, up to
-/// `limit` bytes.
+/// Verifies the complete units in the first `limit` bytes.
 async fn verify_units<D: Disk>(
     volume: &Rc<Volume<D>>,
     meta: &D::File,
     found: &InspectedFile,
     geometry: &Geometry,
     limit: u64,
-) -> Result<u64, StoreError> {
+) -> Result<Integrity, StoreError> {
     let options = OpenOptions::write().direct();
     let data = volume.disk.open(&found.path, options).await?;
     // The previous process may have left dirty pages. Sync first, so that we verify what is
     // actually on the device.
     volume.check(data.sync_data().await)?;
-    let mut done = 0;
+    let (mut done, mut integrity) = (0, Integrity::default());
     for group in 0.. {
         let remaining = found.data_length.min(limit) - done;
         let bytes = geometry.whole(remaining.min(geometry.group as u64)) as usize;
-        if bytes == 0 {
+        // Preallocated space has no checksums.
+        if bytes == 0 || geometry.head_offset(group) >= found.meta_length {
             break;
         }
         let (head, end) = (geometry.head, geometry.head + bytes);
@@ -335,15 +372,9 @@ async fn verify_units<D: Disk>(
         volume.check(result)?;
         let first = done / geometry.bytes_per_checksum as u64;
         let checksums = decode_checksums(found.id, first, geometry.chunks(bytes), buf.as_ref());
-        let verified_len = verified(
-            geometry.bytes_per_checksum,
-            &buf.as_ref()[head..end],
-            &checksums,
-        );
-        done += geometry.whole(verified_len as u64);
-        if verified_len < geometry.group {
-            break;
-        }
+        let units = &buf.as_ref()[head..end];
+        integrity = integrity.add(done, geometry.bytes_per_checksum, units, &checksums);
+        done += bytes as u64;
     }
-    Ok(done)
+    Ok(integrity)
 }

@@ -4,7 +4,8 @@ use super::candidate::{Candidate, CandidateLocation};
 use super::table::{Data, Decision, Evidence, Header, LocationKind, decide};
 use super::unreadable::Unreadable;
 use crate::StoreError;
-use crate::layout::format::{Found, SlotHeader, StoredState, verified};
+use crate::layout::damage::Integrity;
+use crate::layout::format::{Found, SlotHeader, StoredState};
 use crate::layout::geometry::{Geometry, PAGE};
 use crate::volume::Volume;
 use crate::volume::extent::Extent;
@@ -193,29 +194,29 @@ pub(crate) async fn classify_slot<D: Disk>(
         }
     };
     evidence.settled = sequence <= synced;
-    let mut verified_length = block.length;
-    let may_be_torn = matches!(evidence.header, Header::Valid(StoredState::Rbw))
-        || (matches!(evidence.header, Header::Valid(StoredState::Finalized)) && !evidence.settled);
-    if may_be_torn {
+    let mut integrity = Integrity::default();
+    if let Header::Valid(state) = evidence.header
+        && (state == StoredState::Rbw || (state == StoredState::Finalized && !evidence.settled))
+    {
+        // A crash may have torn the slot.
         let verified = unreadable.retry(|| verify_slot(volume, &extent, slot, &block));
         match verified.await? {
-            Some(length) => verified_length = length,
+            Some(found) => {
+                integrity = found;
+                evidence.data = Data::of(found, state, Some(block.length), durable);
+            }
             None => evidence.header = Header::Unreadable,
         }
-        evidence.data = match verified_length {
-            length if length < durable => Data::Short,
-            length if length < block.length => Data::Prefix,
-            _ => Data::All,
-        };
     } else if evidence.settled {
         durable = block.length;
     }
     let (decision, row) = decide(&evidence);
-    if decision == Decision::Waiting {
-        block.length = verified_length;
+    if matches!(evidence.data, Data::Prefix | Data::Short) {
+        block.length = integrity.verified;
     }
     let (settled, intact) = (evidence.settled, evidence.data == Data::All);
-    let overstated = matches!(evidence.header, Header::Valid(StoredState::Finalized)) && !intact;
+    let overstated = matches!(evidence.header, Header::Valid(StoredState::Finalized))
+        && decision != Decision::Finalized;
     let location = CandidateLocation::Slot(extent, slot);
     Ok(SlotVerdict::Candidate(Candidate {
         block,
@@ -227,17 +228,18 @@ pub(crate) async fn classify_slot<D: Disk>(
         intact,
         overstated,
         durable,
+        integrity,
         location,
     }))
 }
 
-/// Returns the length of the prefix of a slot's data that matches its checksums.
+/// Verifies a slot's data.
 async fn verify_slot<D: Disk>(
     volume: &Rc<Volume<D>>,
     extent: &Rc<Extent<D>>,
     slot: u32,
     block: &Block,
-) -> Result<u64, StoreError> {
+) -> Result<Integrity, StoreError> {
     let header = extent.class.header();
     let bytes = header + (block.length as usize).next_multiple_of(PAGE);
     let buf = volume.disk.buf(bytes).await;
@@ -252,8 +254,8 @@ async fn verify_slot<D: Disk>(
         .await?;
     let slot_location = extent.slot_location(volume, slot);
     let Found::Valid(found) = SlotHeader::decode(slot_location, &buf.as_ref()[..header]) else {
-        return Ok(0);
+        return Ok(Integrity::default());
     };
     let data = &buf.as_ref()[header..header + block.length as usize];
-    Ok(verified(found.bytes_per_checksum as usize, data, &found.checksums) as u64)
+    Ok(Integrity::default().add(0, found.bytes_per_checksum as usize, data, &found.checksums))
 }

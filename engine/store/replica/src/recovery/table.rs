@@ -1,6 +1,7 @@
 //! Determines the state of each replica after a restart, using a decision table in which every
 //! input matches exactly one row.
 
+use crate::layout::damage::Integrity;
 use crate::layout::format::StoredState;
 use hadal_types::GenerationStamp;
 
@@ -35,10 +36,34 @@ pub(crate) enum Data {
     /// All the data is valid, up to the length recorded in the header. An open replica that has its
     /// own files has no length in its header, so any amount of valid data counts as `All`.
     All,
+    /// A FINALIZED replica was written in full, but some chunks have since suffered bit rot.
+    Rotted,
     /// Only a prefix is valid, but it includes all bytes known to have been durable.
     Prefix,
     /// The valid data is shorter than the length known to have been durable.
     Short,
+}
+
+impl Data {
+    /// Classifies the data of a replica of which `durable` bytes are known to have been durable.
+    /// `length` is the length in its header, if that has one.
+    pub(crate) fn of(
+        found: Integrity,
+        state: StoredState,
+        length: Option<u64>,
+        durable: u64,
+    ) -> Self {
+        let is_whole = |bytes| length.is_none_or(|length| bytes >= length);
+        if state == StoredState::Finalized && !is_whole(found.verified) && is_whole(found.written) {
+            Self::Rotted
+        } else if found.verified < durable {
+            Self::Short
+        } else if is_whole(found.verified) {
+            Self::All
+        } else {
+            Self::Prefix
+        }
+    }
 }
 
 /// The inputs to the decision table.
@@ -63,7 +88,8 @@ pub(crate) enum Decision {
     Free,
     /// Remove the replica, because it was never acknowledged or is an incomplete transfer.
     Remove,
-    /// Report the replica as corrupt. If it has its own files, quarantine them.
+    /// Report the replica as corrupt. If it has its own files, quarantine them. However, if
+    /// some of its data is usable, load it as an RWR replica so that block recovery can salvage that.
     Corrupt,
     /// Load the replica as FINALIZED.
     Finalized,
@@ -139,7 +165,11 @@ const TABLE: [Row; 14] = [
     },
     Row {
         name: "FINALIZED and complete, but possibly not durable",
-        applies: |e| valid(e, StoredState::Finalized) && !e.settled && e.data == Data::All,
+        applies: |e| {
+            valid(e, StoredState::Finalized)
+                && !e.settled
+                && matches!(e.data, Data::All | Data::Rotted)
+        },
         decision: Decision::Finalized,
     },
     Row {
@@ -251,7 +281,7 @@ mod tests {
         for location in [LocationKind::Slot, LocationKind::File] {
             for header in headers {
                 for bits in 0..4 {
-                    for data in [Data::All, Data::Prefix, Data::Short] {
+                    for data in [Data::All, Data::Rotted, Data::Prefix, Data::Short] {
                         let evidence = Evidence {
                             location,
                             header,

@@ -423,12 +423,12 @@ impl<D: Disk> ReplicaFile<D> {
     /// Reads the checksums for `range`, which must consist of whole chunks within one group.
     pub(crate) async fn read_checksums(&self, range: Range<u64>) -> Result<Vec<u32>, StoreError> {
         let geometry = &self.geometry;
-        let (chunk, group) = (geometry.bytes_per_checksum as u64, geometry.group as u64);
+        let chunk = geometry.bytes_per_checksum as u64;
         let count = ((range.end - range.start) / chunk) as usize;
         if count == 0 {
             return Ok(Vec::new());
         }
-        let offset = geometry.head_offset(range.start / group) + range.start % group / chunk * 4;
+        let offset = geometry.checksum_offset(range.start);
         let meta = self.open_meta().await?;
         let buf = self.volume.disk.buf(count * 4).await;
         let buf = self

@@ -8,13 +8,25 @@ use crate::layout::format::{Found, SlotHeader, TailRecord, verified};
 use crate::layout::geometry::PAGE;
 use crate::volume::slot_lease::SlotLease;
 use hadal_env::Disk;
+use std::ops::Range;
 use std::rc::Rc;
+use store_record::checksum::crc32c;
 
 impl<D: Disk> Body<D> {
     /// Builds the write state for the first `length` bytes of the replica, so that writing can
     /// continue from there. Reads and verifies the bytes that will be rewritten: the data in a
     /// slot, or the incomplete last unit of a file. Does not modify the replica.
     pub(crate) async fn load(replica: &Replica<D>, length: u64) -> Result<Self, StoreError> {
+        Self::load_with(replica, length, false).await
+    }
+
+    /// Like [`Self::load`]. With `keeps_damage`, a checksum mismatch is preserved instead of being
+    /// an error.
+    pub(crate) async fn load_with(
+        replica: &Replica<D>,
+        length: u64,
+        keeps_damage: bool,
+    ) -> Result<Self, StoreError> {
         let small = replica.volume.options.small_bytes as usize;
         let mut body = Self::new(replica.geometry, small, 0);
         body.access = Access::Cached;
@@ -27,14 +39,42 @@ impl<D: Disk> Body<D> {
             "{}: cannot load {length} bytes, only {on_disk} are on disk",
             replica.id
         );
-        match location {
-            Location::Memory => {}
+        let read = match location {
+            Location::Memory => 0..0,
             Location::Adopted(_) => unreachable!("an adopted replica is copied before it changes"),
             Location::Slot(lease) => body.load_slot(replica, &lease, on_disk, length).await?,
             Location::File(file) => body.load_file(replica, file, on_disk, length).await?,
+        };
+        if !body.trim_loaded(read) && !keeps_damage {
+            return Err(StoreError::bad_checksum(replica.id));
         }
         replica.begin_change().await?;
         Ok(body)
+    }
+
+    /// Drops the checksums past `fill`, and returns whether the remaining bytes are intact. `read` is
+    /// the part of the group that is in the gather buffer.
+    fn trim_loaded(&mut self, read: Range<usize>) -> bool {
+        let Some(buf) = &self.gather else {
+            return true;
+        };
+        let (chunk, data) = (
+            self.geometry.bytes_per_checksum,
+            &buf.as_ref()[self.front..],
+        );
+        let intact = verified(
+            chunk,
+            &data[read.clone()],
+            &self.checksums[read.start / chunk..],
+        );
+        self.checksums.truncate(self.geometry.chunks(self.fill));
+        let start = self.fill / chunk * chunk;
+        if let Some(partial) = self.checksums.get_mut(start / chunk) {
+            // If the stored checksum does not match the whole chunk, the new one must not match either.
+            *partial ^=
+                crc32c(&data[start..read.end.min(start + chunk)]) ^ crc32c(&data[start..self.fill]);
+        }
+        read.start + intact >= self.fill
     }
 
     async fn load_slot(
@@ -43,7 +83,7 @@ impl<D: Disk> Body<D> {
         lease: &SlotLease<D>,
         on_disk: u64,
         length: u64,
-    ) -> Result<(), StoreError> {
+    ) -> Result<Range<usize>, StoreError> {
         let (id, header) = (replica.id, lease.extent.class.header());
         let start = self.front - header;
         let buf = replica
@@ -66,15 +106,10 @@ impl<D: Disk> Body<D> {
                 "slot does not hold the expected replica",
             ));
         }
-        let data = &buf.as_ref()[self.front..self.front + on_disk as usize];
-        if (verified(self.geometry.bytes_per_checksum, data, &slot.checksums) as u64) < length {
-            return Err(StoreError::bad_checksum(id));
-        }
         self.checksums = slot.checksums;
         self.fill = length as usize;
         self.gather = Some(buf);
-        self.truncate_checksums();
-        Ok(())
+        Ok(0..on_disk as usize)
     }
 
     async fn load_file(
@@ -83,7 +118,7 @@ impl<D: Disk> Body<D> {
         file: Rc<ReplicaFile<D>>,
         on_disk: u64,
         length: u64,
-    ) -> Result<(), StoreError> {
+    ) -> Result<Range<usize>, StoreError> {
         let (id, geometry) = (replica.id, self.geometry);
         let handles = file.open().await?;
         self.group = length / geometry.group as u64;
@@ -92,6 +127,7 @@ impl<D: Disk> Body<D> {
         let (group_offset, partial) = ((whole - start) as usize, (length - whole) as usize);
         self.submitted = whole;
         self.fill = group_offset + partial;
+        let mut read = group_offset..group_offset;
         if partial == 0 {
             self.checksums = file.read_checksums(start..whole).await?;
         } else {
@@ -114,13 +150,8 @@ impl<D: Disk> Body<D> {
                 self.checksums.extend(record.checksums);
                 (buf, tail.bytes as usize)
             };
-            let first = geometry.chunks(group_offset);
-            let data = &buf.as_ref()[at..at + unit];
-            if verified(geometry.bytes_per_checksum, data, &self.checksums[first..]) < partial {
-                return Err(StoreError::bad_checksum(id));
-            }
+            read.end += unit;
             self.gather = Some(buf);
-            self.truncate_checksums();
         }
         if length < on_disk {
             file.has_stale_trailing_data.set(true);
@@ -128,7 +159,7 @@ impl<D: Disk> Body<D> {
         }
         self.file = Some(file);
         self.handles = Some(handles);
-        Ok(())
+        Ok(read)
     }
 }
 

@@ -5,6 +5,7 @@
 //! is never deflated while anyone holds a reference to it, so comparing references remains valid.
 
 use super::Replica;
+use super::history::History;
 use super::idle::{IdleLocation, IdleReplica, IdleTable};
 use crate::volume::Volume;
 use crate::volume::loans::Recall;
@@ -213,7 +214,7 @@ impl<D: Disk> ReplicaMap<D> {
             replica.meta.set_listed(false);
             let plain = IdleReplica::deflate(&replica, position(&self.volumes, &replica.volume));
             let meta = replica.meta.borrow();
-            others.push((plain, meta.state, meta.acked));
+            others.push((plain, meta.state, meta.acked, meta.history));
         }
         let unavailable = self.on_failed_volumes.extract_if(.., |id| mix(*id) >= key);
         MapPart {
@@ -269,7 +270,7 @@ impl<D: Disk> ReplicaMap<D> {
         for (volume, block) in self.idle.blocks_from(0) {
             list(&self.volumes[volume], &block);
         }
-        for (plain, state, acked) in part.others {
+        for (plain, state, acked, history) in part.others {
             let volume = &self.volumes[plain.volume];
             if volume.is_failed() {
                 self.on_failed_volumes.insert(plain.block.id);
@@ -280,6 +281,7 @@ impl<D: Disk> ReplicaMap<D> {
                 let mut meta = replica.meta.borrow_mut();
                 meta.state = state;
                 meta.acked = acked;
+                meta.history = history;
             }
             self.insert(replica);
         }
@@ -290,8 +292,8 @@ impl<D: Disk> ReplicaMap<D> {
 #[derive(Debug, Default)]
 pub(crate) struct MapPart {
     idle: IdleTable,
-    /// The replicas that were inflated, each with its state and its acknowledged length.
-    others: Vec<(IdleReplica, ReplicaState, u64)>,
+    /// The replicas that were inflated, each with its state, acknowledged length and history.
+    others: Vec<(IdleReplica, ReplicaState, u64, History)>,
     on_failed_volumes: BTreeSet<BlockId>,
 }
 

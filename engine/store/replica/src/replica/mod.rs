@@ -4,6 +4,7 @@ pub(crate) mod adopted;
 pub(crate) mod body;
 pub(crate) mod file;
 pub(crate) mod gather;
+pub(crate) mod history;
 pub(crate) mod idle;
 pub(crate) mod listing;
 pub(crate) mod load;
@@ -23,6 +24,7 @@ use body::Body;
 use futures_util::lock::Mutex;
 use hadal_env::Disk;
 use hadal_types::{Block, BlockId, GenerationStamp, ReplicaState};
+use history::History;
 use location::Location;
 use std::cell::{Cell, Ref, RefCell, RefMut};
 use std::ops::{Deref, DerefMut};
@@ -61,6 +63,7 @@ pub(crate) struct Meta<D: Disk> {
     /// Set from the start of a change until the replica is finalized again. If the change fails or
     /// is canceled, the disk may differ from this state, which must then stay out of the index.
     pub(crate) is_changing: bool,
+    pub(crate) history: History,
 }
 
 impl<D: Disk> Meta<D> {
@@ -86,6 +89,7 @@ impl<D: Disk> Meta<D> {
             reservation: 0,
             index_entry: None,
             is_changing: false,
+            history: History::default(),
         }
     }
 
@@ -285,6 +289,17 @@ impl<D: Disk> Replica<D> {
         self.volume.alive()?;
         if self.meta.borrow().gone {
             return Err(StoreError::NotFound { id: self.id });
+        }
+        Ok(())
+    }
+
+    /// Fails if bit rot has cut an RWR replica short. HDFS and Hadal 0.4.0 would take it for intact,
+    /// and truncate the other replicas to its length.
+    pub(crate) fn check_not_shortened(&self) -> Result<(), StoreError> {
+        let remnant = self.meta.borrow().history.remnant;
+        // A short member never shortens its group.
+        if remnant.is_some_and(|it| it.is_rot) && !self.id.is_grouped() {
+            return Err(StoreError::bad_checksum(self.id));
         }
         Ok(())
     }

@@ -2,6 +2,7 @@
 
 use super::body::{Body, WriteKind};
 use super::file::{Access, ReplicaFile, TailRef};
+use super::history::History;
 use super::{Location, Replica, names};
 use crate::StoreError;
 use crate::layout::format::{FileHeader, SlotHeader, StoredState, TailRecord, encode_checksums};
@@ -456,6 +457,7 @@ impl<D: Disk> Body<D> {
             meta.stamp = stamp;
             meta.state = ReplicaState::Finalized;
             meta.recovery = None;
+            meta.history = History::default();
             meta.acked = meta.on_disk;
             meta.received = meta.on_disk;
             meta.reservation
@@ -668,7 +670,7 @@ impl<D: Disk> Body<D> {
 
     /// Drops the checksums past `fill`. If the last chunk is now partial, recomputes its checksum
     /// from the gathered data.
-    pub(crate) fn truncate_checksums(&mut self) {
+    fn truncate_checksums(&mut self) {
         let chunk = self.geometry.bytes_per_checksum;
         self.checksums.truncate(self.geometry.chunks(self.fill));
         if !self.fill.is_multiple_of(chunk) {

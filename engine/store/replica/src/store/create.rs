@@ -2,6 +2,7 @@
 
 use crate::layout::geometry::Geometry;
 use crate::replica::body::Body;
+use crate::replica::history::History;
 use crate::replica::location::Location;
 use crate::replica::{Meta, Replica};
 use crate::volume::Volume;
@@ -120,6 +121,7 @@ impl<D: Disk> ReplicaStore<D> {
             reservation: spec.expected_length,
             index_entry: None,
             is_changing: true,
+            history: History::default(),
         };
         let body = Body::new(
             geometry,

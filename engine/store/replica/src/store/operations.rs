@@ -12,6 +12,7 @@
 use super::writer::{BodyGuard, abandon_writer};
 use crate::replica::Replica;
 use crate::replica::body::Body;
+use crate::replica::history::History;
 use crate::{RecoveryInfo, ReplicaStore, ReplicaWriter, StoreError};
 use hadal_env::Disk;
 use hadal_types::{Block, BlockId, GenerationStamp, Planted, ReplicaState};
@@ -29,9 +30,32 @@ fn check_length<D: Disk>(replica: &Replica<D>, wanted: u64) -> Result<(), StoreE
     Ok(())
 }
 
+/// Fails unless the replica is frozen for this recovery.
+pub(super) fn check_recovery<D: Disk>(
+    replica: &Replica<D>,
+    requested: GenerationStamp,
+) -> Result<(), StoreError> {
+    let (id, meta) = (replica.id, replica.meta.borrow());
+    match meta.recovery {
+        Some(running) if running == requested => Ok(()),
+        Some(running) => Err(StoreError::WrongRecovery {
+            id,
+            running,
+            requested,
+        }),
+        None => Err(StoreError::NotUnderRecovery {
+            id,
+            state: meta.state,
+        }),
+    }
+}
+
 impl<D: Disk> ReplicaStore<D> {
     /// Locks a replica for modification.
-    async fn lock<'a>(&self, replica: &'a Rc<Replica<D>>) -> Result<BodyGuard<'a, D>, StoreError> {
+    pub(super) async fn lock<'a>(
+        &self,
+        replica: &'a Rc<Replica<D>>,
+    ) -> Result<BodyGuard<'a, D>, StoreError> {
         let mut guard = replica.body.lock().await;
         replica.check_present()?;
         if guard.as_ref().is_some_and(|body| body.broken) {
@@ -219,6 +243,10 @@ impl<D: Disk> ReplicaStore<D> {
         if can_resume {
             meta.state = ReplicaState::Rbw;
             meta.acked = acked;
+            meta.history = History {
+                is_catching_up: true,
+                ..History::default()
+            };
         }
         can_resume
     }
@@ -320,6 +348,7 @@ impl<D: Disk> ReplicaStore<D> {
             let mut meta = replica.meta.borrow_mut();
             meta.state = ReplicaState::Rbw;
             meta.acked = visible;
+            meta.history.is_catching_up = true;
         }
         if body.file.is_some() {
             body.persist_open(&replica, stamp).await?;
@@ -334,7 +363,8 @@ impl<D: Disk> ReplicaStore<D> {
     ///
     /// The result includes the replica's previous state, which the primary uses to choose among the
     /// replicas. A replica with a checksum mismatch is rejected, because the primary might
-    /// otherwise prefer it to intact replicas in a lower-priority state.
+    /// otherwise prefer it to intact replicas in a lower-priority state. For a primary that can
+    /// use such a replica, see [`Self::init_salvage`].
     ///
     /// A higher recovery ID preempts a recovery in progress. Recovery IDs are not persisted, so the
     /// primary must start over if this DataNode restarts.
@@ -344,7 +374,21 @@ impl<D: Disk> ReplicaStore<D> {
         stamp: GenerationStamp,
         recovery_id: GenerationStamp,
     ) -> Result<Option<RecoveryInfo>, StoreError> {
-        match self.freeze(id, stamp, recovery_id).await {
+        let frozen = async {
+            let (replica, info) = self.freeze(id, stamp, recovery_id).await?;
+            replica.check_not_shortened()?;
+            self.check_frozen(replica).await.map(|()| info)
+        };
+        self.unless_absent(id, frozen.await)
+    }
+
+    /// Turns a failure to freeze a replica into `None` if there certainly is no replica.
+    pub(super) fn unless_absent<T>(
+        &self,
+        id: BlockId,
+        frozen: Result<T, StoreError>,
+    ) -> Result<Option<T>, StoreError> {
+        match frozen {
             Ok(info) => Ok(Some(info)),
             // Reporting an existing replica as absent could make the primary discard acknowledged
             // data.
@@ -368,12 +412,12 @@ impl<D: Disk> ReplicaStore<D> {
         self.find(id).is_err() && self.inner.map.borrow().on_failed_volumes.contains(&id)
     }
 
-    async fn freeze(
+    pub(super) async fn freeze(
         &self,
         id: BlockId,
         stamp: GenerationStamp,
         recovery_id: GenerationStamp,
-    ) -> Result<RecoveryInfo, StoreError> {
+    ) -> Result<(Rc<Replica<D>>, RecoveryInfo), StoreError> {
         let replica = self.find_writable(id).await?;
         let mut guard = self.lock(&replica).await?;
         let (state, running) = {
@@ -423,11 +467,18 @@ impl<D: Disk> ReplicaStore<D> {
             }
         };
         drop(guard);
-        self.check_frozen(replica).await?;
-        Ok(RecoveryInfo {
-            block,
-            original_state: state,
-        })
+        let is_complete = replica.meta.borrow().history.is_complete(block.length);
+        let original_state = match state {
+            ReplicaState::Rbw if !is_complete => ReplicaState::Rwr,
+            state => state,
+        };
+        Ok((
+            replica,
+            RecoveryInfo {
+                block,
+                original_state,
+            },
+        ))
     }
 
     /// Completes block recovery `recovery_id`. Before this returns, the replica is durably
@@ -442,18 +493,11 @@ impl<D: Disk> ReplicaStore<D> {
     ) -> Result<Block, StoreError> {
         let replica = self.find(id)?;
         let mut guard = self.lock(&replica).await?;
-        let (state, on_disk, running) = {
+        check_recovery(&replica, recovery_id)?;
+        let (on_disk, had_damage) = {
             let meta = replica.meta.borrow();
-            (meta.state, meta.on_disk, meta.recovery)
+            (meta.on_disk, meta.history.had_damage)
         };
-        let running = running.ok_or(StoreError::NotUnderRecovery { id, state })?;
-        if running != recovery_id {
-            return Err(StoreError::WrongRecovery {
-                id,
-                running,
-                requested: recovery_id,
-            });
-        }
         if on_disk != old_length {
             return Err(StoreError::WrongLength {
                 id,
@@ -468,7 +512,7 @@ impl<D: Disk> ReplicaStore<D> {
                 wanted: new_length,
             });
         }
-        let mut body = Box::new(Body::load(&replica, new_length).await?);
+        let mut body = Box::new(Body::load_with(&replica, new_length, had_damage).await?);
         {
             let mut meta = replica.meta.borrow_mut();
             meta.durable = meta.durable.min(new_length);

@@ -142,7 +142,7 @@ impl<D: Disk> ReplicaStore<D> {
 }
 
 impl<D: Disk> ReplicaReader<D> {
-    async fn open(
+    pub(super) async fn open(
         replica: Rc<Replica<D>>,
         offset: u64,
         length: u64,

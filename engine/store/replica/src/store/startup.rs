@@ -8,7 +8,9 @@ mod adoption;
 
 use super::survey::Findings;
 use crate::recovery::candidate::{Candidate, CandidateLocation};
+use crate::recovery::merge::merge_versions;
 use crate::recovery::table::{Decision, Version, choose};
+use crate::replica::history::History;
 use crate::replica::location::Location;
 use crate::replica::names::{self, meta_path};
 use crate::replica::{Meta, Replica};
@@ -74,6 +76,7 @@ impl<'a, D: Disk> Loader<'a, D> {
         mut candidates: Vec<Candidate<D>>,
     ) -> Result<(), StoreError> {
         let volume = self.volume;
+        merge_versions(volume, &mut candidates).await?;
         let versions: Vec<Version> = candidates
             .iter()
             .map(|c| Version {
@@ -108,7 +111,7 @@ impl<'a, D: Disk> Loader<'a, D> {
             remove(volume, other.location).await?;
         }
         let Some(kept) = kept else { return Ok(()) };
-        if choice.is_err() {
+        if choice.is_err() && kept.integrity.reach == 0 {
             let known = (kept.block.generation_stamp, kept.block.length);
             let known = kept.geometry.is_some().then_some(known);
             let mut corrupt = CorruptReplica {
@@ -140,6 +143,14 @@ impl<'a, D: Disk> Loader<'a, D> {
             Decision::Finalized => ReplicaState::Finalized,
             _ => ReplicaState::Rwr,
         };
+        if state == ReplicaState::Finalized && !kept.intact {
+            self.report.damaged.push(kept.block.id);
+        }
+        let history = History {
+            unsynced_from: (state != ReplicaState::Finalized).then_some(kept.durable),
+            remnant: kept.remnant(),
+            ..History::default()
+        };
         let location = match kept.location {
             CandidateLocation::Slot(extent, slot) => {
                 let overstated = kept.overstated.then_some(kept.sequence);
@@ -163,7 +174,10 @@ impl<'a, D: Disk> Loader<'a, D> {
             }
         };
         let durable = kept.durable.min(kept.block.length);
-        let meta = Meta::at_rest(kept.block, state, durable, location);
+        let meta = Meta {
+            history,
+            ..Meta::at_rest(kept.block, state, durable, location)
+        };
         let other = self.store.inner.map.borrow_mut().get(kept.block.id);
         let replica = self
             .store

@@ -216,6 +216,19 @@ impl<D: Disk> Visibility<D> {
         })
     }
 
+    /// Records that other nodes may show `length` bytes to readers. Call this before forwarding
+    /// them. `has_caught_up` means that the writer has resent whatever an earlier pipeline received.
+    pub fn accept(&self, length: u64, has_caught_up: bool) {
+        let Some(replica) = self.replica.upgrade() else {
+            return;
+        };
+        let mut meta = replica.meta.borrow_mut();
+        if meta.writer == self.token {
+            meta.history.accepted = meta.history.accepted.max(length);
+            meta.history.is_catching_up &= !has_caught_up;
+        }
+    }
+
     /// See [`ReplicaWriter::set_visible_length`].
     pub fn extend_to(&self, length: u64) {
         let Some(replica) = self.replica.upgrade() else {

@@ -13,6 +13,7 @@ mod matrix;
 mod offline;
 mod restart;
 mod rot;
+mod salvage;
 mod shards;
 mod space;
 mod trash;
@@ -214,20 +215,25 @@ fn state(store: &Store, n: u64) -> Option<ReplicaState> {
     store.get(id(n)).map(|info| info.state)
 }
 
-/// Reads a replica in any state. An RWR replica is not readable, so it is first recovered at its
-/// full length.
+/// Reads a replica in any state. An RWR replica is not readable, so it is first recovered up to
+/// its first damaged chunk.
 async fn read_recovered(store: &Store, n: u64) -> Result<Vec<u8>, String> {
     let info = store.get(id(n)).ok_or("absent")?;
     if info.state == ReplicaState::Rwr {
         let recovery = GenerationStamp(info.block.generation_stamp.0 + 1000);
-        let found = store
-            .init_recovery(id(n), gs(0), recovery)
+        let (found, damage) = store
+            .init_salvage(id(n), gs(0), recovery)
             .await
             .map_err(|e| e.to_string())?
             .expect("the replica should exist");
         let length = found.block.length;
         store
-            .update_recovered(id(n), recovery, length, length)
+            .update_recovered(
+                id(n),
+                recovery,
+                length,
+                damage.first().map_or(length, |it| it.range.start),
+            )
             .await
             .map_err(|e| e.to_string())?;
     }

@@ -280,9 +280,8 @@ fn synced_bytes_survive_loss_of_unsynced_writes() {
     }
 }
 
-/// If the synced part of an RBW replica is corrupt, startup reports the replica as corrupt. If
-/// startup shortened the replica instead, block recovery would truncate the healthy replicas to the
-/// same length.
+/// If the synced part of an RBW replica is corrupt, the replica must not pass for a short, intact one.
+/// Block recovery still gets its other chunks.
 #[test]
 fn rbw_shorter_than_synced_length_is_corrupt() {
     block_on(async {
@@ -297,16 +296,18 @@ fn rbw_shorter_than_synced_length_is_corrupt() {
         let disk = disk.after_crash(Keep::All);
         disk.edit(&find_file(&disk, "blk_1"), |bytes| bytes[5000] ^= 1);
         let (store, report) = open(&disk, files_only()).await;
-        assert_eq!((report.waiting, report.corrupt.len()), (0, 1));
-        assert_eq!(report.corrupt[0].id, id(1));
-        assert_eq!(store.get(id(1)), None);
-        assert!(
-            disk.files()
-                .contains(report.corrupt[0].kept.as_ref().unwrap())
-        );
-        assert!(
-            store.create_rbw(id(1), gs(11), chunk(512)).await.is_ok(),
-            "it must be possible to store the block again"
+        assert_eq!(report.waiting, 1);
+        let strict = store.init_recovery(id(1), gs(10), gs(11)).await;
+        assert!(matches!(strict, Err(StoreError::Corrupt { .. })));
+        let found = store.init_salvage(id(1), gs(10), gs(12)).await;
+        let (found, damage) = found.unwrap().unwrap();
+        assert_eq!(found.block.length, 30_000);
+        assert_eq!(
+            damage,
+            [crate::Damage {
+                range: 4608..5120,
+                is_rot: true
+            }]
         );
     });
 }

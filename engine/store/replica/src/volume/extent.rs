@@ -36,6 +36,11 @@ impl<D: Disk> Extent<D> {
         u64::from(slot) * self.class.slot()
     }
 
+    /// Returns where the data starts, after the slot's header.
+    pub(crate) fn data_offset(&self, slot: u32) -> u64 {
+        self.offset(slot) + self.class.header() as u64
+    }
+
     /// Records that the write with this sequence number has completed.
     pub(crate) fn wrote(&self, sequence: u64) {
         self.written.borrow_mut().push(sequence);

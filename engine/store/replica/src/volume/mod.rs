@@ -356,6 +356,18 @@ impl<D: Disk> Volume<D> {
         Ok(buf)
     }
 
+    /// Writes up to one group of bytes to a file that is open for cached I/O.
+    pub(crate) async fn write_bytes(
+        &self,
+        file: &D::File,
+        bytes: &[u8],
+        offset: u64,
+    ) -> Result<(), StoreError> {
+        let mut buf = self.disk.buf(bytes.len()).await;
+        buf.as_mut()[..bytes.len()].copy_from_slice(bytes);
+        self.check(file.write_at(buf, 0..bytes.len(), offset).await.0)
+    }
+
     /// Queries the file system for its free space.
     pub(crate) async fn refresh_space(&self) -> Result<(), StoreError> {
         self.alive()?;

@@ -1,7 +1,7 @@
 //! The frames that each incoming stream has forwarded but not yet stored.
 //!
-//! The next node may already show these frames to readers. Block recovery keeps the shortest replica,
-//! so it lets a stream store them before it stops that stream.
+//! The next node may already show these frames to readers. A replica that lacks them is left out of
+//! block recovery, which therefore lets a stream store them before it stops that stream.
 
 use hadal_blockpool::FrameQueue;
 use hadal_env::Notify;

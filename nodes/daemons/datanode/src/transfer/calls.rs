@@ -161,11 +161,44 @@ pub(crate) async fn transfer<E: Env>(
             block,
             recovery_id,
             source,
+            accepts_damage,
         } => {
             require_datanode(caller.role, "InitReplicaRecovery")?;
             shard.check_block(&pool, block.id)?;
-            let info = recovery::init_replica(shard, block, recovery_id, source).await?;
+            let info =
+                recovery::init_replica(shard, block, recovery_id, source, accepts_damage).await?;
             Ok(Response::ReplicaInfo { info })
+        }
+        Request::ReadPatch {
+            pool,
+            id,
+            recovery_id,
+            start,
+            end,
+        } => {
+            require_datanode(caller.role, "ReadPatch")?;
+            shard.check_block(&pool, id)?;
+            recovery::read_patch(shard, id, recovery_id, start..end).await
+        }
+        Request::PatchReplica {
+            pool,
+            id,
+            recovery_id,
+            source,
+            start,
+            end,
+        } => {
+            require_datanode(caller.role, "PatchReplica")?;
+            shard.check_block(&pool, id)?;
+            Box::pin(recovery::patch_replica(
+                shard,
+                id,
+                recovery_id,
+                &source,
+                start..end,
+            ))
+            .await?;
+            Ok(Response::Done)
         }
         Request::UpdateReplica {
             pool,

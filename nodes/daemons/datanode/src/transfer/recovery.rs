@@ -6,6 +6,7 @@ use super::truncate_copy::init_copy;
 use crate::error::fault_of;
 use crate::shard::Shard;
 use crate::shard::copy_up::copy_up;
+use bytes::Bytes;
 use futures_util::future::join_all;
 use hadal_blockpool::recovery::{
     LocationResponse, Participant, RecoveryError, conclude, locations, plan,
@@ -13,13 +14,17 @@ use hadal_blockpool::recovery::{
 use hadal_env::{Env, Expect};
 use hadal_proto::client::ReplicaTarget;
 use hadal_proto::datanode::{self, ChangeKind, RecoveryWork};
-use hadal_proto::transfer::{ReplicaInfo, Request, Response, TransferProtocol};
+use hadal_proto::transfer::{
+    DamagedRange, ReplicaDamage, ReplicaInfo, Request, Response, TransferProtocol,
+};
 use hadal_proto::{Fault, FaultClass};
 use hadal_quic::CallClient;
 use hadal_types::{
     Block, BlockId, BlockPoolId, GenerationStamp, Planted, Role, StorageUuid, TxId, shard_of,
 };
+use std::ops::Range;
 use std::rc::Rc;
+use store_replica::ReadPart;
 
 /// The maximum number of recoveries that this node coordinates at once. Additional commands are
 /// ignored, and the NameNode reissues them.
@@ -67,10 +72,16 @@ async fn coordinate_recovery<E: Env>(
         .map(|location| query_location(shard, work, *location));
     let responses = join_all(queries).await;
     let plan = plan(work, &responses).map_err(Failure::Recovery)?;
-    let updates = plan
+    // All patches come first, because an updated replica can no longer be their source.
+    let patches = plan
         .participants
         .iter()
-        .map(|it| update_location(shard, work, locations[it.location], *it));
+        .map(|it| patch_location(shard, work, it));
+    let patched = plan.participants.iter().zip(join_all(patches).await);
+    let updates = patched.map(async |(participant, patched)| {
+        patched.map_err(|fault| fault.message)?;
+        update_location(shard, work, locations[participant.location], participant).await
+    });
     let results = join_all(updates).await;
     for (participant, result) in plan.participants.iter().zip(&results) {
         if let Err(reason) = result {
@@ -164,25 +175,28 @@ async fn query_location<E: Env>(
     (target, block): (&ReplicaTarget, Block),
 ) -> LocationResponse {
     let (recovery_id, source) = (work.recovery_id, work.source);
+    // A damaged member of a group is rebuilt from the others instead.
+    let accepts_damage = work.group.is_none();
     let result = if is_local(shard, target, block.id) {
         // Stopping the local writer can hang on a bad disk, which must not delay recovery on the
         // other DataNodes.
-        with_timeout(shard, init_replica(shard, block, recovery_id, source))
-            .await
-            .unwrap_or_else(|| Err(Fault::new(FaultClass::Retry, "the disk is not responding")))
+        with_timeout(
+            shard,
+            init_replica(shard, block, recovery_id, source, accepts_damage),
+        )
+        .await
+        .unwrap_or_else(|| Err(Fault::new(FaultClass::Retry, "the disk is not responding")))
     } else {
         let request = Request::InitReplicaRecovery {
             pool: pool_of(shard),
             block,
             recovery_id,
             source,
+            accepts_damage,
         };
         match call(shard, target, block.id, &request).await {
             Ok(Response::ReplicaInfo { info }) => Ok(info),
-            Ok(other) => Err(Fault::new(
-                FaultClass::BadRequest,
-                format!("unexpected response: {}", other.name()),
-            )),
+            Ok(other) => Err(unexpected(&other)),
             Err(fault) => Err(fault),
         }
     };
@@ -190,18 +204,52 @@ async fn query_location<E: Env>(
         Ok(Some(info)) => LocationResponse::Replica(info),
         Ok(None) => LocationResponse::Absent,
         Err(fault) if fault.class == FaultClass::RecoveryInProgress => LocationResponse::Preempted,
-        Err(fault) if matches!(fault.class, FaultClass::Retry | FaultClass::WrongShard) => {
+        // None of these shows that the replica is useless. A disk may just be full, for example.
+        Err(fault)
+            if matches!(
+                fault.class,
+                FaultClass::Retry
+                    | FaultClass::WrongShard
+                    | FaultClass::Busy
+                    | FaultClass::DiskFailed
+            ) =>
+        {
             LocationResponse::Silent(fault.message)
         }
         Err(fault) => LocationResponse::Failed(fault.message),
     }
 }
 
+fn unexpected(response: &Response) -> Fault {
+    let message = format!("unexpected response: {}", response.name());
+    Fault::new(FaultClass::BadRequest, message)
+}
+
+async fn patch_location<E: Env>(
+    shard: &Rc<Shard<E>>,
+    work: &RecoveryWork,
+    participant: &Participant,
+) -> Result<(), Fault> {
+    let (id, recovery_id) = (work.block.id, work.recovery_id);
+    for patch in &participant.patches {
+        let request = Request::PatchReplica {
+            pool: pool_of(shard),
+            id,
+            recovery_id,
+            source: work.locations[patch.source].clone(),
+            start: patch.range.start,
+            end: patch.range.end,
+        };
+        call(shard, &work.locations[participant.location], id, &request).await?;
+    }
+    Ok(())
+}
+
 async fn update_location<E: Env>(
     shard: &Rc<Shard<E>>,
     work: &RecoveryWork,
     (target, block): (&ReplicaTarget, Block),
-    participant: Participant,
+    participant: &Participant,
 ) -> Result<StorageUuid, String> {
     let new_length = participant.new_length;
     let block = Block {
@@ -222,7 +270,7 @@ async fn update_location<E: Env>(
     };
     match call(shard, target, block.id, &request).await {
         Ok(Response::Updated { storage }) => Ok(storage),
-        Ok(other) => Err(format!("unexpected response: {}", other.name())),
+        Ok(other) => Err(unexpected(&other).message),
         Err(fault) => Err(fault.message),
     }
 }
@@ -233,10 +281,11 @@ pub(crate) async fn init_replica<E: Env>(
     block: Block,
     recovery_id: GenerationStamp,
     source: Option<Block>,
+    accepts_damage: bool,
 ) -> Result<Option<ReplicaInfo>, Fault> {
     match source {
         Some(source) => init_copy(shard, block, source, recovery_id).await.map(Some),
-        None => freeze_replica(shard, block, recovery_id).await,
+        None => freeze_replica(shard, block, recovery_id, accepts_damage).await,
     }
 }
 
@@ -246,6 +295,7 @@ pub(crate) async fn freeze_replica<E: Env>(
     shard: &Rc<Shard<E>>,
     block: Block,
     recovery_id: GenerationStamp,
+    accepts_damage: bool,
 ) -> Result<Option<ReplicaInfo>, Fault> {
     let store = shard.store()?;
     let owner = Rc::clone(shard);
@@ -255,8 +305,14 @@ pub(crate) async fn freeze_replica<E: Env>(
             .within(owner.work_timeout_ms(), owner.backlogs.drain(block.id))
             .await;
         let is_loading = owner.common.loading_volumes.get() > 0;
-        let found = store.init_recovery(block.id, block.generation_stamp, recovery_id);
-        let Some(found) = found.await.map_err(|error| fault_of(&error))? else {
+        let (id, stamp) = (block.id, block.generation_stamp);
+        let found = if accepts_damage {
+            store.init_salvage(id, stamp, recovery_id).await
+        } else {
+            let found = store.init_recovery(id, stamp, recovery_id).await;
+            found.map(|it| it.zip(Some(Vec::new())))
+        };
+        let Some((found, damage)) = found.map_err(|error| fault_of(&error))? else {
             if is_loading && !Planted::DenyUnloadedReplicas.is_on() {
                 let message = format!("{block} may be on a volume that has not been loaded yet");
                 return Err(Fault::new(FaultClass::Retry, message));
@@ -265,13 +321,92 @@ pub(crate) async fn freeze_replica<E: Env>(
         };
         // Another shard may have just marked the volume as failed, but the replica may still exist.
         let gone = || Fault::new(FaultClass::Retry, format!("{block} is no longer available"));
+        let replica = store.get(id).ok_or_else(gone)?;
+        if let Some(first) = damage.first() {
+            let (storage, offset) = (replica.storage, first.range.start);
+            tracing::warn!(
+                "the replica of {} in {storage} is damaged at byte {offset}",
+                found.block
+            );
+        }
+        let ranges = damage.iter().map(|it| DamagedRange {
+            start: it.range.start,
+            end: it.range.end,
+            is_rot: it.is_rot,
+        });
         Ok(Some(ReplicaInfo {
             block: found.block,
             state: found.original_state,
-            storage: store.get(block.id).ok_or_else(gone)?.storage,
+            storage: replica.storage,
+            damage: (!damage.is_empty()).then(|| ReplicaDamage {
+                bytes_per_checksum: replica.bytes_per_checksum,
+                ranges: ranges.collect(),
+            }),
         }))
     };
     shard.disk_of(block.id).run(init).await?
+}
+
+/// Runs ReadPatch on this node.
+pub(crate) async fn read_patch<E: Env>(
+    shard: &Rc<Shard<E>>,
+    id: BlockId,
+    recovery_id: GenerationStamp,
+    range: Range<u64>,
+) -> Result<Response, Fault> {
+    let store = shard.store()?;
+    let read = async move { store.read_patch(id, recovery_id, range).await };
+    let part = shard
+        .disk_of(id)
+        .run(read)
+        .await?
+        .map_err(|error| fault_of(&error))?;
+    Ok(Response::Patch {
+        // Release the disk buffer, because the response may take a while to send.
+        data: Bytes::copy_from_slice(&part.data),
+        checksums: part.checksums,
+    })
+}
+
+/// Runs PatchReplica on this node.
+pub(crate) async fn patch_replica<E: Env>(
+    shard: &Rc<Shard<E>>,
+    id: BlockId,
+    recovery_id: GenerationStamp,
+    source: &ReplicaTarget,
+    range: Range<u64>,
+) -> Result<(), Fault> {
+    let Range { mut start, end } = range;
+    while start < end {
+        let request = Request::ReadPatch {
+            pool: pool_of(shard),
+            id,
+            recovery_id,
+            start,
+            end,
+        };
+        let patch = match call(shard, source, id, &request).await? {
+            Response::Patch { data, checksums } => ReadPart {
+                offset: start,
+                data,
+                checksums,
+            },
+            other => return Err(unexpected(&other)),
+        };
+        start += patch.data.len() as u64;
+        let store = shard.store()?;
+        let write = async move { store.write_patch(id, recovery_id, &patch).await };
+        shard
+            .disk_of(id)
+            .run(write)
+            .await?
+            .map_err(|error| fault_of(&error))?;
+    }
+    tracing::info!(
+        "repaired bytes {range:?} of {id} from the replica on {}",
+        source.name
+    );
+    Ok(())
 }
 
 /// Runs UpdateReplica on this node. Finalizes the replica with the new length and with the recovery
@@ -303,10 +438,14 @@ async fn finalize_recovered<E: Env>(
             .await
             .map_err(|error| fault_of(&error))?;
     }
+    let may_be_damaged = store.is_being_salvaged(block.id);
     let done = store
         .update_recovered(block.id, recovery_id, block.length, new_length)
         .await
         .map_err(|error| fault_of(&error))?;
+    if may_be_damaged {
+        shard.check_replica(block.id).await;
+    }
     let storage = store
         .get(block.id)
         .map(|info| info.storage)

@@ -118,6 +118,9 @@ impl<'a, E: Env> Stages<'a, E> {
         next: &mut Option<AppendSender<NetConn<E>>>,
     ) -> Result<(), PipelineError> {
         let env = &self.shard.env;
+        // A writer begins by resending what the previous pipeline did not acknowledge, but does not
+        // say where that ends. It is a few MiB at most.
+        let caught_up_at = env.now().after_ms(self.shard.work_timeout_ms());
         loop {
             self.backlog.until(FrameQueue::has_room).await;
             let mut frame = frames.next_frame().await?;
@@ -145,6 +148,8 @@ impl<'a, E: Env> Stages<'a, E> {
             if let Work::Write(durability) | Work::Flush(durability) = work {
                 self.backlog
                     .update(|queue| queue.push(&head, durability, frame));
+                self.visibility
+                    .accept(self.backlog.queue().length(), arrived >= caught_up_at);
                 if Planted::AckQueuedFrames.is_on() {
                     self.receiver.borrow_mut().handle_done(head.sequence, 0);
                 }

@@ -41,7 +41,7 @@ pub(crate) async fn init_copy<E: Env>(
         });
         receive(&rx).await?;
     }
-    let fault = match freeze_replica(shard, block, recovery_id).await {
+    let fault = match freeze_replica(shard, block, recovery_id, false).await {
         Ok(Some(info))
             if info.state == ReplicaState::Finalized && info.block.length == block.length =>
         {

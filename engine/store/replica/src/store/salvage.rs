@@ -1,0 +1,278 @@
+//! Lets block recovery use a damaged replica: finds its bad chunks, reads its good ones, and
+//! replaces bad ones with those of another replica.
+
+use super::operations::check_recovery;
+use crate::layout::damage::is_bit_rot;
+use crate::layout::format::encode_checksums;
+use crate::layout::geometry::PAGE;
+use crate::recovery::unreadable::Unreadable;
+use crate::replica::Replica;
+use crate::replica::file::{Access, ReplicaFile};
+use crate::replica::location::Location;
+use crate::{
+    CachePolicy, ReadPart, RecoveryInfo, ReplicaReader, ReplicaStore, StoreError, checksums_of,
+};
+use hadal_env::Disk;
+use hadal_types::{BlockId, GenerationStamp};
+use std::ops::Range;
+use std::rc::Rc;
+use store_record::checksum::crc32c;
+
+/// Once a replica has this many damaged ranges, the last one grows to cover any further damage.
+const RANGES_MAX: usize = 4096;
+
+/// A run of chunks that are unreadable or do not match their checksums.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Damage {
+    /// The chunks' byte offsets in the block.
+    pub range: Range<u64>,
+    /// Whether the chunks were intact once. If not, a power failure may have torn their write.
+    pub is_rot: bool,
+}
+
+impl<D: Disk> ReplicaStore<D> {
+    /// Like [`Self::init_recovery`], but accepts a damaged replica and lists its damage in order. An
+    /// RWR replica grows to include the intact chunks that follow its verified prefix.
+    pub async fn init_salvage(
+        &self,
+        id: BlockId,
+        stamp: GenerationStamp,
+        recovery_id: GenerationStamp,
+    ) -> Result<Option<(RecoveryInfo, Vec<Damage>)>, StoreError> {
+        let frozen = async {
+            let (replica, mut info) = self.freeze(id, stamp, recovery_id).await?;
+            include_remnant(&replica);
+            info.block = replica.block();
+            let damage = find_damage(&replica).await?;
+            replica.meta.borrow_mut().history.had_damage |= !damage.is_empty();
+            Ok((info, damage))
+        };
+        self.unless_absent(id, frozen.await)
+    }
+
+    /// Returns whether [`Self::init_salvage`] has found damage in a replica that is still under
+    /// recovery. If so, verify it after [`Self::update_recovered`], which keeps unpatched damage.
+    #[must_use]
+    pub fn is_being_salvaged(&self, id: BlockId) -> bool {
+        self.find(id)
+            .is_ok_and(|it| it.meta.borrow().history.had_damage)
+    }
+
+    /// Reads and verifies the first part of `range`, in a replica that is under recovery.
+    ///
+    /// # Errors
+    /// Fails if another recovery has taken over, or if the range is empty, missing or damaged.
+    pub async fn read_patch(
+        &self,
+        id: BlockId,
+        recovery_id: GenerationStamp,
+        range: Range<u64>,
+    ) -> Result<ReadPart, StoreError> {
+        let replica = self.find(id)?;
+        check_recovery(&replica, recovery_id)?;
+        check_chunks(&replica, &range)?;
+        let mut reader = open(&replica, range).await?.without_read_ahead();
+        Ok(reader
+            .next_verified()
+            .await?
+            .expect("the range is not empty"))
+    }
+
+    /// Durably overwrites damaged chunks of a replica that is under recovery. A crash leaves them no
+    /// worse than they were.
+    ///
+    /// # Errors
+    /// Fails if another recovery has taken over, if `patch` does not consist of valid, whole chunks
+    /// within the replica, or if the disk is full or fails.
+    pub async fn write_patch(
+        &self,
+        id: BlockId,
+        recovery_id: GenerationStamp,
+        patch: &ReadPart,
+    ) -> Result<(), StoreError> {
+        let replica = self.find(id)?;
+        let _guard = self.lock(&replica).await?;
+        check_recovery(&replica, recovery_id)?;
+        let end = patch.offset.saturating_add(patch.data.len() as u64);
+        check_chunks(&replica, &(patch.offset..end))?;
+        if checksums_of(&patch.data, replica.geometry.bytes_per_checksum) != patch.checksums {
+            return Err(StoreError::corrupt(id, "a patch was damaged in transit"));
+        }
+        let location = replica.meta.borrow().location.clone();
+        match location {
+            Location::File(file) => patch_file(&file, patch).await,
+            Location::Slot(lease) => {
+                let offset = lease.extent.data_offset(lease.slot) + patch.offset;
+                replica
+                    .volume
+                    .write_bytes(lease.file().await?, &patch.data, offset)
+                    .await?;
+                lease.extent.sync(&replica.volume).await
+            }
+            Location::Memory | Location::Adopted(_) => {
+                unreachable!("a frozen replica's bytes are in the store's own files")
+            }
+        }
+    }
+}
+
+fn include_remnant<D: Disk>(replica: &Replica<D>) {
+    let mut meta = replica.meta.borrow_mut();
+    if let Some(remnant) = meta.history.remnant.filter(|it| it.length > meta.on_disk) {
+        (meta.on_disk, meta.received) = (remnant.length, remnant.length);
+        meta.history.remnant = None;
+        if let Location::File(file) = &meta.location {
+            file.in_place.set(file.geometry.whole(remnant.length));
+            file.tail.set(remnant.tail);
+            file.durable_tail.set(remnant.tail.map(|it| it.slot));
+        }
+    }
+}
+
+/// Fails unless `range` is one or more whole chunks of the replica.
+fn check_chunks<D: Disk>(replica: &Replica<D>, range: &Range<u64>) -> Result<(), StoreError> {
+    let (chunk, length) = (
+        replica.geometry.bytes_per_checksum as u64,
+        replica.block().length,
+    );
+    let is_aligned = range.start.is_multiple_of(chunk) && range.end.is_multiple_of(chunk);
+    if range.is_empty() || range.end > length || !is_aligned {
+        return Err(StoreError::OutOfRange {
+            id: replica.id,
+            offset: range.start,
+            length: range.end.saturating_sub(range.start),
+            visible: length,
+        });
+    }
+    Ok(())
+}
+
+async fn open<D: Disk>(
+    replica: &Rc<Replica<D>>,
+    range: Range<u64>,
+) -> Result<ReplicaReader<D>, StoreError> {
+    let Range { start, end } = range;
+    ReplicaReader::open(replica.clone(), start, end - start, end, CachePolicy::Never).await
+}
+
+/// The state of a search for damage.
+struct Scan {
+    chunk: usize,
+    /// Damage before this offset cannot be from a torn write.
+    written: u64,
+    position: u64,
+    damage: Vec<Damage>,
+}
+
+impl Scan {
+    fn check(&mut self, part: &ReadPart) {
+        for (data, crc) in part.data.chunks(self.chunk).zip(part.crcs()) {
+            let end = self.position + data.len() as u64;
+            if crc32c(data) != crc {
+                // `is_bit_rot` is slow, and torn writes can span many chunks.
+                let is_torn = self
+                    .damage
+                    .last()
+                    .is_some_and(|it| !it.is_rot && it.range.end == self.position);
+                self.mark(
+                    end,
+                    end <= self.written || (!is_torn && is_bit_rot(data, crc)),
+                );
+            }
+            self.position = end;
+        }
+    }
+
+    /// Records damage from the current position to `end`.
+    fn mark(&mut self, end: u64, is_rot: bool) {
+        let (start, is_full) = (self.position, self.damage.len() == RANGES_MAX);
+        match self.damage.last_mut() {
+            Some(last) if is_full || (last.range.end, last.is_rot) == (start, is_rot) => {
+                last.range.end = end;
+                last.is_rot &= is_rot;
+            }
+            _ => self.damage.push(Damage {
+                range: start..end,
+                is_rot,
+            }),
+        }
+        self.position = end;
+    }
+}
+
+async fn find_damage<D: Disk>(replica: &Rc<Replica<D>>) -> Result<Vec<Damage>, StoreError> {
+    let (geometry, length) = (replica.geometry, replica.block().length);
+    let mut scan = Scan {
+        chunk: geometry.bytes_per_checksum,
+        written: replica
+            .meta
+            .borrow()
+            .history
+            .unsynced_from
+            .unwrap_or(length),
+        position: 0,
+        damage: Vec::new(),
+    };
+    let (unreadable, mut absent) = (Unreadable::default(), 0);
+    while scan.position < length {
+        let mut reader = open(replica, scan.position..length).await?;
+        while let Ok(Some(part)) = reader.next().await {
+            scan.check(&part);
+        }
+        // If a read failed, find out which units of that group are to blame.
+        let boundary =
+            |offset: u64, size: usize| length.min((offset + 1).next_multiple_of(size as u64));
+        let group_end = boundary(scan.position, geometry.group);
+        while scan.position < group_end {
+            let (start, end) = (scan.position, boundary(scan.position, geometry.unit));
+            let read = || async { open(replica, start..end).await?.next().await };
+            match unreadable.retry(read).await.map(Option::flatten) {
+                Ok(Some(part)) => scan.check(&part),
+                Ok(None) => scan.mark(end, true),
+                // The checksums are gone or the file is too short, so there is nothing to keep.
+                Err(StoreError::Corrupt { .. }) if absent + (end - start) < length => {
+                    absent += end - start;
+                    scan.mark(end, false);
+                }
+                Err(error) => return Err(error),
+            }
+        }
+    }
+    Ok(scan.damage)
+}
+
+async fn patch_file<D: Disk>(file: &ReplicaFile<D>, patch: &ReadPart) -> Result<(), StoreError> {
+    let (volume, geometry, handles) = (&file.volume, file.geometry, file.open().await?);
+    let (chunk, group) = (geometry.bytes_per_checksum as u64, geometry.group as u64);
+    // Direct writes must be durable before the same pages are written through the cache.
+    file.sync().await?;
+    let (mut offset, mut rest, mut crcs) = (patch.offset, &patch.data[..], patch.crcs());
+    while !rest.is_empty() && offset < file.in_place.get() {
+        let end = file
+            .in_place
+            .get()
+            .min((offset + 1).next_multiple_of(group));
+        let data;
+        (data, rest) = rest.split_at(rest.len().min((end - offset) as usize));
+        file.begin_data_write(Access::Cached, offset + data.len() as u64);
+        volume.write_bytes(&handles.data, data, offset).await?;
+
+        let crcs: Vec<u32> = crcs.by_ref().take(geometry.chunks(data.len())).collect();
+        let mut stored = vec![0; 4 * crcs.len()];
+        encode_checksums(file.id, offset / chunk, &crcs, &mut stored);
+        let at = geometry.checksum_offset(offset);
+        file.begin_meta_write(at + stored.len() as u64);
+        volume.write_bytes(&handles.meta, &stored, at).await?;
+        offset += data.len() as u64;
+    }
+    if !rest.is_empty() {
+        // A valid tail record has intact checksums, like a valid slot.
+        let tail = file
+            .tail
+            .get()
+            .ok_or(StoreError::corrupt(file.id, "missing tail record"))?;
+        let at = geometry.tail_offset(tail.slot) + PAGE as u64 + offset % geometry.unit as u64;
+        volume.write_bytes(&handles.meta, rest, at).await?;
+    }
+    file.sync().await
+}
