@@ -21,6 +21,7 @@ use hadal_namenode::{
     NamenodeConfig, Refreshes, Start, StartFrontEnd, Threads, ViewBorrower,
 };
 use hadal_namesystem::{CheckpointConfig, NamesystemConfig, TokenConfig};
+use hadal_proto::key::stored_name;
 use hadal_proto::xattr::{XATTR_SIZE_MAX, XATTRS_MAX};
 use hadal_quic::QuicNet;
 use hadal_shard::{Resources, ShardEnv, ShardOptions};
@@ -118,7 +119,7 @@ fn protected_directory(path: &str) -> Result<String> {
         bail!("namenode.protected_directories: `{path}' is not a plain absolute path");
     }
     let names: Vec<&str> = path.split('/').filter(|name| !name.is_empty()).collect();
-    Ok(format!("/{}", names.join("/")))
+    Ok(format!("/{}", stored_name(&names.join("/"))))
 }
 
 /// Checks a setting in the `namenode` section against its hard limit.

@@ -3,6 +3,7 @@
 
 use crate::policy::Request;
 use alloc::vec::Vec;
+use hadal_proto::key::shown_name;
 
 /// `*`, which matches any text, including slashes.
 pub(crate) const ANY: u8 = 0xff;
@@ -23,6 +24,8 @@ pub(crate) fn compile(text: &str, is_recursive: bool) -> Result<Vec<u8>, &'stati
     if text.contains("${{") {
         return Err("an expression");
     }
+    // A policy may spell a colon either way. Requests are normalized to match.
+    let text = shown_name(text);
     let mut pattern = Vec::new();
     let mut rest = text.as_bytes();
     while let [first, tail @ ..] = rest {

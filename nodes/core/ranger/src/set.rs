@@ -8,6 +8,7 @@ use crate::trie::Trie;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
+use hadal_proto::key::shown_name;
 
 /// Bounds [`PolicySet::may_deny_below`], which a tree walk calls for every directory.
 const RULES_BELOW_MAX: usize = 256;
@@ -164,9 +165,11 @@ impl PolicySet {
         self.policies.is_empty()
     }
 
-    /// Decides a request, without allocating.
+    /// Decides a request. This allocates only if the path has a stored colon.
     #[must_use]
     pub fn decide(&self, request: &Request<'_>) -> Verdict<'_> {
+        let path = &*shown_name(request.path);
+        let request = &Request { path, ..*request };
         let denial = self.first(&self.denials, request, None);
         match (self.first(&self.allows, request, denial), denial) {
             (Some(rank), _) => Verdict::Allow(self.policy(rank)),
@@ -178,6 +181,8 @@ impl PolicySet {
     /// Returns the policy of [`Verdict::Deny`]. This is cheaper than [`Self::decide`].
     #[must_use]
     pub fn denial(&self, request: &Request<'_>) -> Option<&Policy> {
+        let path = &*shown_name(request.path);
+        let request = &Request { path, ..*request };
         let rank = self.first(&self.denials, request, None)?;
         let is_overridden = self.first(&self.allows, request, Some(rank)).is_some();
         (!is_overridden).then(|| self.policy(rank))
@@ -190,7 +195,7 @@ impl PolicySet {
         let request = Request {
             user,
             groups,
-            path,
+            path: &shown_name(path),
             owner: None,
             access: Access::Read,
         };

@@ -316,3 +316,23 @@ fn deny_outlasts_a_pruned_directory() {
     }
     assert!(may(&mut world, stage("/a/other/f")));
 }
+
+#[test]
+fn deny_matches_either_spelling_of_a_colon() {
+    let file = "/a/env\u{f03a}/f";
+    for path in ["/a/env:", "/a/env\u{f03a}", "/a/env?", "/*:/f", "/a/env:/f"] {
+        let mut world = World::new();
+        put(&mut world, file);
+        take_snapshot(&mut world, "/", "s");
+        enforce(&mut world, &[allow("/", 7), deny(path, 6)], true);
+        for request in [
+            locations(file),
+            locations(&format!("/.snapshot/s{file}")),
+            stage(file),
+            rename("/a/env\u{f03a}", "/b", false),
+            delete("/a", true),
+        ] {
+            assert!(!may(&mut world, request.clone()), "{path}: {request:?}");
+        }
+    }
+}
