@@ -602,3 +602,18 @@ fn racing_conditional_puts_have_one_winner_even_across_a_failover() {
         await_staged(&cluster, 0);
     }
 }
+
+#[test]
+fn plus_in_a_copy_source_is_a_space() {
+    let _turn = take_turn();
+    let cluster = TestCluster::start(1);
+    let gateway = Gateway::start(&cluster, &[]);
+    let s3 = Bucket::new(&gateway);
+    for key in ["a b", "a+b"] {
+        s3.put(key, key).send().ok();
+    }
+    for (source, key) in [("a+b", "a b"), ("a%20b", "a b"), ("a%2Bb", "a+b")] {
+        value(s3.copy(source, "copy"), "ETag");
+        assert_eq!(s3.text("copy"), key, "{source}");
+    }
+}

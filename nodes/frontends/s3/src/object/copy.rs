@@ -156,7 +156,9 @@ fn source(request: &Request) -> S3Result<Target> {
         None => (text, None),
     };
     let is_escape = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
-    let decoded = percent_decode_str(path).decode_utf8().ok();
+    // Some clients, such as s5cmd, encode the source like a query parameter.
+    let path = path.replace('+', " ");
+    let decoded = percent_decode_str(&path).decode_utf8().ok();
     let path = decoded
         .filter(|_| path.split('%').skip(1).all(is_escape))
         .ok_or_else(|| invalid("It must be URL-encoded UTF-8."))?;
