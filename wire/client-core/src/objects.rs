@@ -55,9 +55,37 @@ pub fn multipart_md5(parts: &[PartTag]) -> [u8; 16] {
 pub struct Objects<R: Runtime>(pub(crate) DistributedFileSystem<R>);
 
 impl<R: Runtime> Objects<R> {
-    /// Describes a directory, or a file that the caller may read.
+    /// Describes a directory, or a file that the caller may read. The length and the version of an
+    /// open file cover all that its writer has flushed.
     pub async fn object(&self, path: &str, with_parts: bool) -> Result<ObjectStatus, ClientError> {
-        self.get(path, 0, 0, with_parts).await
+        let object = self.get(path, 0, 0, with_parts).await?;
+        if !object.0.under_construction {
+            return Ok(object);
+        }
+        let (mut status, metadata) = self.locate(path, u64::MAX, 1, with_parts).await?;
+        status.locations = None;
+        Ok((status, metadata))
+    }
+
+    /// Like [`Self::get`], but asks the DataNodes for the length of an open file.
+    async fn locate(
+        &self,
+        path: &str,
+        offset: u64,
+        limit: u32,
+        with_parts: bool,
+    ) -> Result<ObjectStatus, ClientError> {
+        let (mut status, metadata) = self.get(path, offset, limit, with_parts).await?;
+        // A striped file cannot be flushed.
+        if status.under_construction && status.ec_policy.is_none() {
+            Box::pin(DfsInputStream::include_flushed(
+                self.0.clone(),
+                path,
+                &mut status,
+            ))
+            .await?;
+        }
+        Ok((status, metadata))
     }
 
     async fn get(
@@ -95,7 +123,7 @@ impl<R: Runtime> Objects<R> {
         with_parts: bool,
     ) -> Result<(ObjectStatus, DfsInputStream<R>), ClientError> {
         loop {
-            let (mut status, metadata) = self.get(path, offset, OPEN_BLOCKS, with_parts).await?;
+            let (mut status, metadata) = self.locate(path, offset, OPEN_BLOCKS, with_parts).await?;
             if status.is_dir {
                 let message = format!("`{path}': Is a directory");
                 return Err(Fault::new(FaultClass::IsDirectory, message).into());

@@ -3,11 +3,15 @@
 use crate::client::Client;
 use crate::error::Result;
 use crate::metadata::{Metadata, time};
+use futures_util::future::try_join_all;
 use hadal_client_core::unexpected;
 use hadal_proto::bucket::{BucketName, BucketStatus};
 use hadal_proto::client::{Request, Response};
-use hadal_proto::key::KeyQuery;
+use hadal_proto::key::{KeyQuery, stored_name};
 use std::time::SystemTime;
+
+/// How many open files of a page are measured at once.
+const CONCURRENT_LOOKUPS: usize = 16;
 
 /// Selects a page for [`Client::list_keys`]. None of the strings has to be a valid key.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -77,7 +81,8 @@ impl Client {
     /// Lists everything below a directory as S3 does. The cost depends only on the size of the page.
     ///
     /// A directory appears as a key of its own, unless it was created implicitly and has entries.
-    /// The trash of an encryption zone is listed only if the prefix leads into it.
+    /// The trash of an encryption zone is listed only if the prefix leads into it. Open files
+    /// [include their flushed bytes](Self::include_flushed), because tools copy by the listed length.
     ///
     /// Fails with `NotFound` if `dir` is not a directory, and with `PermissionDenied` if the page
     /// reaches into a directory that the user may not list.
@@ -106,6 +111,20 @@ impl Client {
         }
         let is_truncated = entries.len() > options.limit;
         entries.truncate(options.limit);
+        let mut open = Vec::new();
+        for KeyEntry { key, metadata } in &mut entries {
+            if let Some(metadata) = metadata.as_mut().filter(|it| it.is_being_written()) {
+                let path = format!("{}/{}", dir.trim_end_matches('/'), stored_name(key));
+                open.push((path, metadata));
+            }
+        }
+        for batch in open.chunks_mut(CONCURRENT_LOOKUPS) {
+            let mut lookups = Vec::new();
+            for (path, metadata) in batch {
+                lookups.push(self.include_flushed(path, metadata));
+            }
+            try_join_all(lookups).await?;
+        }
         Ok(KeyPage {
             entries,
             is_truncated,

@@ -11,6 +11,7 @@ use hadal_proto::object::{self as wire, ChecksumAlgorithm, Header, ObjectMetadat
 use hadal_proto::staging;
 use std::collections::BTreeMap;
 use std::fmt;
+use std::io::ErrorKind;
 
 /// Marks the stored headers that are user metadata.
 const USER_PREFIX: &str = "x-amz-meta-";
@@ -286,7 +287,9 @@ impl ObjectOptions {
 }
 
 /// # Objects
-/// Each of these methods makes one NameNode call. To write an object, [stage](Self::stage) it.
+/// Each of these methods makes one NameNode call, unless the file is open for writing. Its length and
+/// tag then come from a DataNode, and cover all that has been flushed. To write an object,
+/// [stage](Self::stage) it.
 impl Client {
     /// Describes a directory, or a file that the user may read.
     pub async fn object(&self, path: &str) -> Result<Object> {
@@ -298,8 +301,24 @@ impl Client {
         Ok(Object::new(self.core().object(path, options.parts).await?))
     }
 
+    /// Extends the metadata of an open file, as listed at `path`, to the bytes that have been flushed.
+    /// Changes nothing if the file is closed or gone, or if the user may not read it.
+    pub async fn include_flushed(&self, path: &str, metadata: &mut Metadata) -> Result<()> {
+        if metadata.is_being_written() {
+            match self.object(path).await {
+                Ok(object) if object.metadata.is_file() => *metadata = object.metadata,
+                Ok(_) => {}
+                Err(error) => match error.kind() {
+                    ErrorKind::NotFound | ErrorKind::PermissionDenied => {}
+                    _ => return Err(error),
+                },
+            }
+        }
+        Ok(())
+    }
+
     /// Describes a file and opens it. The [`File`] ends at the length in the metadata, even if a
-    /// writer has flushed more. Fails with `IsADirectory` for a directory.
+    /// writer flushes more later. Fails with `IsADirectory` for a directory.
     pub async fn open_object(&self, path: &str) -> Result<(Object, File)> {
         self.open_object_with(path, &ObjectOptions::new()).await
     }
@@ -316,7 +335,8 @@ impl Client {
     }
 
     /// Permanently removes a file, along with the [implicit](StageOptions::implicit_parents)
-    /// directories that this leaves empty. Returns `false` if there is no such file.
+    /// directories that this leaves empty. Returns `false` if there is no such file, and fails with
+    /// `ResourceBusy` while a writer has it open.
     ///
     /// If `path` ends with a slash, removes an empty directory instead, or makes one that has
     /// entries implicit.

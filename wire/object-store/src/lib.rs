@@ -28,6 +28,8 @@
 //!   revoking it through a user's groups.
 //! * A rename is a single call, and fails if it would enter or leave an encryption zone. A copy
 //!   streams the data through this client.
+//! * A file that is open for writing includes its flushed bytes, and cannot be deleted or updated
+//!   conditionally.
 //! * A put creates directories as needed, and they disappear when their last object is deleted.
 //!   Listings skip empty directories.
 //! * Names, ETags and attributes are the same as over S3. A storage class is not supported, and
@@ -230,7 +232,15 @@ impl ObjectStore for HadalStore {
                 .map(|(it, file)| (it, Some(file)))?,
         };
         let meta = object_meta(location.clone(), object.metadata());
-        options.check_preconditions(&meta)?;
+        if object.metadata().is_being_written() {
+            // A flush does not update the modification time, so no date proves the file unchanged.
+            options.check_preconditions(&ObjectMeta {
+                last_modified: chrono::DateTime::<chrono::Utc>::MAX_UTC,
+                ..meta.clone()
+            })?;
+        } else {
+            options.check_preconditions(&meta)?;
+        }
         let range = match &options.range {
             None => 0..meta.size,
             Some(range) => byte_range(range, meta.size)?,
@@ -297,10 +307,13 @@ impl ObjectStore for HadalStore {
         let (mut objects, mut common_prefixes) = (Vec::new(), Vec::new());
         // A listing in key order would include the empty directories that renames leave behind.
         let mut entries = self.entries(prefix, false);
-        while let Some((location, status)) = entries.try_next().await? {
+        while let Some((location, mut status)) = entries.try_next().await? {
             if status.is_dir() {
                 common_prefixes.push(location);
             } else {
+                let file = self.file(&location);
+                let measured = self.client.include_flushed(&file, &mut status).await;
+                measured.map_err(|error| store_error(&location, error))?;
                 objects.push(object_meta(location, &status));
             }
         }

@@ -19,9 +19,9 @@ wire_enum! {
         1 => Absent,
         /// Anything.
         2 => Exists,
-        /// A file with this [tag](crate::client::FileStatus::etag).
+        /// A closed file with this [tag](crate::client::FileStatus::etag).
         3 => ETag { etag: ETag },
-        /// This version of a file.
+        /// This version of a closed file.
         4 => Version { version: FileVersion },
     }
 }

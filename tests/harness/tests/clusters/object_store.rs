@@ -9,6 +9,7 @@ use object_store::{
     Attribute, Attributes, Error, GetOptions, GetRange, ObjectStore, ObjectStoreExt, PutMode,
     PutPayload, integration,
 };
+use tokio::io::AsyncWriteExt;
 
 #[test]
 fn store_passes_the_object_store_test_suite() {
@@ -139,5 +140,30 @@ fn range_reads_can_span_blocks() {
 
         store.put(&path, "replaced".into()).await.unwrap();
         assert_eq!(store.get_range(&path, 2..7).await.unwrap(), "place");
+    });
+}
+
+#[test]
+fn open_file_includes_its_flushed_bytes() {
+    let _turn = take_turn();
+    let cluster = TestCluster::start(1);
+    let client = TestClient::new(&cluster);
+    let dfs = hadal_client::Client::from(client.dfs());
+    client.block_on(async {
+        let store = HadalStore::new(dfs.clone(), "/store");
+        let [log, copy] = ["log", "copy"].map(Path::from);
+        let mut writer = dfs.create("/store/log").await.unwrap();
+        for size in 1..=3 {
+            writer.write_all(b"x").await.unwrap();
+            writer.flush().await.unwrap();
+            store.copy(&log, &copy).await.unwrap();
+            let listed: Vec<_> = store.list(None).try_collect().await.unwrap();
+            assert_eq!([listed[0].size, listed[1].size], [size; 2]);
+            assert_eq!(
+                store.list_with_delimiter(None).await.unwrap().objects,
+                listed
+            );
+        }
+        assert!(store.delete(&log).await.is_err());
     });
 }

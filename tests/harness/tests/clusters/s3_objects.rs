@@ -7,6 +7,7 @@ use harness::{Pattern, Roles, TestClient, TestCluster, assert_contains, eventual
 use sha2::{Digest, Sha256};
 use std::io::Write;
 use std::net::TcpStream;
+use tokio::io::AsyncWriteExt;
 
 const MIB: usize = 1 << 20;
 const DIGITS: &str = "123456789";
@@ -616,4 +617,63 @@ fn plus_in_a_copy_source_is_a_space() {
         value(s3.copy(source, "copy"), "ETag");
         assert_eq!(s3.text("copy"), key, "{source}");
     }
+}
+
+#[test]
+fn no_request_misses_the_flushed_bytes_of_an_open_file() {
+    let _turn = take_turn();
+    let cluster = TestCluster::start(1);
+    let gateway = Gateway::start(&cluster, &[]);
+    let (s3, client) = (Bucket::new(&gateway), TestClient::new(&cluster));
+    let dfs = hadal_client::Client::from(client.dfs());
+    s3.put("log", "12").send().ok();
+    let mut writer = client.block_on(dfs.append("/buckets/data/log")).unwrap();
+    let [old, new] = ["345", "6789"].map(|text| {
+        client.block_on(writer.write_all(text.as_bytes())).unwrap();
+        client.block_on(writer.flush()).unwrap();
+        s3.head("log").ok()
+    });
+    assert_eq!(s3.text("log"), DIGITS);
+    assert_eq!(new.header("content-length"), Some("9"));
+    assert_eq!(value(s3.get(""), "Size"), "9");
+    assert_eq!(value(s3.get(""), "ETag"), etag(new));
+
+    let [tag, date] = ["etag", "last-modified"].map(|it| old.header(it).unwrap());
+    for (name, value, body) in [
+        ("range", "bytes=-2", "89"),
+        ("range", "bytes=6-", "789"),
+        ("if-none-match", tag, DIGITS),
+        ("if-modified-since", date, DIGITS),
+    ] {
+        assert_eq!(s3.get("log").header(name, value).send().text(), body);
+    }
+    let id = value(s3.create_upload("copy"), "UploadId");
+    let copy = || s3.copy("log", "copy");
+    for request in [
+        copy(),
+        copy().query("uploadId", &id).query("partNumber", "1"),
+    ] {
+        assert_eq!(value(request, "ETag"), DIGITS_ETAG);
+    }
+
+    let delete = || s3.request("DELETE", "log");
+    for request in [
+        s3.get("log").header("if-match", tag),
+        s3.get("log").header("if-unmodified-since", date),
+        s3.put("log", "").header("if-match", tag),
+        copy().header("x-amz-copy-source-if-match", tag),
+        delete().header("if-match", tag),
+        delete().header("x-amz-if-match-size", "5"),
+    ] {
+        assert_fails(request, 412, "PreconditionFailed");
+    }
+    let rewrite = s3
+        .copy("log", "log")
+        .header("x-amz-checksum-algorithm", "SHA1");
+    for request in [rewrite, delete()] {
+        assert_fails(request, 409, "OperationAborted");
+    }
+    client.block_on(writer.shutdown()).unwrap();
+    assert_eq!(s3.text("log"), DIGITS);
+    delete().send().ok();
 }

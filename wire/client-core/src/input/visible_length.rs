@@ -2,9 +2,11 @@
 //! and which chunk size it has.
 
 use super::DfsInputStream;
+use crate::dfs::DistributedFileSystem;
 use crate::error::{AttemptError, ClientError};
 use hadal_env::{Address, Expect, Runtime, until};
-use hadal_proto::client::{LocatedBlock, ReplicaTarget};
+use hadal_proto::client::{FileStatus, LocatedBlock, LocatedBlocks, ReplicaTarget};
+use hadal_proto::object::FileVersion;
 use hadal_proto::{Fault, FaultClass, transfer};
 use hadal_types::Role;
 use std::sync::Arc;
@@ -13,6 +15,28 @@ use std::sync::Arc;
 const QUERY_TIMEOUT_MS: u64 = 3_000;
 
 impl<R: Runtime> DfsInputStream<R> {
+    /// Extends an open file's status and locations to the bytes that its writer has flushed. This
+    /// does not need the key of an encrypted file.
+    pub(crate) async fn include_flushed(
+        dfs: DistributedFileSystem<R>,
+        path: &str,
+        status: &mut FileStatus,
+    ) -> Result<(), ClientError> {
+        let Some(located) = status.locations.as_deref_mut() else {
+            return Ok(());
+        };
+        let mut stream = Self::new(dfs, path, Arc::new(located.clone()));
+        stream.find_visible_length().await?;
+        *located = LocatedBlocks {
+            file_length: stream.length,
+            ..LocatedBlocks::clone(&stream.located)
+        };
+        let last = located.last_block().map(|it| it.block);
+        status.length = stream.length;
+        status.version = Some(FileVersion::new(status.inode, status.modified_ms, last));
+        Ok(())
+    }
+
     /// Determines how much of an open last block is readable. Uses the same retry limit as reads.
     ///
     /// # Errors

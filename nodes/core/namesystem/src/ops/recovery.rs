@@ -25,6 +25,7 @@ pub(super) enum RecoverLeaseOp {
     Create,
     Append,
     Truncate,
+    DeleteObject,
 }
 
 impl RecoverLeaseOp {
@@ -33,6 +34,7 @@ impl RecoverLeaseOp {
             Self::Create => "CREATE_FILE",
             Self::Append => "APPEND_FILE",
             Self::Truncate => "TRUNCATE_FILE",
+            Self::DeleteObject => "DELETE_OBJECT",
         }
     }
 }
@@ -103,7 +105,7 @@ pub(super) fn recover_lease(
     Ok(Response::Flag { value })
 }
 
-/// Takes over an open file for a create, append or truncate if the holder's lease has passed
+/// Takes over an open file for another operation if the holder's lease has passed
 /// the soft limit. Returns `Ok` once the file is closed.
 ///
 /// # Errors

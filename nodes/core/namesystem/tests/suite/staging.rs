@@ -756,3 +756,29 @@ fn memory_limit_covers_long_paths_and_completed_uploads() {
     world.advance(20_000);
     world.ok(stage("/f"));
 }
+
+#[test]
+fn open_file_matches_no_tag_and_is_deleted_only_after_its_lease_expires() {
+    let mut world = World::new();
+    world.ok(chmod("/", 0o777));
+    world.open("/f");
+    let status = world.stat("/f").unwrap();
+    let (etag, version) = (status.etag().unwrap(), status.version.unwrap());
+    let file = write(&mut world, &mut [], stage("/f"), &[]);
+    for condition in [Condition::ETag { etag }, Condition::Version { version }] {
+        for request in [
+            publish("/f", file, condition),
+            delete_object("/f", condition),
+        ] {
+            world.assert_fails(request, FaultClass::ConditionFailed, "open for writing");
+        }
+    }
+    let request = delete_object("/f", Condition::Any);
+    assert_eq!(
+        as_bob(&mut world, request.clone()),
+        Err(FaultClass::AlreadyBeingCreated)
+    );
+    world.advance(config().lease_soft_limit_ms + 1);
+    assert_eq!(as_bob(&mut world, request), Ok(YES));
+    assert_replays(&world);
+}

@@ -3,7 +3,7 @@
 use super::request::Headers;
 use super::response::{date, http_date};
 use chrono::DateTime;
-use hadal_client::{Condition, ETag};
+use hadal_client::{Condition, ETag, Metadata};
 use s3s::{S3Error, S3Result, s3_error};
 use std::time::SystemTime;
 
@@ -27,13 +27,19 @@ pub(super) enum Verdict {
     Failed,
 }
 
+/// Returns the time since which an object has not changed. An open file has none, because a flush
+/// does not update its modification time.
+pub(super) fn unchanged_since(metadata: &Metadata) -> Option<SystemTime> {
+    (!metadata.is_being_written()).then(|| metadata.modified())
+}
+
 /// Evaluates the conditions of a read, whose names start with `prefix`. As RFC 9110 specifies, a
 /// tag takes precedence over the corresponding date, and an invalid date is no condition.
 pub(super) fn evaluate(
     headers: &Headers,
     prefix: &'static str,
     etag: ETag,
-    modified: SystemTime,
+    modified: Option<SystemTime>,
 ) -> Verdict {
     let get = |name: &str| Some(headers.with_prefix(prefix).find(|it| it.0 == name)?.1);
     let lists_tag = |name: &str, weak_prefix: &str| {
@@ -41,7 +47,10 @@ pub(super) fn evaluate(
         let mut tags = tags.map(|it| it.strip_prefix(weak_prefix).unwrap_or(it));
         Some(tags.any(|it| it == "*" || ETag::parse(it) == Some(etag)))
     };
-    let is_unchanged = |name: &str| Some(parse_date(get(name)?)? >= date(modified).timestamp());
+    let is_unchanged = |name: &str| {
+        let since = parse_date(get(name)?)?;
+        Some(modified.is_some_and(|it| since >= date(it).timestamp()))
+    };
     if lists_tag("match", "").or(is_unchanged("unmodified-since")) == Some(false) {
         Verdict::Failed
     } else if lists_tag("none-match", "W/").or(is_unchanged("modified-since")) == Some(true) {
@@ -52,8 +61,10 @@ pub(super) fn evaluate(
 }
 
 /// Returns `false` if `If-Range` asks for the whole object because it has changed.
-pub(super) fn range_applies(headers: &Headers, etag: ETag, modified: SystemTime) -> bool {
-    let is_current = |it: &str| ETag::parse(it) == Some(etag) || it == http_date(modified);
+pub(super) fn range_applies(headers: &Headers, etag: ETag, modified: Option<SystemTime>) -> bool {
+    let is_current = |it: &str| {
+        ETag::parse(it) == Some(etag) || modified.is_some_and(|time| it == http_date(time))
+    };
     headers.get("if-range").is_none_or(is_current)
 }
 
@@ -88,7 +99,8 @@ mod tests {
         let modified = SystemTime::UNIX_EPOCH + Duration::from_millis(5900);
         let (same, earlier) = (http_date(modified), http_date(SystemTime::UNIX_EPOCH));
         let (list, weak) = (format!("\"other\", \"{etag}\""), format!("W/\"{etag}\""));
-        let verdict = |pairs: &[(&str, &str)]| evaluate(&Headers::of(pairs), "", etag, modified);
+        let verdict =
+            |pairs: &[(&str, &str)]| evaluate(&Headers::of(pairs), "", etag, Some(modified));
         use Verdict::*;
         assert_eq!(verdict(&[("match", &weak)]), Failed);
         assert_eq!(verdict(&[("none-match", &weak)]), NotModified);

@@ -12,7 +12,7 @@ use crate::bucket;
 use crate::error::from_client;
 use hadal_client::{Checksum, Condition, ETag, File, Object, ObjectOptions};
 use percent_encoding::percent_decode_str;
-use s3s::{S3Result, dto, s3_error};
+use s3s::{S3Error, S3Result, dto, s3_error};
 use std::ops::Range;
 use std::time::SystemTime;
 
@@ -35,8 +35,11 @@ pub(super) async fn copy_object(request: Request) -> S3Result<Response> {
             "Copying an object to itself requires x-amz-metadata-directive: REPLACE."
         ));
     }
+    if is_in_place && object.metadata().is_being_written() {
+        return Err(concurrent_write(&source));
+    }
     let old_algorithm = object.checksum().map(|it| it.algorithm);
-    let put = Put {
+    let mut put = Put {
         target,
         attributes: if replaces_attributes {
             requested
@@ -46,13 +49,12 @@ pub(super) async fn copy_object(request: Request) -> S3Result<Response> {
         condition,
         algorithm: algorithm.or(old_algorithm),
     };
-    if is_in_place
-        && file.is_some()
-        && put.algorithm == old_algorithm
-        && condition == Condition::Any
-        && let Some(result) = update_in_place(&put, &object).await?
-    {
-        return Ok(result.into_response());
+    if is_in_place && file.is_some() && matches!(condition, Condition::Any | Condition::Exists) {
+        if put.algorithm == old_algorithm {
+            return Ok(update_in_place(&put, &object).await?.into_response());
+        }
+        // The copy must not undo a write that finishes in the meantime.
+        put.condition = Condition::Version(object.metadata().version());
     }
     let payload = Payload::from_file(file.as_ref(), 0..object.metadata().len());
     keep_alive(&request.context.progress, async move {
@@ -66,24 +68,32 @@ pub(super) async fn copy_object(request: Request) -> S3Result<Response> {
     .await
 }
 
-/// Replaces only the attributes. Returns `None` if the file is no longer `object`.
-async fn update_in_place(put: &Put, object: &Object) -> S3Result<Option<Element>> {
+fn concurrent_write(target: &Target) -> S3Error {
+    let key = &target.key;
+    s3_error!(
+        OperationAborted,
+        "{key} cannot be copied to itself while another client is writing it. Try again later."
+    )
+}
+
+/// Replaces only the attributes. Fails if the file is no longer `object`.
+async fn update_in_place(put: &Put, object: &Object) -> S3Result<Element> {
     let Target { client, path, .. } = &put.target;
     let old = object.metadata();
     let updated = client.set_attributes(path, Some(old.version()), &put.attributes);
     if !updated.await.map_err(from_client)? {
-        return Ok(None);
+        return Err(concurrent_write(&put.target));
     }
     let new = put.target.describe(&ObjectOptions::new()).await?;
     let new = new.metadata();
     // The tag of another writer's object would let the client overwrite it without having seen it.
     let is_same = (new.ino(), new.len()) == (old.ino(), old.len());
     let shown = if is_same { new } else { old };
-    Ok(Some(copy_result(
+    Ok(copy_result(
         shown.etag(),
         shown.modified(),
         object.checksum(),
-    )))
+    ))
 }
 
 fn copy_result(etag: ETag, modified: SystemTime, checksum: Option<&Checksum>) -> Element {
@@ -173,7 +183,8 @@ async fn open(request: &Request, source: &Target, offset: u64) -> S3Result<(Obje
         bucket::require_owner(&source.client, &source.bucket, owner).await?;
     }
     let (object, file) = source.open(&ObjectOptions::new().offset(offset)).await?;
-    let (etag, modified) = (etag(object.metadata()), object.metadata().modified());
+    let metadata = object.metadata();
+    let (etag, modified) = (etag(metadata), conditions::unchanged_since(metadata));
     match conditions::evaluate(&request.headers, "x-amz-copy-source-if-", etag, modified) {
         Verdict::Proceed => Ok((object, file)),
         Verdict::NotModified | Verdict::Failed => Err(conditions::failed()),

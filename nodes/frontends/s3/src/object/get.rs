@@ -104,11 +104,11 @@ fn respond(
     mut selection: Selection,
 ) -> S3Result<(Response, Range<u64>)> {
     let metadata = object.metadata();
-    let (etag, modified) = (etag(metadata), metadata.modified());
+    let (etag, modified) = (etag(metadata), conditions::unchanged_since(metadata));
     let mut response = response::empty(StatusCode::OK);
     let headers = &mut response.headers;
     set(headers, "etag", quoted(etag));
-    set(headers, "last-modified", http_date(modified));
+    set(headers, "last-modified", http_date(metadata.modified()));
     attributes::write(request, object, headers)?;
     match conditions::evaluate(&request.headers, "if-", etag, modified) {
         Verdict::Proceed => {}
@@ -183,7 +183,8 @@ pub(super) async fn get_attributes(request: Request) -> S3Result<Response> {
     }
 
     let (metadata, etag) = (object.metadata(), etag(object.metadata()));
-    match conditions::evaluate(&request.headers, "if-", etag, metadata.modified()) {
+    let modified = conditions::unchanged_since(metadata);
+    match conditions::evaluate(&request.headers, "if-", etag, modified) {
         Verdict::Proceed => {}
         Verdict::Failed => return Err(conditions::failed()),
         Verdict::NotModified => return Ok(response::empty(StatusCode::NOT_MODIFIED)),

@@ -174,6 +174,12 @@ pub(super) fn check_condition(
             ));
         }
         (Condition::Absent, Some(_)) => "already exists",
+        // Only the DataNodes know whether the writer has flushed more since the caller looked.
+        (Condition::ETag { .. } | Condition::Version { .. }, Some(it))
+            if it.inode.file().is_some_and(|file| file.is_open) =>
+        {
+            "is open for writing"
+        }
         (Condition::ETag { etag }, Some(it)) if etag_of(it) != Some(etag) => "has another ETag",
         (Condition::Version { version }, Some(it)) if it.version() != Some(version) => {
             "has changed"

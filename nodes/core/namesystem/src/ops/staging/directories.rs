@@ -7,6 +7,7 @@ use crate::ops::metadata::check_replacement;
 use crate::ops::namespace::check_unprotected;
 use crate::ops::quota::check_new_directories_quota;
 use crate::ops::reclaim::edit_and_reclaim;
+use crate::ops::recovery::{RecoverLeaseOp, recover_for};
 use crate::ops::snapshots::require_no_snapshots;
 use crate::ops::xattr::resolve_for_xattr_change;
 use crate::transaction::Transaction;
@@ -84,6 +85,8 @@ pub(super) fn delete_object(
     };
     if let EditOp::DeleteObject { inode, .. } = op {
         require_no_snapshots(tx, context, inode)?;
+        // Object stores move by copying and deleting, which would lose the writer's latest bytes.
+        recover_for(tx, context, path, inode, RecoverLeaseOp::DeleteObject)?;
     }
     edit_and_reclaim(tx, context, op);
     Ok(Response::Flag { value: true })
