@@ -147,10 +147,12 @@ impl<R: Runtime> Objects<R> {
         &self,
         path: &str,
         condition: Condition,
+        umask: u16,
     ) -> Result<bool, ClientError> {
         let request = Request::DeleteObject {
             path: path.into(),
             condition,
+            umask,
         };
         let is_plain = condition == Condition::Any && !path.ends_with('/');
         match self.0.call(request).await {

@@ -80,7 +80,8 @@ pub struct Bucket {
 impl Client {
     /// Lists everything below a directory as S3 does. The cost depends only on the size of the page.
     ///
-    /// A directory appears as a key of its own, unless it was created implicitly and has entries.
+    /// A directory has a key of its own if it is empty or [an object](Self::create_dir_object), until
+    /// that key or its last entry is [removed](Self::remove_object).
     /// The trash of an encryption zone is listed only if the prefix leads into it. Open files
     /// [include their flushed bytes](Self::include_flushed), because tools copy by the listed length.
     ///
@@ -158,7 +159,7 @@ impl Client {
     }
 
     /// Deletes an empty bucket, along with a directory from [`create_bucket`](Self::create_bucket).
-    /// Fails with `DirectoryNotEmpty` if the directory has entries or snapshots.
+    /// Fails with `DirectoryNotEmpty` if the directory has keys or snapshots.
     pub async fn delete_bucket(&self, name: &BucketName) -> Result<()> {
         self.drop_bucket(name, false).await
     }

@@ -334,22 +334,23 @@ impl Client {
         Ok((Object::new(object), File::new(reader)))
     }
 
-    /// Permanently removes a file, along with the [implicit](StageOptions::implicit_parents)
-    /// directories that this leaves empty. Returns `false` if there is no such file, and fails with
+    /// Permanently removes a file, along with the directories that this leaves empty, unless they have
+    /// attributes of their own. Returns `false` if there is no such file, and fails with
     /// `ResourceBusy` while a writer has it open.
     ///
-    /// If `path` ends with a slash, removes an empty directory instead, or makes one that has
-    /// entries implicit.
+    /// If `path` ends with a slash, removes a directory's [key](Self::list_keys) instead. The slash
+    /// is optional for an empty directory that is not [an object](Self::create_dir_object).
     pub async fn remove_object(&self, path: &str, condition: Condition) -> Result<bool> {
-        Ok(self.core().delete_object(path, condition.to_wire()).await?)
+        let (condition, umask) = (condition.to_wire(), self.settings.umask.0);
+        Ok(self.core().delete_object(path, condition, umask).await?)
     }
 
     /// Creates a directory if needed, makes it an object in its own right, and replaces its
-    /// attributes. For the condition, an implicit directory is absent.
+    /// attributes. For the condition, a directory without a [key](Self::list_keys) is absent.
     pub async fn create_dir_object(&self, path: &str, options: &StageOptions) -> Result<()> {
         let request = Request::PutDirectory {
             path: path.into(),
-            destination: options.destination(),
+            destination: options.destination(&self.settings),
             headers: options.attributes.to_wire(),
         };
         self.core().call(request).await?;

@@ -92,7 +92,7 @@ impl StageOptions {
         self
     }
 
-    pub(crate) fn destination(&self) -> Destination {
+    pub(crate) fn destination(&self, settings: &Settings) -> Destination {
         Destination {
             parents: match (self.file.creates_parents(), self.implicit_parents) {
                 (false, _) => Parents::Existing,
@@ -101,6 +101,7 @@ impl StageOptions {
             },
             condition: self.condition.to_wire(),
             force: self.force,
+            umask: Some(settings.umask.0),
         }
     }
 
@@ -110,7 +111,7 @@ impl StageOptions {
             is_relayed: self.relayed,
             expected_length: self.expected_len,
             needs_name: self.temporary_name,
-            ..core::StageOptions::new(self.file.resolve(settings), self.destination())
+            ..core::StageOptions::new(self.file.resolve(settings), self.destination(settings))
         }
     }
 }

@@ -53,8 +53,8 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use hadal_client::{
-    Client, Condition, CreateOptions, DirOptions, File, Object, Permissions, Published,
-    StageOptions, StagedWriter, stored_name,
+    Client, Condition, CreateOptions, DirOptions, File, Object, Published, StageOptions,
+    StagedWriter, stored_name,
 };
 use object_store::path::Path;
 use object_store::{
@@ -130,9 +130,7 @@ impl HadalStore {
         attributes: hadal_client::Attributes,
         has_data: bool,
     ) -> hadal_client::Result<StagedWriter> {
-        let file = CreateOptions::new()
-            .permissions(Permissions::from_mode(0o644))
-            .preallocate(has_data);
+        let file = CreateOptions::new().preallocate(has_data);
         let options = StageOptions::new()
             .file(file)
             .condition(condition)
@@ -360,9 +358,7 @@ impl ObjectStore for HadalStore {
                 let directory = target
                     .rsplit_once('/')
                     .map_or("", |(directory, _)| directory);
-                let options = DirOptions::new()
-                    .permissions(Permissions::from_mode(0o755))
-                    .recursive(true);
+                let options = DirOptions::new().recursive(true);
                 let created = self.client.create_dir_with(directory, &options).await;
                 created.map_err(|error| store_error(to, error))?;
                 self.rename_file(&source, &target, overwrite).await

@@ -8,6 +8,9 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use hadal_types::{Block, InodeId};
 
+/// The umask of a client that does not send its own.
+pub const DEFAULT_UMASK: u16 = 0o022;
+
 wire_enum! {
     /// What must be at a path for a call to replace or delete it. If it does not hold, the call
     /// fails with `NotFound` if there is nothing, and otherwise with `ConditionFailed`.
@@ -34,7 +37,7 @@ wire_enum! {
         0 => Existing,
         /// Create them as `Create` does.
         1 => Ordinary,
-        /// Create them as [`DirectoryKind::Implicit`].
+        /// Create them as [`DirectoryKind::Implicit`], with the permissions that `Mkdirs` gives.
         2 => Implicit,
     }
 }
@@ -50,6 +53,9 @@ wire_enum! {
         1 => Implicit,
         /// `PutDirectory` made it an object in its own right.
         2 => Marker,
+        /// `DeleteObject` would have removed it, but for its attributes. It has no key even if it is
+        /// empty.
+        @since(8) 3 => Retained,
     }
 }
 
@@ -63,6 +69,9 @@ wire_struct! {
         pub condition: Condition,
         /// Whether to replace a file that the caller may delete but not write, as a rename does.
         pub force: bool,
+        /// The umask for markers and implicit directories. If `None`, it is inferred from the file's
+        /// mode, or else is [`DEFAULT_UMASK`].
+        @since(8, None) pub umask: Option<u16>,
     }
 }
 

@@ -677,3 +677,33 @@ fn no_request_misses_the_flushed_bytes_of_an_open_file() {
     assert_eq!(s3.text("log"), DIGITS);
     delete().send().ok();
 }
+
+#[test]
+fn directories_follow_the_umask_and_keep_their_attributes() {
+    let _turn = take_turn();
+    let cluster = TestCluster::start(1);
+    let gateway = Gateway::start(&cluster, &[("client.umask", "027")]);
+    let s3 = Bucket::new(&gateway);
+    let script = "hadal dfs -setfacl -b /buckets/data
+                  hadal dfs -chmod 1777 /buckets/data";
+    cluster.script(script).ok();
+    let keys = ["plain/f", "private/", "private/f"];
+    for key in keys {
+        s3.put(key, "").send().ok();
+    }
+    let modes = || {
+        cluster
+            .dfs(&["-stat", "%n %a", "/buckets/data/*"])
+            .ok()
+            .stdout
+    };
+    let created = modes();
+    cluster.hadal("dfs -chmod 700 /buckets/data/private").ok();
+    for key in keys {
+        s3.request("DELETE", key).send().ok();
+    }
+    assert_eq!(modes(), "private 700\n");
+    assert_eq!(created, "plain 750\nprivate 750\n");
+    assert!(s3.keys("").is_empty());
+    assert_eq!(s3.head("private/").status, 404);
+}

@@ -62,7 +62,7 @@ macro_rules! forward {
 impl Dfs {
     forward! { Objects:
         fn object(path: &'a str, with_parts: bool) -> ObjectStatus;
-        fn delete_object(path: &'a str, condition: Condition) -> bool;
+        fn delete_object(path: &'a str, condition: Condition, umask: u16) -> bool;
         fn create_upload(
             path: &'a str, options: &'a StageOptions, checksum: Option<ChecksumKind>
         ) -> UploadId;

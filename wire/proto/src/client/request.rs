@@ -377,16 +377,20 @@ calls! {
         audit = Audit::unless_false("create").with_ownership(), cost = Small;
 
     /// Creates a directory if needed, makes it a marker, and replaces its headers. For the
-    /// condition, an implicit directory with entries is absent.
+    /// condition, a directory that `ListKeys` omits is absent.
     @since(7) 212 => PutDirectory { path: String, destination: Destination, headers: Vec<Header> }
     where kind = mutation("Cannot create directory ", Retry::Done), paths = [path],
         audit = Audit::always("mkdirs").with_ownership(), cost = Small;
 
-    /// Deletes a file, along with the implicit directories that this leaves empty. If
-    /// `path` ends with a slash, deletes an empty directory instead, or makes a non-empty one
-    /// implicit. Returns `false` if there is nothing of that type. The bucket or inode that the
-    /// path starts at is never deleted.
-    @since(7) 213 => DeleteObject { path: String, condition: Condition }
+    /// Deletes a closed file, along with the directories that this leaves empty. If `path` ends with
+    /// a slash, deletes a directory's key instead. Returns `false` if there is no such object.
+    /// Directories with attributes of their own stay, as does the one that the path starts at.
+    @since(7) 213 => DeleteObject {
+        path: String,
+        condition: Condition,
+        /// The umask with which the caller would create the directories again.
+        @since(8, crate::staging::DEFAULT_UMASK) umask: u16,
+    }
     where kind = mutation("Cannot delete ", Retry::True), paths = [path],
         audit = Audit::unless_false("delete"), cost = Small;
 

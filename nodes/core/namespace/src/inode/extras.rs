@@ -5,6 +5,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use hadal_proto::client::{AclEntry, XAttr};
 use hadal_proto::erasure::{ConversionRule, EcPolicy, FileLayout};
+use hadal_proto::object::HEADER_XATTR_PREFIX;
 use hadal_proto::quota::Quota;
 use hadal_proto::staging::DirectoryKind;
 use hadal_proto::storage::StoragePolicy;
@@ -36,12 +37,10 @@ wire_struct! {
 }
 
 impl Extras {
-    /// Returns whether a directory is implicit, and has no setting that pruning it would lose.
-    pub fn allow_pruning(&self) -> bool {
-        self.directory == DirectoryKind::Implicit
-            && !self.is_inheritable()
-            && self.quota.is_none()
-            && self.xattrs.is_empty()
+    /// Returns whether a directory has a setting other than its ACL and its object headers.
+    pub fn has_settings(&self) -> bool {
+        let is_header = |it: &XAttr| it.name.starts_with(HEADER_XATTR_PREFIX);
+        self.is_inheritable() || self.quota.is_some() || !self.xattrs.iter().all(is_header)
     }
 
     /// Returns whether any attribute is set that directories pass down.

@@ -12,10 +12,11 @@ use crate::access::authorizer::{EXECUTE, READ};
 use crate::path::inherited::Inherited;
 use crate::path::status::status_in;
 use crate::path::{LOOKUP_LEN_MAX, Resolved, too_long};
-use crate::tree::Entry;
 use crate::tree::snapshot::Snapshot;
+use crate::tree::{Entry, Tree};
 use alloc::format;
 use alloc::string::String;
+use alloc::vec;
 use alloc::vec::Vec;
 use hadal_proto::Fault;
 use hadal_proto::client::PATH_DEPTH_MAX;
@@ -26,6 +27,8 @@ use order::{BYTES_PER_VISIT, Scan, successor};
 
 /// Adding up the lengths of this many blocks costs as much as visiting an inode.
 const BLOCKS_PER_VISIT: usize = 16;
+/// The most inodes that are visited to learn whether a common prefix has a key.
+const SEARCH_VISITS_MAX: u64 = 10_000;
 
 /// Returns a prefix up to and including its last slash. All matching keys are in that directory.
 pub fn directory_of(prefix: &str) -> &str {
@@ -33,8 +36,55 @@ pub fn directory_of(prefix: &str) -> &str {
 }
 
 /// Returns whether an inode has a key of its own.
-pub fn is_object(entry: Entry<'_>) -> bool {
-    entry.inode.extras().directory != DirectoryKind::Implicit || entry.inode.child_count() == 0
+pub fn is_object(tree: &Tree, entry: Entry<'_>, snapshot: Option<&Snapshot>) -> bool {
+    match entry.inode.extras().directory {
+        DirectoryKind::Marker => true,
+        DirectoryKind::Retained => false,
+        DirectoryKind::Ordinary | DirectoryKind::Implicit => {
+            listed_children(tree, entry, snapshot) == 0
+        }
+    }
+}
+
+/// Returns the number of a directory's entries that listings visit.
+pub fn listed_children(tree: &Tree, directory: Entry<'_>, snapshot: Option<&Snapshot>) -> usize {
+    let has_trash = directory.inode.extras().zone_key.is_some()
+        && tree
+            .child_in(directory.id, trash::ROOT_NAME, snapshot)
+            .is_some_and(|it| is_zone_trash(directory, it));
+    directory.inode.child_count() - usize::from(has_trash)
+}
+
+/// A zone's trash holds other users' private directories, which would fail every listing.
+fn is_zone_trash(parent: Entry<'_>, entry: Entry<'_>) -> bool {
+    entry.inode.is_dir()
+        && entry.is_named(trash::ROOT_NAME)
+        && parent.inode.extras().zone_key.is_some()
+}
+
+/// Returns `false` if a bounded search shows that nothing below a directory has a key. Adds the
+/// visited inodes to `cost`. Without retained directories, the first leaf ends the search.
+pub fn may_hold_keys<'a>(
+    tree: &'a Tree,
+    directory: Entry<'a>,
+    snapshot: Option<&'a Snapshot>,
+    cost: &mut u64,
+) -> bool {
+    let open = |it: Entry<'a>| (it, tree.names_in(it.id, "", snapshot));
+    let (mut stack, limit) = (vec![open(directory)], *cost + SEARCH_VISITS_MAX);
+    while let Some((parent, names)) = stack.last_mut() {
+        let Some((_, child)) = names.next() else {
+            stack.pop();
+            continue;
+        };
+        *cost += 1;
+        let child = child.filter(|it| !is_zone_trash(*parent, *it));
+        if *cost > limit || child.is_some_and(|it| is_object(tree, it, snapshot)) {
+            return true;
+        }
+        stack.extend(child.map(open));
+    }
+    false
 }
 
 /// Lists one page. `start` is the [directory of](directory_of) the query's prefix, which the caller
@@ -117,10 +167,7 @@ impl<'a> Frame<'a> {
     /// Queues the next batch, and returns what that cost.
     fn refill(&mut self, position: &str) -> u64 {
         let batch = self.scan.batch_from(&position[self.key.len()..]);
-        // A zone's trash holds other users' private directories, which would fail every listing.
-        let is_zone = self.scan.directory.inode.extras().zone_key.is_some();
-        let is_trash =
-            |it: &Entry<'_>| is_zone && it.inode.is_dir() && it.is_named(trash::ROOT_NAME);
+        let is_trash = |it: &Entry<'_>| is_zone_trash(self.scan.directory, *it);
         let with_key = |entry: Entry<'a>| {
             let slash = if entry.inode.is_dir() { "/" } else { "" };
             ([&*shown_name(entry.name()), slash].concat(), entry)
@@ -194,7 +241,13 @@ impl<'a> Lister<'a> {
         if (1..=rest.len()).contains(&delimiter.len())
             && let Some(at) = rest.find(delimiter.as_str())
         {
-            // Every directory has at least one key, so there is no need to look inside.
+            let (tree, snapshot) = (self.checker.tree, self.snapshot);
+            if !is_object(tree, entry, snapshot)
+                && !may_hold_keys(tree, entry, snapshot, &mut self.cost)
+            {
+                self.position = successor(&key);
+                return Ok(());
+            }
             key.truncate(prefix.len() + at + delimiter.len());
             self.position = successor(&key);
             if key > *start_after {
@@ -213,7 +266,8 @@ impl<'a> Lister<'a> {
 
     fn enter(&mut self, key: String, directory: Entry<'a>, inherited: Inherited<'a>) {
         if self.position.as_ref().is_some_and(|it| *it <= key) {
-            let listed = is_object(directory).then_some(directory);
+            let listed =
+                is_object(self.checker.tree, directory, self.snapshot).then_some(directory);
             self.pass(key.clone(), listed, inherited);
         }
         self.stack.push(Frame {

@@ -13,9 +13,11 @@ use hadal_namespace::access::authorizer::{EXECUTE, Privilege, READ};
 use hadal_namespace::access::{Access, Intent, denied};
 use hadal_namespace::path::{Resolved, has_reserved_prefix};
 use hadal_namespace::tree::{Entry, Tree};
+use hadal_namespace::walk::keys::may_hold_keys;
 use hadal_proto::bucket::{BucketName, BucketRecord, BucketStatus};
 use hadal_proto::client::Response;
 use hadal_proto::edit::EditOp;
+use hadal_proto::snapshot::SNAPSHOT_DIR;
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::FormatVersion;
 
@@ -141,14 +143,19 @@ pub(super) fn delete_bucket(
             .list(directory.id, "")
             .next()
             .is_some();
-        if directory.inode.child_count() > 0 || has_snapshots {
+        let is_in_snapshot = path.split('/').any(|it| it == SNAPSHOT_DIR);
+        let has_entries = directory.inode.child_count() > 0;
+        // S3 clients can neither see nor remove retained directories, so those outlive the bucket.
+        let has_keys =
+            has_entries && (is_in_snapshot || may_hold_keys(tx.tree(), directory, None, &mut 0));
+        if has_keys || has_snapshots {
             let message = format!(
                 "The bucket {name} is not empty: {path} has entries or snapshots. To keep them, \
                  run `hadal bucket remove {name}`"
             );
             return Err(Fault::new(FaultClass::NotEmpty, message));
         }
-        if record.owns_directory {
+        if record.owns_directory && !has_entries {
             // An empty directory needs no walk, so this finishes at once.
             delete(tx, context.without_call(), &path, false, None)?;
         }

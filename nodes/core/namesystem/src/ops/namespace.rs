@@ -123,12 +123,15 @@ pub(super) fn mkdirs(
     Ok(Response::Flag { value: true })
 }
 
-/// Returns the edit with which `mkdirs` protects an existing directory from pruning, if it needs
+/// Returns the edit with which `mkdirs` makes an existing directory an ordinary one, if it needs
 /// one and the caller could have created the directory or an entry in it.
 fn edit_to_keep(ns: Reader<'_>, context: Context<'_>, resolved: &Resolved<'_>) -> Option<EditOp> {
-    let directory = resolved
-        .target()
-        .filter(|it| it.inode.extras().directory == DirectoryKind::Implicit)?;
+    let directory = resolved.target().filter(|it| {
+        matches!(
+            it.inode.extras().directory,
+            DirectoryKind::Implicit | DirectoryKind::Retained
+        )
+    })?;
     let checker = ns.checker(context).unrecorded();
     let may = |access| checker.check(resolved, access).is_ok();
     (may(Access::ADD) || may(Access::target(WRITE))).then_some(EditOp::MarkDirectory {

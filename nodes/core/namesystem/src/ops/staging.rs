@@ -168,9 +168,11 @@ pub(super) fn dispatch(
             destination,
             headers,
         } => directories::put_directory(tx, context, &path, destination, headers),
-        Request::DeleteObject { path, condition } => {
-            directories::delete_object(tx, context, &path, condition)
-        }
+        Request::DeleteObject {
+            path,
+            condition,
+            umask,
+        } => directories::delete_object(tx, context, &path, condition, umask),
         Request::CreateUpload {
             path,
             destination,
@@ -278,6 +280,7 @@ fn publish(
         version,
         etag,
     };
+    let mode = slot.directory_mode(tx.reader(), spec);
     let publication = Box::new(Publication {
         receipt,
         spec,
@@ -285,7 +288,7 @@ fn publish(
         appended,
         upload,
         parent: slot.missing.parent,
-        directories: destination::new_directories(tree, context, slot.missing, slot.parents),
+        directories: destination::new_directories(context, slot.missing, slot.parents, mode),
         name: slot.name,
         replaced: slot.replaced,
         ownership,

@@ -48,7 +48,7 @@ fn is_missing(world: &mut World) -> bool {
 }
 
 /// Returns the keys that bob sees, separated by spaces.
-fn keys(
+pub(crate) fn keys(
     world: &mut World,
     path: &str,
     prefix: &str,
@@ -169,7 +169,7 @@ fn unreadable_directory_fails_a_listing_that_reaches_into_it() {
         }
         assert_eq!(keys(world, "/d", "", "/").unwrap(), "closed/ open/");
         world.ok(chmod("/d", 0o711));
-        assert_eq!(keys(world, "/d", "open/", "").unwrap(), "open/ open/f");
+        assert_eq!(keys(world, "/d", "open/", "").unwrap(), "open/f");
     }
 }
 
@@ -198,8 +198,8 @@ fn snapshot_can_be_a_bucket() {
     for number in 0..300 {
         world.mkdirs(&format!("/d/a{number}"));
     }
-    assert_eq!(keys(world, BUCKET, "", "").unwrap(), "a-b a/ a/b a: é");
-    assert_eq!(keys(world, BUCKET, "a/", "/").unwrap(), "a/ a/b");
+    assert_eq!(keys(world, BUCKET, "", "").unwrap(), "a-b a/b a: é");
+    assert_eq!(keys(world, BUCKET, "a/", "/").unwrap(), "a/b");
     assert_eq!(world.fails(create(&format!("{BUCKET}/f"))).0, AccessDenied);
 }
 

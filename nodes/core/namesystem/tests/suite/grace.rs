@@ -6,7 +6,7 @@ use crate::datanode::{
 };
 use crate::hidden_names::bob;
 use crate::snapshots::{delete_snapshot, take_snapshot};
-use crate::staging::{Upload, put};
+use crate::staging::{Upload, put, put_directory};
 use crate::support::{
     World, chmod, concat, config, content_summary, create_sized, delete, locations, reload,
 };
@@ -32,6 +32,7 @@ fn delete_object(world: &mut World, path: &str) {
     let request = Request::DeleteObject {
         path: path.into(),
         condition: Condition::Any,
+        umask: 0o022,
     };
     assert_eq!(world.ok(request), YES);
 }
@@ -62,7 +63,6 @@ fn file_stays_readable_across_failovers_and_reports_until_its_period_ends() {
     let (mut world, mut nodes) = cluster();
     let (inode, blocks) = written(&mut world, &mut nodes, "/d/f", &[BLOCK, BLOCK, 5]);
     delete_object(&mut world, "/d/f");
-    delete_object(&mut world, "/d/");
     assert_eq!(
         world.ok(content_summary("/")),
         World::new().ok(content_summary("/"))
@@ -98,10 +98,18 @@ fn former_permissions_still_apply() {
         let (mut world, mut nodes) = cluster();
         let (inode, _) = written(&mut world, &mut nodes, "/d/secret", &[5]);
         world.ok(chmod(path, mode));
+        world.ok(put_directory("/d"));
+        let umask = 0o777 & !world.stat("/d").unwrap().permission;
         for path in ["/d/secret", "/d/"] {
-            delete_object(&mut world, path);
+            // With this umask, the directory's mode is no reason to keep it.
+            world.ok(Request::DeleteObject {
+                path: path.into(),
+                condition: Condition::Any,
+                umask,
+            });
             assert_eq!(readable(&mut world, inode), length);
         }
+        assert_eq!(world.stat("/d"), None);
     }
 }
 
@@ -109,6 +117,7 @@ fn former_permissions_still_apply() {
 fn ordinary_delete_of_the_directory_ends_access() {
     let (mut world, mut nodes) = cluster();
     let (inode, _) = written(&mut world, &mut nodes, "/d/secret", &[5]);
+    world.touch("/d/other");
     delete_object(&mut world, "/d/secret");
     world.ok(delete("/d", true));
     assert_eq!(readable(&mut world, inode), None);
@@ -124,7 +133,6 @@ fn snapshot_and_grace_period_can_end_in_either_order() {
         written(&mut world, &mut nodes, "/top/d/g", &[5]);
         world.ok(concat("/top/d/f", &["/top/d/g"]));
         delete_object(&mut world, "/top/d/f");
-        delete_object(&mut world, "/top/d/");
         assert_eq!(readable(&mut world, inode), Some(BLOCK + 5));
         for (ends_snapshot, deleted) in steps {
             assert_replays(&world);

@@ -31,6 +31,7 @@ mod locations;
 mod long_names;
 mod metadata;
 mod mixed_calls;
+mod object_directories;
 mod outage;
 mod permissions;
 mod quotas;

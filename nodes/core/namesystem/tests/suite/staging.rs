@@ -29,6 +29,7 @@ const ANYWHERE: Destination = Destination {
     parents: Parents::Implicit,
     condition: Condition::Any,
     force: false,
+    umask: None,
 };
 
 fn options(block_size: u64) -> Box<FileOptions> {
@@ -76,7 +77,11 @@ pub(crate) fn put_directory(path: &str) -> Request {
 
 pub(crate) fn delete_object(path: &str, condition: Condition) -> Request {
     let path = path.into();
-    Request::DeleteObject { path, condition }
+    Request::DeleteObject {
+        path,
+        condition,
+        umask: 0o022,
+    }
 }
 
 pub(crate) fn create_upload(path: &str, block_size: u64) -> Request {
@@ -538,7 +543,7 @@ fn bucket_that_moves_away_loses_its_uploads() {
 #[test]
 fn pruning_spares_directories_that_somebody_wants() {
     let reasons: [fn(&mut World); 7] = [
-        |it| it.mkdirs("/a/b"),
+        |it| drop(it.ok(chown("/a/b", "bob", ""))),
         |it| drop(it.ok(put_directory("/a/b"))),
         |it| drop(it.ok(chmod("/a/b", 0o700))),
         |it| drop(it.ok(name_quota("/a/b", 9))),

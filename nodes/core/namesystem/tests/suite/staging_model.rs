@@ -254,13 +254,14 @@ impl Run {
             }
             28 => {
                 let key = key + "/";
-                let request = match self.conflict(&key) {
-                    None if self.rng.chance(1, 2) && self.world.stat(&path(&key)).is_some() => {
-                        mkdirs(&path(&key))
-                    }
-                    _ => put_directory(&path(&key)),
-                };
-                self.call(request, self.conflict(&key))?;
+                if self.rng.chance(1, 2)
+                    && self.conflict(&key).is_none()
+                    && self.world.stat(&path(&key)).is_some()
+                {
+                    // This changes the directory's kind, but not the keys.
+                    return self.call(mkdirs(&path(&key)), None).map(drop);
+                }
+                self.call(put_directory(&path(&key)), self.conflict(&key))?;
                 self.objects.insert(key, Vec::new());
             }
             29..31 => {

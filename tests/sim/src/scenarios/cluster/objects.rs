@@ -208,7 +208,7 @@ async fn empty_bucket(Client { dfs, ledger, .. }: Client) -> Checked {
     }
     for key in ledger.keys().into_iter().chain([client::MARKER.into()]) {
         dfs.objects()
-            .delete_object(&path_of(&key), Condition::Any)
+            .delete_object(&path_of(&key), Condition::Any, client::UMASK)
             .await?;
     }
     match dfs.list(DIRECTORY).await?.first() {

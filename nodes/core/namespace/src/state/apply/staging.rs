@@ -71,8 +71,7 @@ impl State {
         }
     }
 
-    /// Protects a directory whose permissions have been set from pruning. It would come back with
-    /// its parent's.
+    /// Records that a directory's permissions were chosen, so that pruning preserves them.
     pub(super) fn keep_directory(&mut self, id: InodeId) {
         if self.tree.expect_inode(id).extras().directory == DirectoryKind::Implicit {
             self.tree

@@ -3,7 +3,6 @@ use crate::access::authorizer::Actor;
 use crate::access::caller::Caller;
 use crate::access::modes::Modes;
 use crate::inode::{BlockList, Body, FileBody, Inode};
-use crate::tree::Tree;
 use alloc::collections::BTreeSet;
 use hadal_proto::key::stored_name;
 use hadal_types::InodeId;
@@ -65,6 +64,16 @@ fn random_tree(rng: &mut Rng, alphabet: &[char]) -> (Tree, Vec<String>) {
             let id = add(&mut tree, parent, &stored_name(&name), is_dir);
             let key = format!("{above}{name}{}", if is_dir { "/" } else { "" });
             directories.extend(is_dir.then(|| (id, key.clone())));
+            keys.extend((!is_dir).then_some(key));
+        }
+    }
+    for (id, key) in directories.into_iter().skip(1) {
+        use DirectoryKind::{Implicit, Marker, Ordinary, Retained};
+        let kind = *rng.one_of(&[Ordinary, Implicit, Marker, Retained]);
+        let begun = tree.begin_hidden_change(id);
+        tree.update_extras(id, |it| it.directory = kind);
+        tree.charge_change(begun);
+        if kind == Marker || kind != Retained && tree.expect_inode(id).child_count() == 0 {
             keys.push(key);
         }
     }

@@ -14,7 +14,8 @@ use hadal_namespace::access::acl::inherit;
 use hadal_namespace::access::authorizer::WRITE;
 use hadal_namespace::access::{Access, Intent};
 use hadal_namespace::path::Resolved;
-use hadal_namespace::tree::{Entry, Tree};
+use hadal_namespace::tree::Entry;
+use hadal_proto::client::AclEntry;
 use hadal_proto::feed::CONCAT_PATHS_MAX;
 use hadal_proto::object::ETag;
 use hadal_proto::staging::edits::{FileSpec, NewDirectories, Ownership};
@@ -32,6 +33,7 @@ const DIRECTORY_ETAG: ETag = ETag {
 pub(super) struct Slot {
     pub(super) missing: MissingDirectories,
     pub(super) parents: Parents,
+    umask: Option<u16>,
     pub(super) name: String,
     pub(super) replaced: Option<InodeId>,
     /// The name of the key that must wrap the file's key.
@@ -71,11 +73,27 @@ impl Slot {
                 parents,
             )?,
             parents,
+            umask: destination.umask,
             name: resolved.name().into(),
             replaced: target.map(|it| it.id),
             zone_key: key_name_for_new_file(ns, context, path, &resolved)?,
         };
         Ok((slot, resolved))
+    }
+
+    /// Returns the mode to request for the missing directories.
+    pub(super) fn directory_mode(&self, ns: Reader<'_>, spec: FileSpec) -> u16 {
+        if self.parents != Parents::Implicit {
+            // As in `create`, the directories get their parent's mode.
+            return implicit_permission(ns.tree().expect_inode(self.missing.parent).permission());
+        }
+        // Without a umask, those who may read the file may also traverse its directories.
+        let inferred = !(spec.permission | (spec.permission & 0o444) >> 2);
+        mkdir_mode(
+            ns,
+            &self.missing.default_acl,
+            self.umask.unwrap_or(inferred),
+        )
     }
 
     pub(super) fn ownership(
@@ -138,17 +156,20 @@ pub(super) fn missing_directories(
     Ok(missing)
 }
 
-/// As in `create`, the directories get their parent's mode.
+/// Returns the mode that `mkdir -p` requests below a directory with this default ACL.
+pub(super) fn mkdir_mode(ns: Reader<'_>, default_acl: &[AclEntry], umask: u16) -> u16 {
+    unmasked_mode(ns, default_acl, Some(0o777)).unwrap_or(implicit_permission(!umask))
+}
+
 pub(super) fn new_directories(
-    tree: &Tree,
     context: Context<'_>,
     missing: MissingDirectories,
     parents: Parents,
+    mode: u16,
 ) -> Option<NewDirectories> {
     if missing.names.is_empty() {
         return None;
     }
-    let mode = implicit_permission(tree.expect_inode(missing.parent).permission());
     Some(NewDirectories {
         ownership: ownership(context, &missing, mode, true),
         names: missing.names.into_vec(),

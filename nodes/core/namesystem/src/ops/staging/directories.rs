@@ -1,10 +1,10 @@
-//! Directory markers, and deletes that prune implicit directories. Only `DeleteObject` prunes,
+//! Directory markers, and deletes that prune empty directories. Only `DeleteObject` prunes,
 //! because file system clients expect a directory to outlive its entries.
 
-use super::destination::{check_condition, missing_directories, new_directories};
+use super::destination::{check_condition, missing_directories, mkdir_mode, new_directories};
 use crate::ops::invalid;
 use crate::ops::metadata::check_replacement;
-use crate::ops::namespace::check_unprotected;
+use crate::ops::namespace::{check_unprotected, implicit_permission};
 use crate::ops::quota::check_new_directories_quota;
 use crate::ops::reclaim::edit_and_reclaim;
 use crate::ops::recovery::{RecoverLeaseOp, recover_for};
@@ -16,17 +16,19 @@ use crate::transaction::reader::Reader;
 use alloc::boxed::Box;
 use alloc::format;
 use alloc::vec::Vec;
+use hadal_namespace::access::acl::inherit;
 use hadal_namespace::access::authorizer::{Action, WRITE};
 use hadal_namespace::access::{Access, Intent};
 use hadal_namespace::path::{Resolved, check_length};
 use hadal_namespace::tree::Entry;
-use hadal_namespace::walk::keys::is_object;
+use hadal_namespace::walk::keys::{is_object, listed_children};
+use hadal_proto::acl::split_scopes;
 use hadal_proto::client::Response;
 use hadal_proto::edit::EditOp;
 use hadal_proto::object::{HEADER_XATTR_PREFIX, Header, check_headers};
-use hadal_proto::staging::{Condition, Destination, DirectoryKind};
+use hadal_proto::staging::{Condition, DEFAULT_UMASK, Destination, DirectoryKind};
 use hadal_proto::{Fault, FaultClass};
-use hadal_types::InodeId;
+use hadal_types::{FormatVersion, InodeId};
 
 pub(super) fn put_directory(
     tx: &mut Transaction<'_>,
@@ -51,7 +53,9 @@ pub(super) fn put_directory(
         check_condition(
             path,
             destination.condition,
-            resolved.target().filter(|it| is_object(*it)),
+            resolved
+                .target()
+                .filter(|it| is_object(ns.tree(), *it, None)),
         )?;
         missing_directories(
             ns,
@@ -62,10 +66,11 @@ pub(super) fn put_directory(
         )?
     };
     check_new_directories_quota(tx, missing.parent, missing.names.len())?;
+    let umask = destination.umask.unwrap_or(DEFAULT_UMASK);
+    let mode = mkdir_mode(tx.reader(), &missing.default_acl, umask);
     let op = EditOp::MarkDirectory {
         parent: missing.parent,
-        directories: new_directories(tx.tree(), context, missing, destination.parents)
-            .map(Box::new),
+        directories: new_directories(context, missing, destination.parents, mode).map(Box::new),
         kind: DirectoryKind::Marker,
         headers: Some(headers),
     };
@@ -78,8 +83,16 @@ pub(super) fn delete_object(
     context: Context<'_>,
     path: &str,
     condition: Condition,
+    umask: u16,
 ) -> Result<Response, Fault> {
-    let Some(op) = plan_delete(tx.reader(), context, path, condition)? else {
+    let can_retain = tx.state().format().version >= FormatVersion::V8;
+    let planner = Planner {
+        ns: tx.reader(),
+        context,
+        umask,
+        can_retain,
+    };
+    let Some(Plan { op, retained }) = planner.plan(path, condition)? else {
         check_condition(path, condition, None)?;
         return Ok(Response::Flag { value: false });
     };
@@ -88,68 +101,155 @@ pub(super) fn delete_object(
         // Object stores move by copying and deleting, which would lose the writer's latest bytes.
         recover_for(tx, context, path, inode, RecoverLeaseOp::DeleteObject)?;
     }
+    // This edit has no visible effect without the next one, so a failover may separate them.
+    if let Some(directory) = retained {
+        tx.edit(
+            context.without_call(),
+            mark(directory, DirectoryKind::Retained, None),
+        );
+    }
     edit_and_reclaim(tx, context, op);
     Ok(Response::Flag { value: true })
 }
 
-/// Returns `None` if there is no such object.
-fn plan_delete(
-    ns: Reader<'_>,
-    context: Context<'_>,
-    path: &str,
-    condition: Condition,
-) -> Result<Option<EditOp>, Fault> {
-    let checker = ns.checker(context);
-    let resolved = match checker.resolve_for(path, Intent::Write, Access::REMOVE) {
-        Err(fault) if fault.class == FaultClass::ParentNotDirectory => return Ok(None),
-        resolved => resolved?,
-    };
-    let is_meant = |it: &Entry<'_>| it.inode.is_dir() == path.ends_with('/') && is_object(*it);
-    let Some(target) = resolved.target().filter(is_meant) else {
-        return Ok(None);
-    };
-    check_condition(path, condition, Some(target))?;
-    if target.inode.is_dir() && is_base(&resolved, target.id) {
-        return Err(invalid(format!(
-            "{path} is a bucket or the top of its path, and not an object"
-        )));
-    }
-    if target.inode.child_count() == 0 {
-        let (inode, pruned) = (target.id, outermost_prunable(ns, context, &resolved));
-        return Ok(Some(EditOp::DeleteObject { inode, pruned }));
-    }
-    resolve_for_xattr_change(ns, context, path, HEADER_XATTR_PREFIX)?;
-    check_unprotected(ns, context, &resolved)?;
-    Ok(Some(EditOp::MarkDirectory {
-        parent: target.id,
+fn mark(parent: InodeId, kind: DirectoryKind, headers: Option<Vec<Header>>) -> EditOp {
+    EditOp::MarkDirectory {
+        parent,
         directories: None,
-        kind: DirectoryKind::Implicit,
-        headers: Some(Vec::new()),
-    }))
+        kind,
+        headers,
+    }
 }
 
-/// Returns the outermost directory that exists only to hold the path's target.
-fn outermost_prunable(
-    ns: Reader<'_>,
-    context: Context<'_>,
-    resolved: &Resolved<'_>,
-) -> Option<InodeId> {
-    let (checker, protected) = (
-        ns.checker(context).unrecorded(),
-        &ns.config.protected_directories,
-    );
-    let is_prunable = |&(parent, it): &(Entry<'_>, Entry<'_>)| {
-        it.inode.child_count() == 1
-            && it.inode.extras().allow_pruning()
-            && !ns.tree().snapshots().is_allowed(it.id)
-            && !is_base(resolved, it.id)
-            && (protected.is_empty() || !protected.contains(&resolved.path_to(it.id)))
+struct Plan {
+    op: EditOp,
+    /// The directory that `op` leaves empty, and that would otherwise appear as a new key.
+    retained: Option<InodeId>,
+}
+
+/// Decides what a delete removes. S3 clients delete markers as a matter of routine, and cannot
+/// restore a directory's attributes, so a directory goes only if it has none of its own.
+struct Planner<'a> {
+    ns: Reader<'a>,
+    context: Context<'a>,
+    umask: u16,
+    /// Whether the format has [`DirectoryKind::Retained`].
+    can_retain: bool,
+}
+
+impl Planner<'_> {
+    /// Returns `None` if there is no such object.
+    fn plan(&self, path: &str, condition: Condition) -> Result<Option<Plan>, Fault> {
+        let (ns, context, tree) = (self.ns, self.context, self.ns.tree());
+        let checker = ns.checker(context);
+        let resolved = match checker.resolve_for(path, Intent::Write, Access::REMOVE) {
+            Err(fault) if fault.class == FaultClass::ParentNotDirectory => return Ok(None),
+            resolved => resolved?,
+        };
+        let is_meant = |it: &Entry<'_>| match (it.inode.is_dir(), path.ends_with('/')) {
+            // Rust's `object_store` strips the slash from listed keys. It could otherwise never
+            // drop a table in which a file system client has left an empty directory.
+            (true, false) => kind(*it) != DirectoryKind::Marker && !is_base(&resolved, it.id),
+            (is_dir, has_slash) => is_dir == has_slash,
+        };
+        let target = resolved.target().filter(is_meant);
+        let Some(target) = target.filter(|it| is_object(tree, *it, None)) else {
+            return Ok(None);
+        };
+        check_condition(path, condition, Some(target))?;
+        if !target.inode.is_dir() {
+            return Ok(Some(self.remove(&resolved)));
+        }
+        let Some(parent) = resolved.parent().filter(|_| !is_base(&resolved, target.id)) else {
+            return Err(invalid(format!(
+                "{path} is a bucket or the top of its path, and not an object"
+            )));
+        };
+        let is_plain = self.is_plain(&resolved, parent, target);
+        let keeps_owner =
+            [self.owner(parent), context.caller.user.as_str()].contains(&self.owner(target));
+        if target.inode.child_count() > 0 {
+            resolve_for_xattr_change(ns, context, path, HEADER_XATTR_PREFIX)?;
+            check_unprotected(ns, context, &resolved)?;
+        } else if is_plain && (keeps_owner || kind(target) != DirectoryKind::Ordinary) {
+            return Ok(Some(self.remove(&resolved)));
+        }
+        let kind = if is_plain && keeps_owner {
+            DirectoryKind::Implicit
+        } else if self.can_retain {
+            DirectoryKind::Retained
+        } else {
+            DirectoryKind::Ordinary
+        };
+        let op = mark(target.id, kind, Some(Vec::new()));
+        Ok(Some(Plan { op, retained: None }))
+    }
+
+    /// Removes the path's target, and the directories that exist only to hold it.
+    fn remove(&self, resolved: &Resolved<'_>) -> Plan {
+        let (mut pruned, mut retained) = (None, None);
+        for pair in resolved.entries.windows(2).rev().skip(1) {
+            let (parent, it) = (pair[0], pair[1]);
+            if kind(it) == DirectoryKind::Marker
+                || listed_children(resolved.tree, it, None) != 1
+                || is_base(resolved, it.id)
+            {
+                break;
+            }
+            if !self.may_prune(resolved, parent, it) {
+                retained =
+                    (self.can_retain && kind(it) != DirectoryKind::Retained).then_some(it.id);
+                break;
+            }
+            debug_assert_eq!(it.inode.child_count(), 1);
+            pruned = Some(it.id);
+        }
+        let inode = resolved.last().id;
+        let op = EditOp::DeleteObject { inode, pruned };
+        Plan { op, retained }
+    }
+
+    /// Returns whether a directory that the request did not name may go with its last entry.
+    fn may_prune(&self, resolved: &Resolved<'_>, parent: Entry<'_>, it: Entry<'_>) -> bool {
+        let checker = self.ns.checker(self.context).unrecorded();
+        // Otherwise, removing it would let more users write at its path, or lock its owner out.
+        let has_parents_writers = self.owner(it) == self.owner(parent)
+            && parent.inode.permission() & !it.inode.permission() & 0o022 == 0;
+        (kind(it) == DirectoryKind::Implicit || has_parents_writers)
+            && it.inode.extras().xattrs.is_empty()
+            && self.is_plain(resolved, parent, it)
             && checker.require(parent, Action::ChangeEntries).is_ok()
             && checker.require_removable(parent, it).is_ok()
-    };
-    let pairs = resolved.entries.windows(2).map(|it| (it[0], it[1]));
-    let (_, outermost) = pairs.rev().skip(1).take_while(is_prunable).last()?;
-    Some(outermost.id)
+    }
+
+    /// Returns whether a PUT would create a directory as it is, apart from its owner and headers.
+    fn is_plain(&self, resolved: &Resolved<'_>, parent: Entry<'_>, it: Entry<'_>) -> bool {
+        let (tree, protected) = (resolved.tree, &self.ns.config.protected_directories);
+        let default_acl = split_scopes(&parent.inode.extras().acl).1;
+        let results_from = |mode| {
+            let (permission, acl) = inherit(default_acl, mode, true);
+            permission == it.inode.permission() && acl == it.inode.extras().acl
+        };
+        // Hadal 0.4.0 gave new directories their parent's mode. A marker may also have it from a
+        // chmod, so it is kept as soon as its key can be deleted without it.
+        let may_have_parents_mode = kind(it) == DirectoryKind::Implicit
+            || kind(it) == DirectoryKind::Marker && !self.can_retain;
+        (results_from(mkdir_mode(self.ns, default_acl, self.umask))
+            || may_have_parents_mode
+                && results_from(implicit_permission(parent.inode.permission())))
+            && tree.owner(it.inode).1 == tree.owner(parent.inode).1
+            && !it.inode.extras().has_settings()
+            && !tree.snapshots().is_allowed(it.id)
+            && (protected.is_empty() || !protected.contains(&resolved.path_to(it.id)))
+    }
+
+    fn owner(&self, entry: Entry<'_>) -> &str {
+        self.ns.tree().owner(entry.inode).0
+    }
+}
+
+fn kind(directory: Entry<'_>) -> DirectoryKind {
+    directory.inode.extras().directory
 }
 
 fn is_base(resolved: &Resolved<'_>, directory: InodeId) -> bool {

@@ -21,6 +21,8 @@ use std::time::Duration;
 
 const KEYS: [&str; 2] = ["f", "a/b/f"];
 pub(super) const MARKER: &str = "a/";
+/// Lets the clients write in each other's directories.
+pub(super) const UMASK: u16 = 0;
 
 #[derive(Clone)]
 pub(super) struct Client {
@@ -48,6 +50,7 @@ fn headers(change: usize) -> Vec<Header> {
 fn destination(condition: Condition) -> Destination {
     Destination {
         parents: Parents::Implicit,
+        umask: Some(UMASK),
         condition,
         force: false,
     }
@@ -201,7 +204,7 @@ impl Client {
         let outcome = match rng.below(7) {
             0 if version.is_some() && !key.starts_with(LOG) => {
                 self.pause(rng).await;
-                objects.delete_object(&path, condition).await
+                objects.delete_object(&path, condition, UMASK).await
             }
             1 if version.is_some() => {
                 self.pause(rng).await;
@@ -338,7 +341,11 @@ impl Client {
                 destination: destination(condition),
                 headers: Vec::new(),
             },
-            false => Request::DeleteObject { path, condition },
+            false => Request::DeleteObject {
+                path,
+                condition,
+                umask: UMASK,
+            },
         };
         self.dfs.call(request).await.map(drop)
     }
