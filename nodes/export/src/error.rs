@@ -24,10 +24,6 @@ pub enum ExportError {
     Io { path: PathBuf, error: io::Error },
     #[error("{path} is damaged ({reason}): restore it, or treat its disk as failed")]
     Damaged { path: PathBuf, reason: String },
-    #[error(
-        "{path} belongs to user {uid}, who could not use root's files: run the export as that user"
-    )]
-    WrongUser { path: PathBuf, uid: u32 },
     #[error("this host has none of Hadal's directories for that step: check the configuration")]
     NoDirectories,
     #[error("{0} holds none of Hadal's data")]

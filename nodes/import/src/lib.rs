@@ -11,4 +11,4 @@ pub mod site;
 pub mod takeover;
 pub mod verify;
 
-pub use store_hdfs::durable;
+pub use store_hdfs::{durable, privilege};

@@ -31,6 +31,7 @@ use std::fs::{File, TryLockError};
 use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::slice::from_ref;
 pub use store_hdfs::storage::Role;
 use store_hdfs::storage::{Lock, StorageDir};
 
@@ -197,7 +198,23 @@ impl Node {
                 return Err(TakeoverError::WrongUser { path, owner });
             }
         }
-        Ok(())
+        self.check_privilege()
+    }
+
+    /// Fails if this process is root, and another user controls one of the node's directories.
+    pub fn check_privilege(&self) -> Result<()> {
+        let import = &self.config.import;
+        let others = match self.role {
+            Role::NameNode => [&import.namenode_dirs[..], &import.namenode_edits_dirs[..]],
+            Role::JournalNode => [from_ref(&import.journalnode_dir), &[]],
+            Role::DataNode => [
+                &import.datanode_dirs[..],
+                from_ref(&self.config.datanode.state_dir),
+            ],
+        };
+        let mut dirs = self.dirs.iter().chain(others.into_iter().flatten());
+        dirs.try_for_each(|it| crate::privilege::check_dir(it))
+            .map_err(TakeoverError::Privileged)
     }
 
     /// Returns whether the import is complete, in which case running it again must change nothing.

@@ -29,7 +29,8 @@ pub fn load_node(args: &NodeArgs, role: Role) -> Result<Node> {
 
 /// Logs the reason and returns `None` if the daemon must not start.
 pub(crate) fn admit(config: &Config, role: Role) -> Result<Option<Admission>> {
-    let admitted = node(config, role)?.admit();
+    let node = node(config, role)?;
+    let admitted = node.check_privilege().and_then(|()| node.admit());
     Ok(admitted
         .inspect_err(|error| tracing::error!("{error}"))
         .ok())

@@ -37,6 +37,7 @@ pub(crate) struct OfflineNamenode {
 impl OfflineNamenode {
     pub(crate) fn load(args: &NodeArgs) -> Result<(Self, NamenodeConfig)> {
         let config = load_for_namenode(args)?;
+        crate::import::node(&config, takeover::Role::NameNode)?.check_privilege()?;
         let member = member(&config.cluster.namenodes, args.id.as_deref(), "namenode")?;
         let settings = namenode_config(&config, &member.id)?;
         let node = Self {

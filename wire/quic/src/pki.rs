@@ -454,7 +454,7 @@ fn read(path: &Path) -> Result<String, PkiError> {
 
 /// Creates a file with its final mode from the start, so that a key is never readable by other
 /// users.
-pub(crate) fn write_new(path: &Path, content: &str, secret: bool) -> Result<(), PkiError> {
+pub(crate) fn write_new(path: &Path, content: &str, secret: bool) -> Result<File, PkiError> {
     let mode = if secret { 0o600 } else { 0o644 };
     let mut out = OpenOptions::new()
         .write(true)
@@ -469,7 +469,8 @@ pub(crate) fn write_new(path: &Path, content: &str, secret: bool) -> Result<(), 
         })?;
     out.write_all(content.as_bytes())
         .and_then(|()| out.sync_all())
-        .map_err(|source| file("write", path, source))
+        .map_err(|source| file("write", path, source))?;
+    Ok(out)
 }
 
 pub(crate) fn sync_dir(dir: &Path) -> Result<(), PkiError> {

@@ -6,7 +6,7 @@ use hadal_types::Principal;
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
 use std::fs;
-use std::os::unix::fs::{MetadataExt, chown};
+use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::Path;
 
 const DAY_S: i64 = 24 * 3600;
@@ -51,12 +51,13 @@ pub(crate) fn replace(path: &Path, content: &str, secret: bool) -> Result<(), Pk
     let new = path.with_extension("pem.new");
     // Remove any temporary file left by an interrupted renewal.
     fs::remove_file(&new).ok();
-    write_new(&new, content, secret)?;
+    let written = write_new(&new, content, secret)?;
     let owner = |path: &Path| fs::metadata(path).map(|file| (file.uid(), file.gid()));
     if let Ok((user, group)) = owner(path)
         && owner(&new).is_ok_and(|new_owner| new_owner != (user, group))
     {
-        chown(&new, Some(user), Some(group))
+        // The name may lead elsewhere by now, if that user can write to the directory.
+        fchown(&written, Some(user), Some(group))
             .map_err(|source| file("preserve the owner of", path, source))?;
     }
     fs::rename(&new, path).map_err(|source| file("replace", path, source))

@@ -7,6 +7,7 @@ pub mod edits;
 mod error;
 mod files;
 pub mod image;
+pub mod privilege;
 mod release;
 pub mod storage;
 #[cfg(test)]

@@ -199,9 +199,14 @@ pub(super) fn local_nodes(layout: &Layout) -> Result<Vec<LocalNode>> {
         .collect()
 }
 
+fn check_privilege(nodes: &[LocalNode]) -> Result<()> {
+    Ok(nodes.iter().try_for_each(|it| it.node.check_privilege())?)
+}
+
 /// Reports why a node would refuse to start, so that the user need not search the logs.
 fn admit(layout: &Layout) -> Result<()> {
     for local in local_nodes(layout)? {
+        local.node.check_privilege()?;
         local.node.admit()?;
     }
     Ok(())
@@ -223,7 +228,9 @@ pub(super) fn prepare(args: &UpArgs) -> Result<Layout> {
     let console = Console::new(false, false, false);
     let nodes = local_nodes(&layout)?;
     // Check every node before the first one changes anything.
-    let steps = match plan(&nodes, args.drop_unsupported, &console) {
+    let steps = match check_privilege(&nodes)
+        .and_then(|()| plan(&nodes, args.drop_unsupported, &console))
+    {
         Ok(steps) => steps,
         Err(error) => {
             // Removing a stale fence takes a rollback, which needs the cluster's configuration.
@@ -283,6 +290,7 @@ fn release(args: &UpArgs) -> Result<()> {
     }
     let Some(old) = &old else { return Ok(()) };
     let nodes = local_nodes(old)?;
+    check_privilege(&nodes)?;
     match Rollback::plan(nodes.iter().map(|it| &it.node)) {
         Err(TakeoverError::Finalized(_)) => {
             // The new import would be refused, but only after the namespace had been deleted.

@@ -7,6 +7,7 @@ use anyhow::{Context, Result, bail};
 use hadal_config::config::{Config, Member, Nameservice};
 use hadal_config::{Duration, Size};
 use hadal_env::Address;
+use hadal_import::privilege;
 use hadal_quic::pki::KeyType;
 use hadal_quic::{ClusterCa, Validity};
 use hadal_types::Role;
@@ -44,6 +45,10 @@ impl Layout {
     /// Reads the layout from `dir`. Returns `None` if there is no cluster there.
     pub(crate) fn read(dir: &Path) -> Result<Option<Self>> {
         let shape = Shape::read(dir)?;
+        if shape.is_some() {
+            // The cluster's files decide what is written, and which processes are signaled.
+            privilege::check_dir(dir)?;
+        }
         let dir = std::path::absolute(dir)?;
         Ok(shape.map(|shape| Self { dir, shape }))
     }
@@ -70,6 +75,7 @@ impl Layout {
     /// Creates the directories, certificates and configuration for a new cluster. For an existing
     /// cluster, creates only the missing files, because the user may have edited the others.
     pub(crate) fn prepare(args: &UpArgs) -> Result<Self> {
+        privilege::check_dir(&args.dir)?;
         if args.fresh {
             remove(&args.dir)?;
         }

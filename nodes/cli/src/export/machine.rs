@@ -45,6 +45,15 @@ impl Machine {
         Ok(Self { locals, dev })
     }
 
+    /// Like [`Self::load`], for a command that changes the directories.
+    pub(super) fn load_for_change(global: &Global, id: Option<String>) -> Result<Self> {
+        let machine = Self::load(global, id)?;
+        for local in &machine.locals {
+            local.node.check_privilege()?;
+        }
+        Ok(machine)
+    }
+
     pub(super) fn config(&self) -> &Config {
         &self.locals[0].node.config
     }

@@ -73,9 +73,12 @@ pub(crate) enum Export {
 }
 
 pub(crate) fn run(global: &Global, console: &Console, command: Export) -> Result<i32> {
-    let machine = |id| Machine::load(global, id);
+    let machine = |id| Machine::load_for_change(global, id);
+    if let Export::Prepare { dir, .. } | Export::Host { dir, .. } = &command {
+        hadal_import::privilege::check_dir(dir)?;
+    }
     let result = match command {
-        Export::Check { id, hadoop } => check::run(console, &machine(id)?, hadoop),
+        Export::Check { id, hadoop } => check::run(console, &Machine::load(global, id)?, hadoop),
         Export::Prepare { dir, id, hadoop } => {
             steps::prepare(console, &machine(id)?, &absolute(dir)?, hadoop)
         }

@@ -16,6 +16,7 @@ use hadal_import::site::{self, SURVEY_FILE, Survey};
 use hadal_import::takeover::{Node, Role, convert_image};
 use hadal_shard::{IoBackend, StartError, probe_ring};
 use std::collections::BTreeSet;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 
 pub(super) const SITE_UNCHECKED: &str = "this host's Hadoop configuration was not checked for further directories or access restrictions: set import.survey, or set import.hadoop_conf_dir to the site files that this daemon runs with";
@@ -429,8 +430,8 @@ fn write(args: &CheckArgs, file: &Path, text: &str, findings: &mut Findings) -> 
         ));
         return Ok(());
     }
-    std::fs::create_dir_all(dir)
-        .and_then(|()| std::fs::write(&path, text))
+    hadal_import::durable::create_dir(dir)
+        .and_then(|()| hadal_import::privilege::create(&path)?.write_all(text.as_bytes()))
         .with_context(|| format!("cannot write {shown}: choose another directory with --out"))?;
     note_written(args, path, findings);
     Ok(())

@@ -128,6 +128,13 @@ impl Host {
         Ok(Self { locals, dev })
     }
 
+    /// Like [`Self::load`], for a command that changes the directories of all roles.
+    fn load_for_change(global: &Global) -> Result<Self> {
+        let host = Self::load(global, None)?;
+        host.nodes().try_for_each(Node::check_privilege)?;
+        Ok(host)
+    }
+
     fn nodes(&self) -> impl Iterator<Item = &Node> {
         self.locals.iter().map(|local| &local.node)
     }
@@ -141,7 +148,9 @@ impl Host {
         console: &Console,
     ) -> Result<i32> {
         for local in self.locals.iter().filter(|it| it.node.role == role) {
-            if self.dev.is_none() {
+            if self.dev.is_some() {
+                local.node.check_privilege()?;
+            } else {
                 local.node.check_owner()?;
                 if !check::check_site(&local.node)? {
                     console.error(format!("warning: {}", check::SITE_UNCHECKED));
@@ -207,15 +216,23 @@ pub(crate) fn run(global: &Global, console: &Console, command: Import) -> Result
             }
             host.import(global, Role::NameNode, drop_unsupported, &no_pools, console)
         }
-        Import::Resume { yes } => decide::resume(console, &host()?, yes),
+        Import::Resume { yes } => decide::resume(console, &Host::load_for_change(global)?, yes),
         Import::Status { at_risk } => decide::status(global, console, at_risk),
         Import::Verify { rate } => verify::run(global, console, &host()?, rate),
-        Import::Finalize { write_off, yes } => {
-            decide::finalize(global, console, &host()?, &write_off, yes)
-        }
-        Import::Rollback { yes, offline } => {
-            decide::roll_back(global, console, &host()?, yes, offline)
-        }
+        Import::Finalize { write_off, yes } => decide::finalize(
+            global,
+            console,
+            &Host::load_for_change(global)?,
+            &write_off,
+            yes,
+        ),
+        Import::Rollback { yes, offline } => decide::roll_back(
+            global,
+            console,
+            &Host::load_for_change(global)?,
+            yes,
+            offline,
+        ),
     };
     console.flush();
     result

@@ -90,7 +90,9 @@ pub(crate) fn run(global: &Global, console: &Console, args: &ClientConfigArgs) -
 }
 
 fn write(path: &Path, contents: impl AsRef<[u8]>) -> Result<()> {
-    std::fs::write(path, contents).with_context(|| format!("cannot write {}", path.display()))
+    hadal_import::privilege::create(path)
+        .and_then(|mut file| std::io::Write::write_all(&mut file, contents.as_ref()))
+        .with_context(|| format!("cannot write {}", path.display()))
 }
 
 fn write_trust_store(dir: &Path, authority: &Path) -> Result<()> {

@@ -55,7 +55,7 @@ impl ViewerFiles {
     ) -> Result<i32> {
         let outcome = match &self.output {
             Some(path) => {
-                let file = File::create(path);
+                let file = hadal_import::privilege::create(path);
                 let file = file.with_context(|| format!("cannot write {}", path.display()))?;
                 let mut out = BufWriter::new(file);
                 let outcome = write(&mut out);

@@ -1,7 +1,7 @@
 //! One of Hadal's directories, and the record of its export.
 
 use super::{Directory, State};
-use crate::error::{ExportError, Result, damaged, io_error};
+use crate::error::{Result, damaged, io_error};
 use crate::files;
 use crate::target::Target;
 use hadal_config::config::Cluster;
@@ -11,7 +11,6 @@ use hadal_qjournal::acceptor::AcceptorRecord;
 use hadal_types::FormatRange;
 use serde::{Deserialize, Serialize};
 use std::fs::File;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use store_record::Contents;
 use store_replica::adopted::VERSION_FILE;
@@ -107,11 +106,7 @@ impl<'a> Part<'a> {
     }
 
     pub(super) fn lock(&mut self) -> Result<File> {
-        let path = self.dir();
-        let uid = path.metadata().map_err(io_error(&path))?.uid();
-        if uid != 0 && nix::unistd::geteuid().is_root() {
-            return Err(ExportError::WrongUser { path, uid });
-        }
+        hadal_import::privilege::check_dir(self.hadal.dir).map_err(io_error(self.hadal.dir))?;
         let lock = self.hadal.lock()?;
         // Another command may have run in the meantime.
         self.reload().map(|()| lock)

@@ -180,6 +180,7 @@ fn find_storage(dir: &Path) -> Option<PathBuf> {
 }
 
 fn open_lock(dir: &Path, create: bool) -> io::Result<File> {
+    crate::privilege::check_dir(dir)?;
     File::options()
         .read(true)
         .write(true)

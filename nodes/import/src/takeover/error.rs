@@ -36,6 +36,8 @@ pub enum TakeoverError {
     NotConfigured,
     #[error("{path} belongs to {owner}: run the import and Hadal's daemons as that user")]
     WrongUser { path: PathBuf, owner: String },
+    #[error(transparent)]
+    Privileged(io::Error),
     #[error("Hadal's directory {dir} overlaps HDFS's files in {root}: use {root}/hadal instead")]
     Overlap { dir: PathBuf, root: PathBuf },
     #[error("{0} already holds data, which the import would overwrite: use an empty directory")]

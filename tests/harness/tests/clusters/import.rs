@@ -4,6 +4,7 @@ mod export;
 mod hosts;
 mod mistakes;
 mod operator;
+mod privilege;
 mod rehearsal;
 
 use data_encoding::HEXLOWER;

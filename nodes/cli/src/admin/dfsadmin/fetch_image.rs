@@ -7,8 +7,8 @@ use hadal_namenode::{NamenodePeer, fetch_image};
 use hadal_quic::host;
 use hadal_shard::{ShardOptions, run_on_this_thread};
 use serde_json::json;
-use std::fs::Permissions;
-use std::os::unix::fs::PermissionsExt;
+use std::fs::{File, Permissions};
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 
 /// Downloads the image, keeping the file name that it has on the NameNode. The image is verified
@@ -21,7 +21,7 @@ pub(crate) async fn run(operator: &Operator, dir: &Path) -> Result<i32> {
     };
     let identity = hadal_client_core::login::identity(&operator.config)?;
     let transport = hadal_launcher::transport(&operator.config.cluster);
-    std::fs::create_dir_all(dir)
+    hadal_import::durable::create_dir(dir)
         .with_context(|| format!("cannot create directory {}", dir.display()))?;
     // Download to a private directory first, because another command may be fetching the same image
     // to the same destination.
@@ -57,7 +57,11 @@ pub(crate) async fn run(operator: &Operator, dir: &Path) -> Result<i32> {
     let path = dir.join(&name);
     let staged = staging.path().join(&name);
     // An image contains the keys for delegation tokens.
-    std::fs::set_permissions(&staged, Permissions::from_mode(0o600))
+    File::options()
+        .read(true)
+        .custom_flags(nix::libc::O_NOFOLLOW)
+        .open(&staged)
+        .and_then(|file| file.set_permissions(Permissions::from_mode(0o600)))
         .and_then(|()| std::fs::rename(&staged, &path))
         .with_context(|| format!("cannot create {}", path.display()))?;
     if operator.console.json {

@@ -2,12 +2,11 @@
 
 use super::finding::{Finding, Verdict};
 use hadal_config::Config;
-use nix::fcntl::OFlag;
+use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::sys::stat::{major, minor};
 use std::collections::BTreeMap;
-use std::fs::OpenOptions;
 use std::io::{self, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 /// O_DIRECT requires buffer addresses and lengths to be multiples of this.
@@ -132,17 +131,16 @@ pub(super) fn check(directories: &[PathBuf]) -> Vec<Finding> {
 
 fn try_direct_write(dir: &Path) -> io::Result<()> {
     // Use a named file, because some file systems do not support anonymous ones.
-    let file = tempfile::Builder::new()
+    let mut file = tempfile::Builder::new()
         .prefix("doctor-")
         .tempfile_in(dir)?;
-    let flags = OFlag::O_DIRECT | OFlag::O_DSYNC;
-    let mut direct = OpenOptions::new()
-        .write(true)
-        .custom_flags(flags.bits())
-        .open(file.path())?;
+    // Opening the name again would let the directory's owner swap in a link.
+    fcntl(file.as_file(), FcntlArg::F_SETFL(OFlag::O_DIRECT))?;
+    let direct = file.as_file_mut();
     let buffer = vec![0u8; 2 * BLOCK];
     let start = buffer.as_ptr().align_offset(BLOCK);
-    direct.write_all(&buffer[start..start + BLOCK])
+    direct.write_all(&buffer[start..start + BLOCK])?;
+    direct.sync_data()
 }
 
 #[cfg(test)]

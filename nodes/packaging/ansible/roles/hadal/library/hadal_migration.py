@@ -12,7 +12,6 @@ import json
 import os
 import pwd
 import re
-import shutil
 import socket
 import subprocess
 import time
@@ -24,6 +23,7 @@ from ansible.module_utils.hadal_units import (
     BINARY,
     RUNTIME,
     Failure,
+    acting_as,
     active_units,
     as_node,
     attempt,
@@ -34,6 +34,7 @@ from ansible.module_utils.hadal_units import (
     quote,
     remove,
     remove_units,
+    resolve,
     run,
     show,
     wait_until,
@@ -46,6 +47,8 @@ SURVEY = hdfs.STATE / "hdfs-survey.json"
 EXPORT = Path("/var/lib/hadal/export")
 #: The export's plan and image in transit. Ansible holds each file that it fetches in memory.
 PARTS = hdfs.STATE / "export"
+PART_BYTES = 64 << 20
+SITE_FILES = ("core-site.xml", "hdfs-site.xml", "hadoop-policy.xml")
 #: How a rollback and a finalization report that they could damage HDFS's own files.
 DAMAGE = re.compile(r"^(WARNING: HDFS may be unable|has missing blocks)", re.MULTILINE)
 STEPS = {}
@@ -600,8 +603,8 @@ def check_export(host, has_namespace, is_prepared):
 
 def create_export_dir(host):
     remove(EXPORT)
-    EXPORT.mkdir(0o700)
-    shutil.chown(EXPORT, host.user)
+    with acting_as(host.user):
+        EXPORT.mkdir(0o700)
 
 
 @step
@@ -622,7 +625,11 @@ def prepare_export(host):
     remove(PARTS)
     PARTS.mkdir(0o700)
     for path in (Path(files["plan"]), Path(files["image"])):
-        run("split", "--bytes=64M", "--suffix-length=4", path, PARTS / f"{path.name}.")
+        with acting_as(host.user):
+            file = open(path, "rb")
+        with file:
+            for number, data in enumerate(iter(lambda: file.read(PART_BYTES), b"")):
+                (PARTS / f"{path.name}.{number:06}").write_bytes(data)
     return {"parts": sorted(map(str, PARTS.iterdir()))}
 
 
@@ -631,14 +638,17 @@ def export(host, parts):
     stop_hadal(host)
     create_export_dir(host)
     for part in sorted(PARTS / os.path.basename(it) for it in parts):
-        with open(EXPORT / part.stem, "ab") as file:
-            file.write(part.read_bytes())
-        shutil.chown(EXPORT / part.stem, host.user)
+        data = part.read_bytes()
+        with acting_as(host.user), open(EXPORT / part.stem, "ab") as file:
+            file.write(data)
     arguments = ["--json", "export", "host", EXPORT, *host.flag("skip_failed_disks")]
     found = json.loads(output(host.hadal(*arguments)))
     report = [f"{name} = {value}" for name, value in found["settings"].items()]
-    for source in (EXPORT / "conf").iterdir():
-        path, text = (site_dir(host) / source.name).resolve(), source.read_bytes()
+    with acting_as(host.user):
+        sources = (EXPORT / "conf" / name for name in SITE_FILES)
+        texts = {it.name: it.read_bytes() for it in sources if it.exists()}
+    for name, text in texts.items():
+        path = resolve(site_dir(host) / name)
         if not path.exists():
             write(path, text)
         elif path.read_bytes() != text:

@@ -1,7 +1,9 @@
 """Runs `hadal` under copies of the nodes' units, with their user, groups, environment and sandbox."""
 
+import contextlib
 import json
 import os
+import pwd
 import shutil
 import subprocess
 import time
@@ -64,6 +66,32 @@ def wait_until(what, condition, seconds):
         if time.monotonic() > deadline:
             raise Failure(f"Timed out waiting until {what}. Run this playbook again to continue.")
         time.sleep(1)
+
+
+@contextlib.contextmanager
+def acting_as(user):
+    """Gives up root's rights for a while, so that a link planted by `user` gains nothing."""
+    entry, gid, groups = pwd.getpwnam(user), os.getegid(), os.getgroups()
+    try:
+        os.initgroups(user, entry.pw_gid)
+        os.setegid(entry.pw_gid)
+        os.seteuid(entry.pw_uid)
+        yield
+    finally:
+        os.seteuid(0)
+        os.setegid(gid)
+        os.setgroups(groups)
+
+
+def resolve(path):
+    """Follows symbolic links, unless another user's link leads to what that user does not own."""
+    target = path.resolve()
+    for link in (it for it in (path, *path.parents) if it.is_symlink()):
+        owner = link.lstat().st_uid
+        if owner and not (link.exists() and link.stat().st_uid == owner):
+            raise Failure(f"{link} is a link that belongs to user {owner}. Give it to root.")
+        resolve(link.parent / os.readlink(link))
+    return target
 
 
 def write(path, data, mode=0o644, owner=(0, 0)):

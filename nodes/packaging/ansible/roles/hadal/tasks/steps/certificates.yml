@@ -39,7 +39,7 @@
       new=$(mktemp -d /etc/hadal/tls/.new.XXXXXX)
       trap 'rm -r $new' EXIT
       base64 -d | tar -C $new -xm --no-same-owner
-      find $new -type f ! -name {{ _hadal.superuser }}-key.pem -exec chown {{ _hadal_info.user }}: {} +
+      find $new -type f ! -name {{ _hadal.superuser }}-key.pem -exec chown -h {{ _hadal_info.user }}: {} +
       sync $new/*
       {% if hadal_s3_gateway %}
       for file in ca.pem crl.pem {{ hadal_s3_gateway }}-key.pem {{ hadal_s3_gateway }}.pem; do

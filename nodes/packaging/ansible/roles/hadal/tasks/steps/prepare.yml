@@ -27,7 +27,7 @@
     set -e
     chown -R {{ hadal_user | quote }} /var/lib/hadal /var/log/hadal
     chgrp {{ hadal_groups[0] | quote }} /etc/hadal/tls
-    find /etc/hadal/tls -type f ! -name {{ _hadal.superuser }}-key.pem -exec chown {{ hadal_user | quote }} {} +
+    find /etc/hadal/tls -type f ! -name {{ _hadal.superuser }}-key.pem -exec chown -h {{ hadal_user | quote }} {} +
     for role in namenode journalnode datanode; do
       mkdir -p /etc/systemd/system/hadal-$role@.service.d
       printf %s {{ _hadal.drop_in | quote }} >/etc/systemd/system/hadal-$role@.service.d/ansible.conf
