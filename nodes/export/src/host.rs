@@ -100,6 +100,14 @@ impl<'a> Host<'a> {
         }
     }
 
+    /// See [`Outcome::may_have_hard_links`].
+    #[must_use]
+    pub fn may_have_hard_links(&self) -> bool {
+        let has_disks = self.parts.iter().any(|it| it.role() == Role::DataNode);
+        let mut exported = self.parts.iter().filter(|it| it.state() == State::Exported);
+        exported.any(|it| !has_disks || (it.role() == Role::DataNode && !it.record.is_independent))
+    }
+
     /// Locks all directories, or fails if a node is running.
     fn lock(&mut self) -> Result<Vec<File>> {
         self.parts.iter_mut().map(Part::lock).collect()

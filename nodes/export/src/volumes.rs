@@ -55,6 +55,8 @@ pub struct Summary {
     pub bytes: u64,
     /// The number of replicas whose data file HDFS shares with Hadal.
     pub linked: u64,
+    /// How many of those are hard links. The others are reflinks.
+    pub hard_linked: u64,
     /// The number of replicas that got a new data file.
     pub copied: u64,
     /// How many of the copied replicas await block recovery.

@@ -7,6 +7,7 @@ mod executor;
 pub mod index;
 pub mod namespace;
 pub mod rehearsal;
+pub mod sharing;
 pub mod site;
 pub mod takeover;
 pub mod verify;

@@ -1,7 +1,7 @@
 //! Prepares a Hadal cluster on the data of an HDFS cluster that keeps running.
 //!
 //! A rehearsal is an ordinary import of *clones*: storage directories with their own `VERSION` files
-//! and IDs, whose block files are hard links. Its configuration names only the clones, so nothing
+//! and IDs, whose block files are links. Its configuration names only the clones, so nothing
 //! that fences, finalizes or rolls back can reach HDFS's directories. The store never opens an
 //! adopted file for writing, and unlinking one removes only the clone's name for it.
 
@@ -9,6 +9,7 @@ mod clones;
 mod guard;
 mod replicas;
 mod settings;
+mod socket;
 #[cfg(test)]
 mod tests;
 mod workspace;
@@ -17,6 +18,7 @@ pub use clones::{Namespace, clone_name_dir, clone_volumes};
 pub use guard::{SpaceGuard, SpaceLimits};
 pub use replicas::{Counts, ImageBlocks};
 pub use settings::{Isolation, copy_host_lists, is_rehearsal};
+pub use socket::domain_socket;
 pub use workspace::Workspace;
 
 use indicatif::HumanBytes;

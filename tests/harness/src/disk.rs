@@ -17,7 +17,7 @@ pub fn may_mount() -> bool {
     may_mount
 }
 
-/// An in-memory file system of a few MiB that is unmounted on drop.
+/// A small file system, usually in memory, that is unmounted on drop.
 #[derive(Debug)]
 pub struct SmallDisk(PathBuf);
 
@@ -56,6 +56,20 @@ impl SmallDisk {
             "{mount:?} failed: full-disk tests mount small file systems, which requires root"
         );
         Self(dir.to_owned())
+    }
+
+    /// Creates `dir` and mounts a sparse XFS image there. Reports the test as skipped, and returns
+    /// `None`, if that is impossible.
+    #[must_use]
+    pub fn with_reflinks(dir: &Path) -> Option<Self> {
+        let script = r#"truncate -s 400M "$0.img" && mkfs.xfs -q -m reflink=1 "$0.img" &&
+            mkdir -p "$0" && mount -o loop "$0.img" "$0""#;
+        let output = Command::new("sh").args(["-c", script]).arg(dir).output();
+        if !output.is_ok_and(|it| it.status.success()) {
+            crate::report_skipped("reflinks require root, mkfs.xfs and a loop device");
+            return None;
+        }
+        Some(Self(dir.to_owned()))
     }
 
     /// Fills the remaining space with a file and returns its path. Remove the file to free the

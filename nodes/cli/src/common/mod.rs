@@ -6,6 +6,7 @@ pub(crate) mod global;
 pub(crate) mod humanize;
 pub(crate) mod operator;
 pub(crate) mod paths;
+pub(crate) mod risk;
 pub(crate) mod session;
 pub(crate) mod settings;
 pub(crate) mod signals;

@@ -22,6 +22,9 @@ use std::path::Path;
 
 type Properties = BTreeMap<String, String>;
 
+/// Despite its name, this also makes a DataNode refuse short-circuit reads.
+pub(super) const SHORT_CIRCUIT: &str = "dfs.client.read.shortcircuit";
+
 const ESCAPED_IN_URIS: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'/')
     .remove(b'-')
@@ -32,6 +35,7 @@ pub(super) struct Site<'a> {
     pub(super) config: &'a Config,
     pub(super) plans: &'a Plans,
     pub(super) directories: &'a [Directory],
+    pub(super) may_have_hard_links: bool,
     /// The node's ID in a development cluster, whose nodes share a host.
     pub(super) dev_id: Option<&'a str>,
 }
@@ -72,6 +76,9 @@ impl Site<'_> {
             std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))
         };
         let mut changes = self.locations()?;
+        if self.may_have_hard_links {
+            changes.insert(SHORT_CIRCUIT.into(), "false".into());
+        }
         let mut files = Vec::new();
         let hdfs_site = match original_dir(self.config) {
             Some(dir) => {

@@ -1,7 +1,7 @@
 //! The commands that change directories.
 
 use super::machine::{Machine, Reader, directories_json};
-use super::site::Site;
+use super::site::{SHORT_CIRCUIT, Site};
 use crate::common::console::Console;
 use crate::common::humanize::report_size;
 use crate::setup::takeover::confirm;
@@ -187,6 +187,11 @@ pub(super) fn export(
         .extend(super::site::advice(machine.config(), is_dev));
     let problems = super::site::problems(machine.config(), &outcome.directories);
     outcome.warnings.extend(problems);
+    if outcome.may_have_hard_links {
+        outcome.warnings.push(format!(
+            "short-circuit reads are turned off, because on hard-linked blocks they can fail or return old bytes after an append or a truncate. Keep {SHORT_CIRCUIT} false on the DataNodes until you finalize"
+        ));
+    }
     warn(console, &outcome.warnings);
 
     let (mut conf_dirs, mut settings) = (Vec::new(), BTreeMap::new());
@@ -203,6 +208,7 @@ pub(super) fn export(
             config: &local.node.config,
             plans: &plans,
             directories: &directories,
+            may_have_hard_links: outcome.may_have_hard_links,
             dev_id: local.args.id.as_deref(),
         };
         let changed = site.write(&conf).context(
@@ -279,6 +285,7 @@ pub(super) fn finalize(
 ) -> Result<i32> {
     let host = machine.host(None)?;
     let mut warnings = skipped(&host.failed_disks);
+    let had_hard_links = host.may_have_hard_links();
     let finalization = Finalization::plan(host, force)?;
     warnings.extend(finalization.omissions().cloned());
     let kept = finalization.kept.iter();
@@ -299,6 +306,14 @@ pub(super) fn finalize(
         console,
         "Keep these directories. They hold the fences, and may contain HDFS's `exported` directories.",
     );
+    if had_hard_links {
+        say(
+            console,
+            format!(
+                "Once all hosts are finalized, and any `undone-exports` are deleted, you can turn {SHORT_CIRCUIT} back on."
+            ),
+        );
+    }
     Ok(0)
 }
 

@@ -249,14 +249,18 @@ pub(super) fn run(global: &Global, console: &Console, args: &CheckArgs) -> Resul
 
 /// Compares a node with HDFS's settings on this host. Returns `false` if they are unknown.
 pub(super) fn check_site(node: &Node) -> Result<bool> {
+    Ok(node.check_site(site_dir(node).as_deref(), &site_options())?)
+}
+
+/// Returns the directory of HDFS's site files on this host, if it is known.
+pub(super) fn site_dir(node: &Node) -> Option<PathBuf> {
     let configured = Some(node.config.import.hadoop_conf_dir.clone());
-    let dir = configured
+    configured
         .filter(|it| !it.as_os_str().is_empty())
         .or_else(|| {
             let dir = PathBuf::from(std::env::var_os("HADOOP_CONF_DIR")?);
             dir.join("hdfs-site.xml").exists().then_some(dir)
-        });
-    Ok(node.check_site(dir.as_deref(), &site_options())?)
+        })
 }
 
 /// Generates Hadal's configuration, and returns its nodes.

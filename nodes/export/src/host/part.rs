@@ -29,6 +29,9 @@ pub(super) struct Record {
     pub(super) is_written: bool,
     /// On a DataNode: describes the replicas that the target lacks.
     pub(super) omissions: Vec<String>,
+    /// On a DataNode: whether the target is known to have no hard links.
+    #[serde(default)]
+    pub(super) is_independent: bool,
     /// On a NameNode: its ID, if it has prepared an export.
     pub(super) namenode: Option<String>,
     /// On a NameNode: the epoch of the newest plan that it has seen.

@@ -18,6 +18,8 @@ pub struct Outcome {
     pub directories: Vec<Directory>,
     /// The volumes that this run has written.
     pub volumes: Vec<Summary>,
+    /// Whether HDFS's block files may be hard links. A host without a DataNode has to assume so.
+    pub may_have_hard_links: bool,
     /// What was left out or set aside.
     pub warnings: Vec<String>,
 }
@@ -107,6 +109,7 @@ impl Host<'_> {
             outcome.directories.extend(part.exported_directories());
             outcome.warnings.extend_from_slice(&part.record.omissions);
         }
+        outcome.may_have_hard_links = self.may_have_hard_links();
         Ok(outcome)
     }
 
@@ -294,6 +297,7 @@ impl Part<'_> {
         summary.target.clone_from(&self.record.targets[0].root);
         // No later run reads this volume again, so the list must be saved first.
         self.record.omissions = omissions(&summary);
+        self.record.is_independent = summary.hard_linked == 0;
         self.enter(State::Exporting)?;
         self.record.targets[0].commit()?;
         self.record.is_written = true;

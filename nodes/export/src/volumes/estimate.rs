@@ -1,6 +1,7 @@
 //! Estimates what it takes to export a volume.
 
 use super::{Layout, Result, identity_of, io_error, on_shard};
+use hadal_import::sharing::Sharing;
 use hadal_types::Block;
 use rustix::fs::{AtFlags, CWD, StatxFlags, statvfs, statx};
 use std::collections::HashSet;
@@ -38,6 +39,7 @@ pub fn estimate(target: &Path, store_dirs: &[PathBuf], layout: Layout) -> Result
     let mut tally = Tally {
         estimate: Estimate::default(),
         mount: Mount::of(existing)?,
+        sharing: Sharing::probe(existing),
         layout,
         block_size: space.f_frsize.max(1),
         subdirs: HashSet::new(),
@@ -73,6 +75,7 @@ impl Mount {
 struct Tally {
     estimate: Estimate,
     mount: Mount,
+    sharing: Sharing,
     layout: Layout,
     block_size: u64,
     /// The directories that the current pool needs.
@@ -95,7 +98,9 @@ impl Tally {
             for entry in index.replicas {
                 let is_linked = can_link && !entry.is_open;
                 self.add_replica(entry.block(), is_linked);
-                if !is_linked {
+                if is_linked {
+                    self.add_link();
+                } else {
                     self.add_file(MetaHeader::for_writer(None).meta_length(entry.length));
                 }
             }
@@ -111,9 +116,17 @@ impl Tally {
         self.estimate.replicas += 1;
         self.estimate.bytes += ENTRY_BYTES;
         self.subdirs.insert(self.layout.subdirs(block.id.signed()));
-        if !is_linked {
+        if is_linked {
+            self.add_link();
+        } else {
             self.add_file(block.length);
             self.estimate.bytes_to_read += block.length;
+        }
+    }
+
+    fn add_link(&mut self) {
+        if self.sharing == Sharing::Reflink {
+            self.add_file(0);
         }
     }
 

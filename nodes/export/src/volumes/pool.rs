@@ -1,9 +1,10 @@
 //! Fills a block pool directory with the replicas of one store.
 
 use super::{Layout, Omitted, Pool, Result, Summary, VolumeError, identity_of, io_error};
+use hadal_import::sharing::Sharing;
 use hadal_shard::ShardDisk;
 use hadal_types::{Block, BlockId, FormatRange};
-use rustix::fs::{AtFlags, CWD, Mode, OFlags, linkat, openat, unlinkat};
+use rustix::fs::{AtFlags, CWD, Mode, OFlags, ioctl_ficlone, linkat, openat, unlinkat};
 use rustix::io::Errno;
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -40,17 +41,19 @@ pub(super) async fn export(
     };
     let (store, report) =
         ReplicaStore::open(disk.clone(), vec![spec], identity, StoreOptions::default()).await?;
+    let sharing = Sharing::probe(&summary.target);
     let mut writer = PoolWriter {
         id: pool.hdfs.block_pool_id.clone(),
         root: root.into(),
         layout,
+        sharing,
         summary,
     };
     writer.note_startup(report)?;
     let inventory = Inventory::of(&store)?;
     writer.summary.trashed += inventory.trashed as u64;
-    Dir::create(root.join(FINALIZED))?;
-    let mut dir = Dir::create(root.join(RBW))?;
+    Dir::create(root.join(FINALIZED), sharing)?;
+    let mut dir = Dir::create(root.join(RBW), sharing)?;
     for id in inventory.own {
         match writer.write_own(&store, id, &mut dir).await {
             Err(VolumeError::Store(StoreError::Corrupt { what, .. })) => {
@@ -79,7 +82,7 @@ fn names_of(block: Block) -> [String; 2] {
 /// How a file got into the new volume.
 #[derive(Clone, Copy)]
 enum Method {
-    Linked,
+    Linked(Sharing),
     Copied,
 }
 
@@ -87,6 +90,7 @@ struct PoolWriter {
     id: String,
     root: PathBuf,
     layout: Layout,
+    sharing: Sharing,
     summary: Summary,
 }
 
@@ -103,7 +107,10 @@ impl PoolWriter {
         self.summary.replicas += 1;
         self.summary.bytes += block.length;
         match method {
-            Method::Linked => self.summary.linked += 1,
+            Method::Linked(sharing) => {
+                self.summary.linked += 1;
+                self.summary.hard_linked += u64::from(sharing == Sharing::HardLink);
+            }
             Method::Copied => self.summary.copied += 1,
         }
     }
@@ -137,7 +144,7 @@ impl PoolWriter {
             false => self.root.join(self.layout.dir_of(id.signed())),
         };
         if dir.path != path {
-            *dir = Dir::create(path)?;
+            *dir = Dir::create(path, self.sharing)?;
         }
         match dir.write_replica(replica).await {
             Ok(method) => self.count(shape.block, method),
@@ -147,7 +154,7 @@ impl PoolWriter {
         Ok(())
     }
 
-    /// Links HDFS's own files. That takes two system calls per replica, and opens no file.
+    /// Links HDFS's own files. That reads none of them.
     fn link_adopted(mut self, mut index: Index) -> Result<Summary> {
         let (from, to) = (index.layout, self.layout);
         let dirs = |it: &IndexEntry| (from.subdirs(it.hdfs_id), to.subdirs(it.block().id.signed()));
@@ -164,7 +171,10 @@ impl PoolWriter {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => None,
                 opened => Some(opened.map_err(io_error(&path))?),
             };
-            let target = Dir::create(self.root.join(to.dir_of(run[0].block().id.signed())))?;
+            let target = Dir::create(
+                self.root.join(to.dir_of(run[0].block().id.signed())),
+                self.sharing,
+            )?;
             for entry in run {
                 let block = entry.block();
                 match source
@@ -193,13 +203,18 @@ impl PoolWriter {
 struct Dir {
     path: PathBuf,
     handle: File,
+    sharing: Sharing,
 }
 
 impl Dir {
-    fn create(path: PathBuf) -> Result<Self> {
+    fn create(path: PathBuf, sharing: Sharing) -> Result<Self> {
         let handle = fs::create_dir_all(&path).and_then(|()| File::open(&path));
         let handle = handle.map_err(io_error(&path))?;
-        Ok(Self { path, handle })
+        Ok(Self {
+            path,
+            handle,
+            sharing,
+        })
     }
 
     /// Never opens an existing file, which could be a link to Hadal's data.
@@ -210,16 +225,28 @@ impl Dir {
 
     /// Links the file `from` in `source`, or copies it if it is on another mount.
     fn share(&self, source: impl AsFd, from: &Path, name: &str) -> io::Result<Method> {
+        let open = || {
+            openat(
+                &source,
+                from,
+                OFlags::RDONLY | OFlags::CLOEXEC,
+                Mode::empty(),
+            )
+        };
+        if self.sharing == Sharing::Reflink {
+            match ioctl_ficlone(self.create_file(name)?, open()?) {
+                Ok(()) => return Ok(Method::Linked(Sharing::Reflink)),
+                // Btrfs, for one, cannot clone between files with different attributes.
+                Err(Errno::XDEV | Errno::INVAL | Errno::OPNOTSUPP | Errno::AGAIN) => {
+                    unlinkat(&self.handle, name, AtFlags::empty())?;
+                }
+                Err(errno) => return Err(errno.into()),
+            }
+        }
         match linkat(&source, from, &self.handle, name, AtFlags::SYMLINK_FOLLOW) {
-            Ok(()) => Ok(Method::Linked),
+            Ok(()) => Ok(Method::Linked(Sharing::HardLink)),
             Err(Errno::XDEV) => {
-                let original = openat(
-                    &source,
-                    from,
-                    OFlags::RDONLY | OFlags::CLOEXEC,
-                    Mode::empty(),
-                )?;
-                io::copy(&mut File::from(original), &mut self.create_file(name)?)?;
+                io::copy(&mut File::from(open()?), &mut self.create_file(name)?)?;
                 Ok(Method::Copied)
             }
             Err(errno) => Err(errno.into()),
@@ -230,8 +257,12 @@ impl Dir {
         // The names differ if the import had to move a legacy ID.
         let [old_data, old_meta] = FileName::pair(entry.hdfs_id, entry.stamp);
         let [data, meta] = names_of(entry.block());
-        self.share(source, old_meta.as_ref(), &meta)?;
-        self.share(source, old_data.as_ref(), &data)
+        let meta = self.share(source, old_meta.as_ref(), &meta)?;
+        let data = self.share(source, old_data.as_ref(), &data)?;
+        Ok(match meta {
+            Method::Linked(Sharing::HardLink) => meta,
+            _ => data,
+        })
     }
 
     fn link_error(&self, from: PathBuf, error: io::Error) -> VolumeError {

@@ -1,5 +1,6 @@
 use super::*;
 use hadal_import::durable;
+use hadal_import::sharing::Sharing;
 use hadal_types::{
     Block, BlockId, CrcType, DatanodeUuid, FormatRange, GenerationStamp, StorageUuid, TxId,
     WriterCrc,
@@ -211,8 +212,10 @@ impl Fixture {
         );
         files.retain(|it| it.is_dir() || it.nlink() == 1);
         assert!(files.len() as u64 <= estimate.inodes, "{estimate:?}");
+        // The length of a reflink says nothing about the space that it takes.
         assert!(
-            files.iter().map(fs::Metadata::len).sum::<u64>() <= estimate.bytes,
+            summary.linked > summary.hard_linked
+                || files.iter().map(fs::Metadata::len).sum::<u64>() <= estimate.bytes,
             "{estimate:?}"
         );
         summary
@@ -282,12 +285,17 @@ fn replicas_keep_their_data_and_their_writers_checksum_settings() {
     });
     let summary = fixture.finish();
     assert_eq!((summary.linked, summary.copied), (14, 14));
+    let hard_links = match Sharing::probe(fixture.dir.path()) {
+        Sharing::Reflink => 0,
+        Sharing::HardLink => 14,
+    };
+    assert_eq!(summary.hard_linked, hard_links as u64);
     assert_eq!(
         files_in(&fixture.volume.target)
             .iter()
             .filter(|it| it.is_file() && it.nlink() == 2)
             .count(),
-        14
+        hard_links
     );
     for (block, settings) in cases {
         assert!(fixture.verifies(block, false, settings), "{block}");

@@ -2,6 +2,7 @@
 
 use super::replicas::{Counts, ImageBlocks, LAYOUT_VERSION, PoolClone};
 use super::{RehearsalError, Result, in_parallel, io_error, renamed};
+use crate::sharing::Sharing;
 use crate::takeover::PoolChoice;
 use std::fmt::Display;
 use std::num::NonZeroU32;
@@ -61,16 +62,18 @@ pub fn clone_name_dir(roots: &[PathBuf], image: Option<&Path>, clone: &Path) -> 
         .map_err(io_error(&image))
 }
 
-/// Clones each of a DataNode's volumes into the corresponding entry of `clones`, at up to `rate`
-/// replicas per second and volume. Returns the pools to import.
+/// Clones each of a DataNode's volumes into the corresponding entry of `clones`, as its entry of
+/// `sharing` says, at up to `rate` replicas per second and volume. Returns the pools to import.
 pub fn clone_volumes(
     volumes: &[PathBuf],
     clones: &[PathBuf],
+    sharing: &[Sharing],
     namespaces: &[Namespace<'_>],
     rate: NonZeroU32,
 ) -> Result<(PoolChoice, Counts)> {
+    assert_eq!(volumes.len(), sharing.len());
     let (mut choice, mut disks) = (PoolChoice::default(), Vec::new());
-    for (volume, clone) in volumes.iter().zip(clones) {
+    for ((volume, clone), &sharing) in volumes.iter().zip(clones).zip(sharing) {
         let data = DataDir::open(volume)?;
         write_version(
             clone,
@@ -99,7 +102,13 @@ pub fn clone_volumes(
                     ("cTime", &pool.ctime),
                 ],
             )?;
-            pools.push(PoolClone::new(pool.root, target, namespace.blocks, rate));
+            pools.push(PoolClone::new(
+                pool.root,
+                target,
+                namespace.blocks,
+                sharing,
+                rate,
+            ));
             choice.assigned.push((namespace.name.clone(), id));
         }
         if pools.is_empty() {

@@ -1,6 +1,6 @@
 //! Limits the space and the disk time that a rehearsal takes from HDFS.
 
-use super::{CLONE_DIR, RehearsalError, Result, SCRATCH_DIR, STORE_DIR, io_error};
+use super::{CLONE_DIR, RehearsalError, Result, SCRATCH_DIR, STORE_DIR, SUFFIX, io_error};
 use nix::sys::statvfs::statvfs;
 use std::num::NonZeroU32;
 use std::os::unix::fs::MetadataExt;
@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::thread;
 use std::time::{Duration, Instant};
+use store_replica::adopted::{FileName, Layout};
 
 /// By default, the smaller of these must stay free.
 const FREE_PERCENT: u64 = 5;
@@ -164,9 +165,34 @@ pub(super) fn exclusive_bytes(dir: &Path, pace: &mut Pace) -> u64 {
         pace.spend(1);
         bytes += match entry.metadata() {
             Ok(it) if it.is_dir() => exclusive_bytes(&entry.path(), pace),
-            Ok(it) if it.nlink() == 1 => it.blocks() * 512,
+            Ok(it) if it.nlink() == 1 && original_length(&entry.path()) != Some(it.len()) => {
+                it.blocks() * 512
+            }
             _ => 0,
         };
     }
     bytes
+}
+
+/// Returns the length of the finalized file in HDFS that `clone` was made from, if it still exists.
+/// Nothing in a reflink's own metadata shows that it shares its space.
+fn original_length(clone: &Path) -> Option<u64> {
+    let name = clone.file_name()?.to_str()?;
+    let (FileName::Data(id) | FileName::Meta(id, _)) = FileName::parse(name)?;
+    let scratch = clone.ancestors().find(|it| it.ends_with(SCRATCH_DIR))?;
+    let pools = scratch.join(CLONE_DIR).join("current");
+    let pool = clone.strip_prefix(pools).ok()?.iter().next()?.to_str()?;
+    let pool = scratch
+        .with_file_name("current")
+        .join(pool.strip_suffix(SUFFIX)?);
+    let length = |layout: Layout| {
+        Some(
+            pool.join(layout.dir_of(id))
+                .join(name)
+                .metadata()
+                .ok()?
+                .len(),
+        )
+    };
+    length(Layout::Narrow).or_else(|| length(Layout::Wide))
 }

@@ -1,8 +1,8 @@
 //! Clones the replicas of a block pool while HDFS changes them. HDFS's files are only read and
 //! linked.
 //!
-//! A finalized replica is linked. HDFS copies a file with several links before it appends to it or
-//! truncates it, because its own upgrades rely on that. An open replica is still being written, so
+//! A finalized replica gets a reflink or a hard link. HDFS copies a hard-linked file before it
+//! changes it, because its own upgrades rely on that. An open replica is still being written, so
 //! it is copied. So is the old part of a replica that has been appended to since the image.
 
 use super::guard::Pace;
@@ -10,6 +10,7 @@ use super::{Result, io_error};
 use crate::disks::if_found;
 use crate::index::{list, select};
 use crate::namespace::TRUNCATED_STAMP;
+use crate::sharing::Sharing;
 use hadal_proto::import::ImportInfo;
 use hadal_types::{Block, BlockId, CrcType};
 use nix::fcntl::{AT_FDCWD, AtFlags};
@@ -74,10 +75,11 @@ pub(super) struct PoolClone<'a> {
     source: PathBuf,
     target: PathBuf,
     image: &'a dyn ImageBlocks,
+    sharing: Sharing,
     pace: Pace,
     /// The ID and stamp of each replica that has been dealt with.
     seen: HashSet<(i64, u64)>,
-    /// When each recent link was made, with the original and the clone.
+    /// When each recent hard link was made, with the original and the clone.
     unconfirmed: VecDeque<(Instant, IndexEntry, IndexEntry)>,
     /// Whether no file vanished during the last pass.
     pub(super) is_settled: bool,
@@ -89,12 +91,14 @@ impl<'a> PoolClone<'a> {
         source: PathBuf,
         target: PathBuf,
         image: &'a dyn ImageBlocks,
+        sharing: Sharing,
         rate: NonZeroU32,
     ) -> Self {
         Self {
             source,
             target,
             image,
+            sharing,
             pace: Pace::new(rate),
             seen: HashSet::new(),
             unconfirmed: VecDeque::new(),
@@ -175,7 +179,11 @@ impl<'a> PoolClone<'a> {
         fs::create_dir_all(to[0].parent().expect("the file is in a directory"))?;
         let is_linked = !replica.is_open && clone.stamp == replica.stamp;
         let outcome = if is_linked {
-            link(&from, &to).map(|()| true)
+            match self.sharing {
+                Sharing::Reflink => reflink(&from, &to),
+                Sharing::HardLink => hard_link(&from, &to),
+            }
+            .map(|()| true)
         } else {
             copy(
                 &from,
@@ -191,8 +199,10 @@ impl<'a> PoolClone<'a> {
         match outcome? {
             true if is_linked => {
                 self.counts.linked += 1;
-                self.unconfirmed
-                    .push_back((Instant::now(), replica.clone(), clone));
+                if self.sharing == Sharing::HardLink {
+                    self.unconfirmed
+                        .push_back((Instant::now(), replica.clone(), clone));
+                }
             }
             true => self.counts.copied += 1,
             false => self.counts.left_out += 1,
@@ -231,7 +241,15 @@ fn files(pool: &Path, replica: &IndexEntry) -> [PathBuf; 2] {
     [pool.join(data), pool.join(meta)]
 }
 
-fn link(from: &[PathBuf; 2], to: &[PathBuf; 2]) -> io::Result<()> {
+fn reflink(from: &[PathBuf; 2], to: &[PathBuf; 2]) -> io::Result<()> {
+    for (from, to) in from.iter().zip(to) {
+        rustix::fs::ioctl_ficlone(File::create_new(to)?, File::open(from)?)?;
+    }
+    // HDFS renames the meta file before it changes either file in place.
+    from[1].metadata().map(drop)
+}
+
+fn hard_link(from: &[PathBuf; 2], to: &[PathBuf; 2]) -> io::Result<()> {
     for (from, to) in from.iter().zip(to) {
         nix::unistd::linkat(AT_FDCWD, from, AT_FDCWD, to, AtFlags::AT_SYMLINK_FOLLOW)?;
     }

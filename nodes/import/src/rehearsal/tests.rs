@@ -1,6 +1,7 @@
 use super::guard::{Pace, exclusive_bytes};
 use super::replicas::PoolClone;
 use super::*;
+use crate::sharing::Sharing;
 use crate::takeover::Role;
 use hadal_config::Config;
 use hadal_proto::import::ImportInfo;
@@ -53,7 +54,10 @@ fn meta(length: usize) -> Vec<u8> {
 #[test]
 fn replicas_are_cloned_as_the_image_knows_them() {
     let root = tempfile::tempdir().unwrap();
-    let (source, target) = (root.path().join("source"), root.path().join("target"));
+    let source = root.path().join("current/BP-1");
+    let target = root
+        .path()
+        .join("hadal-rehearsal/clone/current/BP-1-rehearsal");
     let cases = [
         (
             "unchanged",
@@ -112,7 +116,13 @@ fn replicas_are_cloned_as_the_image_knows_them() {
             None,
         ),
     ];
-    let mut clone = PoolClone::new(source.clone(), target.clone(), &Image, NonZeroU32::MAX);
+    let mut clone = PoolClone::new(
+        source.clone(),
+        target.clone(),
+        &Image,
+        Sharing::probe(root.path()),
+        NonZeroU32::MAX,
+    );
     for (name, id, stamp, dir, bytes, checksums, expected) in cases {
         let dir = source.join(dir);
         fs::create_dir_all(&dir).unwrap();
@@ -158,7 +168,13 @@ fn link_that_an_append_has_overlooked_is_replaced_with_a_copy() {
             fs::write(&files[1], meta(length)).unwrap();
         };
         write(&old, 700);
-        let mut clone = PoolClone::new(source, target.clone(), &Image, NonZeroU32::MAX);
+        let mut clone = PoolClone::new(
+            source,
+            target.clone(),
+            &Image,
+            Sharing::HardLink,
+            NonZeroU32::MAX,
+        );
         clone.pass().unwrap();
         write(&old, length);
         write(&new, length);

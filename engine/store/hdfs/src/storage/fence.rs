@@ -76,13 +76,19 @@ impl Lock {
 
     /// Returns whether any process holds the lock on `root`. Changes nothing.
     pub fn is_held(root: &Path) -> Result<bool> {
+        Ok(Self::holder(root)?.is_some())
+    }
+
+    /// Returns the ID of the process that holds the lock on `root`. It is not positive if that
+    /// process is in another PID namespace, or holds a [`Lock`].
+    pub fn holder(root: &Path) -> Result<Option<i32>> {
         let path = root.join(LOCK_FILE);
         let Some(file) = if_found(File::open(&path)).context("open", &path)? else {
-            return Ok(false);
+            return Ok(None);
         };
         let mut lock = whole_file(libc::F_WRLCK);
         fcntl(&file, FcntlArg::F_OFD_GETLK(&mut lock)).context("test the lock on", &path)?;
-        Ok(i32::from(lock.l_type) != libc::F_UNLCK)
+        Ok((i32::from(lock.l_type) != libc::F_UNLCK).then_some(lock.l_pid))
     }
 
     /// Durably makes HDFS refuse the directory. Can be repeated, also after a crash.

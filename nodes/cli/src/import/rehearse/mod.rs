@@ -8,6 +8,7 @@ mod node;
 mod plan;
 mod report;
 mod setup;
+mod sharing;
 mod supervisor;
 mod webhdfs;
 

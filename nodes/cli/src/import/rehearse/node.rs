@@ -210,6 +210,7 @@ impl Preparation<'_> {
         let (pools, counts) = rehearsal::clone_volumes(
             &self.node.hdfs_dirs,
             &config.import.datanode_dirs,
+            &self.node.sharing,
             &namespaces,
             self.plan.link_rate,
         )?;

@@ -4,6 +4,7 @@ use anyhow::{Context, Result, ensure};
 use hadal_client_core::{ClientOptions, Dfs, ProxiedUser, login};
 use hadal_config::Config;
 use hadal_import::rehearsal::{Counts, Workspace};
+use hadal_import::sharing::Sharing;
 use hadal_import::takeover::Role;
 use nix::sys::signal::Signal;
 use serde::de::DeserializeOwned;
@@ -58,6 +59,8 @@ pub(super) struct PlannedNode {
     pub(super) needs_activation: bool,
     /// The directories to clone.
     pub(super) hdfs_dirs: Vec<PathBuf>,
+    /// For a DataNode, one entry for each of `hdfs_dirs`.
+    pub(super) sharing: Vec<Sharing>,
 }
 
 impl Plan {

@@ -1,8 +1,10 @@
 //! Checks this host's nodes, and writes their configuration for the rehearsal.
 
 use super::plan::{self, Kind, Plan, PlannedNode};
+use super::sharing;
 use crate::common::console::Console;
 use crate::common::global::Global;
+use crate::common::risk::AcceptedRisks;
 use crate::dev::HdfsTree;
 use crate::import::{check, parse_size};
 use anyhow::{Result, ensure};
@@ -75,6 +77,8 @@ pub(super) struct RunArgs {
     /// Let the NameNode copy blocks to repair, decommission or convert them
     #[arg(long)]
     repair: bool,
+    #[command(flatten)]
+    risks: AcceptedRisks,
 }
 
 /// A node as the real import would see it.
@@ -217,6 +221,11 @@ impl Source {
                 copy_host_lists(config, &isolation)?;
             }
             let hdfs_dirs = real.checked_dirs()?;
+            let configured = self.tree.is_none().then_some(&real.node);
+            let volumes = hdfs_dirs.iter().filter(|_| kind == Kind::Datanode);
+            let sharing = volumes
+                .map(|it| sharing::choose(it, configured, &args.risks))
+                .collect::<Result<_>>()?;
             if kind == Kind::Namenode {
                 plan.edits_dirs = real.node.edits_dirs()?;
                 plan.hdfs_urls = if self.tree.is_some() {
@@ -231,6 +240,7 @@ impl Source {
                 kind,
                 needs_activation: kind == Kind::Namenode && !derived.ha.automatic,
                 hdfs_dirs,
+                sharing,
             });
         }
         let client = plan::client_config(dir);

@@ -112,3 +112,26 @@ fn an_export_that_does_not_fit_is_refused_before_it_begins() {
         hadal export host out && hadal export host out";
     assert_contains(&cluster.script(script).ok().stdout, &["1 copied"]);
 }
+
+#[test]
+fn short_circuit_reads_are_off_while_blocks_are_hard_linked() {
+    let _turn = take_turn();
+    let cluster = TestCluster::start(1);
+    cluster
+        .script("head -c 5M /dev/zero | hadal dfs -put - /file")
+        .ok();
+    for _ in 0..2 {
+        let warnings = cluster.hadal("export host out").ok().stderr;
+        let has_links = !cluster
+            .script("find out -type f -links +1")
+            .stdout
+            .is_empty();
+        let site = std::fs::read_to_string(cluster.local("out/conf/dn1/hdfs-site.xml")).unwrap();
+        assert_eq!(
+            site.contains("read.shortcircuit</name><value>false"),
+            has_links
+        );
+        assert_eq!(warnings.contains("short-circuit"), has_links);
+        cluster.hadal("export finalize --yes --force").ok();
+    }
+}

@@ -2,6 +2,9 @@
 
 use super::{hashes, unpack};
 use harness::{Output, SmallDisk, TestCluster, assert_contains, eventually, may_mount, take_turn};
+use rustix::fs::{FlockOperation, fcntl_lock};
+use std::fs::File;
+use std::os::unix::net::UnixListener;
 
 fn rehearse(cluster: &TestCluster, options: &str) -> Output {
     let port = cluster.ports().base();
@@ -129,4 +132,43 @@ fn rehearsal_ends_at_its_limits() {
             .ok_or(text)
     });
     assert_contains(&reason, &["hdfs/dn1", "must remain for HDFS"]);
+}
+
+#[test]
+fn datanode_with_a_domain_socket_gets_no_hard_links() {
+    if !may_mount() {
+        return;
+    }
+    let _turn = take_turn();
+    let cluster = unpack("legacy", 1);
+    // This process stands in for the DataNode.
+    let _socket = UnixListener::bind(cluster.local("socket")).unwrap();
+    let lock = |volume: &str| {
+        let file = File::create(cluster.local(&format!("hdfs/{volume}/in_use.lock"))).unwrap();
+        fcntl_lock(&file, FlockOperation::LockExclusive).unwrap();
+        file
+    };
+    let _tmpfs = SmallDisk::replacing(&cluster.local("hdfs/dn1"), 128);
+    let held = lock("dn1");
+    let (original, accept) = (
+        describe(&cluster),
+        "--accept-risk stale-short-circuit-reads",
+    );
+    rehearse(&cluster, "--no-compare").refused(&["has the domain socket", accept]);
+    assert_eq!(describe(&cluster), original);
+    rehearse(&cluster, &format!("--no-compare {accept}")).ok();
+    drop(held);
+
+    cluster
+        .script("mv hdfs/dn2 dn2; find hdfs -name 'blk_*' -delete")
+        .ok();
+    let Some(_xfs) = SmallDisk::with_reflinks(&cluster.local("hdfs/dn2")) else {
+        return;
+    };
+    cluster.script("cp -a dn2 hdfs").ok();
+    let _held = lock("dn2");
+    rehearse(&cluster, "--no-compare --keep").ok();
+    in_rehearsal(&cluster, "hadal dfs -get /old/a a").ok();
+    assert_eq!(cluster.script("find hdfs -type f -links +1").stdout, "");
+    cluster.script("hadal import rehearse clean").ok();
 }
