@@ -76,6 +76,12 @@ pub enum ExportError {
         "HDFS is not running on {0}, so the export is untested: start HDFS and check `hdfs fsck /`, or pass --force"
     )]
     Untested(PathBuf),
+    #[error("{url}: {reason}")]
+    NameNode { url: String, reason: String },
+    #[error(
+        "cannot ask HDFS whether it has all blocks, because a nameservice has no active NameNode that responds ({0}): check --hdfs-url, --ca-file and the login"
+    )]
+    NoNameNode(String),
     #[error(
         "the export of {0} was finalized, so Hadal's data is gone: to return to Hadal, use `hadal import`"
     )]

@@ -3,6 +3,7 @@
 
 mod error;
 mod files;
+pub mod hdfs;
 pub mod host;
 pub mod plan;
 mod target;

@@ -4,11 +4,14 @@
 //! returned, and must remove an unfinished one. `engine/store/README.md` describes what becomes of
 //! each replica.
 
+mod copies;
 mod estimate;
 mod pool;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use copies::Copies;
+pub use copies::Depth;
 pub use estimate::{Estimate, estimate};
 pub use store_replica::adopted::Layout;
 
@@ -44,6 +47,9 @@ pub struct Pool {
     pub hdfs: Identity,
 }
 
+/// The exported lengths of open replicas, by block pool ID and block ID.
+pub type OpenLengths = BTreeMap<String, BTreeMap<i64, u64>>;
+
 /// What an exported volume contains.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize)]
 pub struct Summary {
@@ -61,6 +67,9 @@ pub struct Summary {
     pub copied: u64,
     /// How many of the copied replicas await block recovery.
     pub open: u64,
+    /// The lengths of those replicas.
+    #[serde(skip)]
+    pub open_lengths: OpenLengths,
     /// The number of replicas that stay behind in the trash of a rolling upgrade.
     pub trashed: u64,
     /// The replicas that were found to be damaged. HDFS replaces them if it has other copies.
@@ -105,6 +114,10 @@ pub enum VolumeError {
     NotFormatted(PathBuf),
     #[error(transparent)]
     Store(#[from] StoreError),
+    #[error(transparent)]
+    Hdfs(#[from] Box<store_hdfs::Error>),
+    #[error(transparent)]
+    Listing(#[from] hadal_import::index::VolumeError),
     #[error(transparent)]
     Start(#[from] StartError),
 }

@@ -99,6 +99,14 @@ impl Scan {
         self.0.iter().map(|it| it.summary.clone()).collect()
     }
 
+    /// Returns the index of each volume, in the order given to [`scan`], with an absolute root.
+    pub fn into_indexes(self) -> impl Iterator<Item = Index> {
+        self.0.into_iter().map(|it| Index {
+            root: it.index.root_in(&it.hadal_dir),
+            ..it.index
+        })
+    }
+
     /// Replaces each volume's index atomically and durably. HDFS must have been stopped since
     /// before the scan.
     ///

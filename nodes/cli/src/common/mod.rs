@@ -3,6 +3,7 @@
 pub(crate) mod console;
 pub(crate) mod exit;
 pub(crate) mod global;
+pub(crate) mod hdfs_login;
 pub(crate) mod humanize;
 pub(crate) mod operator;
 pub(crate) mod paths;

@@ -8,6 +8,10 @@ use std::fmt::Display;
 pub(crate) enum Risk {
     /// During a rehearsal, HDFS's short-circuit readers may get old bytes
     StaleShortCircuitReads,
+    /// Finalizing an export may delete the only copy of a block that HDFS lacks
+    MissingBlocks,
+    /// Finalizing an export does not read HDFS's copies, and so overlooks damage inside them
+    UnverifiedData,
 }
 
 #[derive(Args, Debug)]

@@ -1,6 +1,7 @@
 //! `hadal export`, which turns a cluster into directories on which Apache HDFS starts.
 
 mod check;
+mod finalize;
 mod machine;
 mod site;
 mod steps;
@@ -62,14 +63,7 @@ pub(crate) enum Export {
         force: bool,
     },
     /// Give up the option of returning to Hadal, and delete its data on this host
-    Finalize {
-        /// Skip the confirmation prompt
-        #[arg(long)]
-        yes: bool,
-        /// Proceed although HDFS is not running on this host
-        #[arg(long)]
-        force: bool,
-    },
+    Finalize(Box<finalize::FinalizeArgs>),
 }
 
 pub(crate) fn run(global: &Global, console: &Console, command: Export) -> Result<i32> {
@@ -94,7 +88,7 @@ pub(crate) fn run(global: &Global, console: &Console, command: Export) -> Result
             skip_failed_disks,
         ),
         Export::Undo { yes, force } => steps::undo(console, &machine(None)?, yes, force),
-        Export::Finalize { yes, force } => steps::finalize(console, &machine(None)?, yes, force),
+        Export::Finalize(args) => finalize::run(console, &machine(None)?, &args),
     };
     console.flush();
     result

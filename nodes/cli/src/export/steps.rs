@@ -7,7 +7,7 @@ use crate::common::humanize::report_size;
 use crate::setup::takeover::confirm;
 use anyhow::{Context, Result, ensure};
 use hadal_export::Release;
-use hadal_export::host::{Finalization, Preparation, State, Undo};
+use hadal_export::host::{Preparation, State, Undo};
 use hadal_export::plan::{Plan, Plans, Source};
 use hadal_launcher::export::final_namespace;
 use hadal_namenode::FinalNamespace;
@@ -16,18 +16,18 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 /// Prints a line, unless the output is JSON.
-fn say(console: &Console, text: impl AsRef<str>) {
+pub(super) fn say(console: &Console, text: impl AsRef<str>) {
     if !console.json {
         console.line(text);
     }
 }
 
-fn list(console: &Console, label: &str, dirs: &[PathBuf]) {
+pub(super) fn list(console: &Console, label: &str, dirs: &[PathBuf]) {
     dirs.iter()
         .for_each(|it| say(console, format!("{label}: {}", it.display())));
 }
 
-fn warn(console: &Console, warnings: &[String]) {
+pub(super) fn warn(console: &Console, warnings: &[String]) {
     warnings
         .iter()
         .for_each(|it| console.error(format!("warning: {it}")));
@@ -277,47 +277,7 @@ pub(super) fn undo(console: &Console, machine: &Machine, yes: bool, force: bool)
     Ok(0)
 }
 
-pub(super) fn finalize(
-    console: &Console,
-    machine: &Machine,
-    yes: bool,
-    force: bool,
-) -> Result<i32> {
-    let host = machine.host(None)?;
-    let mut warnings = skipped(&host.failed_disks);
-    let had_hard_links = host.may_have_hard_links();
-    let finalization = Finalization::plan(host, force)?;
-    warnings.extend(finalization.omissions().cloned());
-    let kept = finalization.kept.iter();
-    warnings
-        .extend(kept.map(|it| format!("{} was not exported, and keeps its data", it.display())));
-    warn(console, &warnings);
-    say(
-        console,
-        "This permanently deletes Hadal's data and any originals that it imported, including whatever the import or the export left out. Check first that `hdfs fsck / -includeSnapshots` is healthy.",
-    );
-    confirm(console, yes, "Give up the option of returning to Hadal?")?;
-    let freed = finalization.run()?;
-    if console.json {
-        console.json(&json!({ "freed": freed, "warnings": warnings }));
-    }
-    list(console, "freed", &freed);
-    say(
-        console,
-        "Keep these directories. They hold the fences, and may contain HDFS's `exported` directories.",
-    );
-    if had_hard_links {
-        say(
-            console,
-            format!(
-                "Once all hosts are finalized, and any `undone-exports` are deleted, you can turn {SHORT_CIRCUIT} back on."
-            ),
-        );
-    }
-    Ok(0)
-}
-
-fn skipped(failed_disks: &[String]) -> Vec<String> {
+pub(super) fn skipped(failed_disks: &[String]) -> Vec<String> {
     failed_disks
         .iter()
         .map(|it| format!("{it}. Repeat this command if the disk comes back"))

@@ -1,6 +1,7 @@
 //! `hadal import survey`.
 
 use crate::common::console::Console;
+use crate::common::hdfs_login::HdfsLogin;
 use anyhow::{Context, Result};
 use clap::Args;
 use hadal_import::site::{self, Access, Login, SURVEY_FILE, Survey};
@@ -20,18 +21,8 @@ pub(crate) struct SurveyArgs {
 
 #[derive(Args, Debug)]
 pub(super) struct AccessArgs {
-    /// Log in to HDFS's daemons with this keytab, instead of the ticket from kinit
-    #[arg(long, value_name = "FILE", requires = "principal")]
-    keytab: Option<PathBuf>,
-    /// The principal in the keytab
-    #[arg(long, requires = "keytab")]
-    principal: Option<String>,
-    /// The user name for daemons that require one, but do not use Kerberos
-    #[arg(long, value_name = "USER", conflicts_with = "keytab")]
-    http_user: Option<String>,
-    /// Trust these CAs, in PEM format, instead of the system's
-    #[arg(long, value_name = "FILE")]
-    ca_file: Option<PathBuf>,
+    #[command(flatten)]
+    login: HdfsLogin,
     /// This cluster's nameservices, if dfs.nameservices also lists those of other clusters
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     pub(super) nameservices: Vec<String>,
@@ -42,13 +33,9 @@ pub(super) struct AccessArgs {
 
 impl AccessArgs {
     pub(super) fn fetch(&self, start: &str, options: &site::Options) -> Result<Survey> {
-        let login = match self.keytab.clone().zip(self.principal.clone()) {
-            Some((keytab, principal)) => Login::Keytab { keytab, principal },
-            None => self.http_user.clone().map_or(Login::Ticket, Login::User),
-        };
         let access = Access {
-            login,
-            ca_file: self.ca_file.clone().unwrap_or_default(),
+            login: self.login.login_or(Login::Ticket),
+            ca_file: self.login.ca_file(),
             nameservices: self.nameservices.clone(),
             allow_unreachable: self.allow_unreachable,
         };

@@ -4,11 +4,14 @@ use super::part::Part;
 use super::{Host, State};
 use crate::error::{ExportError, Result};
 use crate::files;
+use crate::hdfs::Hdfs;
 use crate::target::Condition;
+use crate::volumes::{self, Copies, Depth};
 use hadal_types::Planted;
 use std::fs::File;
 use std::path::PathBuf;
-use store_hdfs::storage::{Lock, Role};
+use std::thread;
+use store_hdfs::storage::{Lock, NameDirs, Role};
 
 /// A return to Hadal that has passed its checks. Neither system can start while this exists.
 #[derive(Debug)]
@@ -113,6 +116,10 @@ impl<'a> Finalization<'a> {
                 if !force && !Lock::is_held(&target.root)? {
                     return Err(ExportError::Untested(target.root.clone()));
                 }
+                if part.role() == Role::NameNode {
+                    // A running NameNode does not notice that its image is gone.
+                    NameDirs::open(std::slice::from_ref(&target.root))?;
+                }
             }
         }
         Ok(Self {
@@ -125,6 +132,81 @@ impl<'a> Finalization<'a> {
     /// Describes the replicas that the export lacks, and that will be lost.
     pub fn omissions(&self) -> impl Iterator<Item = &String> {
         self.parts.iter().flat_map(|it| &it.record.omissions)
+    }
+
+    fn undecided(&self) -> impl Iterator<Item = &Part<'a>> {
+        self.parts.iter().filter(|it| it.state() == State::Exported)
+    }
+
+    /// Returns whether an earlier run has already given up all directories.
+    #[must_use]
+    pub fn is_decided(&self) -> bool {
+        self.undecided().next().is_none()
+    }
+
+    /// Describes the data that HDFS lacks, and whatever prevented checking for it. Without `hdfs`,
+    /// that includes the blocks that HDFS has deleted or moved to another host.
+    ///
+    /// Blocks on other hosts count too, because an undo needs every host's directories.
+    #[must_use]
+    pub fn losses(&self, hdfs: Option<&Hdfs>, depth: Depth) -> Vec<String> {
+        let in_cluster = match hdfs {
+            None => Ok(Vec::new()),
+            // Thousands of DataNodes cannot each walk the namespace.
+            Some(hdfs) if self.undecided().all(|it| it.role() == Role::DataNode) => {
+                hdfs.missing_blocks()
+            }
+            Some(hdfs) => hdfs.damaged_files(),
+        };
+        [in_cluster, self.local_losses(hdfs, depth)]
+            .into_iter()
+            .flat_map(|it| it.unwrap_or_else(|error| vec![format!("cannot check: {error}")]))
+            .collect()
+    }
+
+    /// HDFS's own view is not enough, because it takes hours to notice that a file is gone, and weeks
+    /// to notice that one is damaged.
+    fn local_losses(&self, hdfs: Option<&Hdfs>, depth: Depth) -> Result<Vec<String>> {
+        let is_disk = |part: &&Part<'_>| part.role() == Role::DataNode;
+        let mut stores = Vec::new();
+        for part in self.undecided().filter(is_disk) {
+            for (_, dir) in part.stores()? {
+                stores.push((dir, &part.record.open_lengths));
+            }
+        }
+        if stores.is_empty() {
+            return Ok(Vec::new());
+        }
+        let targets = self
+            .parts
+            .iter()
+            .filter(is_disk)
+            .flat_map(|it| &it.record.targets);
+        let copies = &Copies::list(targets.map(|it| &it.root)).map_err(Box::new)?;
+        let results: Vec<_> = thread::scope(|scope| {
+            let threads = stores
+                .iter()
+                .map(|(dir, open)| scope.spawn(move || copies.lacking(dir, open, depth)));
+            Vec::from_iter(threads)
+                .into_iter()
+                .map(volumes::join)
+                .collect()
+        });
+        let mut losses = Vec::new();
+        for result in results {
+            let (pool, blocks) = result.map_err(Box::new)?;
+            match hdfs {
+                Some(hdfs) => {
+                    losses.extend(hdfs.still_needed(&pool, &blocks, &copies.storage_ids)?)
+                }
+                None => losses.extend(
+                    blocks
+                        .iter()
+                        .map(|id| format!("{pool}:blk_{id} has no intact copy on this host")),
+                ),
+            }
+        }
+        Ok(losses)
     }
 
     /// Deletes Hadal's data and the adopted originals, and returns Hadal's directories.

@@ -4,6 +4,7 @@ use super::{Directory, State};
 use crate::error::{Result, damaged, io_error};
 use crate::files;
 use crate::target::Target;
+use crate::volumes::OpenLengths;
 use hadal_config::config::Cluster;
 use hadal_import::takeover::{EXPORTED_DIR, Handover, Role};
 use hadal_proto::decode_versioned;
@@ -32,6 +33,9 @@ pub(super) struct Record {
     /// On a DataNode: whether the target is known to have no hard links.
     #[serde(default)]
     pub(super) is_independent: bool,
+    /// On a DataNode: what finalizing expects of the open replicas. Hadal 0.4.0 did not record this.
+    #[serde(default)]
+    pub(super) open_lengths: OpenLengths,
     /// On a NameNode: its ID, if it has prepared an export.
     pub(super) namenode: Option<String>,
     /// On a NameNode: the epoch of the newest plan that it has seen.

@@ -298,6 +298,7 @@ impl Part<'_> {
         // No later run reads this volume again, so the list must be saved first.
         self.record.omissions = omissions(&summary);
         self.record.is_independent = summary.hard_linked == 0;
+        self.record.open_lengths.clone_from(&summary.open_lengths);
         self.enter(State::Exporting)?;
         self.record.targets[0].commit()?;
         self.record.is_written = true;

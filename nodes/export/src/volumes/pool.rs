@@ -19,6 +19,8 @@ use store_replica::{
 
 const FINALIZED: &str = "current/finalized";
 const RBW: &str = "current/rbw";
+/// Keeps `export.json` within its size limit.
+const OPEN_LENGTHS_MAX: u64 = 50_000;
 
 /// Exports `pool` into the new directory `root`, without syncing, and adds it to `summary`.
 pub(super) async fn export(
@@ -151,6 +153,14 @@ impl PoolWriter {
             Err(error) => return dir.remove_replica(shape.block).and(Err(error)),
         }
         self.summary.open += u64::from(shape.is_open);
+        if shape.is_open && self.summary.open <= OPEN_LENGTHS_MAX {
+            let lengths = self
+                .summary
+                .open_lengths
+                .entry(self.id.clone())
+                .or_default();
+            lengths.insert(id.signed(), shape.block.length);
+        }
         Ok(())
     }
 

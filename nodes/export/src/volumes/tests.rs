@@ -118,6 +118,7 @@ impl Fixture {
             store_dir: dir.path().join(format!("store{number}")),
             namespace: NamespaceInfo {
                 namespace_id: number.into(),
+                block_pool_id: hadal_types::BlockPoolId(format!("BP-{number}")),
                 ..NamespaceInfo::default()
             },
             hdfs: Identity {
@@ -201,6 +202,21 @@ impl Fixture {
         estimate(&self.volume.target, &dirs, self.layout).unwrap()
     }
 
+    /// Returns the blocks of the first pool that have no intact copy in HDFS.
+    fn lacking(&self, summary: &Summary, depth: Depth) -> Vec<i64> {
+        let copies = Copies::list([&self.volume.target]).unwrap();
+        Vec::from_iter(
+            copies
+                .lacking(
+                    &self.volume.pools[0].store_dir,
+                    &summary.open_lengths,
+                    depth,
+                )
+                .unwrap()
+                .1,
+        )
+    }
+
     /// Exports the volume, and checks the summary and the estimate against its files.
     fn finish(&self) -> Summary {
         let (estimate, summary) = (self.estimate(), self.export().unwrap());
@@ -218,6 +234,8 @@ impl Fixture {
                 || files.iter().map(fs::Metadata::len).sum::<u64>() <= estimate.bytes,
             "{estimate:?}"
         );
+        let (lacking, omitted) = (self.lacking(&summary, Depth::Lengths), omitted(&summary));
+        assert!(lacking.iter().all(|it| omitted.contains(it)), "{lacking:?}");
         summary
     }
 
@@ -453,4 +471,74 @@ fn a_volume_with_several_pools_is_valid_only_once_it_is_complete() {
         .iter()
         .map(|it| (it.namespace_id, it.ctime, it.layout_version));
     assert!(pools.eq([(1, 7, -57), (2, 7, -57)]));
+}
+
+#[test]
+fn any_damage_to_a_copy_is_found_before_finalizing() {
+    let fixture = Fixture::new(1);
+    let (adopted, striped, open) = (1, i64::MIN + 1, 4);
+    fixture.adopt(Layout::Narrow, &[entry(adopted, LARGE)]);
+    fixture.with_store(0, async |store| {
+        write(store, block(2, SMALL), HADOOP).await;
+        write(store, block(3, LARGE), NATIVE).await;
+        write(store, block(striped, LARGE), HADOOP).await;
+        start(store, block(open, LARGE), HADOOP)
+            .await
+            .sync()
+            .await
+            .unwrap();
+    });
+    let summary = fixture.finish();
+    let root = fixture.volume.target.join("current/BP-1");
+    for id in [adopted, 2, 3, striped, open] {
+        let files_at = |stamp| {
+            let dir = (id == open).then(|| "current/rbw".into());
+            let (data, meta) = IndexEntry {
+                dir,
+                stamp,
+                ..entry(id, 0)
+            }
+            .paths(fixture.layout);
+            [root.join(data), root.join(meta)]
+        };
+        let [data, meta] = files_at(STAMP).map(|it| fs::read(it).unwrap());
+        let (data, meta) = (&data[..], &meta[..]);
+        let flipped = |bytes: &[u8]| [&bytes[..9], &[!bytes[9]], &bytes[10..]].concat();
+        let (bad_data, bad_meta) = (flipped(data), flipped(meta));
+        let short = [Some(&data[..512]), Some(&meta[..11])];
+        let mut present = files_at(STAMP);
+        for (name, stamp, contents, is_lacking) in [
+            ("no data", STAMP, [None, Some(meta)], true),
+            ("no meta", STAMP, [Some(data), None], true),
+            ("short data", STAMP, [short[0], Some(meta)], true),
+            ("short meta", STAMP, [Some(data), short[1]], true),
+            ("both short", STAMP, short, true),
+            ("bad data", STAMP, [Some(&bad_data[..]), Some(meta)], true),
+            (
+                "bad meta",
+                NEW_STAMP,
+                [Some(data), Some(&bad_meta[..])],
+                true,
+            ),
+            ("stale", GenerationStamp(1), [Some(data), Some(meta)], true),
+            ("truncated by HDFS", NEW_STAMP, short, false),
+            ("intact", STAMP, [Some(data), Some(meta)], false),
+        ] {
+            present
+                .iter()
+                .for_each(|it| crate::files::remove(it).unwrap());
+            present = files_at(stamp);
+            for (path, bytes) in present.iter().zip(contents) {
+                bytes
+                    .into_iter()
+                    .for_each(|it| fs::write(path, it).unwrap());
+            }
+            let expected = Vec::from_iter(is_lacking.then_some(id));
+            assert_eq!(
+                fixture.lacking(&summary, Depth::Checksums),
+                expected,
+                "{name}"
+            );
+        }
+    }
 }

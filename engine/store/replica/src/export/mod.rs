@@ -21,7 +21,8 @@ pub struct Shape {
     pub block: Block,
     /// Whether the replica awaits block recovery.
     pub is_open: bool,
-    is_in_file: bool,
+    /// Whether the replica has its own files instead of a slot.
+    pub is_in_file: bool,
     bytes_per_checksum: u32,
     writer_crc: Option<WriterCrc>,
 }

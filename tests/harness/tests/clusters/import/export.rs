@@ -135,3 +135,25 @@ fn short_circuit_reads_are_off_while_blocks_are_hard_linked() {
         cluster.hadal("export finalize --yes --force").ok();
     }
 }
+
+#[test]
+fn finalizing_keeps_a_block_that_hdfs_lacks() {
+    let _turn = take_turn();
+    let cluster = TestCluster::start(1);
+    cluster.script("echo kept | hadal dfs -put - /file").ok();
+    let export_and_lose = "hadal export host out && find out -name 'blk_*' -delete";
+    let (finalize, accept) = (
+        "export finalize --yes --force",
+        "--accept-risk missing-blocks",
+    );
+    cluster.script(export_and_lose).ok();
+    cluster
+        .hadal(finalize)
+        .refused(&["has no intact copy", accept]);
+    cluster.hadal(UNDO).ok();
+    cluster.up().ok();
+    assert_eq!(cluster.dfs(&["-cat", "/file"]).ok().stdout, "kept\n");
+
+    cluster.script(export_and_lose).ok();
+    cluster.hadal(&format!("{finalize} {accept}")).ok();
+}
