@@ -9,7 +9,7 @@ use hadal_types::FormatRange;
 pub fn formats() -> FormatRange {
     #[cfg(debug_assertions)]
     if std::env::var_os("HADAL_NEXT_VERSION").is_some_and(|value| value == "1") {
-        return FormatRange::KNOWN;
+        return FormatRange::WITH_NEXT;
     }
     FormatRange::default()
 }

@@ -41,14 +41,14 @@ impl NetError {
     /// other.
     #[must_use]
     pub fn no_common_version(ours: FormatRange, theirs: FormatRange) -> Self {
-        let older = if theirs.newest < ours.oldest {
-            "the peer"
-        } else {
-            "this side"
+        let remedy = match ours.check_not_too_old(theirs.newest) {
+            Err(too_old) if FormatRange::KNOWN.contains(theirs.newest) => too_old.to_string(),
+            Err(_) => "upgrade the peer".into(),
+            Ok(()) => "upgrade this side".into(),
         };
         Self::new(
             NetErrorKind::Incompatible,
-            format!("this side supports {ours}, but the peer supports {theirs}: upgrade {older}"),
+            format!("this side supports {ours}, but the peer supports {theirs}: {remedy}"),
         )
     }
 

@@ -138,7 +138,7 @@ pub fn bootstrap_standby(args: &NodeArgs, force: bool, non_interactive: bool) ->
     eprintln!("namenode -bootstrapStandby: {error}");
     Ok(match error {
         BootstrapError::NoNamenode { .. } | BootstrapError::Fetch(_) => NO_NAMENODE,
-        BootstrapError::Run(RunError::Version { .. }) => VERSION_MISMATCH,
+        BootstrapError::Run(RunError::Version { .. } | RunError::TooOld { .. }) => VERSION_MISMATCH,
         BootstrapError::Run(_) => 1,
         BootstrapError::Exists { .. } => ALREADY_FORMATTED,
         BootstrapError::MissingEdits { .. } => EDITS_UNAVAILABLE,

@@ -12,6 +12,8 @@ mod feed;
 mod first_start;
 mod import;
 mod nodes;
+#[cfg(debug_assertions)]
+mod old_formats;
 mod promotion;
 mod readiness;
 mod roles;

@@ -15,8 +15,12 @@ impl FormatVersion {
     /// The version of Hadal 0.5.0. It can change until that release.
     pub const V8: Self = Self(8);
 
-    /// The oldest version that this software still supports.
-    pub const OLDEST: Self = Self::V6;
+    /// The oldest version that this software speaks, and that a cluster can run on.
+    pub const OLDEST: Self = Self::V7;
+
+    /// The oldest version of stored data that this software reads. Images, edits and volumes
+    /// outlive the upgrade of their cluster.
+    pub const OLDEST_READABLE: Self = Self::V6;
 
     /// The newest version that this software supports.
     ///
@@ -59,12 +63,38 @@ pub struct FormatRange {
 }
 
 impl FormatRange {
-    /// Every version that this software supports. Intended for tools that read data written by
+    /// Every version that this software can read. Intended for tools that read data written by
     /// other processes.
     pub const KNOWN: Self = Self {
+        oldest: FormatVersion::OLDEST_READABLE,
+        newest: FormatVersion::NEWEST,
+    };
+
+    /// The range of a node that also uses the placeholder for the next version, if there is one.
+    pub const WITH_NEXT: Self = Self {
         oldest: FormatVersion::OLDEST,
         newest: FormatVersion::NEWEST,
     };
+
+    /// Returns the versions of stored data that a node with this range can read.
+    #[must_use]
+    pub fn readable(self) -> Self {
+        Self {
+            oldest: FormatVersion::OLDEST_READABLE,
+            ..self
+        }
+    }
+
+    /// Checks a cluster's version against the start of the range.
+    ///
+    /// # Errors
+    /// Fails if an earlier release must upgrade the cluster first.
+    pub fn check_not_too_old(self, version: FormatVersion) -> Result<(), FormatTooOld> {
+        if version < self.oldest {
+            return Err(FormatTooOld(version));
+        }
+        Ok(())
+    }
 
     /// Returns whether `version` is in the range.
     #[must_use]
@@ -85,7 +115,7 @@ impl FormatRange {
     }
 }
 
-/// Defaults to all versions up to the current one.
+/// Defaults to the versions from the oldest to the current one.
 impl Default for FormatRange {
     fn default() -> Self {
         Self {
@@ -104,6 +134,25 @@ impl fmt::Display for FormatRange {
         }
     }
 }
+
+/// A cluster has a version that this software no longer runs on.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct FormatTooOld(pub FormatVersion);
+
+impl fmt::Display for FormatTooOld {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "format version {} is too old for this release: first upgrade the cluster to version {} \
+             with Hadal 0.4.0 (`hadal dfsadmin -rollingUpgrade prepare`, then `finalize` once every \
+             node runs 0.4.0)",
+            self.0,
+            FormatVersion::OLDEST
+        )
+    }
+}
+
+impl core::error::Error for FormatTooOld {}
 
 #[cfg(test)]
 mod tests {

@@ -30,7 +30,7 @@ pub use digest::{
     DIGEST_FAN_OUT, DIGEST_LEAF_BITS, DIGEST_LEAVES, Digest, DigestKey, DigestTree, digest_leaf,
     digest_leaf_keys,
 };
-pub use format_version::{FormatRange, FormatVersion};
+pub use format_version::{FormatRange, FormatTooOld, FormatVersion};
 pub use identity::{BlockPoolId, ClusterId, NamespaceInfo, Principal, Role};
 pub use ids::{
     BlockId, CallId, ClientId, DatanodeUuid, Epoch, GenerationStamp, InodeId, StorageUuid, TxId,

@@ -67,8 +67,8 @@ pub struct StoreIdentity {
     pub datanode: DatanodeUuid,
     /// The namespace, cluster and block pool, as reported by the NameNode.
     pub namespace: NamespaceInfo,
-    /// The format versions that this DataNode can read.
-    pub readable: FormatRange,
+    /// The format versions that this DataNode runs on. A new volume gets the oldest.
+    pub formats: FormatRange,
 }
 
 /// Describes a data directory. Each directory is a single storage, no matter how many shards use it

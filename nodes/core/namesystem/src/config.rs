@@ -222,7 +222,7 @@ impl NamesystemConfig {
     /// Returns a loader for an image of this namespace.
     #[must_use]
     pub fn image_loader(&self) -> ImageLoader {
-        ImageLoader::new(self.formats, self.retry_cache())
+        ImageLoader::new(self.formats.readable(), self.retry_cache())
     }
 
     pub(crate) fn retry_cache(&self) -> RetryCache {

@@ -83,6 +83,7 @@ pub const EXIT_EPOCH_RECORD: i32 = 74;
 pub const EXIT_VOLUMES_FAILED: i32 = 75;
 
 /// Exit code when the data directories cannot be used as configured: they do not all belong to the
-/// same DataNode and cluster, or one of them was written by a newer version. Being rejected by the
-/// NameNodes does not cause an exit. The DataNode keeps retrying in that case.
+/// same DataNode and cluster, one of them was written by a newer version, or the cluster's format is
+/// too old. Being rejected by the NameNodes does not cause an exit. The DataNode keeps retrying in
+/// that case.
 pub const EXIT_REFUSED: i32 = 76;

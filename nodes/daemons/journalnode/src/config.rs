@@ -3,7 +3,7 @@
 use hadal_env::{Address, DiskError};
 use hadal_proto::election::Port;
 use hadal_proto::qjournal::HdfsJournal;
-use hadal_types::{FormatRange, FormatVersion};
+use hadal_types::{FormatRange, FormatTooOld, FormatVersion};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use store_journal::JournalError;
@@ -120,6 +120,17 @@ pub enum RunError {
         found: FormatVersion,
         /// The format versions that this software can read.
         readable: FormatRange,
+    },
+    /// The directory's format is too old, and no peer showed that the cluster has been upgraded.
+    #[error(
+        "{dir}: {reason}. If that was done while this node was down, start the other JournalNodes first",
+        dir = .dir.display()
+    )]
+    TooOld {
+        /// The path of the data directory.
+        dir: PathBuf,
+        /// The version of its newest edits.
+        reason: FormatTooOld,
     },
     /// The directory has segments but no promises file, which means that the file was deleted.
     #[error(

@@ -3,13 +3,12 @@
 //! shared between NameNodes.
 
 use crate::load::{edits_dir, options};
-use crate::records::edits;
+use crate::records::{edits, first_version};
 use bytes::Bytes;
 use hadal_env::Disk;
 use hadal_env::Notify;
-use hadal_proto::codec::peek_version;
 use hadal_proto::encode_versioned;
-use hadal_proto::qjournal::{CommitMark, Edits, Records};
+use hadal_proto::qjournal::{CommitMark, Edits};
 use hadal_qjournal::acceptor::{AcceptorRecord, FetchId, StoreOp};
 use hadal_types::{FormatRange, FormatVersion, TxId};
 use std::cell::{Cell, RefCell};
@@ -29,18 +28,16 @@ pub(crate) struct Version {
 }
 
 impl Version {
-    pub(crate) fn new(present: FormatVersion, readable: FormatRange) -> Self {
+    pub(crate) fn new(present: FormatVersion, formats: FormatRange) -> Self {
         Self {
-            present,
-            newest: readable.newest,
+            present: present.max(formats.oldest),
+            newest: formats.newest,
         }
     }
 
     /// Returns the newer of this version and the version of the first record in `records`.
     fn raised_by(self, records: &Bytes) -> Self {
-        let first = Records::new(records.clone()).next().and_then(Result::ok);
-        let found = first.and_then(|record| peek_version(&record.op).ok());
-        let found = found.map_or(self.present, |found| found.min(self.newest));
+        let found = first_version(records).map_or(self.present, |found| found.min(self.newest));
         Self {
             present: self.present.max(found),
             ..self
@@ -256,12 +253,7 @@ impl<D: Disk> Directory<D> {
     }
 
     async fn store(&self, content: &AcceptorRecord) -> Result<(), String> {
-        let version = match content.requested {
-            // Version 6 has no place for the request.
-            Some(_) => self.version().max(FormatVersion::V7),
-            None => self.version(),
-        };
-        store_record(&self.record, &encode_versioned(content, version)).await?;
+        store_record(&self.record, &encode_versioned(content, self.version())).await?;
         if let Some(journal) = self.journal() {
             journal.note_committed(content.mark.txid);
         }

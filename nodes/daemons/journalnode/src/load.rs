@@ -98,8 +98,8 @@ pub(crate) async fn open<E: Env>(
     env: &E,
     config: &JournalnodeConfig,
 ) -> Result<Opened<E::Disk>, RunError> {
-    let readable = env.net().formats();
-    open_directory(env.disk(), &config.dir, config.segment_bytes, readable).await
+    let formats = env.net().formats();
+    open_directory(env.disk(), &config.dir, config.segment_bytes, formats).await
 }
 
 /// How much of a segment file is zero-filled beyond its last record, in multiples of the initial
@@ -124,15 +124,13 @@ pub async fn open_directory<D: Disk>(
     disk: &D,
     dir: &Path,
     segment_bytes: u64,
-    readable: FormatRange,
+    formats: FormatRange,
 ) -> Result<Opened<D>, RunError> {
     let (record, contents) = Record::open(disk, &promises_path(dir)).await?;
-    let promises = promises(dir, contents, readable)?;
-    // The version of a request from `hadal init` says nothing about the namespace's version.
-    let settled = promises.as_ref().filter(|it| it.record.requested.is_none());
-    let version = settled.map(|promises| promises.version);
+    let promises = promises(dir, contents, formats.readable())?;
+    let version = promises.as_ref().map(|promises| promises.version);
     // A new directory may join a namespace that can still be downgraded. Edits raise the version.
-    let version = Version::new(version.unwrap_or(readable.oldest), readable);
+    let version = Version::new(version.unwrap_or(formats.oldest), formats);
     let promises = promises.map(|promises| promises.record);
     let edits = edits_dir(dir);
     let info = promises.as_ref().and_then(|record| record.info.as_ref());

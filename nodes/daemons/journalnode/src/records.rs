@@ -1,9 +1,10 @@
 //! Conversions between the edit store and the protocol.
 
 use bytes::Bytes;
-use hadal_proto::qjournal::{CommitMark, Edits, LogDigest};
+use hadal_proto::codec::peek_version;
+use hadal_proto::qjournal::{CommitMark, Edits, LogDigest, Records};
 use hadal_proto::{Fault, FaultClass};
-use hadal_types::TxId;
+use hadal_types::{FormatVersion, TxId};
 use store_journal::{Batch, JournalError};
 
 /// Verifies framed records and returns the digest after the last one. This is the
@@ -12,6 +13,12 @@ use store_journal::{Batch, JournalError};
 pub fn log_digest(before: LogDigest, first: TxId, records: &Bytes) -> Option<(TxId, LogDigest)> {
     let batch = Batch::verify(records.clone(), first, before.0).ok()?;
     Some((batch.last(), LogDigest(batch.digest())))
+}
+
+/// Returns the format version of the first edit in `records`.
+pub(crate) fn first_version(records: &Bytes) -> Option<FormatVersion> {
+    let first = Records::new(records.clone()).next()?.ok()?;
+    peek_version(&first.op).ok()
 }
 
 /// Builds the response for a range of records. The response reports `committed` as the end of this

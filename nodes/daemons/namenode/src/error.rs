@@ -2,8 +2,9 @@
 
 use hadal_env::DiskError;
 use hadal_proto::{DecodeError, Fault};
-use hadal_types::{ClusterId, FormatRange, FormatVersion};
+use hadal_types::{ClusterId, FormatRange, FormatTooOld, FormatVersion};
 use store_fsimage::ImageError;
+use store_journal::JournalError;
 use store_record::RecordError;
 use thiserror::Error;
 
@@ -39,6 +40,28 @@ pub enum RunError {
         /// The format versions that this software can read.
         readable: FormatRange,
     },
+    /// The directory's format is too old, and the journal did not show that the cluster has been
+    /// upgraded.
+    #[error(
+        "{dir}: {reason}. If that was done while this NameNode was down, start the JournalNodes first"
+    )]
+    NotUpgraded {
+        /// The path of the NameNode's directory.
+        dir: String,
+        /// The version in its identity file.
+        reason: FormatTooOld,
+    },
+    /// Continuing would run the cluster on a format that is too old.
+    #[error("{subject}: {reason}")]
+    TooOld {
+        /// The image, namespace or peer that has this format.
+        subject: String,
+        /// The version that was found, and how to upgrade it.
+        reason: FormatTooOld,
+    },
+    /// The shared edits directory cannot be read.
+    #[error(transparent)]
+    SharedEdits(#[from] JournalError),
     /// A rollback was interrupted, so the journal may not exist.
     #[error(
         "{dir}: the rollback of a rolling upgrade was interrupted: run `hadal namenode -rollingUpgrade rollback` again"

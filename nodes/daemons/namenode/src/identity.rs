@@ -49,21 +49,6 @@ pub(crate) struct Identity {
     pub(crate) version: FormatVersion,
 }
 
-/// Locks a directory that must hold a namespace, and reads its identity. The caller holds the lock
-/// for as long as it uses the directory.
-pub(crate) async fn open<E: Env>(
-    env: &E,
-    dir: &Path,
-) -> Result<(<E::Disk as Disk>::Lock, Identity), RunError> {
-    let lock = lock(env.disk(), dir).await?;
-    match read(env.disk(), dir, env.net().formats()).await? {
-        Some(identity) => Ok((lock, identity)),
-        None => Err(RunError::NotFormatted {
-            dir: dir.display().to_string(),
-        }),
-    }
-}
-
 /// Reads the identity, or returns `None` if the directory holds no namespace. Fails if the format
 /// version is outside `readable`.
 pub(crate) async fn read<D: Disk>(
@@ -82,7 +67,7 @@ pub(crate) async fn read<D: Disk>(
 /// Like [`read`], but repairs nothing, so the caller does not need the lock.
 pub(crate) async fn peek<E: Env>(env: &E, dir: &Path) -> Result<Option<Identity>, RunError> {
     let contents = store_record::peek(env.disk(), &path(dir)).await?;
-    decode(dir, contents, env.net().formats())
+    decode(dir, contents, env.net().formats().readable())
 }
 
 fn decode(

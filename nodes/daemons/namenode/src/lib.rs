@@ -15,6 +15,7 @@
 //! * `frontends`: accepts calls over QUIC and from the Hadoop front ends.
 //! * `role`: the role loop, including tailing the journal and catching up.
 //! * `checkpoint`: loads the namespace at startup, and saves and fetches images.
+//! * `format_check`: opens the directory, unless the cluster's format is too old.
 //! * `node`: the first shard's state, health checks, call dispatch, and event loop.
 //! * `journal`: writes the edit log to JournalNodes or to a shared directory.
 //! * `election`: the failover controller and the thread that renews the lease.
@@ -34,6 +35,7 @@ mod config;
 mod connection;
 mod election;
 mod error;
+mod format_check;
 mod frontends;
 mod identity;
 mod images;

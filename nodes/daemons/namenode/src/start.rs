@@ -8,6 +8,7 @@ use crate::connection::NetConn;
 use crate::election::lease_keeper::LeaseKeeper;
 use crate::election::stop::GracefulStop;
 use crate::error::RunError;
+use crate::format_check;
 use crate::frontends::client_calls::ClientCalls;
 use crate::frontends::local::StartFrontEnd;
 use crate::frontends::quic::{self, Arrival};
@@ -79,7 +80,7 @@ pub async fn run_with<E: Env>(
     config: NamenodeConfig,
     threads: Threads<NetConn<E>>,
 ) -> Result<(), RunError> {
-    let (_lock, identity) = identity::open(&env, &config.dir).await?;
+    let (_lock, identity) = format_check::open_directory(&env, &config).await?;
     require_finished(env.disk(), &config.dir).await?;
     let starts = identity::count_start(env.disk(), &config.dir, env.wall_ms()).await?;
     let (node, keepers) = assemble(env.clone(), config, identity, starts);

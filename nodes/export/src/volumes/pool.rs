@@ -39,7 +39,7 @@ pub(super) async fn export(
     let identity = StoreIdentity {
         datanode: found.datanode,
         namespace: pool.namespace.clone(),
-        readable: FormatRange::KNOWN,
+        formats: FormatRange::WITH_NEXT,
     };
     let (store, report) =
         ReplicaStore::open(disk.clone(), vec![spec], identity, StoreOptions::default()).await?;

@@ -150,7 +150,7 @@ impl Fixture {
         let identity = StoreIdentity {
             datanode: DatanodeUuid(1),
             namespace: pool.namespace.clone(),
-            readable: FormatRange::KNOWN,
+            formats: FormatRange::WITH_NEXT,
         };
         let options = StoreOptions {
             group_bytes: 64 << 10,

@@ -100,8 +100,8 @@ impl Node {
                 };
                 volumes.push(self.volume(root, pool, dir, nameservice));
                 identities.push(VolumeIdentity {
-                    // Older releases would not see the adopted replicas.
-                    format: FormatVersion(6),
+                    // The DataNode raises this to the cluster's version when it registers.
+                    format: FormatVersion::OLDEST,
                     datanode: DatanodeUuid(uuid(&data.datanode_uuid)),
                     storage: StorageUuid(uuid(&data.storage_id)),
                     namespace: namespace_info(

@@ -45,7 +45,7 @@ impl Software {
 
     fn format(self) -> u16 {
         match self {
-            Previous => FormatVersion::V6.0,
+            Previous => FormatVersion::V7.0,
             Current => FormatVersion::CURRENT.0,
             Next => FormatVersion::CURRENT.0 + 1,
         }

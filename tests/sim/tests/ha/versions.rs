@@ -35,7 +35,7 @@ fn send_admin(cluster: &Cluster, request: &Request) -> Result<Response, Fault> {
     panic!("no response to {request:?}");
 }
 
-fn upgrade(cluster: &Cluster, action: UpgradeAction) -> UpgradeStatus {
+pub(crate) fn upgrade(cluster: &Cluster, action: UpgradeAction) -> UpgradeStatus {
     match send_admin(cluster, &Request::RollingUpgrade { action }) {
         Ok(Response::RollingUpgrade { status }) => status,
         other => panic!("{action:?}: {other:?}"),
@@ -47,14 +47,14 @@ fn note(cluster: &Cluster) -> Result<Response, Fault> {
     send_admin(cluster, &Request::SetNote { text })
 }
 
-fn replace_software(cluster: &Cluster, node: NodeId, formats: FormatRange) {
+pub(crate) fn replace_software(cluster: &Cluster, node: NodeId, formats: FormatRange) {
     cluster.world.crash(node, Crash::Process);
     cluster.world.set_formats(node, formats);
     cluster.world.restart(node);
 }
 
 /// Installs a different version on every node, one node at a time, while the cluster keeps serving.
-fn replace_all(cluster: &Cluster, formats: FormatRange, name: &str) {
+pub(crate) fn replace_all(cluster: &Cluster, formats: FormatRange, name: &str) {
     cluster.world.set_formats(cluster.admin, formats);
     for (index, jn) in cluster.journalnodes.iter().enumerate() {
         replace_software(cluster, *jn, formats);

@@ -76,7 +76,7 @@ fn identity() -> StoreIdentity {
         ..NamespaceInfo::default()
     };
     StoreIdentity {
-        readable: FormatRange::default(),
+        formats: FormatRange::default(),
         datanode: DatanodeUuid(9),
         namespace,
     }

@@ -102,7 +102,7 @@ impl<D: Disk> Volume<D> {
         disk.create_dir_all(&spec.dir).await?;
         let lock = disk.lock(&spec.dir.join(LOCK)).await?;
         let expected = VolumeIdentity {
-            format: FormatVersion::OLDEST,
+            format: identity.formats.oldest,
             datanode: identity.datanode,
             storage: spec.storage_if_new,
             namespace: identity.namespace.clone(),
@@ -111,12 +111,12 @@ impl<D: Disk> Volume<D> {
             Some(mut found) if found.namespace.can_bind_to(&identity.namespace) => {
                 // Bind the volume to this import before it gets any replica or tombstone.
                 found.namespace = identity.namespace.clone();
-                found.check(&expected, identity.readable, &spec.dir)?;
+                found.check(&expected, identity.formats.readable(), &spec.dir)?;
                 identity::write(disk, &spec.dir, &found).await?;
                 found.storage
             }
             Some(found) => {
-                found.check(&expected, identity.readable, &spec.dir)?;
+                found.check(&expected, identity.formats.readable(), &spec.dir)?;
                 // A killed process may have renamed the identity file into place without syncing
                 // the directory.
                 disk.sync_dir(&spec.dir).await?;

@@ -11,7 +11,7 @@ use alloc::string::ToString;
 use core::net::SocketAddr;
 use hadal_proto::datanode::Registration;
 use hadal_proto::{Fault, FaultClass};
-use hadal_types::DatanodeUuid;
+use hadal_types::{DatanodeUuid, FormatVersion};
 
 /// How long a conflicting registration attempt is remembered. A rejected DataNode retries within a
 /// minute, so after two minutes it has presumably been shut down.
@@ -274,6 +274,10 @@ fn check_registration(
     }
     let formats = registration.formats;
     if !formats.contains(status.upgrades().format) {
+        if status.upgrades().format < FormatVersion::OLDEST {
+            let reason = "this NameNode is still replaying edits from before an upgrade";
+            return Err(Fault::new(FaultClass::Retry, reason));
+        }
         return Err(Fault::new(
             FaultClass::IncorrectVersion,
             format!(

@@ -34,14 +34,28 @@ fn datanode_from_another_cluster_namespace_or_pool_is_rejected() {
     assert_eq!(w.m.stats().live_datanodes, 0);
 }
 
+/// A rejected DataNode would stay away long after the NameNode has caught up.
+#[test]
+fn datanode_retries_while_edits_of_format_6_are_replayed() {
+    let mut w = World::new(config(), &[RACK]);
+    w.m.set_format(FormatVersion::V6, None);
+    let registration = w.registration(0);
+    let fault = w.call(0, Request::Register { registration }).unwrap_err();
+    assert_eq!(fault.class, FaultClass::Retry);
+}
+
 /// A DataNode that does not support the namespace's format version would lose track of replicas
 /// stored in that format.
 #[test]
 fn datanode_without_support_for_the_format_version_is_rejected() {
     let mut w = World::new(config(), &[RACK]);
-    w.m.set_format(FormatVersion(4), None);
-    for (oldest, newest, is_supported) in [(1, 3, false), (1, 4, true), (4, 7, true), (5, 7, false)]
-    {
+    w.m.set_format(FormatVersion(40), None);
+    for (oldest, newest, is_supported) in [
+        (1, 39, false),
+        (1, 40, true),
+        (40, 70, true),
+        (41, 70, false),
+    ] {
         let mut registration = w.registration(0);
         registration.formats = FormatRange {
             oldest: FormatVersion(oldest),
@@ -53,7 +67,7 @@ fn datanode_without_support_for_the_format_version_is_rejected() {
             assert_eq!(fault.class, FaultClass::IncorrectVersion);
             for part in [
                 format!("versions {oldest} to {newest}"),
-                "version 4".into(),
+                "version 40".into(),
                 "dn0".into(),
             ] {
                 assert!(fault.message.contains(&part), "{}", fault.message);

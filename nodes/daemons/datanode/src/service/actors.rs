@@ -4,13 +4,13 @@
 use super::heartbeat::{heartbeat, registration};
 use super::reports::{self, Round};
 use super::responses::{Outcome, handle_outcome};
-use super::{ActorSlot, BlockPoolService, advertised, fingerprints, notices};
+use super::{ActorSlot, BlockPoolService, advertised, fingerprints, format_check, notices};
 use crate::config::NamenodePeer;
 use futures_util::future::{LocalBoxFuture, select};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt, select_biased};
 use hadal_blockpool::ActorOutput;
-use hadal_env::{Conn, Env, Expect, NetErrorKind, next_turn, pause};
+use hadal_env::{Conn, Env, Expect, Net, NetError, NetErrorKind, next_turn, pause};
 use hadal_proto::datanode::{
     DatanodeProtocol, DigestRequest, IncrementalReport, Request, Response,
 };
@@ -45,12 +45,22 @@ pub(crate) fn refresh<E: Env>(service: &Rc<BlockPoolService<E>>) -> Result<(), F
 async fn run<E: Env>(service: Rc<BlockPoolService<E>>, slot: Rc<ActorSlot>) {
     let peer = slot.peer.clone();
     let expect = Expect::node(Role::Namenode, peer.name.clone());
-    // In a run of consecutive failures, log only the first failure and the first certificate error.
+    // In a run of consecutive failures, log only the first one and the first that needs an operator.
     let mut logged = None;
     // A NameNode must not accept this DataNode when it is too late to announce the restart.
     while !slot.removed.get() && !service.first.eviction.is_shutting_down() {
-        match CallClient::dial(service.env.net(), &peer.address, &expect).await {
-            Ok((conn, client, driver)) => {
+        let dial = async {
+            let conn = service.env.net().connect(&peer.address, &expect).await?;
+            // The NameNode accepts streams in order, so one that is not driven yet would block this.
+            if !format_check::admits(&service, &conn).await {
+                return Ok(None);
+            }
+            let (client, driver) = CallClient::<DatanodeProtocol>::open(&conn).await?;
+            Ok::<_, NetError>(Some((conn, client, driver)))
+        };
+        match dial.await {
+            Ok(None) => {}
+            Ok(Some((conn, client, driver))) => {
                 logged = None;
                 let namenode = conn.remote_addr();
                 slot.remote_addr.set(Some(namenode));
@@ -64,14 +74,17 @@ async fn run<E: Env>(service: Rc<BlockPoolService<E>>, slot: Rc<ActorSlot>) {
                 drop(conn);
             }
             Err(error) => {
-                let is_untrusted = error.kind == NetErrorKind::Untrusted;
-                if logged != Some(is_untrusted) {
+                let needs_operator = matches!(
+                    error.kind,
+                    NetErrorKind::Untrusted | NetErrorKind::Incompatible
+                );
+                if logged != Some(needs_operator) {
                     tracing::warn!(
                         "cannot connect to NameNode {} at {}: {error}",
                         peer.name,
                         peer.address
                     );
-                    logged = Some(is_untrusted);
+                    logged = Some(needs_operator);
                 }
             }
         }
@@ -106,7 +119,7 @@ async fn serve<E: Env>(
     service: &Rc<BlockPoolService<E>>,
     slot: &Rc<ActorSlot>,
     client: CallClient<DatanodeProtocol>,
-    driver: impl Future<Output = hadal_env::NetError>,
+    driver: impl Future<Output = NetError>,
 ) {
     let driver = driver.fuse();
     let mut driver = std::pin::pin!(driver);

@@ -172,7 +172,7 @@ async fn recover<E: Env>(
     let identity = StoreIdentity {
         datanode: service.uuid,
         namespace,
-        readable: service.env.net().formats(),
+        formats: service.env.net().formats(),
     };
     let (store, report) =
         ReplicaStore::open(dir.disk.clone(), vec![spec], identity, service.config.store).await?;

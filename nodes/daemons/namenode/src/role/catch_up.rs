@@ -205,9 +205,11 @@ fn apply_record<E: Env>(
         return Ok(None);
     }
     let edit: Edit =
-        decode_versioned(op, node.env.net().formats()).map_err(|source| RunError::Edit {
-            txid: txid.0,
-            source,
+        decode_versioned(op, node.env.net().formats().readable()).map_err(|source| {
+            RunError::Edit {
+                txid: txid.0,
+                source,
+            }
         })?;
     namesystem.replay(now, txid, &edit);
     Ok(namesystem.take_rollback_view())

@@ -8,6 +8,7 @@ pub(crate) mod tail;
 use crate::checkpoint;
 use crate::election::active_role::RoleCommand;
 use crate::error::RunError;
+use crate::format_check::check_namespace;
 use crate::node::Node;
 use catch_up::catch_up;
 use futures_util::future::{Either, select};
@@ -181,6 +182,8 @@ async fn follow_then_serve<E: Env>(
         abandon_claim(node);
         return Ok(NamespaceState::Usable);
     }
+    // The check at startup misses an old backup that was restored next to a newer identity file.
+    check_namespace(node)?;
     if !start_serving(node, epoch, end) {
         return Ok(leave(node));
     }

@@ -3,6 +3,7 @@
 
 use crate::config::{JournalnodePeer, NamenodeConfig, NamenodePeer};
 use crate::error::{BootstrapError, RunError};
+use crate::format_check;
 use crate::identity;
 use crate::images::fetch::{Description, describe, fetch_image, fetch_rollback_image};
 use crate::images::images_dir;
@@ -70,6 +71,7 @@ pub(super) async fn copy_namespace<E: Env>(
     description: &Description,
     force: bool,
 ) -> Result<Bootstrapped, BootstrapError> {
+    format_check::check(&env, &peer.name, description.format)?;
     let disk = env.disk().clone();
     identity::remove(&disk, &config.dir).await?;
     let images = images_dir(&config.dir);

@@ -3,6 +3,7 @@
 use super::rollback::require_others_stopped;
 use crate::config::NamenodeConfig;
 use crate::error::{RecoverError, RollbackError, RunError};
+use crate::format_check;
 use crate::identity::{self, Identity};
 use crate::images::rollback::require_finished;
 use crate::node::Node;
@@ -55,7 +56,7 @@ pub async fn final_namespace<E: Env>(
     env: E,
     mut config: NamenodeConfig,
 ) -> Result<FinalNamespace, ReadNamespaceError> {
-    let (_lock, identity) = identity::open(&env, &config.dir).await?;
+    let (_lock, identity) = format_check::open_directory(&env, &config).await?;
     require_finished(env.disk(), &config.dir).await?;
     require_others_stopped(&env, &config).await?;
     let starts = identity::count_start(env.disk(), &config.dir, env.wall_ms()).await?;

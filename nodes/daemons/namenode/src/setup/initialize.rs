@@ -5,6 +5,7 @@
 use super::format::{check_journal, format_journal};
 use crate::config::NamenodeConfig;
 use crate::error::InitializeError;
+use crate::format_check;
 use crate::identity::{self, Identity};
 use crate::images::rollback::require_finished;
 use crate::role::{claim, drive, finish, load};
@@ -43,8 +44,10 @@ pub async fn initialize_shared_edits<E: Env>(
     config: NamenodeConfig,
     force: bool,
 ) -> Result<Initialized, InitializeError> {
-    let (_lock, identity) = identity::open(&env, &config.dir).await?;
+    let (_lock, identity) = format_check::open_directory(&env, &config).await?;
     require_finished(env.disk(), &config.dir).await?;
+    let version = format_check::image_format(&env, &config, &identity).await?;
+    format_check::check(&env, "the newest image", version)?;
     let info = identity.info.clone();
     if !force {
         let end = check_journal(&env, &config, &info).await?;
@@ -88,6 +91,7 @@ pub(crate) async fn begin_journal<E: Env>(
     } else {
         load(&node, None).await?
     };
+    format_check::check_namespace(&node)?;
     let behind = crate::role::catch_up::position(&node);
     let failed = |reason: &str| InitializeError::JournalNotStarted {
         txid: behind.0,

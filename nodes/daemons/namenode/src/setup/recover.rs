@@ -9,6 +9,7 @@ use super::initialize::initialize_shared_edits;
 use crate::checkpoint;
 use crate::config::NamenodeConfig;
 use crate::error::{RecoverError, RunError};
+use crate::format_check;
 use crate::identity;
 use crate::images::rollback::require_finished;
 use crate::role::catch_up::{catch_up, position};
@@ -81,7 +82,7 @@ async fn read<E: Env>(
     config: &NamenodeConfig,
     confirm: impl FnOnce(&Damage) -> bool,
 ) -> Result<ReadOutcome, RecoverError> {
-    let (_lock, identity) = identity::open(env, &config.dir).await?;
+    let (_lock, identity) = format_check::open_directory(env, config).await?;
     require_finished(env.disk(), &config.dir).await?;
     let starts = identity::count_start(env.disk(), &config.dir, env.wall_ms()).await?;
     // All NameNodes are stopped, so clear the peers to run without a lease.
@@ -105,6 +106,7 @@ async fn read<E: Env>(
         Err(error @ (RunError::Gap { .. } | RunError::Edit { .. })) => error.to_string(),
         Err(error) => return Err(error.into()),
     };
+    format_check::check_namespace(&node)?;
     let damage = Damage {
         applied: position(&node),
         dropped: (position(&node).next(), end.txid),

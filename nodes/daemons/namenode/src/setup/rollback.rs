@@ -8,6 +8,7 @@ use super::initialize::{Initialized, begin_journal};
 use crate::checkpoint::read_image;
 use crate::config::NamenodeConfig;
 use crate::error::{InitializeError, RollbackError, RunError};
+use crate::format_check;
 use crate::identity::{self, Identity};
 use crate::images::fetch::describe;
 use crate::images::images_dir;
@@ -43,7 +44,7 @@ pub async fn roll_back<E: Env>(
     config: NamenodeConfig,
 ) -> Result<Initialized, RollbackError> {
     let disk = env.disk().clone();
-    let (_lock, Identity { info, version }) = identity::open(&env, &config.dir).await?;
+    let (_lock, Identity { info, version }) = format_check::open_directory(&env, &config).await?;
     require_others_stopped(&env, &config).await?;
     let images = images_dir(&config.dir);
     let unfinished = unfinished(&config.dir);
@@ -126,6 +127,7 @@ async fn find<E: Env>(
     let is_rollback_image = contents.namespace.namespace_id == info.namespace_id
         && upgrade.is_some_and(|upgrade| upgrade.txid == txid);
     if is_rollback_image {
+        format_check::check(env, "the rollback image", contents.view.format_version())?;
         Ok((path, txid))
     } else {
         Err(no_image(images))

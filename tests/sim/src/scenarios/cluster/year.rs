@@ -218,7 +218,7 @@ impl Scenario for Year {
         let count_task = images::count(world.handle(), cluster.namenodes.clone(), Duration::MAX);
         world.spawn("count images", count_task);
         // The operator's client supports the next version's commands.
-        world.set_formats(cluster.admin, FormatRange::KNOWN);
+        world.set_formats(cluster.admin, FormatRange::WITH_NEXT);
         let mut audit = Audit::new(
             world.handle(),
             Rc::clone(&ctx.frontier),
@@ -610,7 +610,7 @@ impl YearRun {
     fn install_version(&mut self, node: NodeId, is_new: bool) {
         let formats = if is_new {
             self.upgraded_nodes.insert(node);
-            FormatRange::KNOWN
+            FormatRange::WITH_NEXT
         } else {
             self.upgraded_nodes.remove(&node);
             FormatRange::default()
@@ -639,7 +639,7 @@ impl YearRun {
     fn finalize_upgrade(&self) {
         let mut daemons = self.cluster.daemons().into_iter();
         let target_version = if daemons.all(|node| self.upgraded_nodes.contains(&node)) {
-            FormatRange::KNOWN.newest
+            FormatRange::WITH_NEXT.newest
         } else {
             FormatRange::default().newest
         };
