@@ -31,31 +31,6 @@ pub(crate) fn with_settings(program: &Path) -> Command {
     command
 }
 
-/// A build of Hadal.
-#[derive(Clone, Debug)]
-struct Program {
-    path: PathBuf,
-    /// Whether `hadal dev` takes `--no-home`. 0.3.0 creates no home directory, and rejects it.
-    has_no_home: bool,
-    /// Whether `hadal dev start` takes `--no-wait`. 0.3.0 never waits, and rejects it.
-    has_no_wait: bool,
-}
-
-impl Program {
-    fn probe(path: &Path) -> Self {
-        let help = |words: &[&str]| {
-            run(clean_command(path).args(words).arg("--help"))
-                .ok()
-                .stdout
-        };
-        Self {
-            path: path.into(),
-            has_no_home: help(&["dev"]).contains("--no-home"),
-            has_no_wait: help(&["dev", "start"]).contains("--no-wait"),
-        }
-    }
-}
-
 /// A development cluster in a temporary directory, with one NameNode, three JournalNodes and some
 /// DataNodes. Dropping it stops the cluster and removes the directory.
 #[derive(Debug)]
@@ -68,7 +43,7 @@ pub struct TestCluster {
     external_root: Option<PathBuf>,
     ports: Ports,
     /// See [`TestCluster::install`].
-    program: Mutex<Program>,
+    program: Mutex<PathBuf>,
     environment: Vec<(String, String)>,
     /// Additional options for `hadal dev`.
     options: &'static [&'static str],
@@ -183,7 +158,7 @@ impl TestCluster {
             dir,
             external_root: None,
             ports,
-            program: Mutex::new(Program::probe(hadal())),
+            program: Mutex::new(hadal().into()),
             environment,
             options: &[],
             nameservices: 1,
@@ -198,7 +173,7 @@ impl TestCluster {
         self.external_root = Some(root);
     }
 
-    fn program(&self) -> Program {
+    fn program(&self) -> PathBuf {
         self.program
             .lock()
             .expect("the lock is not poisoned")
@@ -212,7 +187,7 @@ impl TestCluster {
     ///
     /// Panics if another thread panicked while preparing a command.
     pub fn install(&self, program: &Path) {
-        *self.program.lock().expect("the lock is not poisoned") = Program::probe(program);
+        *self.program.lock().expect("the lock is not poisoned") = program.into();
     }
 
     /// Runs `hadal dev --detach`, which starts any nodes that are not running.
@@ -227,10 +202,7 @@ impl TestCluster {
             .args(["--datanodes", &self.datanodes.to_string()])
             .args(self.options);
         // Tests expect an empty root.
-        if self.program().has_no_home {
-            command.arg("--no-home");
-        }
-        run(&mut command)
+        run(command.arg("--no-home"))
     }
 
     /// Adds DataNodes until there are `datanodes` in total.
@@ -273,9 +245,7 @@ impl TestCluster {
 
     /// Runs `hadal dev start`, without waiting for the node to respond.
     pub fn try_start_node(&self, id: &str) -> Output {
-        let mut args = vec!["start", id];
-        args.extend(self.program().has_no_wait.then_some("--no-wait"));
-        self.dev(&args)
+        self.dev(&["start", id, "--no-wait"])
     }
 
     /// Restarts a killed DataNode and waits until it has re-registered. [`TestCluster::await_live`]
@@ -385,7 +355,7 @@ impl TestCluster {
     /// Panics if the directory cannot be created.
     #[must_use]
     pub fn command(&self) -> Command {
-        let mut command = clean_command(&self.program().path);
+        let mut command = clean_command(&self.program());
         std::fs::create_dir_all(self.local("")).expect("cannot create the local directory");
         command
             .current_dir(self.local(""))

@@ -112,10 +112,6 @@ impl ClientError {
     pub fn is_not_found(&self) -> bool {
         self.class() == Some(FaultClass::NotFound)
     }
-
-    pub(crate) fn is_unsupported(&self) -> bool {
-        self.class() == Some(FaultClass::Unsupported)
-    }
 }
 
 impl From<Fault> for ClientError {

@@ -3,7 +3,7 @@
 
 use crate::dfs::DistributedFileSystem;
 use crate::error::{AttemptError, ClientError};
-use crate::snapshot::{is_in_snapshot, relocating_path};
+use crate::snapshot::relocating_path;
 use hadal_env::{Expect, Runtime, within};
 use hadal_proto::client::{LocatedBlock, LocatedBlocks};
 use hadal_proto::transfer::{BlockChecksum, BlockChecksumKind, Request, Response};
@@ -110,7 +110,7 @@ impl<R: Runtime> DistributedFileSystem<R> {
         file: &mut LocatedBlocks,
         index: usize,
     ) -> Result<BlockChecksum, ClientError> {
-        let (pinned, is_snapshot) = (relocating_path(path, file), is_in_snapshot(path, file));
+        let (pinned, is_snapshot) = (relocating_path(path, file), file.is_in_snapshot);
         let rest = &mut file.blocks[index..];
         if let Ok(checksum) = self.query_replicas(path, &file.pool, &rest[0]).await {
             return Ok(checksum);

@@ -22,8 +22,8 @@ const OPEN_BLOCKS: u32 = 32;
 /// A file's status, without locations, and its digests and headers.
 pub type ObjectStatus = (FileStatus, ObjectMetadata);
 
-/// Returns a file's version and entity tag. Without a version from the NameNode, as with 0.3.0, they
-/// are derived from what a write changes in the status. A directory has the tag of an empty object.
+/// Returns a file's version and entity tag. The NameNode gives a directory neither, so it gets a
+/// version derived from its status, and the tag of an empty object.
 #[must_use]
 pub fn version_and_etag(status: &FileStatus) -> (FileVersion, ETag) {
     let derived = || {
@@ -102,16 +102,8 @@ impl<R: Runtime> Objects<R> {
             with_parts,
             reader_host: self.0.shared.namenodes.host(),
         };
-        match self.0.call(request).await {
-            Ok(Response::Object { status, metadata }) => Ok((*status, *metadata)),
-            Ok(other) => Err(unexpected(&other)),
-            // A NameNode that does not know the call has no digests or headers either.
-            Err(error) if error.is_unsupported() => {
-                let status = Box::pin(self.0.file_status(path)).await?;
-                Ok((status, ObjectMetadata::default()))
-            }
-            Err(error) => Err(error),
-        }
+        let dfs = &self.0;
+        call!(dfs, request, Response::Object { status, metadata } => (*status, *metadata))
     }
 
     /// Describes a file and opens it, with the locations of the blocks from `offset` on. The stream
@@ -154,17 +146,8 @@ impl<R: Runtime> Objects<R> {
             condition,
             umask,
         };
-        let is_plain = condition == Condition::Any && !path.ends_with('/');
-        match self.0.call(request).await {
-            Ok(Response::Flag { value }) => Ok(value),
-            Ok(other) => Err(unexpected(&other)),
-            Err(error) if error.is_unsupported() && is_plain => {
-                // `Delete` would also remove an empty directory.
-                let status = self.0.try_file_status(path).await?;
-                Ok(status.is_some_and(|it| !it.is_dir) && self.0.delete(path, false).await?)
-            }
-            Err(error) => Err(error),
-        }
+        let dfs = &self.0;
+        call!(dfs, request, Response::Flag { value } => value)
     }
 
     /// Starts a file that will be published at `path`.

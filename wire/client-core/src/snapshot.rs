@@ -41,14 +41,9 @@ pub fn reopening_path(path: &str, inode: InodeId) -> String {
     }
 }
 
-/// Returns whether `file`, which was found at `path`, is in a snapshot. Hadal 0.3.0 does not say.
-pub(crate) fn is_in_snapshot(path: &str, file: &LocatedBlocks) -> bool {
-    file.is_in_snapshot || is_snapshot_path(path)
-}
-
 /// Like [`pinned_path`], but also pins a bucket's file unless it is in a snapshot.
 pub(crate) fn relocating_path(path: &str, file: &LocatedBlocks) -> String {
-    match is_in_snapshot(path, file) {
+    match file.is_in_snapshot {
         true => path.to_owned(),
         false => inode_path(file.inode),
     }
@@ -66,7 +61,7 @@ pub(crate) fn check_same_snapshot(
         let last = file.last_block().map(|last| last.block.id);
         (file.inode, file.file_length, last)
     };
-    if is_in_snapshot(path, known) && identity(known) != identity(fresh) {
+    if known.is_in_snapshot && identity(known) != identity(fresh) {
         return Err(ClientError::FileGone { path: path.into() });
     }
     Ok(())

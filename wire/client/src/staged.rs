@@ -85,8 +85,8 @@ impl StageOptions {
         self
     }
 
-    /// Sets whether to use a [temporary name](StagedWriter#temporary-names) on any cluster. This
-    /// lets you give the file an ACL or extended attributes before you publish it.
+    /// Sets whether to use a [temporary name](StagedWriter#temporary-names). This lets you give
+    /// the file an ACL or extended attributes before you publish it.
     pub fn temporary_name(mut self, temporary_name: bool) -> Self {
         self.temporary_name = temporary_name;
         self
@@ -214,8 +214,8 @@ impl Published {
 /// Dropping the writer discards the file in the background. If the program dies, the NameNode does.
 ///
 /// # Temporary names
-/// Until format version 7 is finalized, the file is written as `.NAME.RANDOM._COPYING_` next to its
-/// target and then renamed, and a program that dies leaves it behind. Attributes,
+/// With [`StageOptions::temporary_name`], the file is written as `.NAME.RANDOM._COPYING_` next to
+/// its target and then renamed, and a program that dies leaves it behind. Attributes,
 /// [`PublishOptions`] and conditions other than `Any` and `Absent` then fail with `Unsupported`.
 #[must_use = "the file is discarded unless it is published"]
 pub struct StagedWriter(Staged);

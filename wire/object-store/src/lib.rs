@@ -24,8 +24,7 @@
 //!   new one. The NameNode enforces [`PutMode::Create`], [`PutMode::Update`] and "if not exists",
 //!   so table formats can use them to commit.
 //! * A read makes one NameNode call, however many ranges it has. The file then stays open for a
-//!   minute, so revoking access through the KMS can take that long. With a 0.3.0 NameNode, so can
-//!   revoking it through a user's groups.
+//!   minute, so revoking access through the KMS can take that long.
 //! * A rename is a single call, and fails if it would enter or leave an encryption zone. A copy
 //!   streams the data through this client.
 //! * A file that is open for writing includes its flushed bytes, and cannot be deleted or updated
@@ -34,9 +33,6 @@
 //!   Listings skip empty directories.
 //! * Names, ETags and attributes are the same as over S3. A storage class is not supported, and
 //!   tags are ignored.
-//! * Until format version 7 is finalized, puts use [temporary names](StagedWriter#temporary-names),
-//!   which listings skip. [`PutMode::Update`] and attributes then fail with
-//!   [`Error::NotSupported`].
 #![forbid(unsafe_code)]
 
 mod attributes;
@@ -304,7 +300,7 @@ impl ObjectStore for HadalStore {
     async fn list_with_delimiter(&self, prefix: Option<&Path>) -> Result<ListResult> {
         let (mut objects, mut common_prefixes) = (Vec::new(), Vec::new());
         // A listing in key order would include the empty directories that renames leave behind.
-        let mut entries = self.entries(prefix, false);
+        let mut entries = self.entries(prefix);
         while let Some((location, mut status)) = entries.try_next().await? {
             if status.is_dir() {
                 common_prefixes.push(location);

@@ -8,7 +8,6 @@ use futures_util::{TryFutureExt, future};
 use hadal_client::{DirEntry, KeyEntry, ListKeys, Metadata, shown_name};
 use object_store::path::Path;
 use object_store::{ObjectMeta, Result};
-use std::io::ErrorKind;
 use std::time::UNIX_EPOCH;
 
 fn modified_ms(status: &Metadata) -> i64 {
@@ -60,9 +59,6 @@ impl HadalStore {
         let page = match self.client.list_keys(&root, &options).await {
             Ok(page) => page,
             Err(error) if is_missing(&error) => return Ok((stream::empty().boxed(), None)),
-            Err(error) if error.kind() == ErrorKind::Unsupported => {
-                return Ok((self.walk(prefix, options.start_after), None));
-            }
             Err(error) => return Err(store_error(prefix, error)),
         };
         let last = page.entries.last().filter(|_| page.is_truncated);
@@ -71,31 +67,14 @@ impl HadalStore {
         Ok((stream::iter(objects).boxed(), next))
     }
 
-    /// Like [`Self::objects`], but unsorted, for a NameNode that cannot list in key order.
-    fn walk(&self, prefix: &Path, offset: String) -> Objects {
-        let entries = self.entries(Some(prefix), true);
-        let objects = entries.try_filter_map(move |(location, status)| {
-            let is_listed = status.is_file() && location.as_ref() > offset.as_str();
-            future::ok(is_listed.then(|| object_meta(location, &status)))
-        });
-        objects.boxed()
-    }
-
-    /// Streams the objects and nonempty directories under `prefix`.
+    /// Streams the objects and nonempty directories directly under `prefix`.
     pub(crate) fn entries(
         &self,
         prefix: Option<&Path>,
-        recursive: bool,
     ) -> BoxStream<'static, Result<(Path, Metadata)>> {
         let prefix = prefix.cloned().unwrap_or_default();
         let (client, top, root_len) = (self.client.clone(), self.file(&prefix), self.root.len());
-        let entries = async move {
-            if recursive {
-                client.walk_dir(&top).await
-            } else {
-                client.read_dir(&top).await
-            }
-        };
+        let entries = async move { client.read_dir(&top).await };
         let convert = move |entry: hadal_client::Result<DirEntry>| match entry {
             // Object stores have no directories, so treat a missing directory as an empty prefix.
             Err(error) if is_missing(&error) => Ok(None),

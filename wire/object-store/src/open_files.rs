@@ -28,9 +28,7 @@ impl OpenFiles {
     }
 }
 
-/// Returns whether a file can stay open. The permissions matter with a 0.3.0 NameNode, which checks
-/// them only when the file is opened.
+/// Returns whether a file can stay open.
 pub(crate) fn is_unchanged(old: &Metadata, new: &Metadata) -> bool {
-    (old.version(), old.len(), old.permissions()) == (new.version(), new.len(), new.permissions())
-        && (old.owner(), old.group()) == (new.owner(), new.group())
+    (old.version(), old.len()) == (new.version(), new.len())
 }

@@ -352,7 +352,7 @@ wire_struct! {
         /// The checks that failed, most serious first. Empty if the node is healthy.
         pub problems: Vec<Problem>,
         /// Why a rolling restart must still wait for this node, or empty if it is ready. A standby
-        /// is ready if it could take over. JournalNodes of Hadal 0.3.0 leave this empty.
+        /// is ready if it could take over.
         pub not_ready: String,
     }
 }

@@ -430,7 +430,7 @@ wire_struct! {
         @since(7, false) pub is_encrypted: bool,
         /// The key of an encrypted file, unless the path started with `/.reserved/raw`.
         @since(7, None) pub encryption: Option<Box<FileEncryption>>,
-        /// The file's version. `None` for a directory, and if the NameNode runs 0.3.0.
+        /// The file's version. `None` for a directory.
         @since(7, None) pub version: Option<FileVersion>,
         /// The digest that the file was published with, unless its contents have changed since.
         @since(7, None) pub digest: Option<ETag>,
@@ -484,7 +484,7 @@ wire_struct! {
         pub storage_type: StorageType,
         /// The port of the DataNode's HTTP server, or 0 if it has none.
         pub http_port: u16,
-        /// The host name that the DataNode registered. Empty if it runs 0.3.0.
+        /// The host name that the DataNode registered.
         @since(7, String::new()) pub host_name: String,
         /// Whether the DataNode has announced a restart and is not back yet.
         @since(7, false) pub is_restarting: bool,

@@ -74,7 +74,7 @@ pub trait Protocol: 'static {
     /// bound memory use, because the receiver buffers each request until it is complete, and one
     /// user can have many requests in flight.
     const REQUEST_CAP: usize = CALL_FRAME_CAP;
-    /// The maximum response size, in bytes. In format version 6, it is always [`CALL_FRAME_CAP`].
+    /// The maximum response size, in bytes.
     const RESPONSE_CAP: usize = CALL_FRAME_CAP;
     /// The request type.
     type Request: Wire;

@@ -8,7 +8,7 @@ use crate::refusals::RejectionLog;
 use bytes::Bytes;
 use hadal_env::{Conn, SendStream};
 use hadal_proto::codec::{NotInVersion, Wire};
-use hadal_proto::frame::{CALL_FRAME_CAP, put_call_frame, put_outcome};
+use hadal_proto::frame::{put_call_frame, put_outcome};
 use hadal_proto::{Fault, FaultClass, Protocol};
 use hadal_types::FormatVersion;
 use std::future::{Future, poll_fn};
@@ -221,11 +221,7 @@ impl<P: Protocol> Responder<P> {
             let put = put_response(&mut state.out, shared.version, self.id, &outcome);
             // The frame length, excluding the length field itself.
             let length = state.out.len() - start - 4;
-            let cap = if shared.version >= FormatVersion::V7 {
-                P::RESPONSE_CAP
-            } else {
-                CALL_FRAME_CAP
-            };
+            let cap = P::RESPONSE_CAP;
             let encode_fault = match put {
                 Err(unsupported) => Some(Fault::from(unsupported)),
                 Ok(()) if length > cap => Some(Fault::new(

@@ -163,10 +163,9 @@ impl Grant<'_> {
     pub(crate) fn encode_unsigned(&self, key: u64, left_ms: u64) -> Vec<u8> {
         let (kind, stamp) = match self.access {
             Access::Read => (0, 0),
-            // Inverted, so that the zero in the tokens of 0.3.0 means no limit.
+            // Inverted, so that zero means no limit.
             Access::ReadPrefix(length) => (0, !length),
             Access::ReadWrite(stamp) => (1, stamp.0),
-            // A 0.3.0 DataNode takes this for `ReadWrite`, so mixed pipelines work.
             Access::Write(stamp) => (2, stamp.0),
         };
         let names =

@@ -134,7 +134,7 @@ impl Init {
     }
 
     async fn journal(&self, member: &Member) -> Result<Journal> {
-        // Hadal 0.3.0 shows operators only its status, which is enough to recognize a cluster.
+        // The status is enough to recognize a cluster, and any node's certificate may read it.
         match self.status(Role::Journalnode, member).await? {
             Response::Status { status } if status.info != NamespaceInfo::default() => {
                 Ok(Journal::Formatted(status.info))

@@ -27,7 +27,8 @@ const URGENT_DAYS: i64 = 7;
 const MISSED_HEARTBEATS: u64 = 3;
 
 /// The remedy for [`Failure::Forbidden`].
-pub(super) const USE_ANOTHER_CERTIFICATE: &str = "use the superuser's certificate, or a node's with -D tls.name=ID; Hadal 0.3.0 accepts only a NameNode's";
+pub(super) const USE_ANOTHER_CERTIFICATE: &str =
+    "use the superuser's certificate, or a node's with -D tls.name=ID";
 
 pub(crate) fn all(survey: &Survey, config: &Config) -> Vec<Finding> {
     let is_up = survey.nodes().any(Node::responds);

@@ -114,17 +114,11 @@ impl Node {
         let status = fetch!(self, dfs, Request::GetStatus, Response::Status { status } => status)?;
         // The node read its clock during the call. Only a reading outside that window is skew.
         let local_ms = status.wall_ms.max(before).min(now_ms());
-        let mut diagnosis =
+        let diagnosis =
             fetch!(self, dfs, Request::Diagnose, Response::Diagnosis { diagnosis } => diagnosis)?;
         let mut stats = None;
         if self.role == Role::Namenode {
             stats = Some(self.fetch_stats(dfs).await?);
-        } else if diagnosis.not_ready.is_empty() {
-            // A JournalNode of Hadal 0.3.0 does not judge its own readiness.
-            let journal = fetch!(self, dfs, Request::JournalStats, Response::JournalStats { stats } => stats)?;
-            if journal.learner || status.safe_mode || status.info == Default::default() {
-                diagnosis.not_ready = "it does not vote yet".into();
-            }
         }
         let expiry_s = dfs
             .certificate_expiry(&self.address, &self.expect())
@@ -195,11 +189,8 @@ impl Report {
         let (stats, mut datanodes) = fetch!(active, dfs, Request::DatanodeReport, Response::Datanodes { stats, nodes } => (stats, nodes))?;
         // The report does not show that a dead node was decommissioned, or that a live one has just
         // stopped.
-        let entries = match fetch!(active, dfs, Request::ListNodes, Response::Nodes { nodes, .. } => nodes)
-        {
-            Err(Failure::Unsupported) => Vec::new(),
-            outcome => outcome?,
-        };
+        let entries =
+            fetch!(active, dfs, Request::ListNodes, Response::Nodes { nodes, .. } => nodes)?;
         for node in &mut datanodes {
             let Ok(at) = entries.binary_search_by(|it| it.name.cmp(&node.name)) else {
                 continue;

@@ -29,21 +29,17 @@ pub(super) async fn list_risks(
         ..
     } = imported;
     let mut count = 0;
-    if status.namespace.is_none() {
-        console.line("warning: files with missing blocks are not listed, because the NameNode runs 0.3.0. Upgrade it first if any disk has failed or been removed");
-    } else {
-        let mut visit = |file: FileAtRisk| {
-            if let Some(fate) = fate(&file) {
-                console.entry(&format!("{fate}: {}", file.path));
-                count += 1;
-            }
-        };
-        let listing = dfs.for_each_file_at_risk(status, &mut visit);
-        for (name, reason) in listing.await? {
-            console.line(format!(
-                "down: {name} ({reason}); its replicas are treated as missing"
-            ));
+    let mut visit = |file: FileAtRisk| {
+        if let Some(fate) = fate(&file) {
+            console.entry(&format!("{fate}: {}", file.path));
+            count += 1;
         }
+    };
+    let listing = dfs.for_each_file_at_risk(status, &mut visit);
+    for (name, reason) in listing.await? {
+        console.line(format!(
+            "down: {name} ({reason}); its replicas are treated as missing"
+        ));
     }
     let namenodes = cluster.namenodes.iter().map(|it| (Role::Namenode, it));
     let journalnodes = cluster

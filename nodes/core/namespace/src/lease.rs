@@ -59,8 +59,6 @@ pub struct Leases {
     recovering: BTreeSet<InodeId>,
     /// The time of the last bulk renewal, for clients that renew all their leases in one call.
     bulk_renewals: BTreeMap<ClientId, Tick>,
-    /// Stands in for [`Lease::appender`] under format version 6, until the next failover.
-    unrecorded_appenders: BTreeMap<InodeId, String>,
     /// When this NameNode became active. Every lease is treated as renewed at this time or later.
     promoted_at: Tick,
     count: u64,
@@ -114,7 +112,6 @@ impl Leases {
     pub(crate) fn remove(&mut self, inode: InodeId) -> Option<ClientId> {
         let holder = self.open.remove(inode.0)?.holder;
         self.count -= 1;
-        self.unrecorded_appenders.remove(&inode);
         match self.renewed.remove(&inode) {
             Some(renewed) => self.by_age.remove(&(renewed, inode)),
             None => self.recovering.remove(&inode),
@@ -129,19 +126,11 @@ impl Leases {
 
     /// Returns the user who opened a file for append, if known.
     pub fn appender(&self, inode: InodeId) -> Option<&str> {
-        let recorded = self.open.get(inode.0)?.appender.as_ref();
-        recorded
-            .or(self.unrecorded_appenders.get(&inode))
-            .map(String::as_str)
+        self.open.get(inode.0)?.appender.as_deref()
     }
 
     pub(crate) fn set_appender(&mut self, inode: InodeId, user: Option<String>) {
         self.update(inode, |lease| lease.appender = user);
-    }
-
-    /// Remembers who is appending, in a format version whose edits do not record that.
-    pub fn set_unrecorded_appender(&mut self, inode: InodeId, user: &str) {
-        self.unrecorded_appenders.insert(inode, user.into());
     }
 
     /// Transfers the lease of an open file to another holder.

@@ -461,7 +461,7 @@ fn dispatch(
             access_keys::list(tx.reader(), context, user.as_deref(), from)
         }
         Request::RevokeAccessKey { id } => access_keys::revoke(tx, context, id),
-        Request::LookUpAccessKey { id } => access_keys::look_up(tx.reader(), id),
+        Request::LookUpAccessKey { id } => Ok(access_keys::look_up(tx.reader(), id)),
         Request::AllowSnapshot { path } => snapshots::allow_snapshot(tx, context, &path),
         Request::DisallowSnapshot { path } => snapshots::disallow_snapshot(tx, context, &path),
         Request::CreateSnapshot { path, name } => {

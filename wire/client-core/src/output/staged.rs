@@ -1,6 +1,6 @@
 //! Writes a file that has no path until it is published.
 //!
-//! On a cluster that cannot stage files, a temporary name and a rename stand in.
+//! If the caller needs a path sooner, a temporary name and a rename stand in.
 
 use super::{BlockCursor, DfsOutputStream};
 use crate::budget::Reservation;
@@ -90,12 +90,9 @@ impl<R: Runtime> StagedFile<R> {
                 writer_host: dfs.shared.namenodes.host(),
             };
             let target = Target::Path(destination, options.headers);
-            // A refusal is not remembered, because the upgrade may be finalized at any time.
-            match Self::open(dfs, path, request, target, options.is_relayed).await {
-                Err(error) if error.is_unsupported() && can_rename => {}
-                outcome => return outcome,
-            }
-        } else if !can_rename {
+            return Self::open(dfs, path, request, target, options.is_relayed).await;
+        }
+        if !can_rename {
             return Err(needs_staging(path, "attributes and conditional updates"));
         }
         let temporary = temporary_path(path, dfs.shared.runtime.random_u64());
@@ -395,7 +392,7 @@ impl<R: Runtime> StagedFile<R> {
 fn needs_staging(path: &str, feature: &str) -> ClientError {
     let message = format!(
         "{feature} are not supported for {path}, which is written under a temporary name; they \
-         require a staged file and format version 7"
+         require a staged file"
     );
     Fault::new(FaultClass::Unsupported, message).into()
 }

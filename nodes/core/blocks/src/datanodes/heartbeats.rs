@@ -11,7 +11,7 @@ use alloc::vec::Vec;
 use core::ops::{Deref, DerefMut};
 use hadal_proto::datanode::{Action, Command, Heartbeat};
 use hadal_proto::usage::Traffic;
-use hadal_types::{Block, Epoch, FormatVersion, Planted, Tick, TxId, mix};
+use hadal_types::{Block, Epoch, Planted, Tick, TxId, mix};
 
 /// Maximum number of suspect replicas that a DataNode is told to verify at a time.
 const SUSPECTS_MAX: usize = 1_024;
@@ -294,20 +294,13 @@ impl Registry {
         let in_trash = heartbeat.set_aside.iter().copied();
         let upgrade = in_trash.filter(|it| Some(*it) != open).min()?;
         let lineage = status.lineage();
-        let is_finalized = if status.upgrades().format >= FormatVersion::V7 {
-            upgrade == lineage.finalized
-        } else {
-            upgrade <= committed
-        };
-        if is_finalized {
+        if upgrade == lineage.finalized {
             return Some(Action::EmptyTrash { upgrade });
         }
         // Another history may have set these replicas aside, so get them back, and let the next
         // report show which are needed. Restoring replaces foreign replicas, so wait until those
         // have been reported and an operator has discarded their metadata.
-        let may_restore = status.upgrades().format_at(committed) >= FormatVersion::V7
-            && self.has_reported(node)
-            && !status.datanodes_report_newer_metadata();
+        let may_restore = self.has_reported(node) && !status.datanodes_report_newer_metadata();
         may_restore.then(|| Action::RestoreTrash {
             upgrade,
             foreign: lineage.foreign_ranges(),

@@ -9,13 +9,11 @@ use crate::api::PlacementRequest;
 use crate::status::Status;
 use alloc::vec::Vec;
 use hadal_proto::datanode::Registration;
-use hadal_types::{Block, DatanodeUuid, FormatVersion, Tick};
+use hadal_types::{Block, DatanodeUuid, Tick};
 
 /// How long a restart explains why writers exclude a DataNode. Clients remember a failed node for
 /// this long. Without a limit, a writer could retry a faulty node forever.
 const EXCUSED_MS: u64 = 600_000;
-/// How long a 0.3.0 DataNode may keep sending heartbeats after it has evicted its writers.
-const UNANNOUNCED_SHUTDOWN_MS: u64 = 7_000;
 /// The maximum number of awaited blocks per heartbeat response. The newest are kept.
 const AWAITED_MAX: usize = 64;
 /// The maximum number of expected DataNodes. One is enough to make a writer wait.
@@ -47,10 +45,6 @@ impl Restart {
 }
 
 impl Datanode {
-    fn announces_restarts(&self) -> bool {
-        self.newest_format >= FormatVersion::V7
-    }
-
     /// Returns whether the node has restarted recently, and seems to be running.
     pub(crate) fn is_back(&self) -> bool {
         self.restart.returned_at.is_some() && self.alive && !self.stale && !self.disconnected
@@ -75,9 +69,7 @@ impl Registry {
             return self.expected.contains(&registration.uuid)
                 || registration.newest.generation_stamp.0 > 0;
         };
-        known.restart.is_announced
-            || !known.announces_restarts()
-            || known.address != registration.address
+        known.restart.is_announced || known.address != registration.address
     }
 
     /// Returns whether a writer that excluded a DataNode `waited_ms` ago should try it again. The
@@ -93,12 +85,7 @@ impl Registry {
             .restart
             .returned_at
             .is_some_and(|at| now.ms_since(at) < self.config.heartbeat_interval_ms);
-        self.has_reported(index)
-            && if node.announces_restarts() {
-                node.is_back() && (silent_ms < waited_ms || is_fresh)
-            } else {
-                silent_ms + UNANNOUNCED_SHUTDOWN_MS < waited_ms
-            }
+        self.has_reported(index) && node.is_back() && (silent_ms < waited_ms || is_fresh)
     }
 
     /// Returns whether a DataNode that could serve `request` may become available soon.
@@ -109,7 +96,7 @@ impl Registry {
         let excluded = excluded.filter(|it| {
             let node = self.node(*it);
             let is_due = now.ms_since(node.last_heartbeat) < 2 * config.heartbeat_interval_ms;
-            !node.announces_restarts() || (node.is_back() && is_due)
+            node.is_back() && is_due
         });
         let candidates = self.with_flag(Flag::Restarting).iter().chain(excluded);
         candidates.map(|it| self.node(it)).any(|node| {

@@ -2,8 +2,6 @@
 
 use crate::world::{World, config, sorted_names};
 use hadal_blocks::PlacementRequest;
-use hadal_proto::datanode::Request;
-use hadal_types::FormatVersion;
 
 fn announce(w: &mut World, dn: usize) {
     w.dns[dn].is_restarting = true;
@@ -42,20 +40,6 @@ fn writer_waits_for_a_restart_but_not_for_a_crash() {
     assert_eq!(replace(&mut w, Some(0)), None);
     w.advance(7_000);
     assert_eq!(replace(&mut w, Some(7_000)), Some(0));
-}
-
-#[test]
-fn writer_waits_for_a_node_that_is_too_old_to_announce_its_restart() {
-    let mut w = World::active(config(), &["/a"; 3]);
-    let mut registration = w.registration(0);
-    registration.formats.newest = FormatVersion::V6;
-    w.m.set_format(FormatVersion::V6, None);
-    w.call(0, Request::Register { registration }).unwrap();
-    w.report(0, &[]);
-    w.advance(20_000);
-    assert_eq!(replace(&mut w, Some(20_100)), None);
-    come_back(&mut w, 0);
-    assert_eq!(replace(&mut w, Some(20_200)), Some(1));
 }
 
 #[test]

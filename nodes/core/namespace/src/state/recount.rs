@@ -25,7 +25,7 @@ pub struct Raise {
 }
 
 impl State {
-    /// Returns whether charges are lowered. NameNodes that know only version 6 would not do that.
+    /// Returns whether charges are lowered. Edits of version 6 are replayed without that.
     pub fn recounts_moves(&self) -> bool {
         self.format.version >= FormatVersion::V7 && !Planted::OverchargeMoves.is_on()
     }

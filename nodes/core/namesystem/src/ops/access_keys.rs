@@ -11,7 +11,7 @@ use hadal_proto::access_key::{AccessKey, AccessKeyId, AccessKeyInfo, COMMENT_LEN
 use hadal_proto::client::{Login, NAME_LEN_MAX, Response};
 use hadal_proto::edit::EditOp;
 use hadal_proto::{Fault, FaultClass, JavaException};
-use hadal_types::{FormatVersion, HaState};
+use hadal_types::HaState;
 
 /// The maximum number of keys in a namespace.
 const KEYS_MAX: usize = 100_000;
@@ -45,7 +45,6 @@ pub(super) fn create(
 ) -> Result<Response, Fault> {
     let ns = tx.reader();
     check_manager(ns, context, Some(&user))?;
-    ns.require_format(FormatVersion::V7, "createAccessKey")?;
     if user == ns.config.superuser {
         return Err(invalid(format!(
             "the superuser {user} cannot have an access key; create one for another user (hadal keys create --user NAME)"
@@ -138,10 +137,9 @@ pub(super) fn revoke(
 }
 
 /// The driver must ensure that the caller is a gateway.
-pub(super) fn look_up(ns: Reader<'_>, id: AccessKeyId) -> Result<Response, Fault> {
-    ns.require_format(FormatVersion::V7, "an S3 gateway")?;
+pub(super) fn look_up(ns: Reader<'_>, id: AccessKeyId) -> Response {
     let key = ns.tree().access_keys().get(id).cloned().map(Box::new);
-    Ok(key.map_or(Response::Done, |key| Response::AccessKey { key }))
+    key.map_or(Response::Done, |key| Response::AccessKey { key })
 }
 
 /// Returns a key that the caller may manage.

@@ -18,7 +18,7 @@ use hadal_proto::client::Response;
 use hadal_proto::edit::EditOp;
 use hadal_proto::xattr::is_raw_path;
 use hadal_proto::{Fault, FaultClass};
-use hadal_types::{Block, BlockId, FormatVersion, InodeId};
+use hadal_types::{Block, BlockId, InodeId};
 
 pub(super) fn append(
     tx: &mut Transaction<'_>,
@@ -45,11 +45,7 @@ pub(super) fn append(
     // existed then must not be reopened.
     let can_reopen =
         |last: &Block| last.length < block_size && !tx.blocks.is_needed_for_rollback(last.id);
-    // A 0.3.0 DataNode lets every writer read. While the cluster may have one, a user without
-    // read permission gets no token for existing data.
-    let may_reopen = tx.state().format().version >= FormatVersion::V7
-        || may_read_data(tx.reader(), context, inode);
-    let reopened = last.filter(|last| !new_block && may_reopen && can_reopen(last));
+    let reopened = last.filter(|last| !new_block && can_reopen(last));
     // As in HDFS, this applies even if the last block stays closed. A new one would not fit
     // either.
     if let Some(last) = last {
@@ -78,7 +74,6 @@ pub(super) fn append(
     }
 
     let user = &context.caller.user;
-    let records_user = tx.state().format().version >= FormatVersion::V7;
     tx.edit_with_option(
         context,
         new_block,
@@ -87,12 +82,9 @@ pub(super) fn append(
             holder: context.client(),
             block: reopened,
             pipeline: tx.blocks.pipeline_members(&replicas),
-            user: records_user.then(|| String::from(&**user)),
+            user: Some(String::from(&**user)),
         },
     );
-    if !records_user {
-        tx.leases_for_renewal().set_unrecorded_appender(inode, user);
-    }
     let reopened = reopened.map_or(BlockId(0), |block| block.id);
     let response = append_response(tx.reader(), context, path, inode, reopened, writer_host)?;
     Ok(Progress::Done(response))

@@ -19,7 +19,6 @@ use hadal_proto::client::Response;
 use hadal_proto::edit::EditOp;
 use hadal_proto::snapshot::SNAPSHOT_DIR;
 use hadal_proto::{Fault, FaultClass};
-use hadal_types::FormatVersion;
 
 /// The same as AWS's default quota.
 const BUCKETS_PER_OWNER_MAX: usize = 10_000;
@@ -90,7 +89,6 @@ fn check_new_bucket(
 ) -> Result<bool, Fault> {
     let (tree, buckets) = (ns.tree(), ns.tree().buckets());
     let existing = ns.checker(context).resolve(path, Intent::Read)?.target();
-    ns.require_format(FormatVersion::V7, "createBucket")?;
     BucketName::new(name).map_err(|error| invalid(error.to_string()))?;
     // A bucket's path is no secret, so an inode path would reveal the names that it stands for.
     if has_reserved_prefix(path) || path.len() > PATH_BYTES_MAX {

@@ -19,7 +19,7 @@ use hadal_proto::edit::EditOp;
 use hadal_proto::object::{FileVersion, HEADER_XATTR_PREFIX, Header, ObjectMetadata};
 use hadal_proto::xattr::XATTRS_MAX;
 use hadal_proto::{Fault, FaultClass};
-use hadal_types::{FormatVersion, U48};
+use hadal_types::U48;
 
 /// An edit lists the names that it removes, and must fit in a journal record with 10,000 parts.
 const REMOVED_BYTES_MAX: usize = 64 << 10;
@@ -63,7 +63,6 @@ pub(super) fn set_metadata(
 ) -> Result<Response, Fault> {
     let ns = tx.reader();
     let target = resolve_for_xattr_change(ns, context, path, HEADER_XATTR_PREFIX)?;
-    ns.require_format(FormatVersion::V7, "object metadata")?;
     if version.is_some() && version != target.version() {
         return Ok(Response::Flag { value: false });
     }

@@ -13,7 +13,7 @@ use hadal_proto::admin::Response;
 use hadal_proto::edit::EditOp;
 use hadal_proto::nodes::{NODES_PER_CHANGE_MAX, NodeAction, NodeRecord, ServiceState};
 use hadal_proto::{Fault, FaultClass};
-use hadal_types::{FormatVersion, InodeId};
+use hadal_types::InodeId;
 
 pub(crate) fn list_nodes(ns: Reader<'_>) -> Result<Response, Fault> {
     ns.require_active()?;
@@ -41,7 +41,6 @@ pub(crate) fn change_nodes(
 ) -> Result<Response, Fault> {
     let ns = tx.reader();
     ns.require_active()?;
-    ns.require_format(FormatVersion::V7, "`hadal nodes`")?;
     // This comes first, because a NameNode that has just started knows only some DataNodes.
     if ns.blocks.in_safe_mode() {
         return Err(ns.safe_mode_fault("Cannot change the state of DataNodes"));

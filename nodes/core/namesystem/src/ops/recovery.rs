@@ -17,7 +17,7 @@ use hadal_namespace::lease::{IMPORT_HOLDER, NAMENODE_HOLDER, TRUNCATE_HOLDER, is
 use hadal_proto::client::{RENEWED_FILES_MAX, Response};
 use hadal_proto::edit::EditOp;
 use hadal_proto::{Fault, FaultClass, inode_path};
-use hadal_types::{Block, BlockId, BlockState, ClientId, FormatVersion, InodeId};
+use hadal_types::{Block, BlockId, BlockState, ClientId, InodeId};
 
 /// An operation that found the file open and may take over its lease (`RecoverLeaseOp` in HDFS).
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -315,7 +315,7 @@ pub(super) fn close_without_replicas(
         // Silently shortening the file would hide the loss, so keep the block and let it show
         // up as missing.
         report_loss(tx, inode, last.id, last.length);
-        write_off(tx, last.id);
+        tx.internal_edit(EditOp::WriteOff { block: last.id });
         close(tx, inode, holder, Some(last));
     }
 }
@@ -324,12 +324,6 @@ pub(super) fn close_without_replicas(
 pub(super) fn report_loss(tx: &mut Transaction<'_>, inode: InodeId, block: BlockId, bytes: u64) {
     let path = tx.tree().path_of(inode);
     tx.event(Event::BytesLost { path, block, bytes });
-}
-
-fn write_off(tx: &mut Transaction<'_>, block: BlockId) {
-    if tx.state().format().version >= FormatVersion::V7 {
-        tx.internal_edit(EditOp::WriteOff { block });
-    }
 }
 
 /// Drops an empty last block and closes the file.
@@ -355,7 +349,7 @@ pub(super) fn close(
     // A failover completes committed blocks without waiting for a replica.
     for block in [penultimate, last].into_iter().flatten() {
         if tx.blocks.is_complete(block.id) && tx.blocks.is_awaited(block.id) {
-            write_off(tx, block.id);
+            tx.internal_edit(EditOp::WriteOff { block: block.id });
         }
     }
     tx.internal_edit(EditOp::Close { inode, last });

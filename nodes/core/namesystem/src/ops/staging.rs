@@ -32,7 +32,7 @@ use hadal_proto::object::{ETag, FileVersion, ObjectMetadata};
 use hadal_proto::staging::edits::{FileSpec, NewStagedFile, Publication, Purpose, StagedFile};
 use hadal_proto::staging::{FileOptions, Overrides, Receipt, UploadId, Written};
 use hadal_proto::{Fault, FaultClass};
-use hadal_types::{Block, FormatVersion, InodeId};
+use hadal_types::{Block, InodeId};
 
 /// The response while a file's last blocks have too few replicas.
 const NOT_YET: Response = Response::Flag { value: false };
@@ -47,7 +47,6 @@ pub(super) fn stage(
     request: &Request,
 ) -> Result<Progress, Fault> {
     let ns = tx.reader();
-    ns.require_format(FormatVersion::V7, "staging a file")?;
     let (path, slot, spec, length, purpose) = match request {
         Request::Stage {
             path,
@@ -141,8 +140,6 @@ pub(super) fn dispatch(
     context: Context<'_>,
     request: Request,
 ) -> Result<Response, Fault> {
-    tx.reader()
-        .require_format(FormatVersion::V7, request.name())?;
     match request {
         Request::Publish {
             path,

@@ -58,7 +58,6 @@ pub(crate) fn rolling_upgrade(
                 .min(tx.blocks.newest_format());
             let version = supported_by_all.max(before.format);
             tx.internal_edit(EditOp::FinishUpgrade { version });
-            tx.start_id_ranges();
             // Roll the log so that the next segment uses the new version.
             tx.roll_edits();
             UpgradeStatus {

@@ -95,7 +95,7 @@ pub(super) fn set_xattr(
     if name == UNREADABLE && target.inode.is_dir() {
         return Err(refused(format!("Can only set '{UNREADABLE}' on a file.")));
     }
-    let op = edit_for_xattr(tx.reader(), path, target, XAttr { name, ..xattr })?;
+    let op = edit_for_xattr(path, target, XAttr { name, ..xattr })?;
     tx.edit(context, op);
     Ok(Response::Done)
 }

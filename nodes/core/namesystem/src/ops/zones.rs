@@ -18,7 +18,7 @@ use hadal_proto::encryption::{
     EncryptionError, EncryptionZone, FILE_XATTR, WrappedKey, ZONE_XATTR, ZoneInfo, check_key_name,
 };
 use hadal_proto::{Fault, FaultClass, JavaException};
-use hadal_types::{FormatVersion, InodeId};
+use hadal_types::InodeId;
 
 /// The number of zones per page (`dfs.namenode.list.encryption.zones.num.responses` in HDFS).
 const ZONES_PER_PAGE: usize = 100;
@@ -30,8 +30,6 @@ pub(super) fn create_zone(
     key_name: &str,
 ) -> Result<Progress, Fault> {
     tx.checker(context).superuser()?;
-    tx.reader()
-        .require_format(FormatVersion::V7, "createEncryptionZone")?;
     require_provider(tx.reader(), "an encryption zone", path)?;
     if key_name.is_empty() {
         return Err(refused(
@@ -240,12 +238,7 @@ pub(super) fn refuse_concat_if(is_encrypted: bool) -> Result<(), Fault> {
 }
 
 /// Returns the edit that sets an attribute, which may stand for a zone or for a file's key.
-pub(super) fn edit_for_xattr(
-    ns: Reader<'_>,
-    path: &str,
-    target: Entry<'_>,
-    xattr: XAttr,
-) -> Result<EditOp, Fault> {
+pub(super) fn edit_for_xattr(path: &str, target: Entry<'_>, xattr: XAttr) -> Result<EditOp, Fault> {
     let inode = target.id;
     let op = match xattr.name.as_str() {
         // The directory need not be empty, because distcp sets its attributes last.
@@ -273,7 +266,6 @@ pub(super) fn edit_for_xattr(
         }),
         _ => return Ok(EditOp::SetXAttr { inode, xattr }),
     };
-    ns.require_format(FormatVersion::V7, &xattr.name)?;
     op.map_err(|error| unusable(path, error))
 }
 

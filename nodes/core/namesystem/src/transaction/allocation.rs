@@ -6,7 +6,7 @@
 //! clock plays no part, because it may have been restored too.
 
 use hadal_namespace::state::State;
-use hadal_types::{BlockId, FormatVersion, GenerationStamp, Planted, Random};
+use hadal_types::{BlockId, GenerationStamp, Planted, Random};
 
 /// The part of a counter's range that skips may use.
 struct Budget {
@@ -81,9 +81,9 @@ impl Allocator {
         )
     }
 
-    /// Picks the next block ID and generation stamp at random, if the format allows gaps.
+    /// Picks the next block ID and generation stamp at random.
     pub(crate) fn start_id_ranges(&mut self, state: &State) {
-        if state.format().version < FormatVersion::V7 || Planted::ReuseIds.is_on() {
+        if Planted::ReuseIds.is_on() {
             return;
         }
         let (last, random) = (state.counters(), &mut self.random);

@@ -12,7 +12,7 @@ use hadal_namespace::access::modes::Modes;
 use hadal_namespace::path::{Resolved, check_component};
 use hadal_namespace::state::State;
 use hadal_namespace::tree::Tree;
-use hadal_proto::client::{COMPONENT_LEN_MAX, NAME_LEN_MAX};
+use hadal_proto::client::COMPONENT_LEN_MAX;
 use hadal_proto::{Fault, FaultClass, JavaException};
 use hadal_types::{Epoch, FormatVersion, HaState, TxId};
 
@@ -144,14 +144,12 @@ impl<'a> Reader<'a> {
     /// Checks that the component of `path` at `depth` is a valid name for a new inode. Existing
     /// names are never checked, so they stay usable if the limit is lowered.
     pub(crate) fn check_new_name(self, path: &Resolved<'_>, depth: usize) -> Result<(), Fault> {
-        path.check_new_name(depth, self.component_len_max())?;
-        self.require_format_for(path.components[depth])
+        path.check_new_name(depth, self.component_len_max())
     }
 
     /// Like [`Self::check_new_name`], for a snapshot of `directory`.
     pub(crate) fn check_component(self, name: &str, directory: &str) -> Result<(), Fault> {
-        check_component(name, self.component_len_max(), || directory.into())?;
-        self.require_format_for(name)
+        check_component(name, self.component_len_max(), || directory.into())
     }
 
     fn component_len_max(self) -> usize {
@@ -161,16 +159,9 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn require_format_for(self, name: &str) -> Result<(), Fault> {
-        if name.len() <= NAME_LEN_MAX {
-            return Ok(());
-        }
-        let feature = format!("a name of more than {NAME_LEN_MAX} bytes");
-        self.require_format(FormatVersion::V7, &feature)
-    }
-
     /// Rejects an operation whose edit type does not exist in the namespace's format version. Older
     /// software could not read the edit, and an operator may still want to downgrade.
+    #[allow(dead_code, reason = "not every format version adds an operation")]
     pub(crate) fn require_format(
         self,
         min_version: FormatVersion,

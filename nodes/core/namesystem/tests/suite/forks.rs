@@ -12,7 +12,7 @@ use hadal_blocks::BlockConfig;
 use hadal_namesystem::{Namesystem, NamesystemConfig};
 use hadal_proto::admin::SafeModeAction;
 use hadal_proto::datanode::ChangeKind;
-use hadal_types::{Block, FormatVersion, GenerationStamp};
+use hadal_types::{Block, GenerationStamp};
 use std::collections::BTreeSet;
 
 /// Starts another process from the current state of `origin`.
@@ -61,18 +61,10 @@ fn repeated_restores_share_no_id_or_stamp() {
 }
 
 #[test]
-fn format_6_skips_ids_only_with_the_edits_that_it_has() {
-    let mut origin = World::with(NamesystemConfig {
-        format_version: FormatVersion::V6,
-        ..config()
-    });
-    let old = write_on(&mut origin, 1, "/old");
+fn new_journals_and_rollbacks_share_no_id_or_stamp() {
+    let mut origin = World::new();
+    write_on(&mut origin, 1, "/old");
     prepare(&mut origin);
-    let next = write_on(&mut fork(&origin, 2), 1, "/new");
-    assert_eq!(
-        (next.id.0, next.generation_stamp),
-        (old.id.0 + 1, old.generation_stamp.next())
-    );
     for first_edit in [Namesystem::begin_new_journal, Namesystem::roll_back] {
         assert_distinct(&[2, 3, 4].map(|seed| {
             let mut world = fork(&origin, seed);

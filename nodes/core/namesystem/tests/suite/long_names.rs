@@ -3,9 +3,8 @@
 use crate::snapshots::{create_snapshot, take_snapshot, throws};
 use crate::support::{World, config, create, delete, list, load, mkdirs, move_to, reload, rename};
 use hadal_namesystem::NamesystemConfig;
+use hadal_proto::JavaException;
 use hadal_proto::client::{COMPONENT_LEN_MAX, Request};
-use hadal_proto::{FaultClass, JavaException};
-use hadal_types::FormatVersion;
 
 fn with_limit(max_component_length: usize) -> NamesystemConfig {
     NamesystemConfig {
@@ -52,17 +51,6 @@ fn new_names_must_be_within_the_limit() {
         request,
         JavaException::PathComponentTooLong,
     );
-}
-
-#[test]
-fn long_names_need_format_version_7() {
-    let mut world = world_with(NamesystemConfig {
-        format_version: FormatVersion::V6,
-        ..with_limit(0)
-    });
-    for request in naming_calls(256) {
-        world.assert_fails(request, FaultClass::Unsupported, "format version 7");
-    }
 }
 
 #[test]

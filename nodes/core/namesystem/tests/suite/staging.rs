@@ -728,17 +728,6 @@ fn zone_gets_neither_plaintext_nor_joined_parts() {
 }
 
 #[test]
-fn calls_require_format_7() {
-    let mut world = World::with(NamesystemConfig {
-        format_version: FormatVersion::V6,
-        ..config()
-    });
-    for request in calls("/f", InodeId::ROOT) {
-        world.assert_fails(request, FaultClass::Unsupported, "format version 7");
-    }
-}
-
-#[test]
 fn memory_limit_covers_long_paths_and_completed_uploads() {
     let mut world = World::with(NamesystemConfig {
         max_staging_memory_per_user: 10_000,

@@ -11,7 +11,7 @@ use hadal_namesystem::{KeyRequest, NamesystemConfig};
 use hadal_proto::client::{ClientCall, QuotaChange, Request, Response, XAttr};
 use hadal_proto::encryption::{FILE_XATTR, FileEncryption, WrappedKey, ZONE_XATTR, zone_xattr};
 use hadal_proto::{Fault, FaultClass, JavaException, inode_path};
-use hadal_types::{FormatVersion, InodeId};
+use hadal_types::InodeId;
 
 /// Returns a 256-bit key that is unique to the request.
 pub(crate) fn new_key(request: &KeyRequest) -> WrappedKey {
@@ -203,7 +203,7 @@ fn clients_without_encryption_get_no_access_to_data() {
 }
 
 #[test]
-fn zones_need_a_kms_and_a_finalized_upgrade() {
+fn zones_need_a_kms() {
     let without_kms = NamesystemConfig {
         key_provider_uri: String::new(),
         ..config()
@@ -211,13 +211,6 @@ fn zones_need_a_kms_and_a_finalized_upgrade() {
     let mut world = World::active(load(with_zone().ns.view(), &without_kms), 2);
     for request in [create("/z/f"), create_zone("/z", "k")] {
         world.assert_fails(request, FaultClass::InvalidArgument, "no key provider");
-    }
-    let mut world = World::with(NamesystemConfig {
-        format_version: FormatVersion::V6,
-        ..config()
-    });
-    for request in [create_zone("/", "k"), set_raw("/", zone_xattr("k"))] {
-        world.assert_fails(request, FaultClass::Unsupported, "format version 7");
     }
 }
 

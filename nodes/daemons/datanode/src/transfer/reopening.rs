@@ -4,9 +4,9 @@
 use super::kept_stamp::call_active;
 use crate::shard::Shard;
 use hadal_env::Env;
+use hadal_proto::Fault;
 use hadal_proto::client::BlockToken;
 use hadal_proto::datanode::Request;
-use hadal_proto::{Fault, FaultClass};
 use hadal_types::{BlockId, GenerationStamp, Planted, ReplicaState};
 
 /// Returns the generation stamp of the local replica if it is FINALIZED.
@@ -27,9 +27,6 @@ pub(super) async fn require_writable<E: Env>(
     let user = hadal_token::user_of(token)
         .expect("the token was verified")
         .to_owned();
-    match call_active(shard, Request::CheckWritable { block, user }).await {
-        // A 0.3.0 NameNode cannot tell, and appends must work during an upgrade.
-        Err(error) if error.fault.class != FaultClass::Unsupported => Err(error.fault),
-        _ => Ok(()),
-    }
+    let checked = call_active(shard, Request::CheckWritable { block, user }).await;
+    checked.map(drop).map_err(|error| error.fault)
 }

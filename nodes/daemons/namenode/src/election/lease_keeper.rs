@@ -9,13 +9,13 @@ use super::controller::SharedController;
 use super::peers::{self, Peer};
 use crate::config::{JournalnodePeer, NamenodeConfig};
 use crate::connection::{self, Change};
-use hadal_env::{Conn, Env, next_turn, pause, until, within};
+use hadal_env::{Env, next_turn, pause, until, within};
 use hadal_failover::controller::{CallTag, Jn};
 use hadal_failover::{Output, PROBE_TIMEOUT_MS};
 use hadal_proto::election::{Call, ElectionProtocol, LeaseRequest, Port, Request, Response};
 use hadal_proto::{Fault, FaultClass};
 use hadal_quic::{CallClient, CallError};
-use hadal_types::{Epoch, FormatVersion, LogLimit, NamespaceInfo};
+use hadal_types::{Epoch, LogLimit, NamespaceInfo};
 use std::cell::RefCell;
 use std::rc::Rc;
 
@@ -25,8 +25,6 @@ const SLEEP_MS: u64 = 1_000;
 const LIMIT_RETRY_MS: u64 = 1_000;
 /// The average pause between one JournalNode's probes of this NameNode.
 const PROBE_PAUSE_MS: u64 = 2_000;
-/// The first version in which JournalNodes probe.
-const PROBES_SINCE: FormatVersion = FormatVersion(7);
 
 /// Maintains a NameNode's lease on whichever thread calls [`LeaseKeeper::run`].
 pub struct LeaseKeeper {
@@ -172,11 +170,9 @@ async fn ask<E: Env>(
 async fn keep_link<E: Env>(keeper: Rc<Keeper<E>>, jn: Jn) {
     let (member, client) = &keeper.journalnodes[jn];
     connection::keep(&keeper.env, member, |change| match change {
-        Change::Connected((conn, opened)) => {
-            if conn.version() >= PROBES_SINCE {
-                let probing = request_probes(Rc::clone(&keeper), jn, CallClient::clone(&opened));
-                keeper.env.spawn("namenode witness", probing);
-            }
+        Change::Connected((_, opened)) => {
+            let probing = request_probes(Rc::clone(&keeper), jn, CallClient::clone(&opened));
+            keeper.env.spawn("namenode witness", probing);
             let learning = learn_lease_limit(Rc::clone(&keeper), jn, CallClient::clone(&opened));
             keeper.env.spawn("namenode lease limit", learning);
             *client.borrow_mut() = Some(opened);

@@ -1,4 +1,3 @@
-# 0.3.0 lacks `hadal nodes list`.
 - name: List the DataNodes
   ansible.builtin.command: "{{ _hadal_cli }} --json dfsadmin -report"
   register: _hadal_report

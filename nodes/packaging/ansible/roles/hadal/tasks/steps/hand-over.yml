@@ -1,5 +1,5 @@
-# Fails over if `_hadal_ids` is the active NameNode. SIGTERM does the same, but not in 0.3.0, and
-# not with `ha.automatic` off.
+# Fails over if `_hadal_ids` is the active NameNode. SIGTERM does the same, but not with
+# `ha.automatic` off.
 
 - name: Find the active NameNode
   ansible.builtin.import_tasks: status.yml

@@ -6,7 +6,6 @@
 - name: Check the redundancy
   ansible.builtin.import_tasks: ok-to-stop.yml
 
-# On SIGTERM, a DataNode of 0.3.0 does not tell its writers that it will be back.
 - name: Announce the restart of {{ _hadal_ids }}
   ansible.builtin.shell: >-
     printf '%s\n' {{ _hadal_ids }} | xargs -P0 -I ID {{ _hadal_cli }} dfsadmin -shutdownDatanode -force ID upgrade
