@@ -142,6 +142,14 @@ pub enum StoreError {
         /// The replica's block ID.
         id: BlockId,
     },
+    /// The replica cannot be lent to a short-circuit reader.
+    #[error("{id}: {reason}, so it is served over TCP")]
+    NotLent {
+        /// The replica's block ID.
+        id: BlockId,
+        /// What prevents the loan.
+        reason: &'static str,
+    },
     /// No volume has enough free space.
     #[error("no volume has room{}; free up space or add a volume", for_bytes(.wanted))]
     OutOfSpace {

@@ -61,4 +61,4 @@ pub use store::relocate::ReplicaMove;
 pub use store::salvage::Damage;
 pub use store::upkeep::UPKEEP_INTERVAL_MS;
 pub use store::writer::{ReplicaWriter, Visibility};
-pub use volume::loans::{Borrower, LentData, Loan, Recall};
+pub use volume::loans::{Borrower, BorrowerKind, Loan};

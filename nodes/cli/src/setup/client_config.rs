@@ -176,9 +176,8 @@ fn short_circuit(config: &Config, uses_shared_memory: bool) -> Properties {
     ];
     if !uses_shared_memory {
         // Using shared memory crashes a JVM whose JARs are newer than the host's libhadoop.so.
-        // Without shared memory, a client is not notified when a replica changes, so it must reopen
-        // replicas frequently. Until the client reopens a changed replica, reads of that replica
-        // fail over to another DataNode or are retried. The client keeps retrying for at least 9 s.
+        // Without shared memory, a client is not notified when a replica gets new files, so it must
+        // reopen replicas frequently. A DataNode waits this long before it changes an adopted one.
         properties.extend([
             (
                 "dfs.short.circuit.shared.memory.watcher.interrupt.check.ms",

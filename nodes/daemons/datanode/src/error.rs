@@ -67,6 +67,7 @@ pub(crate) fn fault_of(error: &StoreError) -> Fault {
         | StoreError::Disk(_) => FaultClass::DiskFailed,
         StoreError::VolumeHung { .. }
         | StoreError::OnFailedVolume { .. }
+        | StoreError::NotLent { .. }
         | StoreError::Moving { .. } => FaultClass::Retry,
         StoreError::TooLong { .. }
         | StoreError::BadChunkSize(_)

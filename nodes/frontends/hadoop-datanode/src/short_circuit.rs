@@ -29,19 +29,15 @@ use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
+use store_replica::Loan;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
 use tokio::net::{UnixListener, UnixStream};
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Memory budget for the files of all open leases, in KiB. Here, a lease represents a replica that
-/// a client has open.
-const LEASES_KIB_MAX: usize = 1 << 20;
-/// Minimum amount charged to the memory budget per lease. This also bounds the number of leases,
-/// and therefore the number of file descriptors.
-const LEASE_KIB_MIN: usize = 128;
-/// How often to check whether clients have closed their files. This applies only to leases that
-/// have no shared memory slot.
-const SWEEP_INTERVAL_MS: u64 = 1_000;
+/// Memory budget for the copies of small replicas that clients have open, in KiB.
+const COPIES_KIB_MAX: usize = 1 << 20;
+/// Minimum amount charged to that budget per copy, which also bounds their number.
+const COPY_KIB_MIN: usize = 128;
 
 /// The socket on which clients request short-circuit reads (`dfs.domain.socket.path`).
 #[derive(Debug)]
@@ -95,10 +91,7 @@ struct Segment {
 struct Registry<E: Sockets> {
     front_end: Rc<FrontEnd<E>>,
     segments: RefCell<BTreeMap<ShortCircuitShmIdProto, Segment>>,
-    /// Leases held by clients that have no shared memory. Such leases are never released
-    /// explicitly.
-    without_slot: RefCell<Vec<Arc<Lease>>>,
-    /// One permit per KiB of [`LEASES_KIB_MAX`].
+    /// One permit per KiB of [`COPIES_KIB_MAX`].
     memory: Arc<Semaphore>,
 }
 
@@ -108,27 +101,14 @@ impl<E: Sockets> FrontEnd<E> {
         let registry = Rc::new(Registry {
             front_end: Rc::clone(self),
             segments: RefCell::default(),
-            without_slot: RefCell::default(),
-            memory: Arc::new(Semaphore::new(LEASES_KIB_MAX)),
+            memory: Arc::new(Semaphore::new(COPIES_KIB_MAX)),
         });
-        self.env()
-            .spawn("short-circuit sweeper", Rc::clone(&registry).sweep());
         self.env()
             .spawn("short-circuit listener", registry.accept(socket.0));
     }
 }
 
 impl<E: Sockets> Registry<E> {
-    async fn sweep(self: Rc<Self>) {
-        let env = self.front_end.env();
-        loop {
-            env.sleep_until(env.now().after_ms(SWEEP_INTERVAL_MS)).await;
-            self.without_slot
-                .borrow_mut()
-                .retain(|lease| !lease.is_closed());
-        }
-    }
-
     async fn accept(self: Rc<Self>, listener: UnixListener) {
         let env = self.front_end.env();
         // Clients beyond these limits read over TCP.
@@ -170,17 +150,19 @@ impl<E: Sockets> Registry<E> {
         {
             match operation {
                 Operation::RequestShortCircuitShm => return self.hold_segment(stream).await,
-                Operation::RequestShortCircuitFds(request) => match self.open(*request).await {
+                Operation::RequestShortCircuitFds(request) => match self.open(&request).await {
                     Ok([data, checksums]) => {
                         let response = block_response(Status::Success, String::new());
                         self.respond(stream, &response, &[&data, &checksums])
                             .await?;
                     }
                     Err(fault) => {
-                        // Any other status would make the Java client avoid short-circuit reads
-                        // from this DataNode for ten minutes.
+                        // `ErrorUnsupported` affects one read, but the Java client never frees that
+                        // read's slot. `Error` makes it avoid the socket for ten minutes, which is
+                        // better if a full disk would otherwise leak a slot for every read.
                         let status = match fault.class {
                             FaultClass::InvalidToken => Status::ErrorAccessToken,
+                            FaultClass::DiskFailed if request.slot_id.is_some() => Status::Error,
                             _ => Status::ErrorUnsupported,
                         };
                         if status == Status::ErrorAccessToken
@@ -195,7 +177,9 @@ impl<E: Sockets> Registry<E> {
                 },
                 Operation::ReleaseShortCircuitFds(request) => {
                     let released = self.with_slot(request.slot_id, |segment, index| {
-                        drop(segment.leases.remove(&index))
+                        if let Some(lease) = segment.leases.remove(&index) {
+                            lease.release();
+                        }
                     });
                     let response = match released {
                         Ok(()) => ShortCircuitShmResponseProto::granted(None),
@@ -285,7 +269,9 @@ impl<E: Sockets> Registry<E> {
             // The client sends nothing more, so this read waits until it disconnects.
             drop(stream.read_u8().await);
         }
-        self.segments.borrow_mut().remove(&id);
+        if let Some(segment) = self.segments.borrow_mut().remove(&id) {
+            segment.leases.into_values().for_each(Lease::release);
+        }
         outcome
     }
 
@@ -308,7 +294,7 @@ impl<E: Sockets> Registry<E> {
     }
 
     /// Opens a replica's data file and checksum file.
-    async fn open(&self, request: OpRequestShortCircuitAccessProto) -> Result<[File; 2], Fault> {
+    async fn open(&self, request: &OpRequestShortCircuitAccessProto) -> Result<[File; 2], Fault> {
         request.header.check_single_block()?;
         let retry_fault = |message: String| Fault::new(FaultClass::Retry, message);
         if request.max_version < BLOCK_FORMAT_VERSION {
@@ -324,8 +310,9 @@ impl<E: Sockets> Registry<E> {
             .slot_id
             .map(|id| self.with_slot(id, slot_of))
             .transpose()?;
-        let lease = Arc::new(Lease::new(slot).map_err(|error| retry_fault(error.to_string()))?);
-        let (header, borrower) = (request.header, Arc::clone(&lease));
+        let is_java_client = request.supports_receipt_verification.is_some();
+        let lease = Arc::new(Lease::new(slot, is_java_client));
+        let (header, borrower) = (request.header.clone(), Arc::clone(&lease));
         let block = header.block.block();
         let loan = self
             .front_end
@@ -336,21 +323,8 @@ impl<E: Sockets> Registry<E> {
             })
             .await?;
 
-        let kib = (lease::memory_for(&loan) >> 10).max(LEASE_KIB_MIN);
-        let permit =
-            Arc::clone(&self.memory).try_acquire_many_owned(u32::try_from(kib).unwrap_or(u32::MAX));
         let too_many = || retry_fault("too many replicas are open for short-circuit reads".into());
-        let descriptors = &self.front_end.options().descriptors;
-        let descriptor = || {
-            descriptors
-                .try_acquire("a short-circuit read")
-                .ok_or_else(too_many)
-        };
-        let permits = [
-            permit.map_err(|_| too_many())?,
-            descriptor()?,
-            descriptor()?,
-        ];
+        let permits = self.reserve(&loan).ok_or_else(too_many)?;
         let opening = Arc::clone(&lease);
         let files = self
             .front_end
@@ -358,13 +332,26 @@ impl<E: Sockets> Registry<E> {
             .blocking(move || opening.open(&loan, permits))
             .await;
         let files = files.map_err(|error| retry_fault(format!("cannot open {block}: {error}")))?;
-        match request.slot_id {
-            Some(id) => self.with_slot(id, |segment, index| {
-                drop(segment.leases.insert(index, lease))
-            })?,
-            None => self.without_slot.borrow_mut().push(lease),
+        if let Some(id) = request.slot_id
+            && let Some(old) =
+                self.with_slot(id, |segment, index| segment.leases.insert(index, lease))?
+        {
+            old.release();
         }
         Ok(files)
+    }
+
+    /// Reserves the descriptors and the memory that opening `loan` takes.
+    fn reserve(&self, loan: &Loan) -> Option<Vec<OwnedSemaphorePermit>> {
+        let descriptors = &self.front_end.options().descriptors;
+        let descriptor = || descriptors.try_acquire("a short-circuit read");
+        let mut permits = vec![descriptor()?, descriptor()?];
+        if let Loan::Copies([data, checksums]) = loan {
+            let kib = ((data.len() + checksums.len()) >> 10).max(COPY_KIB_MIN);
+            let memory = Arc::clone(&self.memory);
+            permits.push(memory.try_acquire_many_owned(kib.try_into().ok()?).ok()?);
+        }
+        Some(permits)
     }
 }
 

@@ -4,8 +4,8 @@
 use bytes::BytesMut;
 use hadal_hadoop::hdfs::LocatedBlockProto;
 use hadal_hadoop::transfer::short_circuit::{
-    BLOCK_FORMAT_VERSION, CHECKSUM_HEADER_BYTES, OpRequestShortCircuitAccessProto, SLOT_BYTES,
-    ShortCircuitShmIdProto, ShortCircuitShmResponseProto, ShortCircuitShmSlotProto,
+    BLOCK_FORMAT_VERSION, OpRequestShortCircuitAccessProto, SLOT_BYTES, ShortCircuitShmIdProto,
+    ShortCircuitShmResponseProto, ShortCircuitShmSlotProto,
 };
 use hadal_hadoop::transfer::{
     BaseHeaderProto, BlockOpResponseProto, DataChecksum, Operation, Status, put_operation,
@@ -83,11 +83,24 @@ impl Socket {
         (response.id.unwrap(), slots)
     }
 
-    /// Requests a block's data file and checksum file.
+    /// Requests a block's data file and checksum file, as Hadoop's client does.
     fn open(
         &mut self,
         block: &LocatedBlockProto,
         slot: Option<(ShortCircuitShmIdProto, i32)>,
+    ) -> Result<[File; 2], Status> {
+        self.request(block, slot, Some(true))
+    }
+
+    fn open_as_libhdfs3(&mut self, block: &LocatedBlockProto) -> Result<[File; 2], Status> {
+        self.request(block, None, None)
+    }
+
+    fn request(
+        &mut self,
+        block: &LocatedBlockProto,
+        slot: Option<(ShortCircuitShmIdProto, i32)>,
+        supports_receipt_verification: Option<bool>,
     ) -> Result<[File; 2], Status> {
         let request = OpRequestShortCircuitAccessProto {
             header: BaseHeaderProto {
@@ -96,6 +109,7 @@ impl Socket {
             },
             max_version: BLOCK_FORMAT_VERSION,
             slot_id: slot.map(|(shm_id, slot_idx)| ShortCircuitShmSlotProto { shm_id, slot_idx }),
+            supports_receipt_verification,
         };
         match self
             .call::<BlockOpResponseProto>(&Operation::RequestShortCircuitFds(Box::new(request)))
@@ -124,6 +138,15 @@ fn content_of(file: &File) -> Vec<u8> {
     bytes
 }
 
+#[track_caller]
+fn assert_holds([data, checksums]: &[File; 2], content: &[u8]) {
+    assert!(content_of(data) == content, "wrong data");
+    // Version 1, CRC32C, 4096 bytes per checksum.
+    let header = [0, 1, 2, 0, 0, 0x10, 0];
+    let expected = [&header[..], &DataChecksum::crc32c(4096).compute(content)].concat();
+    assert!(content_of(checksums) == expected, "wrong checksums");
+}
+
 #[test]
 fn token_grants_read_only_access_to_one_block() {
     let _turn = take_turn();
@@ -147,15 +170,9 @@ fn token_grants_read_only_access_to_one_block() {
                 Status::ErrorAccessToken
             );
         }
-        let [data, checksums] = socket.open(&block, slot).unwrap();
-        assert!(content_of(&data) == content);
-        // Version 1, CRC32C, 4096 bytes per checksum.
-        let header = [0, 1, 2, 0, 0, 0x10, 0];
-        assert!(
-            content_of(&checksums)
-                == [&header[..], &DataChecksum::crc32c(4096).compute(&content)].concat()
-        );
-        for file in [data, checksums] {
+        let files = socket.open(&block, slot).unwrap();
+        assert_holds(&files, &content);
+        for file in files {
             assert!(file.write_at(b"x", 0).is_err() && file.set_len(0).is_err());
             open_files.push(file);
         }
@@ -188,7 +205,7 @@ fn replica_changes_invalidate_the_slot_and_never_expose_another_block() {
             let (name, content) = (format!("f{slot}"), random.bytes(length));
             let (block, at) = (put(&cluster, &name, &content), slot as u64 * SLOT_BYTES);
             slots.write_all_at(&VALID, at).unwrap();
-            let [data, checksums] = socket.open(&block, Some((segment, slot))).unwrap();
+            let files = socket.open(&block, Some((segment, slot))).unwrap();
             assert_eq!(content_of(&slots)[at as usize..][..8], VALID);
             cluster.dfs(&[change, &[&format!("/{name}")]].concat()).ok();
             eventually("the slot is invalidated", || {
@@ -197,33 +214,65 @@ fn replica_changes_invalidate_the_slot_and_never_expose_another_block() {
             });
             if change == ["-rm", "-skipTrash"] {
                 put(&cluster, &format!("next{slot}"), &random.bytes(length));
-                assert!(content_of(&data) == content);
+                assert_holds(&files, &content);
             } else {
-                assert_eq!(
-                    checksums.metadata().unwrap().len(),
-                    CHECKSUM_HEADER_BYTES,
-                    "{change:?}"
-                );
+                // A stream in progress finds data and checksums that match.
+                let found = content_of(&files[0]);
+                assert!(found.starts_with(&content[..1000]));
+                assert_holds(&files, &found);
             }
         }
     }
 }
 
 #[test]
-fn reader_without_shared_memory_never_sees_stale_data() {
+fn cached_descriptors_follow_changes_across_restarts() {
     let _turn = take_turn();
-    let cluster = TestCluster::start(1);
-    let (mut socket, content) = (Socket::to(&cluster), Rng::fresh().bytes(50_001));
+    let (cluster, mut random) = (TestCluster::start(1), Rng::fresh());
+    let mut content = random.bytes(2_000_321);
     let block = put(&cluster, "f", &content);
-    let [data, checksums] = socket.open(&block, None).unwrap();
-    let [closed_data, closed_checksums] = socket.open(&block, None).unwrap();
-    drop(closed_checksums);
-    eventually("the closed replica's memory is freed", || {
-        let length = closed_data.metadata().unwrap().len();
-        (length == 0).then_some(()).ok_or(format!("{length} bytes"))
-    });
-    assert!(content_of(&data) == content);
-    cluster.dfs(&["-truncate", "-w", "1000", "/f"]).ok();
-    assert!(content_of(&data).is_empty());
-    assert_eq!(checksums.metadata().unwrap().len(), CHECKSUM_HEADER_BYTES);
+    let mut socket = Socket::to(&cluster);
+    let held = [socket.open(&block, None), socket.open_as_libhdfs3(&block)].map(Result::unwrap);
+    for step in ["append", "stop", "truncate", "append", "kill", "append"] {
+        match step {
+            "append" => {
+                let more = random.bytes(300_001);
+                cluster.write_local("more", &more);
+                cluster.dfs(&["-appendToFile", "more", "/f"]).ok();
+                content.extend(more);
+            }
+            "truncate" => {
+                cluster.dfs(&["-truncate", "-w", "1000", "/f"]).ok();
+                content.truncate(1000);
+            }
+            "stop" => {
+                cluster.dev(&["stop", "dn1"]).ok();
+                cluster.start_datanode("dn1");
+            }
+            _ => {
+                cluster.kill_node("dn1");
+                cluster.start_datanode("dn1");
+            }
+        }
+        println!("after {step}");
+        for files in &held {
+            assert_holds(files, &content);
+        }
+    }
+}
+
+#[test]
+fn copy_of_a_small_replica_needs_shared_memory_and_outlives_the_datanode() {
+    let _turn = take_turn();
+    let (cluster, content) = (TestCluster::start(1), Rng::fresh().bytes(50_001));
+    let block = put(&cluster, "f", &content);
+    let (mut socket, mut segment_socket) = (Socket::to(&cluster), Socket::to(&cluster));
+    for refused in [socket.open(&block, None), socket.open_as_libhdfs3(&block)] {
+        assert_eq!(refused.unwrap_err(), Status::ErrorUnsupported);
+    }
+    let files = socket
+        .open(&block, Some((segment_socket.segment().0, 0)))
+        .unwrap();
+    cluster.dev(&["stop", "dn1"]).ok();
+    assert_holds(&files, &content);
 }

@@ -6,9 +6,7 @@
 //! one of the segment's *slots* as valid. The DataNode clears the mark when the replica changes.
 
 use super::{BaseHeaderProto, Status};
-use crate::hdfs::ChecksumTypeProto;
 use hadal_protobuf::protobuf;
-use hadal_types::CrcType;
 
 /// The format version of HDFS's block and checksum files.
 pub const BLOCK_FORMAT_VERSION: u32 = 1;
@@ -17,20 +15,6 @@ pub const SEGMENT_BYTES: u64 = 8192;
 /// The size of a slot, in bytes. The first eight bytes hold flags, and the slot is invalid if all
 /// flags are zero.
 pub const SLOT_BYTES: u64 = 64;
-/// The size of a checksum file's header.
-pub const CHECKSUM_HEADER_BYTES: u64 = 7;
-
-/// Builds a checksum file: `{version u16, type u8, bytes per checksum u32}` followed by a CRC
-/// for each chunk. All values are big-endian.
-#[must_use]
-pub fn checksum_file(crc_type: CrcType, bytes_per_checksum: u32, checksums: &[u32]) -> Vec<u8> {
-    let mut file = Vec::with_capacity(CHECKSUM_HEADER_BYTES as usize + 4 * checksums.len());
-    file.extend((BLOCK_FORMAT_VERSION as u16).to_be_bytes());
-    file.push(ChecksumTypeProto::from(crc_type) as u8);
-    file.extend(bytes_per_checksum.to_be_bytes());
-    file.extend(checksums.iter().flat_map(|crc| crc.to_be_bytes()));
-    file
-}
 
 protobuf! {
     /// A randomly generated segment ID.
@@ -60,6 +44,9 @@ protobuf! {
         required uint32 max_version = 2;
         /// The slot to use for this replica. Absent if the client has no segment.
         optional ShortCircuitShmSlotProto slot_id = 3;
+        /// Whether the client can confirm that it received the descriptors. Hadoop's client sets
+        /// this, and libhdfs3 does not.
+        optional bool supports_receipt_verification = 4;
     }
 
     /// A `RELEASE_SHORT_CIRCUIT_FDS` request.

@@ -43,6 +43,13 @@ impl MetaHeader {
         bytes
     }
 
+    /// Builds a whole meta file.
+    pub(crate) fn encode_file(self, checksums: impl IntoIterator<Item = u32>) -> Vec<u8> {
+        let mut bytes = self.encode();
+        bytes.extend(checksums.into_iter().flat_map(u32::to_be_bytes));
+        bytes
+    }
+
     /// Parses the first [`Self::BYTES`] bytes of a meta file.
     pub fn decode(mut bytes: &[u8]) -> Result<Self, FormatError> {
         // HDFS only logs a warning if the version is not 1, and so still serves such a replica.

@@ -7,12 +7,11 @@ pub use census::{Census, census};
 use crate::adopted::{ChunkCrcs, Index, MetaHeader};
 use crate::recovery::unreadable::Unreadable;
 use crate::replica::idle::IdleLocation;
-use crate::{Borrower, CachePolicy, LentData, Recall, ReplicaReader, ReplicaStore, StoreError};
+use crate::{CachePolicy, ReplicaReader, ReplicaStore, StoreError};
 use bytes::Bytes;
 use hadal_env::Disk;
 use hadal_types::{Block, BlockId, CrcType, ReplicaState, WriterCrc};
 use std::path::PathBuf;
-use std::sync::Arc;
 
 /// What decides how a replica in Hadal's format is exported.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -95,13 +94,6 @@ impl Inventory {
 #[must_use]
 pub fn is_damage(error: &StoreError) -> bool {
     matches!(error, StoreError::Corrupt { .. }) || Unreadable::is_local(error)
-}
-
-/// Nothing changes a replica during an export, so no loan is recalled.
-struct Exporter;
-
-impl Borrower for Exporter {
-    fn recall(&self, _: Recall) {}
 }
 
 /// The next bytes of a replica's two files in HDFS.
@@ -195,17 +187,9 @@ async fn borrow_file<D: Disk>(
     store: &ReplicaStore<D>,
     block: Block,
 ) -> Result<Option<(PathBuf, Vec<u32>)>, StoreError> {
-    let borrower: Arc<dyn Borrower> = Arc::new(Exporter);
-    match store
-        .lend(block.id, block.generation_stamp, &borrower)
-        .await
-    {
-        Ok(loan) => Ok(match loan.data {
-            LentData::File(path) => Some((path, loan.checksums)),
-            LentData::Copy(_) => None,
-        }),
-        // A loan also needs the copy of the tail, so only a reader can tell that data is lost.
+    match store.find(block.id)?.plain_file().await {
+        // This also needs the copy of the tail, so only a reader can tell that data is lost.
         Err(error) if is_damage(&error) => Ok(None),
-        Err(error) => Err(error),
+        other => other,
     }
 }

@@ -4,7 +4,7 @@ use super::file::Access;
 use crate::adopted::MetaHeader;
 use crate::layout::geometry::{Geometry, PAGE, round_up};
 use crate::volume::Volume;
-use crate::{LentData, Loan, LocalReplicaFile, ReadPart, StoreError, checksums_of};
+use crate::{LocalReplicaFile, ReadPart, StoreError, checksums_of};
 use bytes::Bytes;
 use futures_util::lock::Mutex;
 use hadal_env::{Disk, File, OpenOptions};
@@ -27,7 +27,7 @@ pub(crate) struct AdoptedReplica<D: Disk> {
     files: RefCell<Weak<AdoptedFiles<D>>>,
     /// Whether a client has read a long range of this replica since the process started.
     pub(crate) was_scanned: Cell<bool>,
-    /// Held while the replica is being copied into Hadal's format.
+    /// Held while the replica is being copied into Hadal's format, or lent.
     pub(crate) copying: Mutex<()>,
 }
 
@@ -92,24 +92,16 @@ impl<D: Disk> AdoptedReplica<D> {
         }))
     }
 
-    /// Returns a loan with the checksums as HDFS stored them, since Hadoop's clients read any type.
-    pub(crate) async fn loan(&self) -> Result<Loan, StoreError> {
+    /// Returns the checksum file for a loan. It keeps HDFS's checksums, since Hadoop's clients read
+    /// any type.
+    pub(crate) async fn prepare_loan(&self) -> Result<Vec<u8>, StoreError> {
         let files = self.open(Access::Cached).await?;
-        let MetaHeader {
-            crc_type,
-            bytes_per_checksum,
-        } = files.header;
-        if bytes_per_checksum < LENT_CHUNK_MIN {
-            return Err(StoreError::BadChunkSize(bytes_per_checksum));
+        let header = files.header;
+        if header.bytes_per_checksum < LENT_CHUNK_MIN {
+            return Err(StoreError::BadChunkSize(header.bytes_per_checksum));
         }
         files.check_length().await?;
-        let [data, _] = self.paths();
-        Ok(Loan {
-            data: LentData::File(data),
-            bytes_per_checksum,
-            crc_type,
-            checksums: files.read_checksums(0..self.block.length).await?,
-        })
+        Ok(header.encode_file(files.read_checksums(0..self.block.length).await?))
     }
 
     async fn open_files(&self) -> Result<AdoptedFiles<D>, StoreError> {

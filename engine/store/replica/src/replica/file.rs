@@ -11,6 +11,7 @@ use crate::StoreError;
 use crate::layout::format::{FileHeader, StoredState, decode_checksums};
 use crate::layout::geometry::{Geometry, PAGE, TAIL_SLOTS};
 use crate::volume::Volume;
+use crate::volume::lent_checksums::LentChecksums;
 use futures_util::future::join;
 use hadal_env::{Disk, File, OpenOptions};
 use hadal_types::{BlockId, GenerationStamp};
@@ -110,6 +111,8 @@ impl<D: Disk> ReplicaFile<D> {
         geometry: Geometry,
     ) -> Result<(Self, Handles<D>), StoreError> {
         volume.alive()?;
+        // An earlier replica may have been lost without being deleted.
+        LentChecksums(volume).revoke(id).await?;
         let file = Self::new(volume, id, volume.replica_path(id), geometry);
         let create = async |path: PathBuf| {
             let opened = volume.check(volume.disk.open(&path, OpenOptions::create()).await)?;

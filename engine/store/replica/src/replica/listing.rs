@@ -4,6 +4,7 @@ use super::idle::{IdleLocation, IdleTable};
 use super::names::META_SUFFIX;
 use crate::StoreError;
 use crate::layout::packed::{Fields, PackedTable};
+use crate::layout::parse_block_name;
 use crate::volume::Volume;
 use hadal_env::{DirEntry, Disk};
 use hadal_types::{BlockId, mix, unmix};
@@ -121,7 +122,6 @@ impl Listing {
 /// Returns the block ID in the name of a live replica's file, and whether it is the meta file.
 pub(crate) fn parse_name(name: &str) -> Option<(BlockId, bool)> {
     let data_name = name.strip_suffix(META_SUFFIX);
-    let name = data_name.unwrap_or(name);
-    let id = BlockId::from_signed(name.strip_prefix("blk_")?.parse().ok()?);
-    (name == id.to_string()).then_some((id, data_name.is_some()))
+    let id = parse_block_name(data_name.unwrap_or(name))?;
+    Some((id, data_name.is_some()))
 }

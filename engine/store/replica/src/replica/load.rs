@@ -6,6 +6,7 @@ use super::{Location, Replica};
 use crate::StoreError;
 use crate::layout::format::{Found, SlotHeader, TailRecord, verified};
 use crate::layout::geometry::PAGE;
+use crate::volume::lent_checksums::LentChecksums;
 use crate::volume::slot_lease::SlotLease;
 use hadal_env::Disk;
 use std::ops::Range;
@@ -39,6 +40,10 @@ impl<D: Disk> Body<D> {
             "{}: cannot load {length} bytes, only {on_disk} are on disk",
             replica.id
         );
+        let chunks = length / replica.geometry.bytes_per_checksum as u64;
+        LentChecksums(&replica.volume)
+            .suspend(replica.id, chunks)
+            .await?;
         let read = match location {
             Location::Memory => 0..0,
             Location::Adopted(_) => unreachable!("an adopted replica is copied before it changes"),

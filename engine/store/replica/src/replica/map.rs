@@ -8,7 +8,6 @@ use super::Replica;
 use super::history::History;
 use super::idle::{IdleLocation, IdleReplica, IdleTable};
 use crate::volume::Volume;
-use crate::volume::loans::Recall;
 use hadal_env::Disk;
 use hadal_types::{Block, BlockId, ReplicaState, StorageUuid, mix};
 use std::collections::{BTreeMap, BTreeSet};
@@ -312,5 +311,5 @@ fn list<D: Disk>(volume: &Volume<D>, block: &Block) {
 fn unlist<D: Disk>(volume: &Volume<D>, block: &Block) {
     volume.shared.count_replica(false);
     volume.digest.borrow_mut().remove(block);
-    volume.loans.recall(block.id, Recall::Removed);
+    volume.loans.recall(block.id);
 }

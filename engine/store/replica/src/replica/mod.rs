@@ -17,7 +17,6 @@ pub(crate) mod writeback;
 use crate::layout::geometry::Geometry;
 use crate::volume::Volume;
 use crate::volume::index::Index;
-use crate::volume::loans::Recall;
 use crate::volume::slot_lease::SlotLease;
 use crate::{ReplicaInfo, StoreError};
 use body::Body;
@@ -161,13 +160,7 @@ impl<D: Disk> MetaCell<D> {
         let mut tree = self.volume.digest.borrow_mut();
         if let Some(old_entry) = old_entry {
             tree.remove(&old_entry);
-            let is_removed = meta.gone || !self.listed.get();
-            let reason = if is_removed {
-                Recall::Removed
-            } else {
-                Recall::Changed
-            };
-            self.volume.loans.recall(self.id, reason);
+            self.volume.loans.recall(self.id);
         }
         if let Some(new_entry) = new_entry {
             tree.insert(&new_entry);

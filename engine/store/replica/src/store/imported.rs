@@ -2,6 +2,7 @@
 
 use crate::replica::Replica;
 use crate::volume::Volume;
+use crate::volume::lent_checksums::LentChecksums;
 use crate::volume::lower::bytes_of;
 use crate::{ReplicaInfo, ReplicaStore, StoreError};
 use futures_util::future::join_all;
@@ -127,8 +128,9 @@ impl<D: Disk> ReplicaStore<D> {
         let (block, storage) = (adopted.block, replica.volume.storage);
         let reader = self.open_reader(id, block.generation_stamp, 0, block.length);
         let mut reader = reader.await?.without_read_ahead();
-        let copy = self.begin_copy(replica, block, storage).await?;
+        let copy = self.begin_copy(replica.clone(), block, storage).await?;
         let written = async {
+            LentChecksums(&replica.volume).revoke(id).await?;
             while let Some(part) = reader.next_verified().await? {
                 copy.write(part).await?;
             }

@@ -314,6 +314,7 @@ impl<D: Disk> ReplicaStore<D> {
             .finish(&replica, new_stamp, true)
             .await?;
         *guard = None;
+        replica.resume_loans().await?;
         Ok(replica.block())
     }
 
@@ -519,6 +520,7 @@ impl<D: Disk> ReplicaStore<D> {
         }
         body.finish(&replica, recovery_id, true).await?;
         *guard = None;
+        replica.resume_loans().await?;
         Ok(replica.block())
     }
 

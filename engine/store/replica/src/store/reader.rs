@@ -7,6 +7,7 @@ use crate::replica::file::Access;
 use crate::replica::location::{
     CHECKSUM_GROUPS, CachePolicy, CachedPart, Source, TURN_GROUPS, Turns, truncated_error,
 };
+use crate::volume::lent_checksums::{LentChecksums, Usage};
 use crate::{Borrower, Loan, LocalReplicaFile, ReadPart, ReplicaStore, StoreError};
 use bytes::Bytes;
 use futures_util::future::{LocalBoxFuture, ready};
@@ -105,7 +106,7 @@ impl<D: Disk> ReplicaStore<D> {
     ///
     /// # Errors
     /// Returns [`StoreError::NotFound`], [`StoreError::StaleStamp`], [`StoreError::Unfinalized`],
-    /// or any error from reading the checksums.
+    /// [`StoreError::NotLent`], or any error from copying the checksums.
     pub async fn lend(
         &self,
         id: BlockId,
@@ -113,6 +114,17 @@ impl<D: Disk> ReplicaStore<D> {
         borrower: &Arc<dyn Borrower>,
     ) -> Result<Loan, StoreError> {
         self.find(id)?.lend(stamp, borrower).await
+    }
+
+    /// Returns whether a [`crate::BorrowerKind::Streaming`] client may have the replica open.
+    #[must_use]
+    pub fn may_be_streamed(&self, id: BlockId) -> bool {
+        self.find(id).is_ok_and(|it| {
+            it.volume.loans.has_borrower(id)
+                || LentChecksums(&it.volume)
+                    .usages(id)
+                    .contains(&Usage::Streamed)
+        })
     }
 
     /// Returns the file of a FINALIZED replica, for readers on the same host. Returns `None` if the

@@ -7,7 +7,7 @@
 
 use super::writer::BodyGuard;
 use crate::replica::Replica;
-use crate::{CreateSpec, ReadPart, Recall, ReplicaStore, ReplicaWriter, StoreError};
+use crate::{CreateSpec, ReadPart, ReplicaStore, ReplicaWriter, StoreError};
 use bytes::Bytes;
 use hadal_env::Disk;
 use hadal_types::{Block, ReplicaState, StorageUuid};
@@ -147,13 +147,6 @@ impl<D: Disk> ReplicaMove<D> {
         // Do not wait for the lock, because operations that queued up behind the move would fail.
         let guard = self.original.body.try_lock();
         let guard = guard.ok_or(StoreError::Fenced { id: self.block.id })?;
-        if Rc::ptr_eq(&self.original.volume, &self.copy.volume) {
-            // This is a copy-up, so the block is about to differ from the files that were lent.
-            self.copy
-                .volume
-                .loans
-                .recall(self.block.id, Recall::Changed);
-        }
         self.store.list(self.copy.clone());
         Ok(guard)
     }

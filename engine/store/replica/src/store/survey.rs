@@ -17,6 +17,7 @@ use crate::replica::listing::Listing;
 use crate::replica::names::{self, META_SUFFIX, length_in, meta_path};
 use crate::volume::extent::{Extent, parse_extent_name};
 use crate::volume::index::{Index, NAME as INDEX_NAME};
+use crate::volume::lent_checksums::LentChecksums;
 use crate::volume::slot_lease::{SlotLease, extent_path};
 use crate::volume::trashed::Trashed;
 use crate::volume::{EXTENTS, Volume};
@@ -76,6 +77,7 @@ pub(super) async fn survey<D: Disk>(
             candidates: BTreeMap::new(),
         },
     };
+    LentChecksums(volume).load().await?;
     survey.list_extents().await?;
     survey.load_index().await?;
     let mut listing = names::repair_meta_names(volume, &survey.found.idle).await?;

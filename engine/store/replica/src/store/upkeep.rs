@@ -5,6 +5,7 @@ use crate::replica::Replica;
 use crate::replica::idle::IdleReplica;
 use crate::volume::Volume;
 use crate::volume::index::Index;
+use crate::volume::lent_checksums::LentChecksums;
 use crate::volume::slot_lease::extent_path;
 use crate::{ReplicaStore, StoreError};
 use futures_util::future::join_all;
@@ -45,6 +46,9 @@ impl<'a, D: Disk> Upkeep<'a, D> {
         if backlog.round.get().is_multiple_of(EXTENT_ROUNDS) {
             self.remove_empty_extents().await?;
         }
+        LentChecksums(&self.volume)
+            .sweep(|id| self.store.owns(id))
+            .await?;
         // New entries are left to the kernel's writeback, since losing them is harmless.
         self.update_index(WRITEBACK_ROUNDS, pace).await
     }

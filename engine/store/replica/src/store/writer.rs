@@ -175,6 +175,7 @@ impl<D: Disk> ReplicaWriter<D> {
         }
         *guard = None;
         self.replica.take_over();
+        self.replica.resume_loans().await?;
         Ok(self.replica.block())
     }
 

@@ -1,15 +1,15 @@
 //! Tests for the replicas that were adopted from HDFS.
 
+use super::loans::{hold_checksums, lend};
 use super::*;
 use crate::adopted::{
     FINALIZED_FILE, FileName, INDEX_FILE, Index, IndexEntry, Layout, Leftover, TOMBSTONES_FILE,
 };
-use crate::{Borrower, LentData, Recall, VerifyOutcome};
+use crate::{BorrowerKind, Loan, VerifyOutcome};
 use hadal_env::Disk;
 use hadal_types::{CrcType, TxId, WriterCrc};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock};
 
 const LENGTH: u64 = 40_003;
 const UPGRADE: TxId = TxId(5);
@@ -245,26 +245,24 @@ fn damaged_files_are_found() {
 
 #[test]
 fn hdfs_file_is_lent_and_recalled_before_an_append() {
-    struct Reader(OnceLock<Recall>);
-    impl Borrower for Reader {
-        fn recall(&self, reason: Recall) {
-            self.0.set(reason).unwrap();
-        }
-    }
     block_on(async {
         let disk = MemDisk::reordering();
-        let [path, _] = Hdfs::new(&disk, 1).add_with(entry(1, 90), CrcType::Crc32, 100);
+        let [path, meta] = Hdfs::new(&disk, 1).add_with(entry(1, 90), CrcType::Crc32, 100);
         let (store, _) = open(&disk, small()).await;
-        let reader = Arc::new(Reader(OnceLock::new()));
-        let borrower: Arc<dyn Borrower> = reader.clone();
-        let loan = store.lend(id(1), gs(10), &borrower).await.unwrap();
-        assert_eq!(
-            (loan.data, loan.crc_type),
-            (LentData::File(path), CrcType::Crc32)
-        );
-        assert_eq!(loan.checksums, [crc32fast::hash(&data(1, 90))]);
-        store.append(block(1, 10, 90), gs(11), 0).await.unwrap();
-        assert_eq!(reader.0.get(), Some(&Recall::Changed));
+        let (client, loan) = lend(&store, BorrowerKind::Streaming).await.unwrap();
+        assert!(matches!(&loan, Loan::Files([data, _]) if *data == path));
+        let (_, mapped) = lend(&store, BorrowerKind::Mapping).await.unwrap();
+        let streamed = hold_checksums(&disk, &loan).await;
+        let mapped = hold_checksums(&disk, &mapped).await;
+        let meta = disk.content(meta);
+        assert_eq!(streamed().await, meta);
+        assert!(store.may_be_streamed(id(1)));
+        let writer = store.append(block(1, 10, 90), gs(11), 0).await.unwrap();
+        assert!(client.recalled.get().is_some());
+        // HDFS's data file is out of date for good, so its readers must not be let back in.
+        writer.finish(true).await.unwrap();
+        assert_eq!(streamed().await, meta[..7]);
+        assert_eq!(mapped().await, [&[0, 0], &meta[2..]].concat());
     });
 }
 

@@ -478,14 +478,17 @@ fn concurrent_deletion_is_not_reported_as_corruption() {
 fn unfinished_deletion_is_not_reported_as_corruption() {
     block_on(async {
         let (store, _) = open(&MemDisk::reordering(), small()).await;
-        put(&store, 1, 1, &content(1, 900), chunk(512)).await;
-        let mut deletion = std::pin::pin!(store.delete(id(1), gs(1)));
         let mut refused = 0;
-        while futures_util::poll!(&mut deletion).is_pending() {
-            let mut reader = store.open_reader(id(1), gs(1), 0, 900).await.unwrap();
-            if let Err(error) = reader.next().await {
-                assert!(!matches!(error, StoreError::Corrupt { .. }), "{error}");
-                refused += 1;
+        // Where a deletion yields depends on the operations before it.
+        for n in 1..20 {
+            put(&store, n, 1, &content(n, 900), chunk(512)).await;
+            let mut deletion = std::pin::pin!(store.delete(id(n), gs(1)));
+            while futures_util::poll!(&mut deletion).is_pending() {
+                let mut reader = store.open_reader(id(n), gs(1), 0, 900).await.unwrap();
+                if let Err(error) = reader.next().await {
+                    assert!(!matches!(error, StoreError::Corrupt { .. }), "{error}");
+                    refused += 1;
+                }
             }
         }
         assert!(refused > 0, "no read saw the freed slot");

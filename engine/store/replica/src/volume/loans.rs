@@ -1,50 +1,44 @@
 //! Lends FINALIZED replicas to programs on the same host, which then read them without going
 //! through the DataNode.
 
-use bytes::Bytes;
-use hadal_types::{BlockId, CrcType};
+use hadal_types::BlockId;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 
-/// The reason a loan was recalled.
+/// How a client uses a loan. All clients cache its descriptors by block ID alone.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Recall {
-    /// The replica was removed. Files that are already open keep their contents.
-    Removed,
-    /// The replica is about to be appended to or truncated, so its data file will no longer match
-    /// the loan's checksums.
-    Changed,
+pub enum BorrowerKind {
+    /// Like `Streaming`, but starts no new stream after [`Borrower::recall`]. This is Hadoop's
+    /// client with shared memory.
+    Notified,
+    /// Uses `read`, and retries if checksums are missing, but reports a mismatch as corruption.
+    Streaming,
+    /// Maps the files and crashes if they are too short, but checks the header of the checksums
+    /// for each stream. This is libhdfs3.
+    Mapping,
 }
 
 /// The holder of a [`Loan`].
 pub trait Borrower: Send + Sync {
-    /// Called once, on the shard's thread, before any byte of the replica changes. Must not block.
-    fn recall(&self, reason: Recall);
+    /// Decides which files are safe to lend.
+    fn kind(&self) -> BorrowerKind;
+
+    /// Called once, on the shard's thread, when the replica is removed or before any of its bytes
+    /// change. Must not block.
+    fn recall(&self);
 }
 
-/// The data of a lent replica.
+/// A replica's data and its stored checksums, in that order and in HDFS's formats.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum LentData {
-    /// A file that contains exactly the replica's data. It is never reused for another block.
-    File(PathBuf),
-    /// A copy of the data. A small replica shares its file with other blocks, so that file is never
-    /// lent.
-    Copy(Bytes),
-}
-
-/// A snapshot of a replica at the time it was lent.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Loan {
-    /// The replica's data, as a file or as a copy.
-    pub data: LentData,
-    /// Data bytes per checksum.
-    pub bytes_per_checksum: u32,
-    /// CRC32C, unless the replica was adopted from HDFS.
-    pub crc_type: CrcType,
-    /// The stored checksum of each chunk, so that the borrower can detect corruption.
-    pub checksums: Vec<u32>,
+pub enum Loan {
+    /// Files that follow appends and truncations for as long as the [`Borrower`] exists or any
+    /// process holds a shared `flock` on the second one. They are never reused for another block.
+    Files([PathBuf; 2]),
+    /// Copies, because a small replica shares its file with other blocks. They go stale, so only a
+    /// [`BorrowerKind::Notified`] borrower gets them.
+    Copies([Vec<u8>; 2]),
 }
 
 /// The borrowers of the replicas on one volume. A loan ends when its borrower is dropped.
@@ -74,10 +68,16 @@ impl Loans {
             .push(Arc::downgrade(borrower));
     }
 
-    pub(crate) fn recall(&self, id: BlockId, reason: Recall) {
+    pub(crate) fn has_borrower(&self, id: BlockId) -> bool {
+        let by_block = self.borrowers.borrow();
+        let mut borrowers = by_block.get(&id).into_iter().flatten();
+        borrowers.any(|it| it.strong_count() > 0)
+    }
+
+    pub(crate) fn recall(&self, id: BlockId) {
         let borrowers = self.borrowers.borrow_mut().remove(&id).unwrap_or_default();
         for borrower in borrowers.iter().filter_map(Weak::upgrade) {
-            borrower.recall(reason);
+            borrower.recall();
         }
     }
 }

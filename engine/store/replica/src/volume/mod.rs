@@ -5,6 +5,7 @@ pub(crate) mod counters;
 pub(crate) mod extent;
 pub(crate) mod group_sync;
 pub(crate) mod index;
+pub(crate) mod lent_checksums;
 pub(crate) mod loans;
 pub(crate) mod lower;
 pub(crate) mod shared;
@@ -72,6 +73,8 @@ pub(crate) struct Volume<D: Disk> {
     /// Digest tree of this shard's FINALIZED replicas.
     pub(crate) digest: RefCell<DigestTree>,
     pub(crate) loans: Loans,
+    /// Held while a lent checksum file is being written or removed.
+    editing_lent: Mutex<()>,
     tombstones: TombstoneLog<D>,
     /// The instance number of the last replica for which this volume was chosen. This keeps the
     /// rotation fair when successive replicas are restricted to different volumes.
@@ -166,6 +169,7 @@ impl<D: Disk> Volume<D> {
             extents: RefCell::default(),
             digest: RefCell::new(DigestTree::new(parts.digest_key)),
             loans: Loans::default(),
+            editing_lent: Mutex::new(()),
             tombstones: TombstoneLog::default(),
             last_chosen: Cell::new(0),
             index: IndexHandle::default(),

@@ -2,6 +2,7 @@
 //! free slots.
 
 use super::index::SharedIndex;
+use super::lent_checksums::LentFiles;
 use super::lower::LowerLayer;
 use super::trashed::Trashed;
 use super::write_queue::WriteQueue;
@@ -33,6 +34,7 @@ pub(crate) struct SharedVolumeState {
     pub(super) growing: futures_util::lock::Mutex<()>,
     pub(crate) write_queue: WriteQueue,
     pub(super) index: SharedIndex,
+    pub(super) lent: LentFiles,
     /// The replicas in the trash, by upgrade.
     trash: Mutex<BTreeMap<TxId, Vec<Trashed>>>,
     /// Set at startup if the volume was imported from HDFS.
@@ -98,6 +100,7 @@ impl SharedVolumeState {
             growing: futures_util::lock::Mutex::new(()),
             write_queue: WriteQueue::default(),
             index: SharedIndex::default(),
+            lent: LentFiles::default(),
             trash: Mutex::default(),
             lower: OnceLock::new(),
             turn_waiters: Arc::default(),

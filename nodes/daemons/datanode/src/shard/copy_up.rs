@@ -10,6 +10,8 @@ use store_replica::StoreError;
 
 /// How often to check whether a move to another volume has given way.
 const RETRY_MS: u64 = 100;
+/// A little longer than `hadal client-config` lets Hadoop's clients reuse lent descriptors.
+const DESCRIPTOR_CACHE_MS: u64 = 3_100;
 
 /// Copies the block's replica into Hadal's format if it is adopted.
 pub(crate) async fn copy_up<E: Env>(shard: &Rc<Shard<E>>, id: BlockId) -> Result<(), Fault> {
@@ -23,7 +25,15 @@ pub(crate) async fn copy_up<E: Env>(shard: &Rc<Shard<E>>, id: BlockId) -> Result
     shard.env.spawn("datanode copy-up", async move {
         let env = &owner.env;
         let copied = loop {
+            let is_lent = store.may_be_streamed(id);
             match store.copy_up(id).await {
+                Ok(()) if is_lent => {
+                    // HDFS's file will not follow the change, and nothing can tell a reader that
+                    // skips checksums or seeks past the old end.
+                    env.sleep_until(env.now().after_ms(DESCRIPTOR_CACHE_MS))
+                        .await;
+                    break Ok(());
+                }
                 Err(StoreError::Moving { .. }) if !tx.is_closed() => {}
                 copied => break copied,
             }

@@ -4,6 +4,7 @@
 //! of [`Replica`] below. It never needs to know which kind of location a replica has.
 
 mod files;
+mod lending;
 mod part;
 mod slot;
 mod source;
@@ -22,16 +23,14 @@ use super::listing::Listing;
 use super::names::{self, length_in, meta_path};
 use crate::adopted::tombstones::Fate;
 use crate::layout::geometry::PAGE;
-use crate::volume::loans::{Borrower, LentData, Loan};
+use crate::volume::lent_checksums::LentChecksums;
 use crate::volume::slot_lease::{SlotLease, extent_path};
 use crate::volume::trashed::Trashed;
 use crate::{LocalReplicaFile, ReplicaInfo, StoreError};
-use bytes::Bytes;
 use hadal_env::{DirEntry, Disk};
-use hadal_types::{Block, CrcType, GenerationStamp, ReplicaState, TxId};
+use hadal_types::{Block, ReplicaState, TxId};
 use std::path::PathBuf;
 use std::rc::Rc;
-use std::sync::Arc;
 
 /// Where a replica's data is stored.
 pub(crate) enum Location<D: Disk> {
@@ -130,55 +129,6 @@ impl<D: Disk> Replica<D> {
             Location::Adopted(adopted) => adopted.local_file().await,
             _ => Ok(None),
         }
-    }
-
-    /// See [`crate::ReplicaStore::lend`].
-    pub(crate) async fn lend(
-        &self,
-        stamp: GenerationStamp,
-        borrower: &Arc<dyn Borrower>,
-    ) -> Result<Loan, StoreError> {
-        let guard = self.body.lock().await;
-        self.check_present()?;
-        let (id, state, length) = (self.id, self.state(), self.visible());
-        if state != ReplicaState::Finalized {
-            return Err(StoreError::Unfinalized { id, state });
-        }
-        self.check_stamp_at_least(stamp)?;
-        self.volume.loans.add(id, borrower);
-        let (data, checksums) = match self.location() {
-            Location::File(file) => {
-                let resizes =
-                    file.data_length.get() != length && self.meta.borrow().index_entry.is_some();
-                if resizes {
-                    self.begin_change().await?;
-                }
-                let checksums = files::prepare_loan(&file, length).await?;
-                if resizes {
-                    self.end_change();
-                }
-                (LentData::File(file.path.clone()), checksums)
-            }
-            Location::Adopted(adopted) => {
-                // These files never change, and holding the lock would make a copy-up fail.
-                drop(guard);
-                return adopted.loan().await;
-            }
-            Location::Slot(lease) if length > 0 => {
-                let part = slot::read(self, &lease, 0, length).await?;
-                // Copy the data so that a slow borrower does not tie up a pooled buffer.
-                let data = Bytes::copy_from_slice(&part.data);
-                (LentData::Copy(data), part.crcs().collect())
-            }
-            Location::Slot(_) | Location::Memory => (LentData::Copy(Bytes::new()), Vec::new()),
-        };
-        let bytes_per_checksum = self.geometry.bytes_per_checksum as u32;
-        Ok(Loan {
-            data,
-            bytes_per_checksum,
-            crc_type: CrcType::Crc32c,
-            checksums,
-        })
     }
 
     /// Looks for the data in listings of the volume's directories, which do not cover HDFS's files.
@@ -311,6 +261,7 @@ impl<D: Disk> Replica<D> {
         mut file: Option<Rc<ReplicaFile<D>>>,
     ) -> Result<(u64, Option<PathBuf>), StoreError> {
         self.begin_change().await?;
+        LentChecksums(&self.volume).release(self.id).await?;
         // Free the older versions first. Otherwise, a crash partway through would resurrect one of
         // them.
         Body::free_stale(self).await?;
@@ -338,6 +289,7 @@ impl<D: Disk> Replica<D> {
         upgrade: TxId,
     ) -> Result<bool, StoreError> {
         self.begin_change().await?;
+        LentChecksums(&self.volume).release(self.id).await?;
         if let Some(body) = body {
             // After the sync, all received data is durable and in one location.
             body.sync(self).await?;
