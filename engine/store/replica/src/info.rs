@@ -139,9 +139,9 @@ pub struct StartupReport {
     pub unreadable_slots: Vec<(PathBuf, u64)>,
     /// Files in the data directories that do not belong to the store. They are left untouched.
     pub foreign: Vec<PathBuf>,
-    /// Open replicas of HDFS that could not be copied, usually for lack of space. They are not in
-    /// the map, and the next startup tries again.
-    pub postponed: Vec<(Block, StoreError)>,
+    /// Replicas that could not be recovered, or copied from HDFS's files, usually for lack of space.
+    /// They are not in the map, and the next startup tries again.
+    pub postponed: Vec<(BlockId, StoreError)>,
     /// Number of corrupt tombstones. The adopted replicas that they hid are in the map again.
     pub damaged_tombstones: usize,
 }

@@ -185,3 +185,25 @@ fn scanner_resumes_after_restart() {
         reported.len()
     );
 }
+
+/// The corrupt cursor file has to be replaced, for which there is no room.
+#[test]
+fn full_disk_is_served_and_scanned_without_a_cursor_file() {
+    let scene = Scene::ready(&plan());
+    let corrupt = corrupt_replicas(&scene);
+    scene.world.crash(scene.nodes[0], sim::Crash::Power);
+    let disk = scene.world.disk_of(scene.nodes[0]);
+    let mut files = disk.files().into_iter();
+    let (cursor, length) = files
+        .find(|(path, _)| path.ends_with("scanner_cursor"))
+        .unwrap();
+    for slot in [0, length / 2] {
+        assert!(disk.flip_bit(&cursor, slot * 8));
+    }
+    disk.set_capacity(0);
+    scene.world.restart(scene.nodes[0]);
+    scene.until("the large corrupt replica is reported", |scene| {
+        reported_corrupt(scene, 0).contains(&corrupt[1])
+    });
+    assert_eq!(scene.read(0, 4).unwrap(), content(4, 90_000));
+}

@@ -26,6 +26,8 @@ pub enum Fault {
     Error(ErrorKind),
     /// If this operation needs space, it fails with a disk-full error. Later operations succeed.
     Full,
+    /// From this operation on, nothing can be allocated, created, renamed or extended.
+    Exhausted,
     /// If this operation is a sync, it fails with a disk-full error. Later operations succeed.
     FullFlush,
     /// This and all later operations fail, so the code under test runs its error paths.

@@ -53,8 +53,12 @@ impl DiskState {
         let kind = match (fault, op) {
             _ if self.bad_paths.iter().any(|bad| path.starts_with(bad)) => ErrorKind::Other,
             (Some(Fault::Error(kind)), _) => kind,
-            (Some(Fault::Full), DiskOp::Write | DiskOp::Allocate | DiskOp::Open)
+            (
+                Some(Fault::Full),
+                DiskOp::Write | DiskOp::Allocate | DiskOp::Open | DiskOp::Rename,
+            )
             | (Some(Fault::FullFlush), DiskOp::Sync) => ErrorKind::StorageFull,
+            (_, DiskOp::Rename) if self.is_exhausted() => ErrorKind::StorageFull,
             (Some(Fault::Crash), _) => ErrorKind::Other,
             // An interrupted sync guarantees nothing. Any other operation may have taken effect.
             (Some(Fault::Halt), DiskOp::Sync) => ErrorKind::Interrupted,
@@ -64,11 +68,19 @@ impl DiskState {
         Err(kind.into())
     }
 
+    fn is_exhausted(&self) -> bool {
+        matches!(self.fault, Some((at, Fault::Exhausted)) if at < self.operations)
+    }
+
     fn space(&self) -> Space {
         let capacity = self.capacity.unwrap_or(1 << 40);
         Space {
             capacity,
-            available: capacity.saturating_sub(self.fs.used()),
+            available: if self.is_exhausted() {
+                0
+            } else {
+                capacity.saturating_sub(self.fs.used())
+            },
         }
     }
 }
@@ -122,11 +134,13 @@ impl Disk for MemDisk {
     }
 
     async fn open(&self, path: &Path, options: OpenOptions) -> Result<MemFile> {
-        let open = |DiskState { fs, .. }: &mut _| match (fs.names.get(path), options.create) {
+        let open = |state: &mut DiskState| match (state.fs.names.get(path), options.create) {
             (Some(_), Create::New) => Err(ErrorKind::AlreadyExists.into()),
             (Some(inode), _) => Ok(*inode),
             (None, Create::No) => Err(ErrorKind::NotFound.into()),
+            (None, _) if state.is_exhausted() => Err(ErrorKind::StorageFull.into()),
             (None, _) => {
+                let fs = &mut state.fs;
                 fs.change_name(path, NameChange::Link(fs.inodes.len()))?;
                 fs.inodes.push(Inode::default());
                 Ok(fs.inodes.len() - 1)
@@ -317,7 +331,9 @@ impl File for MemFile {
             .operate(DiskOp::Write, &self.path, |state: &mut DiskState| {
                 let length = state.fs.inodes[self.inode].visible.len() as u64;
                 let growth = (at + range.len() as u64).saturating_sub(length);
-                if state.capacity.is_some() && growth > state.space().available {
+                if (state.capacity.is_some() || state.is_exhausted())
+                    && growth > state.space().available
+                {
                     return Err(ErrorKind::StorageFull.into());
                 }
                 state.fs.inodes[self.inode]

@@ -30,10 +30,18 @@ impl<D: Disk> Body<D> {
         if let Some(file) = &self.file {
             return Ok(file.clone());
         }
-        let (file, handles) =
-            ReplicaFile::create(&replica.volume, replica.id, self.geometry).await?;
-        let file = Rc::new(file);
-        file.allocate_meta().await?;
+        let volume = &replica.volume;
+        let created = async {
+            let (file, handles) = ReplicaFile::create(volume, replica.id, self.geometry).await?;
+            file.allocate_meta().await?;
+            Ok((Rc::new(file), handles))
+        };
+        let created = created.await;
+        if matches!(created, Err(StoreError::OutOfSpace { .. })) {
+            // Otherwise, each failed write would use up inodes until the next startup.
+            names::remove(volume, &volume.replica_path(replica.id)).await?;
+        }
+        let (file, handles) = created?;
         let (state, stamp) = {
             let meta = replica.meta.borrow();
             let temporary = meta.state == ReplicaState::Temporary;

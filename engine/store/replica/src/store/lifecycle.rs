@@ -221,6 +221,8 @@ impl<D: Disk> ReplicaStore<D> {
         }
         match self.drop_duplicate(&loser, &winner).await {
             Ok(()) | Err(StoreError::NotFound { .. }) => {}
+            // The duplicate keeps its files and their names until the next startup.
+            Err(StoreError::OutOfSpace { .. }) => return is_reinstated,
             Err(error) => loser.volume.fail(&error),
         }
         duplicates.borrow_mut().remove(&key(&loser));

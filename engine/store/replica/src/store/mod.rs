@@ -122,6 +122,11 @@ impl<D: Disk> ReplicaStore<D> {
             .ok_or(StoreError::NotFound { id })
     }
 
+    /// Keeps block recovery from concluding that this DataNode never had a replica of the block.
+    fn mark_unavailable(&self, id: BlockId) {
+        self.inner.map.borrow_mut().on_failed_volumes.insert(id);
+    }
+
     /// Returns the volume of a storage, unless it has failed.
     fn volume(&self, storage: StorageUuid) -> Result<Rc<Volume<D>>, StoreError> {
         // A storage that was removed and added again has several entries.

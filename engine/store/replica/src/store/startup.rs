@@ -43,6 +43,9 @@ impl<'a, D: Disk> Loader<'a, D> {
 
     /// Takes the volume out of service if it could not be loaded.
     pub(super) fn finish(self, outcome: Result<(), StoreError>) {
+        for (id, _) in &self.report.postponed {
+            self.store.mark_unavailable(*id);
+        }
         if let Err(error) = outcome {
             self.volume.fail(&error);
             self.report.failed.push((self.volume.dir.clone(), error));
@@ -64,7 +67,14 @@ impl<'a, D: Disk> Loader<'a, D> {
             self.keep_better(replica, other).await?;
         }
         for (id, candidates) in found.candidates {
-            self.recover_block(id, candidates).await?;
+            match self.recover_block(id, candidates).await {
+                Err(full @ StoreError::OutOfSpace { .. }) => {
+                    // No later slot header may declare this block's slots durable.
+                    volume.shared.mark_unsynced(1);
+                    self.report.postponed.push((id, full));
+                }
+                other => other?,
+            }
         }
         volume.sync_replicas_dir().await
     }

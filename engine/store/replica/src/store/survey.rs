@@ -80,7 +80,8 @@ pub(super) async fn survey<D: Disk>(
     LentChecksums(volume).load().await?;
     survey.list_extents().await?;
     survey.load_index().await?;
-    let mut listing = names::repair_meta_names(volume, &survey.found.idle).await?;
+    let postpone = |id, error| report.borrow_mut().postponed.push((id, error));
+    let mut listing = names::repair_meta_names(volume, &survey.found.idle, postpone).await?;
     let others = std::mem::take(&mut listing.others);
     for number in others.iter().filter_map(|it| index::parse_name(&it.name)) {
         let synced = index::read(volume, number, |it| {
@@ -119,10 +120,14 @@ impl<D: Disk> Survey<'_, D> {
                 self.report.borrow_mut().foreign.push(dir.join(entry.name));
                 continue;
             };
-            let slots = volume
-                .extent(class, number)
+            let slots = match Extent::new(class, number)
                 .allocate(volume, entry.length)
-                .await?;
+                .await
+            {
+                Err(StoreError::OutOfSpace { .. }) if entry.length < class.slot() => continue,
+                Err(StoreError::OutOfSpace { .. }) => (entry.length / class.slot()) as u32,
+                other => other?,
+            };
             volume.shared.register_extent(class, number, slots);
             let surveyed = SurveyedExtent {
                 slots,

@@ -7,6 +7,7 @@
 //! it. The trash also holds duplicates from startup, under [`TxId::DUPLICATES`].
 
 use super::startup::Loader;
+use super::writer::abandon_writer;
 use crate::adopted::tombstones::Fate;
 use crate::recovery::candidate::{Candidate, CandidateLocation, classify_file};
 use crate::recovery::inspect;
@@ -71,7 +72,7 @@ impl<D: Disk> ReplicaStore<D> {
     /// replicas and replicas with no data on disk are deleted permanently.
     ///
     /// # Errors
-    /// Same as [`ReplicaStore::delete`].
+    /// Same as [`ReplicaStore::delete`]. After [`StoreError::OutOfSpace`], the replica remains.
     pub async fn set_aside(
         &self,
         id: BlockId,
@@ -107,14 +108,25 @@ impl<D: Disk> ReplicaStore<D> {
         replica.check_present()?;
         let state = replica.state();
         if state != ReplicaState::Temporary {
-            let body = guard.as_deref_mut();
-            if let Ok(true) = replica.move_to_trash(body, upgrade).await {
-                *guard = None;
-                return Ok(self.forget(replica, state, 0, None));
+            if let Some(body) = guard.as_mut()
+                && body.sync(replica).await.is_err()
+            {
+                // Keep what has reached the disk.
+                abandon_writer(replica, &mut guard).await;
+                replica.volume.alive()?;
+            }
+            match replica.move_to_trash(upgrade).await {
+                Ok(true) => {
+                    *guard = None;
+                    return Ok(self.forget(replica, state, 0, None));
+                }
+                // The move would have freed no space, and a rollback may need the replica.
+                Err(full @ StoreError::OutOfSpace { .. }) => return Err(full),
+                Ok(false) | Err(_) => {}
             }
         }
-        // Fall back to deleting the replica. This includes cases where a full disk or unreadable
-        // sectors prevented the move to the trash, because a delete command must not wait forever.
+        // Fall back to deleting the replica. This includes cases where unreadable sectors prevented
+        // the move to the trash, because a delete command must not wait forever.
         drop(guard);
         self.delete_replica(replica).await
     }
@@ -270,7 +282,14 @@ impl<D: Disk> ReplicaStore<D> {
             if let TrashPlace::Adopted(block) = trashed.place {
                 let mut remains = self.make_way(volume, trashed, block, foreign).await?;
                 if remains {
-                    volume.set_fate(block, Fate::Live).await?;
+                    match volume.set_fate(block, Fate::Live).await {
+                        Err(StoreError::OutOfSpace { .. }) => {
+                            volume.shared.add_trash(trashed);
+                            self.mark_unavailable(block.id);
+                            continue;
+                        }
+                        other => other?,
+                    }
                 }
                 // A volume that was merged in the meantime may have brought another replica.
                 while remains && self.find(block.id).is_ok() {
@@ -326,17 +345,28 @@ impl<D: Disk> ReplicaStore<D> {
         if !self.make_way(volume, trashed, found.block, foreign).await? {
             return Ok(false);
         }
-        match &mut found.location {
+        let (moved, is_intact) = match &mut found.location {
             CandidateLocation::Slot(extent, slot) => {
                 let lease = SlotLease::counted(volume, extent, *slot, None);
-                lease.mark(id, None).await?;
+                (lease.mark(id, None).await, true)
             }
             CandidateLocation::File(file) => {
-                let path = volume.replica_path(id);
-                names::rename(volume, &file.path, &path).await?;
-                file.path = path;
+                let old = std::mem::replace(&mut file.path, volume.replica_path(id));
+                let moved = names::rename(volume, &old, &file.path).await.map(drop);
+                let is_intact = moved.is_ok() || volume.check(volume.disk.exists(&old).await)?;
+                (moved, is_intact)
             }
+        };
+        if let Err(StoreError::OutOfSpace { .. }) = moved {
+            // The NameNode repeats its command for as long as the trash has entries. Only the next
+            // startup can pair up files that were renamed halfway.
+            if is_intact {
+                volume.shared.add_trash(trashed);
+            }
+            self.mark_unavailable(id);
+            return Ok(false);
         }
+        moved?;
         // Subtract these bytes from the space used, because `keep` counts them again when it adds
         // the replica to the map.
         volume.shared.free_bytes(trashed.bytes);

@@ -7,6 +7,7 @@ mod crash;
 mod directory;
 mod flow;
 mod frozen;
+mod full_disk;
 mod index;
 mod loans;
 mod matrix;

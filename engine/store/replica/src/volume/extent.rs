@@ -21,7 +21,7 @@ pub(crate) struct Extent<D: Disk> {
 }
 
 impl<D: Disk> Extent<D> {
-    pub(super) fn new(class: SlotClass, number: u32) -> Self {
+    pub(crate) fn new(class: SlotClass, number: u32) -> Self {
         Self {
             class,
             number,

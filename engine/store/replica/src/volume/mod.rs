@@ -289,13 +289,12 @@ impl<D: Disk> Volume<D> {
 
     /// Converts the result of a disk operation, and fails the volume if the error means that the
     /// volume's contents may be damaged. Only three errors leave the volume in service: a failed
-    /// read, a full disk during allocation, and running out of file descriptors. A *flush* that
+    /// read, a lack of space or inodes, and running out of file descriptors. A *flush* that
     /// hits a full disk (because of delayed allocation or a quota) does fail the volume, because
     /// data has been lost.
     pub(crate) fn check<T>(&self, result: Result<T, DiskError>) -> Result<T, StoreError> {
         result.map_err(|error| {
-            let allocates = matches!(error.op, DiskOp::Write | DiskOp::Allocate | DiskOp::Open);
-            if allocates && error.is_full() {
+            if error.is_full() && error.op != DiskOp::Sync {
                 return StoreError::OutOfSpace { wanted: 0 };
             }
             // Running out of file descriptors is not the disk's fault.

@@ -202,7 +202,11 @@ async fn catch_up_format<E: Env>(
     recorded: &mut Option<FormatVersion>,
 ) -> Result<(), StoreError> {
     while let Some(format) = service.format.get().filter(|it| Some(*it) > *recorded) {
-        store.set_format(format).await?;
+        match store.set_format(format).await {
+            // The next heartbeat tries again.
+            Err(StoreError::Disk(error)) if error.is_full() => service.format.set(None),
+            other => other?,
+        }
         *recorded = Some(format);
     }
     Ok(())
@@ -258,9 +262,7 @@ fn note_findings<E: Env>(
         tracing::warn!("{} is corrupt: {}", corrupt.id, corrupt.what);
     }
     for (block, error) in &report.postponed {
-        tracing::warn!(
-            "HDFS's open replica of {block} is unavailable until the next restart: {error}"
-        );
+        tracing::warn!("the replica of {block} is unavailable until the next restart: {error}");
     }
     if report.damaged_tombstones > 0 {
         tracing::warn!(

@@ -98,6 +98,27 @@ async fn open_cursor<D: Disk>(
     }
 }
 
+/// Saves the cursor. `record` is `None` until the file has been opened, and after a failed write.
+async fn save_cursor<D: Disk>(
+    disk: &D,
+    path: &Path,
+    record: &mut Option<Record<D>>,
+    cursor: &Cursor,
+) -> Result<(), RecordError> {
+    let mut open = match record.take() {
+        Some(open) => open,
+        None => open_cursor(disk, path).await?.0,
+    };
+    open.store(&cursor.encode()).await?;
+    *record = Some(open);
+    Ok(())
+}
+
+/// A full disk is scanned without saving the cursor, so a restart merely repeats some work.
+fn is_full(error: &RecordError) -> bool {
+    matches!(error, RecordError::Disk(error) if error.is_full())
+}
+
 /// Returns the name of this shard's cursor file. Each shard scans its own replicas. The name
 /// includes the shard count, because changing the count reassigns replicas and must start a new
 /// pass.
@@ -110,9 +131,10 @@ fn cursor_name<E: Env>(shard: &Shard<E>) -> String {
 
 async fn scan_blocks<E: Env>(shard: Rc<Shard<E>>, volume: Rc<ShardVolume<E>>) {
     let (storage, dir) = (volume.storage, volume.dir.clone());
-    let opened = open_cursor(&volume.disk, &dir.join(cursor_name(&shard))).await;
-    let (mut record, saved) = match opened {
-        Ok(opened) => opened,
+    let path = dir.join(cursor_name(&shard));
+    let (mut record, saved) = match open_cursor(&volume.disk, &path).await {
+        Ok((record, saved)) => (Some(record), saved),
+        Err(error) if is_full(&error) => (None, None),
         Err(error) => {
             return shard.fail_volume(&dir, &error.to_string());
         }
@@ -137,7 +159,8 @@ async fn scan_blocks<E: Env>(shard: Rc<Shard<E>>, volume: Rc<ShardVolume<E>>) {
         let (now, wall_ms) = (env.now(), env.wall_ms());
         if let Some(cursor) =
             with_scanner(&shard, storage, |scanner| scanner.poll_save(now)).flatten()
-            && let Err(error) = record.store(&cursor.encode()).await
+            && let Err(error) = save_cursor(&volume.disk, &path, &mut record, &cursor).await
+            && !is_full(&error)
         {
             shard.fail_volume(&dir, &error.to_string());
             break;

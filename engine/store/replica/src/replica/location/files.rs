@@ -209,13 +209,22 @@ fn deleted_path<D: Disk>(file: &ReplicaFile<D>, sequence: u64) -> PathBuf {
     file.volume.replicas_dir().join(name)
 }
 
-/// Durably renames the files for removal, and returns the data file's new path.
-pub(super) async fn delete<D: Disk>(file: &ReplicaFile<D>) -> Result<PathBuf, StoreError> {
-    let path = deleted_path(file, file.volume.next_sequence());
-    names::rename(&file.volume, &file.path, &path).await?;
-    file.volume.sync_replicas_dir().await?;
-    file.volume.shared.free_bytes(file.bytes());
-    Ok(path)
+/// Durably renames the files for removal, and returns the data file's new path. If the directory
+/// has no room for the new names, removes the files at once, which takes longer.
+pub(super) async fn delete<D: Disk>(file: &ReplicaFile<D>) -> Result<Option<PathBuf>, StoreError> {
+    let volume = &file.volume;
+    let path = deleted_path(file, volume.next_sequence());
+    let remains = match names::rename(volume, &file.path, &path).await {
+        Ok(_) => Some(path),
+        Err(StoreError::OutOfSpace { .. }) => {
+            names::remove_unrenamed(volume, &file.path, &path).await?;
+            None
+        }
+        Err(error) => return Err(error),
+    };
+    volume.sync_replicas_dir().await?;
+    volume.shared.free_bytes(file.bytes());
+    Ok(remains)
 }
 
 /// Copies a replica's files byte for byte.
@@ -227,6 +236,7 @@ pub(super) async fn copy_to_trash<D: Disk>(
     let sequence = volume.next_sequence();
     // Use a `del_` name, so that the next startup removes the copy if it is incomplete.
     let temp_path = deleted_path(file, sequence);
+    let path = volume.trash_path(upgrade, file.id, sequence);
     let copies = async {
         // Sync first, so that the data can be read with direct I/O.
         file.sync().await?;
@@ -237,6 +247,7 @@ pub(super) async fn copy_to_trash<D: Disk>(
         let create = OpenOptions::create();
         let data = write_copy(file, &data, &temp_path, create.direct()).await?;
         let meta = write_copy(file, &meta, &meta_path(&temp_path), create).await?;
+        names::rename(volume, &temp_path, &path).await?;
         Ok::<_, StoreError>((data, meta))
     };
     let (data, meta) = match copies.await {
@@ -244,12 +255,10 @@ pub(super) async fn copy_to_trash<D: Disk>(
         Err(error) => {
             // Remove the partial copy to free its space, since the disk may be full. If the removal
             // also fails, report only the original error.
-            let _ = names::remove(volume, &temp_path).await;
+            let _ = names::remove_unrenamed(volume, &temp_path, &path).await;
             return Err(error);
         }
     };
-    let path = volume.trash_path(upgrade, file.id, sequence);
-    names::rename(volume, &temp_path, &path).await?;
     volume.sync_replicas_dir().await?;
     let trashed = Trashed::file(upgrade, file.id, sequence, data, meta);
     volume.shared.took(trashed.bytes);

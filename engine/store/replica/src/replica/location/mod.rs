@@ -276,24 +276,16 @@ impl<D: Disk> Replica<D> {
             Location::Adopted(adopted) => self.volume.retire(adopted.block, Fate::Deleted).await?,
         }
         Ok(match file {
-            Some(file) => (slot_bytes + file.bytes(), Some(files::delete(&file).await?)),
+            Some(file) => (slot_bytes + file.bytes(), files::delete(&file).await?),
             None => (slot_bytes, None),
         })
     }
 
-    /// Moves a replica to the trash. Its writer must already have been stopped. Returns `false` if
+    /// Moves a replica to the trash. Its writer must be stopped and synced. Returns `false` if
     /// the replica has no data on disk.
-    pub(crate) async fn move_to_trash(
-        &self,
-        body: Option<&mut Body<D>>,
-        upgrade: TxId,
-    ) -> Result<bool, StoreError> {
+    pub(crate) async fn move_to_trash(&self, upgrade: TxId) -> Result<bool, StoreError> {
         self.begin_change().await?;
         LentChecksums(&self.volume).release(self.id).await?;
-        if let Some(body) = body {
-            // After the sync, all received data is durable and in one location.
-            body.sync(self).await?;
-        }
         let (location, is_durable) = {
             let meta = self.meta.borrow();
             (meta.location.clone(), meta.durable >= meta.on_disk)

@@ -36,7 +36,15 @@ impl<D: Disk> Loader<'_, D> {
                 Fate::Live => {
                     let is_suspect = tombstones.may_be_missing(block.id);
                     if !is_suspect || volume.has_adopted_file(block).await? {
-                        self.adopt(&entry, is_suspect).await?;
+                        match self.adopt(&entry, is_suspect).await {
+                            // The tombstone is missing, as after a crash.
+                            Err(StoreError::OutOfSpace { .. })
+                                if self.store.find(block.id).is_ok() => {}
+                            Err(full @ StoreError::OutOfSpace { .. }) => {
+                                self.report.postponed.push((block.id, full))
+                            }
+                            other => other?,
+                        }
                     }
                 }
                 Fate::Trashed(upgrade) => volume.shared.add_trash(Trashed::adopted(upgrade, block)),
@@ -90,14 +98,7 @@ impl<D: Disk> Loader<'_, D> {
             StoreError::ChecksumMismatch { .. } => "data does not match its checksums",
             _ => {
                 volume.alive()?;
-                // Block recovery must not conclude that this DataNode never had the replica.
-                self.store
-                    .inner
-                    .map
-                    .borrow_mut()
-                    .on_failed_volumes
-                    .insert(block.id);
-                self.report.postponed.push((block, error));
+                self.report.postponed.push((block.id, error));
                 return Ok(());
             }
         };
