@@ -550,7 +550,14 @@ impl<R: Runtime> DfsInputStream<R> {
             self.local.retry();
             return self.locate().await;
         }
-        self.choice.handle_failure(node.datanode);
+        match failure {
+            ReadFailure::Mismatch(_) | ReadFailure::Corrupt(_) => {
+                self.choice.handle_damage(node.datanode)
+            }
+            ReadFailure::Token(_) | ReadFailure::Other(_) => {
+                self.choice.handle_failure(node.datanode)
+            }
+        }
         self.failed.insert(block.block.id, node.datanode);
         let bad = BadReplica {
             block: block.block,

@@ -12,6 +12,8 @@ pub const ACQUIRE_ROUNDS_MAX: u32 = 4;
 #[derive(Clone, Debug, Default)]
 pub struct ReplicaChoice {
     dead: Vec<DatanodeUuid>,
+    /// The nodes whose replicas are damaged at the current position.
+    damaged: Vec<DatanodeUuid>,
     rounds: u32,
     /// Whether the block token was renewed and no data has arrived since.
     has_new_token: bool,
@@ -29,7 +31,7 @@ impl ReplicaChoice {
     /// Returns whether `node` has failed in the current round.
     #[must_use]
     pub fn has_failed(&self, node: DatanodeUuid) -> bool {
-        self.dead.contains(&node)
+        self.dead.contains(&node) || self.damaged.contains(&node)
     }
 
     /// Records that a node failed, because it was unreachable, had no replica or returned corrupt
@@ -37,6 +39,14 @@ impl ReplicaChoice {
     pub fn handle_failure(&mut self, node: DatanodeUuid) {
         if !self.dead.contains(&node) {
             self.dead.push(node);
+        }
+    }
+
+    /// Like [`Self::handle_failure`], but only until data arrives. The rest of a damaged replica may
+    /// be needed where the others are damaged.
+    pub fn handle_damage(&mut self, node: DatanodeUuid) {
+        if !self.damaged.contains(&node) {
+            self.damaged.push(node);
         }
     }
 
@@ -55,6 +65,7 @@ impl ReplicaChoice {
     pub fn next_round(&mut self) -> bool {
         self.rounds += 1;
         self.dead.clear();
+        self.damaged.clear();
         self.rounds < ACQUIRE_ROUNDS_MAX
     }
 
@@ -69,6 +80,7 @@ impl ReplicaChoice {
     /// Records that data has arrived, which resets the count of failed rounds.
     pub fn handle_progress(&mut self) {
         self.rounds = 0;
+        self.damaged.clear();
         self.has_new_token = false;
     }
 }

@@ -30,6 +30,8 @@ pub(super) struct Source<R: Runtime> {
     pub(super) next: u64,
     /// The offset at which the reader stops.
     pub(super) end: u64,
+    /// Whether the chunk at `next` has already failed verification.
+    is_at_damage: bool,
     _lane: Lane<R>,
     _read_ahead: Option<Reservation>,
 }
@@ -130,6 +132,7 @@ impl<R: Runtime> Source<R> {
             bytes_per_checksum: reply.bytes_per_checksum,
             next: reply.start,
             end: reply.end.min(requested.end),
+            is_at_damage: false,
             _lane: lane,
             _read_ahead: read_ahead,
         })
@@ -142,7 +145,10 @@ impl<R: Runtime> Source<R> {
 
     /// Receives and verifies the next bytes.
     pub(super) async fn next(&mut self, shared: &ClientInner<R>) -> Result<Verified, ReadFailure> {
-        let frame = loop {
+        if self.is_at_damage {
+            return Err(ReadFailure::Mismatch(self.next));
+        }
+        let mut frame = loop {
             let deadline = shared
                 .runtime
                 .now()
@@ -164,7 +170,17 @@ impl<R: Runtime> Source<R> {
         if let Err(bad) = checksum::verify(&frame.payload, chunk, &frame.aux)
             && !Planted::SkipVerify.is_on()
         {
-            return Err(ReadFailure::Mismatch(self.next + (bad * chunk) as u64));
+            if bad == 0 {
+                return Err(ReadFailure::Mismatch(self.next));
+            }
+            // Keep the chunks before the damage, because no other replica may have them intact.
+            self.is_at_damage = true;
+            let mut intact = bad * chunk;
+            frame.payload.retain_mut(|piece| {
+                piece.truncate(intact);
+                intact -= piece.len();
+                !piece.is_empty()
+            });
         }
         let start = self.next;
         self.next += frame.payload.iter().map(Bytes::len).sum::<usize>() as u64;

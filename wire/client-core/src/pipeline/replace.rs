@@ -7,9 +7,19 @@ use crate::error::ClientError;
 use hadal_datastream::{PipelineError, REPLACEMENT_TRIES_MAX};
 use hadal_env::{Expect, Runtime, until};
 use hadal_proto::client::{BlockToken, LocatedBlock, ReplicaTarget, Request, Response};
-use hadal_proto::transfer;
+use hadal_proto::{FaultClass, transfer};
 use hadal_types::{DatanodeUuid, Role, Tick};
 use std::sync::Arc;
+
+/// Why a replica could not be transferred to a replacement node.
+#[derive(Debug, thiserror::Error)]
+enum TransferError {
+    /// The data failed verification.
+    #[error("{0}")]
+    Corrupt(String),
+    #[error("{0}")]
+    Other(String),
+}
 
 impl<R: Runtime> Pipeline<R> {
     /// Adds a replacement node if the policy requires one. If no node is available, the write fails
@@ -96,7 +106,15 @@ impl<R: Runtime> Pipeline<R> {
                         "transfer from {} to {} failed: {cause}",
                         source.name, candidate.name
                     );
-                    tried.push(candidate.datanode);
+                    // Another source may be intact, and there may be no other candidate.
+                    if matches!(cause, TransferError::Corrupt(_)) && attempt < existing.len() {
+                        // The candidate has to discard its partial copy first.
+                        runtime
+                            .sleep_until(runtime.now().after_ms(RESTART_PAUSE_MS))
+                            .await;
+                    } else {
+                        tried.push(candidate.datanode);
+                    }
                 }
             }
         }
@@ -149,14 +167,14 @@ impl<R: Runtime> Pipeline<R> {
         source: &ReplicaTarget,
         target: &ReplicaTarget,
         token: BlockToken,
-    ) -> Result<(), String> {
+    ) -> Result<(), TransferError> {
         let block = self.state.recorded_block();
         let address = self
             .dfs
             .shared
             .options
             .address_of(source, block.id)
-            .ok_or_else(|| format!("malformed address {}", source.address))?;
+            .ok_or_else(|| TransferError::Other(format!("malformed address {}", source.address)))?;
         let expect = Expect::node(Role::Datanode, source.name.clone());
         let request = transfer::Request::TransferReplica {
             pool: self.file.pool.clone(),
@@ -167,18 +185,28 @@ impl<R: Runtime> Pipeline<R> {
         let shared = &self.dfs.shared;
         let pending = async {
             let client = shared.peers.transfer(address, &expect).await;
-            let client = client.map_err(|error| error.to_string())?;
+            let client = client.map_err(|error| TransferError::Other(error.to_string()))?;
             let response = client.call(&request).await;
-            response.map_err(|error| error.to_string())
+            response.map_err(|error| match error.fault() {
+                Some(fault) if fault.class == FaultClass::Corrupt => {
+                    TransferError::Corrupt(error.to_string())
+                }
+                _ => TransferError::Other(error.to_string()),
+            })
         };
         let deadline = shared
             .runtime
             .now()
             .after_ms(shared.options.stream_timeout_ms);
         match until(&shared.runtime, deadline, pending).await {
-            None => Err("timed out waiting for a response".into()),
+            None => Err(TransferError::Other(
+                "timed out waiting for a response".into(),
+            )),
             Some(Ok(transfer::Response::Done)) => Ok(()),
-            Some(Ok(other)) => Err(format!("unexpected response {}", other.name())),
+            Some(Ok(other)) => Err(TransferError::Other(format!(
+                "unexpected response {}",
+                other.name()
+            ))),
             Some(Err(error)) => Err(error),
         }
     }
