@@ -58,6 +58,7 @@ pub use store::directory::DirectoryFindings;
 pub use store::lifecycle::{Merged, StorePart};
 pub use store::reader::ReplicaReader;
 pub use store::relocate::ReplicaMove;
+pub use store::repair::ReplicaRepair;
 pub use store::salvage::Damage;
 pub use store::upkeep::UPKEEP_INTERVAL_MS;
 pub use store::writer::{ReplicaWriter, Visibility};

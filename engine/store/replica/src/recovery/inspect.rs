@@ -263,7 +263,8 @@ async fn inspect_settled<D: Disk>(
         let tails = read_tails(volume, file, found, geometry).await?;
         let tail = tails.iter().find(|tail| {
             (tail.tail.sequence, tail.tail.unit) == (header.tail_sequence, unit)
-                && tail.integrity.verified >= partial
+                // Damaged data is left to readers and scanners, like that of any other unit.
+                && u64::from(tail.tail.bytes) >= partial
         });
         found.tail = tail.map(|tail| tail.tail);
         found.evidence.whole &= tail.is_some();

@@ -10,13 +10,15 @@ use super::startup::{Loader, rank};
 use super::survey::survey;
 use super::upkeep::Upkeep;
 use crate::replica::Replica;
+use crate::replica::file::Access;
+use crate::replica::location::Location;
 use crate::replica::map::{MapPart, ReplicaMap};
 use crate::volume::counters::Counters;
 use crate::volume::{Volume, VolumeParts};
 use crate::{ReplicaStore, StartupReport, StoreError, StoreIdentity, StoreOptions, VolumeSpec};
 use futures_util::future::join_all;
 use hadal_env::Disk;
-use hadal_types::{GenerationStamp, ReplicaState, StorageUuid, shard_of, unmix};
+use hadal_types::{BlockId, GenerationStamp, ReplicaState, StorageUuid, shard_of, unmix};
 use std::cell::RefCell;
 use std::ops::RangeInclusive;
 use std::rc::Rc;
@@ -311,6 +313,37 @@ impl<D: Disk> ReplicaStore<D> {
         pace: impl AsyncFnMut(),
     ) -> Result<(), StoreError> {
         Upkeep::new(self, self.volume(storage)?).round(pace).await
+    }
+
+    /// Records that a damaged replica is complete, if it is FINALIZED. Otherwise, the next startup
+    /// could take the damage for a torn write, and drop the intact chunks after it.
+    ///
+    /// # Errors
+    /// Fails if the disk is full or fails.
+    pub async fn keep_for_repair(&self, id: BlockId) -> Result<(), StoreError> {
+        match self.find(id) {
+            Ok(replica) if replica.awaits_index() => {
+                Upkeep::new(self, replica.volume.clone())
+                    .index_now(id)
+                    .await
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Syncs what an interrupted repair may have left in the page cache. Otherwise, the replica
+    /// could pass verification now and be damaged again after a power failure.
+    ///
+    /// # Errors
+    /// Fails if the replica or its files are missing, or if the disk fails.
+    pub async fn sync_repair(&self, id: BlockId) -> Result<(), StoreError> {
+        let replica = self.find(id)?;
+        let _guard = replica.body.lock().await;
+        if let Location::File(file) = replica.location() {
+            file.begin_data_write(Access::Cached, 0);
+            file.sync().await?;
+        }
+        Ok(())
     }
 
     /// Brings the restart index up to date with this shard's replicas, for example before a

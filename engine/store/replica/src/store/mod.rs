@@ -7,6 +7,7 @@ pub(crate) mod lifecycle;
 pub(crate) mod operations;
 pub(crate) mod reader;
 pub(crate) mod relocate;
+pub(crate) mod repair;
 pub(crate) mod salvage;
 pub(crate) mod scanner;
 pub(crate) mod startup;

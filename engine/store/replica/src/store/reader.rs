@@ -253,7 +253,12 @@ impl<D: Disk> ReplicaReader<D> {
             None if self.position < self.end => self.read(),
             None => return Ok(None),
         };
-        let part = read.await?;
+        let part = match read.await {
+            Err(error @ StoreError::Corrupt { .. }) => {
+                Box::pin(self.read_before_damage()).await.ok_or(error)?
+            }
+            part => part?,
+        };
         if part.data.is_empty() {
             return Err(truncated_error(&self.replica, self.position, self.end));
         }
@@ -297,6 +302,28 @@ impl<D: Disk> ReplicaReader<D> {
         let counters = &self.replica.volume.counters;
         counters.update(|c| c.bytes_read += range.end - range.start);
         Ok(Some(part))
+    }
+
+    /// Returns the beginning of a part that could not be read as a whole. Its intact chunks may be
+    /// damaged in every other replica.
+    async fn read_before_damage(&self) -> Option<ReadPart> {
+        let chunk = self.geometry.bytes_per_checksum as u64;
+        let mut chunks = (self.end - self.position)
+            .min(self.geometry.group as u64)
+            .div_ceil(chunk);
+        while chunks > 1 {
+            chunks /= 2;
+            let range = self.position..self.position + chunks * chunk;
+            match self
+                .source
+                .read(self.replica.clone(), range, self.access)
+                .await
+            {
+                Err(StoreError::Corrupt { .. }) => {}
+                part => return part.ok(),
+            }
+        }
+        None
     }
 
     async fn await_turn(&mut self) {

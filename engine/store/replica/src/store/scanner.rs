@@ -3,7 +3,7 @@
 use super::directory::{DirectoryFindings, DirectoryScan};
 use crate::{CachePolicy, ReadPart, ReplicaInfo, ReplicaStore, StoreError, VerifyOutcome};
 use hadal_env::{Disk, DiskOp};
-use hadal_types::{BlockId, ReplicaState, StorageUuid};
+use hadal_types::{Block, BlockId, ReplicaState, StorageUuid};
 use std::rc::Rc;
 
 impl<D: Disk> ReplicaStore<D> {
@@ -42,9 +42,9 @@ impl<D: Disk> ReplicaStore<D> {
             .await
     }
 
-    /// Reads a FINALIZED replica and verifies every chunk. An unreadable chunk is treated as
-    /// corrupt. Returns [`VerifyOutcome::Gone`] if the replica is not FINALIZED or changes during
-    /// the read, leaving it for a later scan.
+    /// Reads a replica and verifies every chunk. An unreadable chunk is treated as corrupt. Returns
+    /// [`VerifyOutcome::Gone`] if the replica changes during the read, or if it is still open and
+    /// its readable part is intact, leaving it for a later scan.
     pub async fn verify(&self, id: BlockId) -> Result<VerifyOutcome, StoreError> {
         self.verify_paced(id, async || {}, |_| {}, async |_| {})
             .await
@@ -63,13 +63,16 @@ impl<D: Disk> ReplicaStore<D> {
             return Ok(VerifyOutcome::Gone);
         };
         let before = replica.info();
-        if before.state != ReplicaState::Finalized {
+        let Some(length) = before.readable_length(before.bytes_on_disk) else {
             return Ok(VerifyOutcome::Gone);
-        }
-        let length = before.block.length;
-        let stamp = before.block.generation_stamp;
+        };
+        let is_open = before.state != ReplicaState::Finalized;
+        let block = Block {
+            length,
+            ..before.block
+        };
         let mut reader = match self
-            .open_reader_with(id, stamp, 0, length, CachePolicy::Never)
+            .open_located(block, 0, length, CachePolicy::Never)
             .await
         {
             Ok(reader) => Some(reader.without_read_ahead()),
@@ -103,13 +106,15 @@ impl<D: Disk> ReplicaStore<D> {
                 Err(error) => return Err(error),
             }
         }
+        // An open replica only grows for as long as it keeps its generation stamp.
         let is_unchanged = self
             .find(id)
             .is_ok_and(|current| Rc::ptr_eq(&current, &replica))
-            && replica.info() == before;
+            && (replica.info() == before || (is_open && replica.stamp() == block.generation_stamp));
         Ok(match corrupt_chunk {
             _ if !is_unchanged => VerifyOutcome::Gone,
             Some(chunk) => VerifyOutcome::Corrupt { chunk },
+            None if is_open => VerifyOutcome::Gone,
             None => VerifyOutcome::Ok { bytes },
         })
     }

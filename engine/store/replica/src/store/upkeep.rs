@@ -64,6 +64,18 @@ impl<'a, D: Disk> Upkeep<'a, D> {
         Ok(())
     }
 
+    /// Durably adds one replica to the index, even on a small volume.
+    pub(super) async fn index_now(self, id: BlockId) -> Result<(), StoreError> {
+        let _running = self.volume.backlog.running.lock().await;
+        let index = Index(&self.volume);
+        if index.is_abandoned() {
+            return Ok(());
+        }
+        self.add(&[id], 0).await?;
+        index.sync().await?;
+        self.volume.sync_replicas_dir().await
+    }
+
     /// Removes the extents that were empty at two checks in a row. Their space is of no use to
     /// replicas of other sizes, and every startup would read their slots.
     async fn remove_empty_extents(&self) -> Result<(), StoreError> {

@@ -168,6 +168,26 @@ fn every_checksum_setting_is_read_and_survives_a_copy() {
 }
 
 #[test]
+fn damaged_replica_is_readable_up_to_the_damage_and_is_repaired_by_a_copy() {
+    block_on(async {
+        let disk = MemDisk::reordering();
+        let [path, _] = Hdfs::new(&disk, 1).add_with(entry(1, LENGTH), CrcType::Crc32, 512);
+        let (store, _) = open(&disk, small()).await;
+        disk.flip(&path, 20_000, 1);
+        let original = disk.content(&path);
+        let mut reader = store.open_reader(id(1), gs(0), 0, LENGTH).await.unwrap();
+        while let Ok(Some(_)) = reader.next().await {}
+        assert_eq!(reader.range().start, 20_000 / 512 * 512);
+        super::repair::repair(&store, &data(1, LENGTH)).await;
+        assert!(read_all(&store, 1).await.unwrap() == data(1, LENGTH));
+        assert!(
+            disk.content(&path) == original,
+            "HDFS's file must not change"
+        );
+    });
+}
+
+#[test]
 fn best_duplicate_is_served_on_any_shard_wherever_its_files_are() {
     block_on(async {
         let disk = MemDisk::reordering();
@@ -234,10 +254,11 @@ fn damaged_files_are_found() {
             .unwrap();
         assert_eq!(found.missing, [block(1, 10, 900)]);
         assert_eq!(found.short.len(), 2);
-        for id in found.short {
+        for (n, chunk) in [(2, 0), (3, 1)] {
+            assert!(found.short.contains(&id(n)));
             assert_eq!(
-                store.verify(id).await.unwrap(),
-                VerifyOutcome::Corrupt { chunk: 0 }
+                store.verify(id(n)).await.unwrap(),
+                VerifyOutcome::Corrupt { chunk }
             );
         }
     });

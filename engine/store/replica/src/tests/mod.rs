@@ -12,6 +12,7 @@ mod index;
 mod loans;
 mod matrix;
 mod offline;
+mod repair;
 mod restart;
 mod rot;
 mod salvage;

@@ -130,6 +130,10 @@ impl<D: Disk> Index<'_, D> {
         Ok(volume.index.file.get_or_init(|| file))
     }
 
+    pub(crate) fn is_abandoned(&self) -> bool {
+        self.entries().is_abandoned
+    }
+
     /// Returns whether replicas should be added.
     pub(crate) fn is_wanted(&self) -> bool {
         let (shared, min) = (&self.0.shared, self.0.options.index_replicas_min);

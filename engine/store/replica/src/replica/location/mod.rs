@@ -65,7 +65,7 @@ pub(crate) enum Presence {
 }
 
 impl<D: Disk> Replica<D> {
-    fn location(&self) -> Location<D> {
+    pub(crate) fn location(&self) -> Location<D> {
         self.meta.borrow().location.clone()
     }
 
