@@ -2,6 +2,7 @@
 //! client and the real daemons in virtual time.
 
 mod access_control;
+mod damage;
 mod dials;
 mod first_block;
 mod hot_swap;

@@ -85,6 +85,8 @@ wire_enum! {
             block: Block,
             /// The first target in the pipeline that was unreachable or rejected the transfer. Zero
             /// if the source itself was at fault (missing replica, read error or bad checksum).
+            /// After a repair, this is the source if it cannot store the result, and has verified
+            /// that the other replicas hold every byte.
             target: DatanodeUuid,
         },
         /// One round of a digest report for a storage.
@@ -565,6 +567,9 @@ wire_struct! {
         pub kind: ChangeKind,
         /// The DataNode that the balancer moved the replica from, or zero if there is none. If the
         /// block is now over-replicated, the replica on that DataNode should be deleted first.
+        ///
+        /// A DataNode names itself to report that its replica is damaged. Release 0.4.0 takes that
+        /// for an ordinary hint, and learns of the damage from `ReportBadBlocks`.
         pub delete_hint: DatanodeUuid,
     }
 }
@@ -642,7 +647,9 @@ wire_struct! {
         /// The block whose replica is transferred.
         pub block: Block,
         /// The targets, in pipeline order. If the only target is the source itself, the replica
-        /// moves to that target's storage.
+        /// moves to that target's storage. If more targets follow the source itself, it repairs its
+        /// replica by reading theirs. Only a DataNode that has reported damage through
+        /// [`ReplicaChange::delete_hint`] is told to do that.
         pub targets: Vec<ReplicaTarget>,
     }
 }

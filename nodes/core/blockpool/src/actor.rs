@@ -530,7 +530,10 @@ impl Actor {
         if now < self.pause_until {
             return None;
         }
+        // The change that flags a replica as damaged goes first. Without it, the NameNode would
+        // delete the replica instead of having it repaired.
         if now >= self.error_reports_after
+            && !self.holds_error_reports()
             && let Some(output) = self.error_reports.poll_output()
         {
             return Some(output);
@@ -565,6 +568,10 @@ impl Actor {
             return Some(ActorOutput::SendHeartbeat { wants_report });
         }
         None
+    }
+
+    fn holds_error_reports(&self) -> bool {
+        self.error_reports.has_bad() && self.pending.is_urgent()
     }
 
     /// Returns whether a block report, or its next round, can be sent.
@@ -618,7 +625,7 @@ impl Actor {
             Phase::Refused { at, .. } => Some(at),
             Phase::Serving => {
                 let mut due = Tick::NEVER;
-                if self.error_reports.has_unsent() {
+                if self.error_reports.has_unsent() && !self.holds_error_reports() {
                     due = due.min(self.error_reports_after);
                 }
                 if !self.heartbeat_in_flight {

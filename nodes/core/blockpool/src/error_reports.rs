@@ -10,7 +10,7 @@ use hadal_proto::client::BadReplica;
 use hadal_types::{Block, DatanodeUuid};
 
 /// Maximum number of corrupt replicas queued for one NameNode. Further reports are dropped, since
-/// the next read or scan will find the corruption again.
+/// only release 0.4.0 depends on them. Later ones learn of damage from incremental reports.
 const BAD_REPLICAS_MAX: usize = 1_000;
 /// Maximum number of queued transfer failures. Any more are dropped, since the transfers will time
 /// out on the NameNode.
@@ -73,6 +73,10 @@ impl ErrorReports {
             && self.failed_transfer_in_flight.is_none()
             && self.bad.is_empty()
             && self.bad_in_flight.is_empty()
+    }
+
+    pub(crate) fn has_bad(&self) -> bool {
+        !self.bad.is_empty()
     }
 
     pub(crate) fn has_errors(&self) -> bool {

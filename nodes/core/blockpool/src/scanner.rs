@@ -195,6 +195,15 @@ impl BlockScanner {
         true
     }
 
+    /// Like [`Self::suspect`], but for new evidence, which a recent check does not refute.
+    pub fn recheck(&mut self, id: BlockId) -> bool {
+        let is_accepted = self.suspects.len() < SUSPECTS_MAX && !self.suspects.contains(&id);
+        if is_accepted {
+            self.suspects.push_back(id);
+        }
+        is_accepted
+    }
+
     /// Returns the next step. Each suspect is returned only once. `now` and `wall_ms` must
     /// represent the same instant.
     pub fn poll_step(&mut self, now: Tick, wall_ms: u64) -> ScanStep {

@@ -217,6 +217,16 @@ impl<'a> Editor<'a> {
                     .newer_mut()
                     .note_replica(storage, &block, is_first_report);
             }
+            Effect::Damaged { storage, block } => {
+                let name = self.nodes.owner(storage).name.clone();
+                self.events.push(BlockEvent::Corrupt { name, block });
+                if self.status.is_active() {
+                    // The block now depends on these, and a repair reads only parts of them.
+                    for other in self.map.live_replicas(block.id) {
+                        self.nodes.request_scan(self.nodes.node_of(other), block);
+                    }
+                }
+            }
             Effect::Completed { block, inode } => self.events.push(BlockEvent::Completed {
                 block: block.id,
                 inode,

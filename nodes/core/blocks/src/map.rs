@@ -4,6 +4,7 @@
 //! [`Effect`]s instead, which the editor applies.
 
 mod by_storage;
+mod damage;
 mod digests;
 mod entry;
 mod failed_copies;

@@ -5,6 +5,7 @@
 //! starts the process, expires transfers, and wakes the blocks that wait for anything else.
 
 mod moves;
+mod repairs;
 mod scan;
 
 pub(crate) use scan::{recheck_postponed, scan_step};
@@ -21,6 +22,7 @@ use alloc::vec::Vec;
 use core::ops::Bound;
 use hadal_types::{BlockId, PARTITION_COUNT, Planted, unmix};
 use moves::schedule_move;
+use repairs::schedule_repair;
 
 /// If no event tells when a list's blocks can continue, each round examines it until this many
 /// blocks in a row are still stuck.
@@ -153,7 +155,9 @@ impl Replication {
         } else if level == MISPLACED {
             schedule_move(editor, placement, attempt, key)
         } else {
+            // A copy is better, because a disk that has damaged a replica may do so again.
             schedule_transfer(editor, placement, attempt, key)
+                || schedule_repair(editor, attempt, key)
         };
         if !is_queued(editor, level, key) {
             attempt.waits.clear();

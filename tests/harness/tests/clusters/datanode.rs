@@ -56,6 +56,39 @@ fn corrupt_replicas_are_found_by_readers_and_replaced() {
     assert_reads_repair_corruption(|cluster, path| cluster.dfs(&["-cat", path]).ok().bytes);
 }
 
+#[test]
+fn block_with_only_damaged_replicas_is_read_and_repaired() {
+    let _turn = take_turn();
+    let cluster = TestCluster::start(3);
+    let client = TestClient::new(&cluster);
+    for length in [20_000, 1_500_000] {
+        let (path, content) = (format!("/{length}"), Rng::fresh().bytes(length));
+        cluster.write_local("f", &content);
+        cluster.dfs(&["-put", "f", &path]).ok();
+        let block =
+            cluster.await_equal_replicas(&client, &client.dfs(), &path, 3, WAIT_LIMIT)[0].block;
+        let ids = cluster.datanode_ids();
+        let places = || ids.iter().zip(content.chunks(5_000));
+        for (id, pattern) in places() {
+            let (path, at) = find(&cluster, id, block, pattern).expect("the replica is intact");
+            let file = std::fs::File::options()
+                .write(true)
+                .open(path)
+                .expect("the replica exists");
+            file.write_all_at(&[!pattern[0]], at as u64)
+                .expect("the byte is written");
+            file.sync_all().expect("the replica is synced");
+        }
+        assert!(cluster.dfs(&["-cat", &path]).ok().bytes == content);
+        for (id, pattern) in places() {
+            eventually("the replica is repaired", || {
+                find(&cluster, id, block, pattern).ok_or_else(|| format!("{path} on {id}"))
+            });
+        }
+        cluster.await_healthy("/", WAIT_LIMIT);
+    }
+}
+
 /// Corrupts some replicas, and calls `read` on their files until the replicas have been replaced.
 pub(crate) fn assert_reads_repair_corruption(read: impl Fn(&TestCluster, &str) -> Vec<u8>) {
     let _turn = take_turn();

@@ -4,6 +4,7 @@ use super::*;
 use hadal_client_core::LocatedBlock;
 use hadal_env::Expect;
 use hadal_proto::admin::{ReplicaStatus, Request, Response};
+use hadal_proto::client::{self, BadReplica};
 use std::collections::BTreeSet;
 use std::path::Path;
 
@@ -11,7 +12,58 @@ use std::path::Path;
 const LOCATED_BLOCKS_MAX: usize = 250;
 
 impl Scene {
-    async fn only_block(&self, path: &str) -> LocatedBlock {
+    pub(super) fn node(&self, name: &str) -> NodeId {
+        self.env.world().node(name).expect("the node exists")
+    }
+
+    /// Reports a replica as a reader would, and waits for its DataNode to verify it.
+    pub(super) async fn suspect(&self, block: &LocatedBlock, name: &str) {
+        let holders = block.locations.iter().filter(|it| it.name == name);
+        let blocks = holders
+            .map(|it| BadReplica {
+                block: block.block,
+                datanode: it.datanode,
+                storage: it.storage,
+            })
+            .collect();
+        self.dfs
+            .call(client::Request::ReportBadBlocks { blocks })
+            .await
+            .expect("report the replica");
+        self.wait(2_000).await;
+    }
+
+    /// Cuts the power of all NameNodes and DataNodes, and starts them again.
+    pub(super) async fn cycle_power(&self) {
+        let world = self.env.world();
+        let namenodes = (0..2).filter_map(|index| world.node(&namenode_name(index)));
+        for node in namenodes.chain(self.datanodes.iter().copied()) {
+            if world.is_up(node) {
+                world.crash(node, Crash::Power);
+            }
+            world.restart(node);
+        }
+    }
+
+    /// Checks that `/f` gets `count` replicas, each of which has all of `data`.
+    pub(super) async fn assert_healed(&self, data: &[u8], count: usize) {
+        self.wait(60_000).await;
+        let block = self.only_block("/f").await;
+        assert_eq!((block.locations.len(), block.corrupt_replicas), (count, 0));
+        for holder in &block.locations {
+            let others = || {
+                self.datanodes
+                    .iter()
+                    .filter(|it| **it != self.node(&holder.name))
+            };
+            others().for_each(|it| self.env.world().crash(*it, Crash::Power));
+            assert!(self.read("/f").await == data, "{}", holder.name);
+            others().for_each(|it| self.env.world().restart(*it));
+            self.wait(10_000).await;
+        }
+    }
+
+    pub(super) async fn only_block(&self, path: &str) -> LocatedBlock {
         let located = self
             .dfs
             .locations(path, 0, u64::MAX)
@@ -25,6 +77,10 @@ impl Scene {
 
     /// Flips a bit in a DataNode's replica of `block`.
     pub(super) async fn corrupt_replica(&self, name: &str, block: &LocatedBlock) {
+        self.corrupt_byte(name, block, 5_000).await;
+    }
+
+    pub(super) async fn corrupt_byte(&self, name: &str, block: &LocatedBlock, offset: u64) {
         let index: usize = name[2..]
             .parse()
             .expect("the DataNode name should have the form dnN");
@@ -51,7 +107,7 @@ impl Scene {
                 .node(name)
                 .expect("the DataNode should exist"),
         );
-        let bit = (replica.file_offset + 5_000) * 8;
+        let bit = (replica.file_offset + offset) * 8;
         assert!(disk.flip_bit(Path::new(&replica.file), bit));
     }
 }

@@ -59,6 +59,51 @@ async fn kill_members(scene: &Scene, path: &str, indices: &[u8]) {
 }
 
 #[test]
+fn damaged_member_is_remembered_across_a_power_failure() {
+    start(40, 5).run(|scene| async move {
+        let data = content(GROUP, 40);
+        scene.make("/f", &data).await;
+        scene.wait(10_000).await;
+        let (mut block, group) = first_group(&scene, "/f").await;
+        block.block = group.group.member(0);
+        scene
+            .corrupt_replica(&group.members[0].target.name, &block)
+            .await;
+        // With two more members down, the damaged one cannot be rebuilt.
+        kill_members(&scene, "/f", &[3, 4]).await;
+        scene.suspect(&block, &group.members[0].target.name).await;
+        assert_eq!(first_group(&scene, "/f").await.0.corrupt_replicas, 1);
+        scene.cycle_power().await;
+        scene.wait(60_000).await;
+        kill_members(&scene, "/f", &[3, 4]).await;
+        assert!(scene.read("/f").await == data);
+    });
+}
+
+#[test]
+fn group_whose_members_are_damaged_in_different_stripes_stays_readable() {
+    start(41, 5).run(|scene| async move {
+        let data = content(GROUP, 41);
+        scene.make("/f", &data).await;
+        scene.wait(10_000).await;
+        let (mut block, group) = first_group(&scene, "/f").await;
+        for member in &group.members[..3] {
+            block.block = group.group.member(member.index);
+            scene
+                .corrupt_byte(
+                    &member.target.name,
+                    &block,
+                    u64::from(member.index) * 3 * CHUNK,
+                )
+                .await;
+        }
+        scene.suspect(&block, &group.members[2].target.name).await;
+        scene.wait(20_000).await;
+        assert!(scene.read("/f").await == data);
+    });
+}
+
+#[test]
 fn awkward_lengths_are_readable_with_up_to_two_dead_datanodes() {
     start(1, 5).run(|scene| async move {
         let boundaries = [

@@ -11,7 +11,7 @@ use crate::replica::file::{Access, ReplicaFile};
 use crate::replica::location::Location;
 use crate::{Geometry, ReadPart, ReplicaMove, ReplicaStore, StoreError, checksums_of};
 use bytes::Bytes;
-use hadal_env::{Disk, File};
+use hadal_env::Disk;
 use hadal_types::{Block, ReplicaState};
 use std::ops::Range;
 use std::rc::Rc;
@@ -127,11 +127,6 @@ impl<D: Disk> ReplicaRepair<D> {
 /// writes cover whole pages, so that the kernel need not read a bad sector first.
 async fn overwrite<D: Disk>(file: &ReplicaFile<D>, part: &ReadPart) -> Result<(), StoreError> {
     let (volume, geometry, handles) = (&file.volume, file.geometry, file.open().await?);
-    let write = async |handle: &D::File, bytes: &[u8], offset: u64| {
-        let mut buf = volume.disk.buf(bytes.len()).await;
-        buf.as_mut()[..bytes.len()].copy_from_slice(bytes);
-        volume.check(handle.write_at(buf, 0..bytes.len(), offset).await.0)
-    };
     let end = part.offset + part.data.len() as u64;
     let (units, rest) = part
         .data
@@ -142,7 +137,9 @@ async fn overwrite<D: Disk>(file: &ReplicaFile<D>, part: &ReadPart) -> Result<()
     // Direct writes must be durable before the same pages are written through the cache.
     file.sync().await?;
     file.begin_data_write(Access::Cached, end);
-    write(&handles.data, &part.data, part.offset).await?;
+    volume
+        .write_bytes(&handles.data, &part.data, part.offset)
+        .await?;
     if !units.is_empty() {
         let mut head = vec![0; geometry.head];
         encode_checksums(
@@ -153,7 +150,7 @@ async fn overwrite<D: Disk>(file: &ReplicaFile<D>, part: &ReadPart) -> Result<()
         );
         let offset = geometry.head_offset(part.offset / geometry.group as u64);
         file.begin_meta_write(offset + head.len() as u64);
-        write(&handles.meta, &head, offset).await?;
+        volume.write_bytes(&handles.meta, &head, offset).await?;
     }
     if !rest.is_empty() {
         let tail = file.tail.get().filter(|it| it.bytes as usize == rest.len());
@@ -178,7 +175,7 @@ async fn overwrite<D: Disk>(file: &ReplicaFile<D>, part: &ReadPart) -> Result<()
         let mut pages = vec![0; PAGE + rest.len().next_multiple_of(PAGE)];
         record.encode(&geometry, &mut pages[..PAGE]);
         pages[PAGE..][..rest.len()].copy_from_slice(rest);
-        write(&handles.meta, &pages, offset).await?;
+        volume.write_bytes(&handles.meta, &pages, offset).await?;
     }
     file.sync().await
 }

@@ -208,6 +208,11 @@ impl Registry {
         }
     }
 
+    /// Returns whether a DataNode is about to be asked to verify its replica of a block.
+    pub(crate) fn is_suspect(&self, node: u32, key: u64) -> bool {
+        self.node(node).suspects.contains_key(&key)
+    }
+
     /// Returns the commands for a DataNode. There are none unless this NameNode is active and out
     /// of safe mode. For `is_spare`, see [`deletions`].
     pub(crate) fn commands(

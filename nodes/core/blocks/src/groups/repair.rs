@@ -285,6 +285,12 @@ pub(crate) fn group_processed(
     let (targets, layout) = (editor.end_job(id), editor.groups.group(id).layout.clone());
     corrupt.retain(|bad| layout.index_of(bad.block.id).is_some());
     editor.mark_corrupt(&corrupt);
+    // Only what a holder has found itself survives a failover.
+    for bad in &corrupt {
+        if let Some(holder) = editor.nodes.find(bad.datanode) {
+            editor.nodes.request_scan(holder, bad.block);
+        }
+    }
     let has_progressed = match outcome {
         GroupOutcome::Rebuilt => {
             for (index, storage) in targets {

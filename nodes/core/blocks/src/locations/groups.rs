@@ -2,6 +2,7 @@
 
 use super::locate_entry;
 use crate::group_table::ConversionPhase;
+use crate::map::CorruptReason;
 use crate::placement::Placement;
 use crate::reader::Reader;
 use alloc::boxed::Box;
@@ -67,7 +68,7 @@ pub(crate) fn add_group_locations(
     let Some(group) = reader.groups.containing(id) else {
         return;
     };
-    let Some(found) = locate_group(reader, placement, id) else {
+    let Some(mut found) = locate_group(reader, placement, id) else {
         return;
     };
     let is_readable = !matches!(found.health, GroupHealth::Lost | GroupHealth::Inconsistent);
@@ -78,6 +79,20 @@ pub(crate) fn add_group_locations(
         located.corrupt_replicas = corrupt.count().try_into().unwrap_or(u16::MAX);
         located.corrupt =
             !is_readable && (group.contradicting.is_some() || located.corrupt_replicas > 0);
+        if located.corrupt && group.contradicting.is_none() {
+            // The members may be damaged in different stripes, each of which can still be decoded.
+            for (index, member) in group.layout.members() {
+                let damaged = reader.map.corrupt(member.id).iter().filter(|it| {
+                    it.reason == CorruptReason::Damaged
+                        && it.block == member
+                        && reader.nodes.is_usable(it.storage)
+                });
+                found
+                    .members
+                    .extend(damaged.map(|it| reader.nodes.located_member(index, it.storage)));
+            }
+            found.members.sort_by_key(|it| it.index);
+        }
         located.block = group.layout.block;
         located.locations = found.members.iter().map(|it| it.target.clone()).collect();
         located.group = Some(Box::new(found));

@@ -79,7 +79,9 @@ impl BlockManager {
                 )
             }
             Section::Missing => {
-                let missing = in_level(LEVELS - 1);
+                let damaged =
+                    (0..PARTITION_COUNT).flat_map(|at| self.map.partition(at).wholly_damaged());
+                let missing = in_level(LEVELS - 1) + damaged.count() as u64;
                 writeln!(out, "Metasave: Blocks currently missing: {missing}")
             }
             Section::Postponed => {
@@ -117,7 +119,8 @@ impl BlockManager {
             }
             Section::Missing => {
                 let level = partition.levels()[LEVELS - 1].iter();
-                self.write_block_list(partition, level, path_of, out)
+                let keys = level.chain(partition.wholly_damaged());
+                self.write_block_list(partition, keys, path_of, out)
             }
             Section::Postponed => {
                 self.write_block_list(partition, partition.postponed().iter(), path_of, out)
@@ -157,7 +160,9 @@ impl BlockManager {
                         let state = if storage.lost { "FAILED" } else { "NORMAL" };
                         let reason = match replica.reason {
                             CorruptReason::Stale => "GENSTAMP_MISMATCH",
-                            CorruptReason::Checksum => "CORRUPTION_REPORTED",
+                            CorruptReason::Checksum | CorruptReason::Damaged => {
+                                "CORRUPTION_REPORTED"
+                            }
                         };
                         writeln!(
                             out,

@@ -147,13 +147,14 @@ impl BlockManager {
             let Some(node) = self.nodes.find(bad.datanode) else {
                 continue;
             };
-            let mut replicas = self.map.replicas(bad.block.id).into_iter();
-            let has_replica = self
-                .map
-                .entry(bad.block.id)
-                .is_some_and(|entry| entry.stamp() == bad.block.generation_stamp.0)
-                && replicas.any(|storage| self.nodes.node_of(storage) == node);
-            if has_replica {
+            // The generation stamp does not matter, because damage outlasts appends and recoveries.
+            let mut holders = self.map.replicas(bad.block.id);
+            holders.extend(self.reader().unreported_storages(bad.block.id));
+            if let Some(open) = self.map.open(bad.block.id) {
+                holders.extend(open.expected(&self.nodes));
+                holders.extend(open.replicas(0).map(|it| it.storage));
+            }
+            if holders.iter().any(|it| self.nodes.node_of(*it) == node) {
                 self.nodes.request_scan(node, bad.block);
             }
         }

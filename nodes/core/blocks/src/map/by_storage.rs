@@ -219,7 +219,7 @@ impl Partition {
         cx: &mut Context<'_>,
     ) -> u64 {
         self.change_block(key, |partition| {
-            partition.drop_corrupt(key, |replica| !storages.contains(&replica.storage));
+            partition.forget_corrupt(key, cx.view, |replica| !storages.contains(&replica.storage));
             if let Some(open) = partition.open.get_mut(&key) {
                 storages.iter().for_each(|storage| open.lose(*storage));
             }

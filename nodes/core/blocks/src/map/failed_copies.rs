@@ -2,6 +2,7 @@
 //! different ones.
 
 use alloc::vec::Vec;
+use hadal_types::Tick;
 use smallvec::SmallVec;
 
 /// Maximum number of sources remembered per block. The same limit applies to targets. Beyond it,
@@ -17,6 +18,15 @@ pub(crate) struct FailedCopies {
     sources: SmallVec<[u32; 2]>,
     /// Targets that rejected the transfer or were unreachable.
     targets: SmallVec<[u32; 2]>,
+    repairs: Option<Repairs>,
+}
+
+/// Consecutive attempts to repair a block with the same replicas.
+#[derive(Clone, Debug)]
+struct Repairs {
+    storages: Vec<u32>,
+    count: usize,
+    retry_at: Tick,
 }
 
 fn push_most_recent(list: &mut SmallVec<[u32; 2]>, node: u32) {
@@ -28,6 +38,23 @@ fn push_most_recent(list: &mut SmallVec<[u32; 2]>, node: u32) {
 }
 
 impl FailedCopies {
+    /// Returns how many repairs in a row have involved exactly these storages, and when the next
+    /// one may start.
+    pub(crate) fn repairs(&self, storages: &[u32]) -> Option<(usize, Tick)> {
+        let repairs = self.repairs.as_ref().filter(|it| it.storages == storages)?;
+        Some((repairs.count, repairs.retry_at))
+    }
+
+    /// Records the start of a repair, which must not be repeated before `retry_at`.
+    pub(crate) fn note_repair(&mut self, storages: Vec<u32>, retry_at: Tick) {
+        let count = self.repairs(&storages).map_or(1, |(count, _)| count + 1);
+        self.repairs = Some(Repairs {
+            storages,
+            count,
+            retry_at,
+        });
+    }
+
     pub(crate) fn note_source(&mut self, node: u32) {
         push_most_recent(&mut self.sources, node);
     }

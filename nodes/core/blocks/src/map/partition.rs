@@ -115,8 +115,10 @@ impl Counters {
 pub(crate) enum CorruptReason {
     /// The replica's generation stamp, length or state does not match the block.
     Stale,
-    /// The replica's data does not match its checksums.
+    /// The replica's data is wrong, but its DataNode may not know that or may forget it.
     Checksum,
+    /// Some chunks do not match their checksums. The DataNode remembers that, and can repair them.
+    Damaged,
 }
 
 /// A replica that must not be read.
@@ -138,6 +140,8 @@ pub(crate) struct QueuedReport {
     pub(crate) block: Block,
     /// The reported state, or `None` if the replica was deleted.
     pub(crate) state: Option<ReplicaState>,
+    /// See [`CorruptReason::Damaged`].
+    pub(crate) is_damaged: bool,
 }
 
 #[derive(Debug)]
@@ -277,12 +281,13 @@ impl Partition {
     pub(crate) fn counters_of(&self, key: u64, view: &View<'_>) -> Counters {
         self.table.get(key).map_or_else(Counters::default, |entry| {
             let in_service = (self.in_service(entry, view), self.wanted(entry, view));
-            Counters::of(
-                entry,
-                self.live(entry),
-                in_service,
-                view.config.min_replication,
-            )
+            let min = view.config.min_replication;
+            let mut counters = Counters::of(entry, self.live(entry), in_service, min);
+            // Repairs start only after safe mode, so it must not wait for them.
+            if entry.has_corrupt() && self.finalized(entry) >= usize::from(min) {
+                counters.safe = counters.complete;
+            }
+            counters
         })
     }
 
@@ -298,7 +303,7 @@ impl Partition {
         if let Some(entry) = entry
             && entry.state() == BlockState::Committed
             && !self.is_recovering(key)
-            && self.live(entry) >= usize::from(cx.view.config.min_replication)
+            && self.finalized(entry) >= usize::from(cx.view.config.min_replication)
         {
             cx.effects.push(Effect::Completed {
                 block: entry.block(),
@@ -356,6 +361,21 @@ impl Partition {
                     entry.set_excess(false);
                 }
             }
+        }
+    }
+
+    /// Like [`Self::drop_corrupt`], but also updates the counters.
+    pub(super) fn forget_corrupt(
+        &mut self,
+        key: u64,
+        view: &View<'_>,
+        keep: impl FnMut(&CorruptReplica) -> bool,
+    ) {
+        if self.corrupt.contains_key(&key) {
+            let before = self.counters_of(key, view);
+            self.drop_corrupt(key, keep);
+            let after = self.counters_of(key, view);
+            self.counters.replace(before, after);
         }
     }
 
@@ -474,9 +494,7 @@ impl Partition {
         });
         for report in reports {
             match report.state {
-                Some(state) => {
-                    self.reported(report.storage, report.block, state, cx);
-                }
+                Some(state) => self.apply_report(report, state, cx),
                 None => self.deleted(report.storage, report.block, cx),
             }
         }
@@ -489,7 +507,7 @@ impl Partition {
         entries
             .into_iter()
             .flatten()
-            .filter(move |entry| entry.is_complete() && self.live(entry) < entry.minimum(min))
+            .filter(move |entry| entry.is_complete() && self.finalized(entry) < entry.minimum(min))
             .map(|entry| (unmix(entry.key), entry.inode()))
     }
 

@@ -136,7 +136,7 @@ impl Partition {
             None
         } else if live < wanted {
             let level = match live {
-                0 if available > 0 => HIGHEST,
+                0 if self.finalized(entry) > 0 => HIGHEST,
                 _ => level_of(live, wanted),
             };
             (live + pending < wanted).then_some(level)
@@ -259,7 +259,7 @@ impl Partition {
         // Count only the candidates. Replicas on a lost storage stay in the map for a while.
         while candidates.len() > keep {
             let fit = cx.view.nodes.fit(policy, keep, &candidates);
-            let Some(storage) = choose_replica_to_delete(&candidates, fit, self.hint, cx.view)
+            let Some(storage) = choose_replica_to_delete(key, &candidates, fit, self.hint, cx.view)
             else {
                 return;
             };
@@ -425,7 +425,8 @@ fn level_of(live: usize, wanted: usize) -> usize {
     }
 }
 
-/// Picks a replica to delete, starting with those that are [doubtful](View::is_doubtful).
+/// Picks a replica to delete, starting with those that are [doubtful](View::is_doubtful), followed
+/// by those that a reader has just reported as corrupt.
 ///
 /// Otherwise, the hinted replica is chosen unless deleting it would leave the remaining replicas
 /// concentrated on one rack. The fallback is a replica that shares its rack with another. Among
@@ -433,6 +434,7 @@ fn level_of(live: usize, wanted: usize) -> usize {
 /// least free space. As far as the racks allow, only replicas on a storage type with a surplus are
 /// considered.
 fn choose_replica_to_delete(
+    key: u64,
     candidates: &[u32],
     fit: PolicyFit,
     hint: Option<u32>,
@@ -440,6 +442,13 @@ fn choose_replica_to_delete(
 ) -> Option<u32> {
     if let Some(&doubtful) = candidates.iter().find(|it| view.is_doubtful(**it)) {
         return Some(doubtful);
+    }
+    let is_suspect = |it: &&u32| view.nodes.is_suspect(view.nodes.node_of(**it), key);
+    // If all are about to be verified, that says nothing about any of them.
+    if let Some(&suspect) = candidates.iter().find(is_suspect)
+        && !candidates.iter().all(|it| is_suspect(&it))
+    {
+        return Some(suspect);
     }
     let mut racks: BTreeMap<u32, usize> = BTreeMap::new();
     for storage in candidates {

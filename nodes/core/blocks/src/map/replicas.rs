@@ -15,12 +15,23 @@ impl Partition {
         state: ReplicaState,
         cx: &mut Context<'_>,
     ) {
-        let key = mix(block.id);
         let report = QueuedReport {
             storage,
             block,
             state: Some(state),
+            is_damaged: false,
         };
+        self.apply_report(report, state, cx);
+    }
+
+    pub(super) fn apply_report(
+        &mut self,
+        report: QueuedReport,
+        state: ReplicaState,
+        cx: &mut Context<'_>,
+    ) {
+        let QueuedReport { storage, block, .. } = report;
+        let key = mix(block.id);
         let future = cx.view.status.is_future(&block);
         if !cx.view.active && (future || self.is_queued(key, storage)) {
             if self.is_queued(key, storage) || !self.is_already_recorded(key, &report) {
@@ -55,15 +66,13 @@ impl Partition {
             _ if Planted::AcceptStaleReplicas.is_on() => {
                 self.add_replica(key, storage, cx);
             }
+            ReplicaState::Finalized if entry.matches(&block) && report.is_damaged => {
+                self.mark_damaged(storage, block, cx)
+            }
             ReplicaState::Finalized if entry.matches(&block) => {
-                let bad = self.corrupt.get(&key).is_some_and(|corrupt| {
-                    corrupt.iter().any(|replica| {
-                        replica.storage == storage && replica.reason == CorruptReason::Checksum
-                    })
-                });
                 // A replica that has failed its checksums does not become good just because the
                 // DataNode still lists it.
-                if !bad {
+                if !self.has_bad_data(storage, block) {
                     self.add_replica(key, storage, cx);
                 }
             }
@@ -94,13 +103,14 @@ impl Partition {
                 storage,
                 block,
                 state: None,
+                is_damaged: false,
             };
             self.queue(report, cx);
             return;
         }
         let stamp = block.generation_stamp;
         let had_corrupt = self.corrupt.contains_key(&key);
-        self.drop_corrupt(key, |replica| {
+        self.forget_corrupt(key, cx.view, |replica| {
             replica.storage != storage || replica.block.generation_stamp != stamp
         });
         if let Some(open) = self.open.get_mut(&key) {
@@ -144,6 +154,9 @@ impl Partition {
     /// corrupt replica or as a replica of an open block. If so, the report does not need to be
     /// queued, because [`Partition::commit`] rechecks the replica when the edit arrives.
     pub(super) fn is_already_recorded(&self, key: u64, report: &QueuedReport) -> bool {
+        if report.is_damaged {
+            return false;
+        }
         let finalized = report.state == Some(ReplicaState::Finalized);
         let mut corrupt = self.corrupt.get(&key).into_iter().flatten();
         let open = self.open.get(&key);
@@ -176,6 +189,9 @@ impl Partition {
             Some(old) if old.block.generation_stamp == new.block.generation_stamp => {
                 old.block = new.block;
                 old.finalized = new.finalized;
+                if new.reason == CorruptReason::Damaged {
+                    old.reason = new.reason;
+                }
             }
             Some(old) => *old = new,
             None => corrupt.push(new),
@@ -222,6 +238,8 @@ impl Partition {
     ///   receive a good one. Only as many as necessary are deleted. HDFS deletes all of them at
     ///   once (`hasMoreCorruptReplicas`). However, HDFS misses the case where the only remaining
     ///   target holds the corrupt replica, and the block then stays one replica short forever.
+    ///   A replica that can be repaired in place is kept instead, because the ones that count as
+    ///   good may be damaged elsewhere.
     ///
     /// Nothing is deleted while a good replica is on a content-stale storage, because a previous
     /// active may have told the DataNode to delete that replica.
@@ -235,6 +253,7 @@ impl Partition {
         let live = self.in_service(entry, cx.view);
         let minimum = entry.minimum(cx.view.config.min_replication);
         let wanted = entry.target().max(minimum);
+        let repairable = self.repairable(key, cx.view);
         let stamp = entry.stamp();
         let readable = self.readable(key, cx.view);
         let (nodes, replicas) = (cx.view.nodes, self.live_replicas(key));
@@ -269,8 +288,9 @@ impl Partition {
         for replica in corrupt.iter_mut().filter(is_deletable) {
             // A DataNode with an unreadable replica cannot be a target either.
             let lacks_target = live < wanted && live + kept >= nodes;
-            let prevents_replication =
-                has_min_replication && (readable + kept > wanted || lacks_target);
+            let prevents_replication = has_min_replication
+                && (readable + kept > wanted || lacks_target)
+                && !repairable.contains(&replica.storage);
             if readable >= wanted || is_older(replica) || prevents_replication {
                 kept -= usize::from(!is_older(replica));
                 replica.deleting = true;
@@ -309,8 +329,18 @@ impl Partition {
                 self.reported(storage, change.block, state, cx);
             }
             ChangeKind::Received => {
-                let state = ReplicaState::Finalized;
-                self.reported(storage, change.block, state, cx);
+                let (block, state) = (change.block, ReplicaState::Finalized);
+                let is_damaged = hint == Some(cx.view.nodes.node_of(storage));
+                if !is_damaged {
+                    self.clear_damage(mix(block.id), storage, cx.view);
+                }
+                let report = QueuedReport {
+                    storage,
+                    block,
+                    state: Some(state),
+                    is_damaged,
+                };
+                self.apply_report(report, state, cx);
             }
             ChangeKind::Deleted => self.deleted(storage, change.block, cx),
         }

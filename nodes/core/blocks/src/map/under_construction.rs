@@ -4,6 +4,7 @@ use super::partition::{CorruptReason, Partition, QueuedReport};
 use super::redundancy::Pending;
 use super::view::{Context, View};
 use crate::datanodes::{Pipeline, Registry};
+use alloc::vec::Vec;
 use hadal_types::{Block, BlockState, GenerationStamp, ReplicaState, Tick};
 use smallvec::SmallVec;
 
@@ -40,6 +41,8 @@ pub(crate) struct Open {
     /// missed the stamp update, or its report of the new stamp is still in flight. These replicas
     /// are not relied on until [`Partition::make_complete`] determines which case applies.
     pub(super) outdated: SmallVec<[OpenReported; 1]>,
+    /// The storages that have reported their FINALIZED replicas as damaged.
+    pub(super) damaged: Vec<u32>,
     pub(crate) recovery: Option<Recovery>,
 }
 
@@ -162,10 +165,19 @@ impl Partition {
             .get_mut(&key)
             .map(|open| core::mem::take(&mut open.reported))
             .unwrap_or_default();
+        let damaged = self
+            .open
+            .get(&key)
+            .map(|open| open.damaged.clone())
+            .unwrap_or_default();
         let mut mismatched: SmallVec<[OpenReported; 3]> = SmallVec::new();
         for replica in reported {
             match replica.state {
-                ReplicaState::Finalized if replica.block == block => {
+                ReplicaState::Finalized
+                    if replica.block == block
+                        && !damaged.contains(&replica.storage)
+                        && !self.has_bad_data(replica.storage, block) =>
+                {
                     if self
                         .table
                         .get(key)
@@ -193,7 +205,13 @@ impl Partition {
         }
         self.block_changed(key, before, cx);
         for replica in mismatched {
-            self.reported(replica.storage, replica.block, replica.state, cx);
+            let report = QueuedReport {
+                storage: replica.storage,
+                block: replica.block,
+                state: Some(replica.state),
+                is_damaged: damaged.contains(&replica.storage),
+            };
+            self.apply_report(report, replica.state, cx);
         }
         // Reconsider replicas that were marked stale but match the final generation stamp and
         // length exactly.
@@ -236,7 +254,8 @@ impl Partition {
             return ObsoleteReplicas::new();
         };
         entry.set_state(BlockState::Complete);
-        let stamp = entry.block().generation_stamp;
+        let block = entry.block();
+        let stamp = block.generation_stamp;
         if !view.active {
             return ObsoleteReplicas::new();
         }
@@ -273,6 +292,12 @@ impl Partition {
                 !has_replica(view.nodes.node_of(*storage))
                     && view.nodes.is_usable(*storage)
                     && !view.nodes.owner(*storage).is_leaving()
+                    && !view
+                        .nodes
+                        .owner(*storage)
+                        .storages
+                        .iter()
+                        .any(|it| self.has_bad_data(*it, block))
             })
             .map(|storage| view.nodes.node_of(storage))
             .collect();
@@ -378,6 +403,9 @@ impl Partition {
                 }
             }
             open.note(report.storage, report.block, state);
+            if report.is_damaged && !open.damaged.contains(&report.storage) {
+                open.damaged.push(report.storage);
+            }
         }
     }
 

@@ -51,6 +51,11 @@ impl<'a> View<'a> {
                 && !Planted::TrustOverdueDatanode.is_on())
     }
 
+    /// Returns whether the DataNode of `storage` has been or will be told to delete a block.
+    pub(crate) fn is_deleting(&self, key: u64, storage: u32) -> bool {
+        self.nodes.owner(storage).deletions.get(key).is_some()
+    }
+
     /// Returns whether group work should do without a DataNode. Waiting until the node is stale
     /// would use up most of the time for which an append can be held.
     pub(crate) fn is_silent(&self, node: u32) -> bool {
@@ -75,6 +80,8 @@ pub(crate) enum Effect {
     /// An active NameNode received a report for a replica that is either newer than the namespace
     /// or part of discarded metadata.
     Newer { storage: u32, block: Block },
+    /// A replica was marked as damaged.
+    Damaged { storage: u32, block: Block },
     /// A COMMITTED block became COMPLETE.
     Completed { block: Block, inode: InodeId },
     /// Free `parts` of a DataNode's window for outgoing transfers.

@@ -97,7 +97,7 @@ fn run<E: Env>(service: &Rc<BlockPoolService<E>>, slot: &ActorSlot, action: Acti
         Action::Shutdown => tracing::warn!("Shutdown is not supported in this version"),
         Action::Verify { blocks } => {
             for Block { id, .. } in blocks {
-                service.on(service.owner(id), move |shard| scanner::suspect(shard, id));
+                service.on(service.owner(id), move |shard| scanner::verify(shard, id));
             }
         }
     }

@@ -38,7 +38,8 @@ fn handle<E: Env>(service: &Rc<BlockPoolService<E>>, notice: Notice) {
             fingerprint,
         } => {
             service.report_change(storage, block, kind, delete_hint);
-            if kind == ChangeKind::Received && block.id.is_grouped() {
+            let is_damaged = delete_hint == service.uuid;
+            if kind == ChangeKind::Received && block.id.is_grouped() && !is_damaged {
                 fingerprints::handle_finalized(service, storage, block, fingerprint);
             }
         }

@@ -4,6 +4,7 @@
 use super::{BlockPoolService, alive_storages, epoch_record, hung_volumes};
 use crate::config::volume_dir;
 use crate::error::RunError;
+use crate::shard::damage::{self, DamageMarks};
 use crate::shard::{ServedIdentity, ShardVolume, VolumeDisk, upkeep};
 use crate::volumes::dir::{DataDir, Stage};
 use crate::volumes::known::STATE_WAIT_MS;
@@ -11,7 +12,7 @@ use crate::volumes::{DataDisk, REJOIN_IMPORT, restart_meta};
 use async_channel::Sender;
 use futures_util::future::{join, join_all, select};
 use hadal_env::{DiskHealth, Env, Net};
-use hadal_types::{FormatVersion, NamespaceInfo, StorageUuid};
+use hadal_types::{BlockId, FormatVersion, NamespaceInfo, StorageUuid};
 use std::path::Path;
 use std::pin::pin;
 use std::rc::Rc;
@@ -118,7 +119,7 @@ async fn load<E: Env>(
     service: &Rc<BlockPoolService<E>>,
     dir: &DataDir<E::Disk>,
 ) -> Result<(), RunError> {
-    let (store, storage) = recover(service, dir).await?;
+    let (store, storage, damaged) = recover(service, dir).await?;
     dir.storage.set(Some(storage));
     dir.advance(Stage::Loaded);
     epoch_record::include(service, dir).await?;
@@ -127,13 +128,14 @@ async fn load<E: Env>(
     // Nothing is ever sent. `recv` returns when the last sender is dropped.
     let (deduplicating, deduplicated) = async_channel::bounded::<()>(1);
     // The first shard comes last, because its volumes are the ones that the NameNodes are told of.
-    share(service, dir, &store, storage, &deduplicating).await;
+    share(service, dir, &store, storage, &damaged, &deduplicating).await;
     catch_up_format(service, &store, &mut format).await?;
     let volume = ShardVolume {
         storage,
         dir: dir.path.clone(),
         device: Arc::clone(&dir.device),
         disk: dir.disk.clone(),
+        damage: DamageMarks::new(&damaged, &store),
     };
     service.first.add_volume(volume, store, deduplicating);
     // A duplicate can be on any disk.
@@ -152,7 +154,7 @@ async fn load<E: Env>(
 async fn recover<E: Env>(
     service: &BlockPoolService<E>,
     dir: &DataDir<E::Disk>,
-) -> Result<(ReplicaStore<VolumeDisk<E>>, StorageUuid), RunError> {
+) -> Result<(ReplicaStore<VolumeDisk<E>>, StorageUuid, Vec<BlockId>), RunError> {
     let namespace = service
         .namespace
         .get()
@@ -192,7 +194,8 @@ async fn recover<E: Env>(
         "treating volume {} as {kind} ({reason})",
         dir.path.display()
     );
-    Ok((store, volume.storage))
+    let damaged = damage::load(&dir.disk, &dir.path, &store, report.damaged).await?;
+    Ok((store, volume.storage, damaged))
 }
 
 /// Records the format version on a volume that is not in the first shard's store yet.
@@ -218,6 +221,7 @@ async fn share<E: Env>(
     dir: &DataDir<E::Disk>,
     store: &ReplicaStore<VolumeDisk<E>>,
     storage: StorageUuid,
+    damaged: &[BlockId],
     deduplicating: &Sender<()>,
 ) {
     let (adding, added) = async_channel::bounded::<()>(1);
@@ -228,6 +232,7 @@ async fn share<E: Env>(
     {
         let (adding, deduplicating) = (adding.clone(), deduplicating.clone());
         let (dir, device) = (dir.path.clone(), Arc::clone(&dir.device));
+        let damaged = damaged.to_vec();
         other.send(move |shard| {
             let shard = Rc::clone(shard);
             shard.env.clone().spawn("datanode open", async move {
@@ -239,6 +244,7 @@ async fn share<E: Env>(
                         dir,
                         device,
                         disk,
+                        damage: DamageMarks::new(&damaged, &part),
                     },
                     part,
                     deduplicating,

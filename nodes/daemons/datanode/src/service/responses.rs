@@ -148,6 +148,11 @@ async fn handle_response<E: Env>(
             // Apply the claim first, because a newly active NameNode may include commands in its
             // first heartbeat response.
             apply_claim(service, slot, &claim).await;
+            if let Some(storage) = report_slot {
+                service
+                    .query_each_shard(move |shard| shard.repeat_damage(storage))
+                    .await;
+            }
             slot.actor.borrow_mut().set_early_gap(early_gap_ms);
             slot.actor.borrow_mut().handle_heartbeat(report_slot);
             commands::run_all(service, slot, commands);

@@ -5,6 +5,7 @@
 
 pub(crate) mod backlogs;
 pub(crate) mod copy_up;
+pub(crate) mod damage;
 pub(crate) mod deletions;
 pub(crate) mod fingerprints;
 pub(crate) mod hangs;
@@ -71,6 +72,7 @@ pub(crate) struct ShardVolume<E: Env> {
     pub(crate) dir: PathBuf,
     pub(crate) device: Arc<Device>,
     pub(crate) disk: VolumeDisk<E>,
+    pub(crate) damage: damage::DamageMarks,
 }
 
 /// State shared by a shard's tasks. They all run on one thread, so no locks are needed.
@@ -316,6 +318,18 @@ impl<E: Env> Shard<E> {
         if Planted::LoseNotices.is_on() && self.index > 0 {
             return;
         }
+        let delete_hint = match (kind, self.identity.get()) {
+            (ChangeKind::Received, Some(identity)) if self.is_damaged(storage, block.id) => {
+                // A truncation or a rewrite may have removed the damage.
+                scanner::recheck(self, storage, block.id);
+                identity.datanode
+            }
+            (ChangeKind::Deleted, _) => {
+                self.clear_damage(storage, block.id);
+                delete_hint
+            }
+            _ => delete_hint,
+        };
         self.notices.send(Notice::Changed {
             storage,
             block,
@@ -323,13 +337,6 @@ impl<E: Env> Shard<E> {
             delete_hint,
             fingerprint,
         });
-        self.notices.wait_for_capacity(&self.env).await;
-    }
-
-    /// Reports a corrupt local replica to every NameNode.
-    pub(crate) async fn report_bad(&self, block: Block, storage: StorageUuid) {
-        tracing::warn!("the replica of {block} in {storage} is corrupt");
-        self.notices.send(Notice::Corrupt { storage, block });
         self.notices.wait_for_capacity(&self.env).await;
     }
 
@@ -367,9 +374,13 @@ impl<E: Env> Shard<E> {
         self.suspect_volumes();
         let Ok(store) = self.store() else { return };
         let Some(info) = store.get(id) else { return };
+        let was_damaged = self.is_damaged(info.storage, id);
         for _ in 0..2 {
             match store.verify(id).await {
                 Ok(VerifyOutcome::Corrupt { .. }) => {}
+                Ok(VerifyOutcome::Ok { .. }) if was_damaged => {
+                    return self.report_intact(info.storage, id).await;
+                }
                 Ok(VerifyOutcome::Ok { .. } | VerifyOutcome::Gone) => return,
                 Err(error) => {
                     tracing::warn!("cannot check {}: {error}", info.block);

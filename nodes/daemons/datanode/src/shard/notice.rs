@@ -35,7 +35,7 @@ const PAUSE_MS: u64 = 1;
 /// A message from a shard to the service for its nameservice.
 pub(crate) enum Notice {
     /// A replica changed. After a balancer move, `delete_hint` is the DataNode whose replica should
-    /// be deleted. Otherwise, it is zero.
+    /// be deleted. It is this DataNode if the replica is damaged, and otherwise zero.
     Changed {
         storage: StorageUuid,
         block: Block,

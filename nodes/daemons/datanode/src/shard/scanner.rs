@@ -71,6 +71,20 @@ pub(crate) fn suspect<E: Env>(shard: &Rc<Shard<E>>, id: BlockId) {
     }
 }
 
+/// Like [`suspect`], but checks the replica even if it was checked recently.
+pub(crate) fn verify<E: Env>(shard: &Rc<Shard<E>>, id: BlockId) {
+    suspect(shard, id);
+    if let Some(info) = shard.store.get(id) {
+        recheck(shard, info.storage, id);
+    }
+}
+
+pub(super) fn recheck<E: Env>(shard: &Shard<E>, storage: StorageUuid, id: BlockId) {
+    if with_scanner(shard, storage, |scanner| scanner.recheck(id)) == Some(true) {
+        shard.suspected.notify();
+    }
+}
+
 /// Calls `f` with a volume's block scanner. Returns `None` if no scanner is running.
 fn with_scanner<E: Env, T>(
     shard: &Shard<E>,
@@ -154,6 +168,10 @@ async fn scan_blocks<E: Env>(shard: Rc<Shard<E>>, volume: Rc<ShardVolume<E>>) {
     };
     let scanner = BlockScanner::new(config, saved, env.now(), env.wall_ms());
     shard.scanners.borrow_mut().insert(storage, scanner);
+    // The operator may have fixed the cause, such as a loose cable, before the restart.
+    for id in volume.damage.list() {
+        recheck(&shard, storage, id);
+    }
     while !has_failed(&shard, storage) {
         let mark = shard.suspected.mark();
         let (now, wall_ms) = (env.now(), env.wall_ms());
@@ -205,7 +223,10 @@ async fn check<E: Env>(shard: &Rc<Shard<E>>, storage: StorageUuid, id: BlockId, 
     let Ok(store) = shard.store() else { return };
     let reads = shard.begin_background(WorkClass::Scan, storage);
     let ready = async || reads.turn(&shard.env).await;
+    // Every restart rechecks the damaged replicas, which must not starve the regular scan.
+    let is_charged = paced || !shard.is_damaged(storage, id);
     let done = async |bytes: u64| {
+        let bytes = if is_charged { bytes } else { 0 };
         let now = shard.env.now();
         reads.end_turn(now);
         let next = with_scanner(shard, storage, |scanner| scanner.handle_read(now, bytes));
@@ -216,12 +237,17 @@ async fn check<E: Env>(shard: &Rc<Shard<E>>, storage: StorageUuid, id: BlockId, 
     loop {
         let Some(info) = store.get(id) else { return };
         done(MIN_BYTES).await;
+        // Damage that is found during this pass may be in a part that it has already read.
+        let was_damaged = shard.is_damaged(storage, id);
         let verified = fingerprints::verify(shard, id, &ready, &done).await;
         // Verification may have stopped in the middle of a part.
         reads.end_turn(shard.env.now());
         let reading = match verified {
             Ok(VerifyOutcome::Ok { .. }) => {
                 shard.activity.update(|it| it.verified += 1);
+                if was_damaged && shard.is_damaged(storage, id) {
+                    shard.report_intact(storage, id).await;
+                }
                 CheckResult::Intact
             }
             Ok(VerifyOutcome::Corrupt { chunk }) => {
@@ -231,7 +257,18 @@ async fn check<E: Env>(shard: &Rc<Shard<E>>, storage: StorageUuid, id: BlockId, 
                 );
                 CheckResult::Bad
             }
-            Ok(VerifyOutcome::Gone) => CheckResult::Unknown,
+            Ok(VerifyOutcome::Gone) => {
+                // An append or a recovery does not clear a suspect.
+                let stamp = info.block.generation_stamp;
+                if !paced
+                    && store.get(id).is_some_and(|it| {
+                        it.block.generation_stamp != stamp || it.state != info.state
+                    })
+                {
+                    recheck(shard, storage, id);
+                }
+                CheckResult::Unknown
+            }
             Err(error) => {
                 tracing::warn!("cannot check {}: {error}", info.block);
                 shard.suspect_volumes();

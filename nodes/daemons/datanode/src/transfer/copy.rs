@@ -2,6 +2,7 @@
 //! or a client that is adding a node to its pipeline.
 
 use super::relocate::relocate;
+use super::repair::repair;
 use crate::common::background::BackgroundTask;
 use crate::error::fault_of;
 use crate::shard::notice::Notice;
@@ -67,12 +68,15 @@ impl From<Fault> for CopyError {
 
 /// Re-replicates a FINALIZED replica, reporting any failure to the active NameNode.
 pub(crate) async fn copy<E: Env>(shard: Rc<Shard<E>>, work: TransferWork) {
-    if let [target] = &work.targets[..]
+    if let [target, sources @ ..] = &work.targets[..]
         && shard
             .identity()
             .is_ok_and(|it| it.datanode == target.datanode)
     {
-        return Box::pin(relocate(&shard, work.block, target.storage)).await;
+        return match sources {
+            [] => Box::pin(relocate(&shard, work.block, target.storage)).await,
+            _ => Box::pin(repair(&shard, work.block, target, sources)).await,
+        };
     }
     let _permit = shard.common.copies.acquire().await;
     let Block {

@@ -2,7 +2,7 @@
 
 use crate::error::fault_of;
 use crate::shard::copy_up::copy_up;
-use crate::shard::{Shard, VolumeDisk};
+use crate::shard::{Shard, VolumeDisk, scanner};
 use hadal_blockpool::PipelineError;
 use hadal_env::{DiskHealth, Env};
 use hadal_proto::datanode::ChangeKind;
@@ -145,6 +145,9 @@ async fn open_writer<E: Env>(
         }
         WriteStage::CloseRecovery { .. } => unreachable!("a close recovery has no writer"),
     };
+    if let Err(StoreError::Corrupt { .. }) = opened {
+        scanner::verify(shard, id);
+    }
     opened.map_err(|error| PipelineError::here(fault_of(&error)))
 }
 

@@ -14,6 +14,7 @@ pub(crate) mod receive;
 pub(crate) mod recovery;
 pub(crate) mod relocate;
 mod reopening;
+mod repair;
 mod stages;
 pub(crate) mod truncate_copy;
 pub(crate) mod upstream;

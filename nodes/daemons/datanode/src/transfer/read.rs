@@ -2,6 +2,7 @@
 //! them. A converted block that is not stored here is relayed or decoded instead.
 
 use super::group::{DecodedRead, may_be_converted};
+use super::repair::ANY_STAMP;
 use crate::common::CounterGuard;
 use crate::common::tokens::{check_read_limit, require_datanode};
 use crate::error::fault_of;
@@ -333,7 +334,11 @@ async fn open_stored<E: Env>(
         )
     })?;
     let is_member = header.purpose != ReadPurpose::Client;
-    if is_member && (info.block != header.block || info.state != ReplicaState::Finalized) {
+    let takes_any = !id.is_grouped() && header.block.generation_stamp == ANY_STAMP;
+    if is_member
+        && !takes_any
+        && (info.block != header.block || info.state != ReplicaState::Finalized)
+    {
         let message = format!(
             "{} is not a finalized replica of {}",
             info.block, header.block

@@ -314,6 +314,10 @@ pub(crate) async fn finalize<E: Env>(
             return Err(PipelineError::here(fault_of(&error)));
         }
     };
+    if is_copy(header) {
+        // The copy may have replaced an outdated replica that was damaged.
+        shard.clear_damage(storage, block.id);
+    }
     let delete_hint = match header.stage {
         WriteStage::Replace { delete_hint } => delete_hint,
         _ => DatanodeUuid(0),

@@ -9,7 +9,7 @@ mod target;
 mod work;
 
 pub(crate) use decoded::{DecodedRead, converted_length, may_be_converted};
-pub(crate) use source::serve_own_member;
+pub(crate) use source::{Source, serve_own_member};
 pub(crate) use work::{home_of, process};
 
 use super::kept_stamp::call_active;

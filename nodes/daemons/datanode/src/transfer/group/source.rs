@@ -53,7 +53,7 @@ impl<E: Env> Stream<E> {
 
 /// A stream of verified bytes. The caller must apply timeouts. A `Corrupt` fault means that the
 /// replica is damaged.
-pub(super) struct Source<E: Env> {
+pub(crate) struct Source<E: Env> {
     stream: Stream<E>,
     reply: ReadReply,
     /// The bytes that have not been taken yet.
@@ -69,7 +69,7 @@ pub(super) struct Source<E: Env> {
 
 impl<E: Env> Source<E> {
     /// Requests the part of `range` that lies within `block`.
-    pub(super) async fn open(
+    pub(crate) async fn open(
         shard: &Shard<E>,
         holder: &ReplicaTarget,
         block: Block,
@@ -141,6 +141,45 @@ impl<E: Env> Source<E> {
             taken.push_back(piece);
         }
         Ok(taken)
+    }
+
+    /// Appends the requested bytes to `out`, up to the first damaged chunk. If there is one, returns
+    /// its byte range and its stored checksum.
+    pub(crate) async fn take_intact(
+        mut self,
+        out: &mut Vec<u8>,
+    ) -> Result<Option<(Range<u64>, u32)>, Fault> {
+        while !self.remaining.is_empty() {
+            let (offset, pieces, checksums) = self.stream.next().await?;
+            if offset != self.received {
+                return Err(retry("received a frame out of order"));
+            }
+            let data = pieces.concat();
+            let crcs = checksums
+                .as_chunks()
+                .0
+                .iter()
+                .map(|it| u32::from_le_bytes(*it));
+            for (chunk, crc) in data
+                .chunks(self.reply.bytes_per_checksum as usize)
+                .zip(crcs)
+            {
+                let start = self.received;
+                self.received += chunk.len() as u64;
+                let wanted = self.remaining.start..self.remaining.end.min(self.received);
+                if wanted.is_empty() {
+                    continue;
+                }
+                if crc32c_append(0, chunk) != crc {
+                    return Ok(Some((start..self.received, crc)));
+                }
+                out.extend_from_slice(
+                    &chunk[(wanted.start - start) as usize..(wanted.end - start) as usize],
+                );
+                self.remaining.start = wanted.end;
+            }
+        }
+        Ok(None)
     }
 
     async fn receive(&mut self) -> Result<(), Fault> {

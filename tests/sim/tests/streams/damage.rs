@@ -1,0 +1,151 @@
+//! Tests that known damage is never forgotten, and that damaged replicas are repaired.
+
+use super::*;
+
+/// A replica in a slot, and one with its own files.
+const LENGTHS: [u64; 2] = [15_000, 30_000];
+
+/// Runs `test` once for each length, on a cluster with two NameNodes and small volumes.
+fn run<F: Future<Output = ()> + 'static>(datanodes: usize, test: impl Fn(Scene, Vec<u8>) -> F) {
+    for length in LENGTHS {
+        let builder = builder(datanodes)
+            .journalnodes(3)
+            .namenodes(2)
+            .tune_datanode(|index, config| {
+                config.store.index_replicas_min = 1_000;
+                config.store.group_bytes = 16 << 10;
+                config.shards = 1 + index as u16 % 2;
+            });
+        let world = World::new(length);
+        let nodes = builder.start(&world);
+        let env = world.env_of(nodes.admin);
+        let dfs = daemons::connect(&env, daemons::client_options([0, 1]));
+        let scene = Scene {
+            dfs: dfs.clone(),
+            env: env.clone(),
+            datanodes: Rc::new(nodes.datanodes),
+        };
+        let test = test(scene, content(length, 1));
+        world.block_on(nodes.admin, async move {
+            await_datanodes(&env, &dfs, datanodes).await;
+            // The first scan must be over, so that it does not find the damage.
+            env.sleep_until(env.now().after_ms(5_000)).await;
+            test.await;
+        });
+    }
+}
+
+#[test]
+fn damage_is_remembered_across_failovers_and_restarts() {
+    for (cycles_power, replication) in [(false, 1), (false, 2), (true, 1), (true, 2)] {
+        run(2, |scene, data| async move {
+            let world = scene.env.world();
+            scene.make("/f", &data).await;
+            scene.wait(60_000).await;
+            let block = scene.only_block("/f").await;
+            scene.kill(scene.node("dn2")).await;
+            scene.corrupt_replica("dn1", &block).await;
+            scene.wait(10_000).await;
+            scene.suspect(&block, "dn1").await;
+            scene
+                .dfs
+                .set_replication("/f", replication)
+                .await
+                .expect("set the replication");
+            if cycles_power {
+                scene.cycle_power().await;
+            } else {
+                for namenode in [scene.node("nn1"), scene.node("nn2")] {
+                    scene.kill(namenode).await;
+                    scene.wait(20_000).await;
+                    assert!(scene.only_block("/f").await.corrupt);
+                    world.restart(namenode);
+                    scene.wait(20_000).await;
+                }
+                world.restart(scene.node("dn2"));
+            }
+            scene.assert_healed(&data, replication.into()).await;
+        });
+    }
+}
+
+#[test]
+fn replicas_that_are_damaged_in_different_places_are_read_and_repaired() {
+    for (datanodes, cycles_power) in [(2, false), (3, false), (3, true), (4, false)] {
+        run(datanodes, |scene, data| async move {
+            scene.make("/f", &data).await;
+            scene.wait(1_000).await;
+            let block = scene.only_block("/f").await;
+            let count = block.locations.len();
+            // Each chunk is intact in only one replica, so none may be deleted.
+            for (index, holder) in block.locations.iter().enumerate() {
+                for chunk in (0..3).filter(|it| it % count != index) {
+                    scene
+                        .corrupt_byte(&holder.name, &block, chunk as u64 * CHUNK + 9)
+                        .await;
+                }
+            }
+            assert!(scene.read("/f").await == data);
+            if cycles_power {
+                while !scene.only_block("/f").await.corrupt {
+                    scene.wait(5).await;
+                }
+                scene.cycle_power().await;
+            }
+            scene.assert_healed(&data, count).await;
+        });
+    }
+}
+
+#[test]
+fn damage_in_an_open_block_outlasts_a_new_generation_stamp() {
+    for is_abandoned in [false, true] {
+        // A damaged slot cannot be reopened, so the writer may need two replacements.
+        run(5, |scene, data| async move {
+            let (before, after) = data.split_at(data.len() - 100);
+            let mut file = scene.create("/f", None).await;
+            file.write_all(before).await.expect("write the file");
+            file.hsync().await.expect("sync the file");
+            let block = scene.only_block("/f").await;
+            scene
+                .corrupt_replica(&block.locations[0].name, &block)
+                .await;
+            scene.suspect(&block, &block.locations[0].name).await;
+            let victim = scene.node(&block.locations[1].name);
+            if is_abandoned {
+                drop(file);
+                let closed = scene.dfs.recover_lease_and_wait("/f", 60_000).await;
+                assert!(closed.expect("recover the lease"));
+                scene.append("/f", after).await.expect("append to the file");
+            } else {
+                scene.kill(victim).await;
+                file.write_all(after).await.expect("write the file");
+                file.close().await.expect("close the file");
+                scene.env.world().restart(victim);
+            }
+            scene.assert_healed(&data, 3).await;
+        });
+    }
+}
+
+#[test]
+fn replica_that_left_the_pipeline_supplies_a_chunk_that_the_last_one_lacks() {
+    Cluster::start(1, 2).run(|scene| async move {
+        let data = content(30_000, 1);
+        let mut file = scene.create("/f", Some(2)).await;
+        file.write_all(&data[..25_000])
+            .await
+            .expect("write the file");
+        file.hsync().await.expect("sync the file");
+        let block = scene.only_block("/f").await;
+        scene.corrupt_replica("dn1", &block).await;
+        scene.suspect(&block, "dn1").await;
+        scene.kill(scene.node("dn2")).await;
+        file.write_all(&data[25_000..])
+            .await
+            .expect("write the file");
+        file.close().await.expect("close the file");
+        scene.env.world().restart(scene.node("dn2"));
+        scene.assert_healed(&data, 2).await;
+    });
+}
