@@ -171,6 +171,7 @@ impl Handle {
 pub fn registry() -> &'static [&'static dyn Scenario] {
     &[
         &crate::scenarios::cluster::WholeCluster,
+        &crate::scenarios::cluster::Overlap,
         &crate::scenarios::cluster::StaleMetadata,
         &crate::scenarios::cluster::Year,
         &crate::scenarios::cluster::Liveness,

@@ -142,6 +142,11 @@ fn cluster_upholds_invariants() {
 }
 
 #[test]
+fn overlapping_faults_lose_no_intact_byte() {
+    assert_sweep_passes("overlap", 20, 1, &[]);
+}
+
+#[test]
 fn erasure_coded_files_survive_faults() {
     assert_sweep_passes("erasure", 12, 1, &[]);
 }

@@ -222,7 +222,7 @@ async fn drain_audit_log(env: SimEnv, name: String, log: AuditLog, hung_logs: Hu
 /// Runs a DataNode, picking a new random shard count at every startup.
 async fn datanode(env: SimEnv, mut config: DatanodeConfig) {
     env.world().count("datanode starts", 1);
-    if env.world().seed() % 4 == 3 {
+    if env.world().seed() % 4 == 3 && config.dirs.len() == 1 {
         daemons::use_all_storage_types(&mut config);
     }
     config.shards = 1 + (env.random_u64() % u64::from(DATANODE_SHARDS)) as u16;

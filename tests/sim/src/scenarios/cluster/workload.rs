@@ -16,6 +16,7 @@ use crate::env::SimEnv;
 use crate::report::Invariant;
 use crate::rng::Rng;
 use hadal_client_core::{ClientError, CreateOptions, FaultClass, SyncOptions, WrittenFile};
+pub(super) use hadoop::node_name;
 use std::cell::{Ref, RefMut};
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -117,7 +117,7 @@ impl Client {
     }
 }
 
-fn node_name(node: &DatanodeInfoProto) -> String {
+pub(in crate::scenarios::cluster) fn node_name(node: &DatanodeInfoProto) -> String {
     let index = (0..).find(|index| datanode_address(*index).ip().to_string() == node.id.ip_addr);
     datanode_name(index.expect("the DataNode belongs to this cluster"))
 }
