@@ -560,8 +560,7 @@ async fn recover_leases(
         // may still hold.
         world.count("leases not recovered", 1);
         let guaranteed = file.guaranteed_after_recovery(world, fault);
-        if reaches_last_block(guaranteed, file.written) || (guaranteed > 0 && !fault.was_injected())
-        {
+        if reaches_last_block(guaranteed, file.written) || !fault.was_injected() {
             let reason = reasons.get(path.as_str()).map_or("", String::as_str);
             let detail = format!(
                 "the lease on {path} was not recovered within {LEASE_ATTEMPTS} s: {reason}; {guaranteed} bytes are guaranteed ({} written, {} flushed, {} synced): {:?}, {fault:?}",
@@ -604,7 +603,7 @@ async fn read_recovered(
         }
         wait_ms(env, 1000).await;
     }
-    if guaranteed > 0 {
+    if guaranteed > 0 || !fault.was_injected() {
         let detail = format!(
             "{path} cannot be read after its lease was recovered: {reason}; {guaranteed} bytes are guaranteed: {:?}, {fault:?}",
             file.witness

@@ -3,13 +3,12 @@
 //!
 //! * **hsync**: the bytes are guaranteed as long as the disk of at least one pipeline node
 //!   survives.
-//! * **hflush**: the bytes are guaranteed as long as at least one pipeline node has kept running.
-//!   If all nodes have restarted, block recovery uses the shortest replica, so the bytes are
-//!   guaranteed only if no node lost its page cache.
-//! * Unacknowledged bytes that a reader has **seen** are guaranteed as long as every pipeline node
-//!   has kept running.
+//! * **hflush**: the bytes are guaranteed as long as at least one pipeline node has kept its page
+//!   cache.
+//! * Unacknowledged bytes that a reader has **seen** are guaranteed as long as the last pipeline
+//!   node has kept running and could store them. The others may only have forwarded them.
 
-use crate::node::{NodeId, Status};
+use crate::node::NodeId;
 use crate::world::Handle;
 
 /// The state of a DataNode at the time bytes were acknowledged.
@@ -18,6 +17,8 @@ struct Member {
     node: NodeId,
     incarnation: u32,
     losses: u64,
+    /// How many operations had found the disk full.
+    full: u64,
     /// How many times the node's disk had been replaced at that point.
     replacements: u64,
 }
@@ -28,6 +29,7 @@ impl Member {
             node,
             incarnation: world.incarnation(node),
             losses: losses(world, node),
+            full: world.disk_of(node).disk_counters().full,
             replacements: world.disk_of(node).disk_counters().replacements,
         }
     }
@@ -54,13 +56,16 @@ fn losses(world: &Handle, node: NodeId) -> u64 {
 /// Records which nodes held the bytes when they were acknowledged.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Witness {
-    /// The nodes in the pipeline.
+    /// The nodes in the pipeline, in order.
     members: Vec<Member>,
     /// All DataNodes.
     all: Vec<Member>,
     /// Whether this flush covered the last write to the file. If so, pipeline recovery cannot have
     /// changed the pipeline since then.
     pub(super) is_last: bool,
+    /// Whether lease recovery began during the faults. It does not wait for a node that has been
+    /// declared dead, which takes only seconds here.
+    pub(super) may_skip_members: bool,
 }
 
 /// The DataNode hit by a run's final fault, which either takes it down permanently or corrupts its
@@ -89,6 +94,7 @@ impl Witness {
             members: Vec::new(),
             all: all.collect(),
             is_last: true,
+            may_skip_members: false,
         }
     }
 
@@ -98,9 +104,8 @@ impl Witness {
     /// does not count as having kept running. Such a node may have received the bytes before it
     /// restarted.
     pub(super) fn acknowledged(mut self, world: &Handle, pipeline: &[String]) -> Self {
-        let nodes: Vec<_> = pipeline.iter().map(|name| world.node(name)).collect();
-        let is_in_pipeline = |member: &&Member| nodes.contains(&Some(member.node));
-        self.members = self.all.iter().filter(is_in_pipeline).copied().collect();
+        let member = |name: &String| self.all.iter().find(|it| Some(it.node) == world.node(name));
+        self.members = pipeline.iter().filter_map(member).copied().collect();
         self
     }
 
@@ -131,20 +136,17 @@ impl Witness {
         if self.guarantees_visible(world, fault) {
             return true;
         }
-        // The final power failure cannot shorten a recovery if its node stays down. An earlier loss
-        // on that node can, and so can a restart that an earlier fault had scheduled.
-        let has_all_bytes = |member: &Member| {
-            let is_gone =
-                Some(member.node) == fault.dead && world.status(member.node) != Status::Up;
-            member.lost_nothing(world) || is_gone && losses(world, member.node) == member.losses + 1
-        };
-        let corrupted_node_kept_running = self
-            .members
-            .iter()
-            .any(|member| Some(member.node) == fault.corrupted && member.kept_running(world));
-        self.guarantees_synced(world, fault)
-            && !corrupted_node_kept_running
-            && self.members.iter().all(has_all_bytes)
+        let mut members = self.members.iter();
+        if self.may_skip_members {
+            // The final power failure comes after that recovery, or leaves its node out of it.
+            let final_losses = |it: &Member| u64::from(Some(it.node) == fault.dead);
+            return self.guarantees_synced(world, fault)
+                && members.all(|it| {
+                    it.has_same_disk(world)
+                        && losses(world, it.node) == it.losses + final_losses(it)
+                });
+        }
+        members.any(|it| fault.is_unaffected(it) && it.lost_nothing(world))
     }
 
     /// Returns whether flushed bytes must be readable even without lease recovery. This holds if at
@@ -154,11 +156,15 @@ impl Witness {
         self.is_known() && self.members.iter().any(can_serve)
     }
 
-    /// Returns whether bytes that a reader has seen are guaranteed to survive. This holds if every
-    /// pipeline node has kept running.
+    /// Returns whether bytes that a reader has seen are guaranteed to survive.
     pub(super) fn guarantees_seen(&self, world: &Handle, fault: &FinalFault) -> bool {
         let can_serve = |member: &Member| fault.is_unaffected(member) && member.kept_running(world);
-        self.is_known() && self.members.iter().all(can_serve)
+        let last_has_bytes = self.members.last().is_some_and(|last| {
+            let had_space = world.disk_of(last.node).disk_counters().full == last.full;
+            can_serve(last) && last.lost_nothing(world) && had_space
+        });
+        self.is_known()
+            && (self.members.iter().all(can_serve) || last_has_bytes && !self.may_skip_members)
     }
 }
 
@@ -192,20 +198,15 @@ mod tests {
     }
 
     #[test]
-    fn final_power_failure_is_harmless_only_if_it_is_the_first_and_the_node_stays_down() {
-        for (earlier, survives) in [(Crash::Process, true), (Crash::Power, false)] {
-            let world = World::new(0);
-            let (witness, [victim, other]) = flush(&world, |_| {});
-            reboot(&world, other, Crash::Process);
-            reboot(&world, victim, earlier);
-            world.crash(victim, Crash::Power);
-            let fault = FinalFault {
-                dead: Some(victim),
-                corrupted: None,
-            };
-            assert_eq!(witness.guarantees_flushed(&world, &fault), survives);
-            world.restart(victim);
-            assert!(!witness.guarantees_flushed(&world, &fault));
-        }
+    fn one_page_cache_is_enough_unless_recovery_may_skip_its_node() {
+        let (world, fault) = (World::new(0), FinalFault::default());
+        let (mut witness, [first, last]) = flush(&world, |_| {});
+        reboot(&world, first, Crash::Power);
+        assert!(witness.guarantees_seen(&world, &fault));
+        reboot(&world, last, Crash::Process);
+        assert!(!witness.guarantees_seen(&world, &fault));
+        assert!(witness.guarantees_flushed(&world, &fault));
+        witness.may_skip_members = true;
+        assert!(!witness.guarantees_flushed(&world, &fault));
     }
 }

@@ -107,7 +107,7 @@ impl Scenario for Objects {
         }
         // A jump of the wall clock and a lack of space both rightly end the grace period.
         let mut faults = FAULTS.to_vec();
-        faults.retain(|fault| !matches!(fault, Fault::WallJump | Fault::DiskFull));
+        faults.retain(|fault| *fault != Fault::WallJump);
         let nemesis = Nemesis::swarm(&world, &cluster.daemons(), &clients, &faults);
         world.spawn("nemesis", nemesis.run(end));
         blackout::start(&world, &cluster, rng.fork(), end);

@@ -112,6 +112,7 @@ impl Client {
     /// Closes the file through lease recovery, if the current faults allow it, and checks the
     /// surviving contents.
     async fn recover(&self, id: usize, path: &str, request: &Request) {
+        self.file(id, |file| file.witness.may_skip_members = true);
         for _ in 0..RECOVER_ATTEMPTS {
             if self.ctx.is_quiet() {
                 return;
