@@ -304,7 +304,7 @@ fn schedule_transfer(
     if targets.is_empty() {
         if entry.has_corrupt() {
             // A corrupt replica may have to be deleted, so that its DataNode can be a target.
-            editor.with_partition(partition_at(key), |it, cx| it.delete_corrupt(key, cx));
+            editor.with_partition(partition_at(key), |it, cx| it.delete_corrupt(key, true, cx));
         } else {
             attempt.waits.extend(demand.missing_room(editor.nodes));
         }

@@ -257,7 +257,9 @@ fn delete_replaced(editor: &mut Editor<'_>, member: &Member) {
         .any(|it| editor.nodes.is_dependable(*it))
     {
         let id = member.block.id;
-        editor.with(id, |partition, cx| partition.delete_corrupt(mix(id), cx));
+        editor.with(id, |partition, cx| {
+            partition.delete_corrupt(mix(id), false, cx)
+        });
     }
 }
 

@@ -193,7 +193,7 @@ impl Partition {
             self.choose_excess(key, replication_factor, cx);
         }
         if has_corrupt {
-            self.delete_corrupt(key, cx);
+            self.delete_corrupt(key, false, cx);
         }
     }
 

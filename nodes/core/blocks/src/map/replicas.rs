@@ -233,7 +233,8 @@ impl Partition {
     /// Deletes corrupt replicas once the block has its target number of good replicas. Two kinds
     /// are deleted earlier, as soon as the block has minimum replication:
     ///
-    /// * Stale replicas, since a newer version exists.
+    /// * Stale replicas that were finalized, since a newer version exists. An open one may have
+    ///   been left out of a recovery, and hold the only other copy of most of the block.
     /// * Replicas that prevent re-replication, since a DataNode with a corrupt replica cannot
     ///   receive a good one. Only as many as necessary are deleted. HDFS deletes all of them at
     ///   once (`hasMoreCorruptReplicas`). However, HDFS misses the case where the only remaining
@@ -243,7 +244,14 @@ impl Partition {
     ///
     /// Nothing is deleted while a good replica is on a content-stale storage, because a previous
     /// active may have told the DataNode to delete that replica.
-    pub(crate) fn delete_corrupt(&mut self, key: u64, cx: &mut Context<'_>) {
+    ///
+    /// `placement_failed` means that no target was found for a new replica.
+    pub(crate) fn delete_corrupt(
+        &mut self,
+        key: u64,
+        placement_failed: bool,
+        cx: &mut Context<'_>,
+    ) {
         let Some(entry) = self.table.get(key) else {
             return;
         };
@@ -254,7 +262,7 @@ impl Partition {
         let minimum = entry.minimum(cx.view.config.min_replication);
         let wanted = entry.target().max(minimum);
         let repairable = self.repairable(key, cx.view);
-        let stamp = entry.stamp();
+        let (stamp, is_member) = (entry.stamp(), entry.is_member());
         let readable = self.readable(key, cx.view);
         let (nodes, replicas) = (cx.view.nodes, self.live_replicas(key));
         if readable < live {
@@ -274,26 +282,30 @@ impl Partition {
             return;
         };
         let is_older = |replica: &CorruptReplica| replica.block.generation_stamp.0 < stamp;
+        let is_obsolete = |it: &CorruptReplica| is_older(it) && (it.finalized || is_member);
+        let mut frees_target = placement_failed && corrupt.iter().all(|it| !it.deleting);
         // A node that is leaving cannot be a target. Stop counting once there are clearly enough.
         let alive = cx.view.nodes.alive().iter();
         let staying = alive.filter(|node| !cx.view.nodes.node(**node).is_leaving());
         let nodes = staying.take(live + corrupt.len() + 1).count();
         let mut kept = corrupt
             .iter()
-            .filter(|replica| !replica.deleting && !is_older(replica))
+            .filter(|replica| !replica.deleting && !is_obsolete(replica))
             .count();
         let is_deletable = |replica: &&mut CorruptReplica| {
             !replica.deleting && !cx.view.status.newer().is_kept(&replica.block)
         };
         for replica in corrupt.iter_mut().filter(is_deletable) {
             // A DataNode with an unreadable replica cannot be a target either.
-            let lacks_target = live < wanted && live + kept >= nodes;
+            let lacks_target =
+                (live < wanted && live + kept >= nodes) || (frees_target && is_older(replica));
             let prevents_replication = has_min_replication
                 && (readable + kept > wanted || lacks_target)
                 && !repairable.contains(&replica.storage);
-            if readable >= wanted || is_older(replica) || prevents_replication {
-                kept -= usize::from(!is_older(replica));
+            if readable >= wanted || is_obsolete(replica) || prevents_replication {
+                kept -= usize::from(!is_obsolete(replica));
                 replica.deleting = true;
+                frees_target = false;
                 cx.effects.push(Effect::Delete {
                     storage: replica.storage,
                     block: replica.block,

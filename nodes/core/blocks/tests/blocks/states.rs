@@ -157,14 +157,45 @@ fn a_replica_that_missed_the_new_stamp_is_deleted_and_replaced() {
         w.m.set_pipeline(open.id, w.m.pipeline_members(&targets).into());
         w.received(0, done);
         w.complete(done);
-        assert_eq!(w.deletions(2), [old], "{state}");
         assert_eq!(w.deletions(1), [], "dn1's report is still in flight");
         w.received(1, done);
+        assert_eq!(w.deletions(2), [old], "{state}");
         w.deleted(2, old);
         assert_eq!(w.copies(2), 1);
         assert_eq!(w.locations(open.id), ["dn0", "dn1", "dn2"]);
         assert_eq!(w.m.stats().corrupt, 0);
         assert!(w.m.digests_are_consistent());
+    }
+}
+
+#[test]
+fn short_replica_is_kept_until_it_is_replaced_or_its_node_is_the_only_target() {
+    for is_spare_full in [false, true] {
+        let mut w = World::active(config(), &[RACK; 3]);
+        if is_spare_full {
+            w.dns[2].remaining = 0;
+            w.heartbeat(2);
+        }
+        w.new_stamp();
+        let recovered = w.stored_on(2, &[0]);
+        let short = block(recovered.id.0, recovered.generation_stamp.0 - 1, 1);
+        let state = ReplicaState::Rur;
+        w.report_with(
+            1,
+            &[],
+            vec![OpenReplica {
+                block: short,
+                state,
+            }],
+        );
+        assert_eq!(w.locations(recovered.id), ["dn0"]);
+        if is_spare_full {
+            w.round();
+        } else {
+            assert_eq!(w.deletions(1), []);
+            w.received(2, recovered);
+        }
+        assert_eq!(w.deletions(1), [short]);
     }
 }
 
