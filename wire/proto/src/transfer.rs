@@ -35,8 +35,14 @@ pub const CONNECTION_TRUSTED_MS: u64 = 1_000;
 /// stalled node times out first and the right node is blamed. HDFS uses 60 s plus 5 s per node.
 #[must_use]
 pub fn ack_timeout_ms(stream_timeout_ms: u64, downstream_nodes: usize) -> u64 {
-    let extra_ms = (stream_timeout_ms / 12).saturating_mul(downstream_nodes as u64);
+    let extra_ms = ack_timeout_step_ms(stream_timeout_ms).saturating_mul(downstream_nodes as u64);
     stream_timeout_ms.saturating_add(extra_ms)
+}
+
+/// Returns the difference between the [`ack_timeout_ms`] of two neighboring nodes.
+#[must_use]
+pub fn ack_timeout_step_ms(stream_timeout_ms: u64) -> u64 {
+    stream_timeout_ms / 12
 }
 
 /// Returns the idle timeout, in milliseconds, for a connection whose peer is allowed to pause. This

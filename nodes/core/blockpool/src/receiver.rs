@@ -66,8 +66,9 @@ impl PipelineError {
 pub enum Downstream {
     /// This node is the last in the pipeline.
     None,
-    /// The downstream nodes have not all confirmed that they are set up.
-    Opening,
+    /// The downstream nodes have not all confirmed that they are set up. The timeout for that
+    /// runs from the given time, even if the writer sends no frame.
+    Opening(Tick),
     /// All downstream nodes are set up.
     Ready,
 }
@@ -149,11 +150,14 @@ impl BlockReceiver {
             slow_ms,
             phase: Phase::Open,
             setup: match downstream {
-                Downstream::Opening => SetupState::Pending,
+                Downstream::Opening(_) => SetupState::Pending,
                 Downstream::None | Downstream::Ready => SetupState::Confirmed,
             },
             acks: AckTracker::new(waits_for_downstream),
-            ack_timer: AckTimer::default(),
+            ack_timer: match downstream {
+                Downstream::Opening(since) => AckTimer::default().sent(since),
+                Downstream::None | Downstream::Ready => AckTimer::default(),
+            },
             slow_downstream: 0,
             is_slow: false,
             sync_at_end,
@@ -243,8 +247,8 @@ impl BlockReceiver {
         if let Some(sequence) = ack.sequence {
             self.slow_downstream = ack.slow_nodes;
             self.acks.handle_downstream(sequence);
-            self.ack_timer = AckTimer::after_ack(now, self.acks.downstream_is_complete());
         }
+        self.ack_timer = AckTimer::after_ack(now, self.acks.downstream_is_complete());
         Ok(())
     }
 

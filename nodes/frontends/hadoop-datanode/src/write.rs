@@ -9,20 +9,25 @@ use crate::status::Failure;
 use crate::target::{forget, link, targets_of};
 use bytes::{Bytes, BytesMut};
 use hadal_datanode::{AckSink, FrameSource, LocalShard, PipelineError};
-use hadal_env::{Sockets, TcpStream, when_woken, within};
+use hadal_env::{Sockets, TcpStream, pause, when_woken, within};
 use hadal_hadoop::hdfs::parse_storage;
 use hadal_hadoop::transfer::{
-    BlockConstructionStage, BlockOpResponseProto, DataChecksum, OpWriteBlockProto,
+    BlockConstructionStage, BlockOpResponseProto, DataChecksum, HEARTBEAT, OpWriteBlockProto,
     PipelineAckProto, Status, TransferError, UNKNOWN_SEQNO, put_message,
 };
 use hadal_proto::frame::Ack;
-use hadal_proto::transfer::{ReadBlock, ReadPurpose, WriteBlock, WriteStage, ack_timeout_ms};
+use hadal_proto::transfer::{
+    ReadBlock, ReadPurpose, WriteBlock, WriteStage, ack_timeout_ms, ack_timeout_step_ms,
+};
 use hadal_proto::{Fault, FaultClass};
 use hadal_quic::Frame;
-use hadal_types::{Block, ClientId, GenerationStamp};
+use hadal_types::{Block, ClientId, GenerationStamp, Tick};
 use std::cell::{Cell, RefCell};
+use std::convert::Infallible;
+use std::future::pending;
 use std::net::SocketAddr;
 use std::pin::pin;
+use tokio::sync::Mutex;
 
 /// How long to wait for another packet before flushing the full packets received so far.
 const FLUSH_DELAY_MS: u64 = 1;
@@ -44,6 +49,8 @@ struct Pipeline<'a, E: Sockets> {
     phase: Cell<Phase>,
     /// Whether the pipeline has acknowledged anything since the watchdog's last check.
     has_progressed: Cell<bool>,
+    /// Held while sending to the client, so that partly sent messages do not interleave.
+    sending: Mutex<()>,
 }
 
 /// Writes a new block or resumes writing an existing one. The connection cannot be reused
@@ -54,6 +61,7 @@ pub(crate) async fn write_block<E: Sockets>(
     request: &OpWriteBlockProto,
 ) -> Result<(), ClientError> {
     let shard = &client.front_end.shard;
+    let started = client.env().now();
     shard.record(|it| it.writers.record(client.is_local()));
     // Like HDFS, close the connection if the request is malformed.
     let checksum = DataChecksum::parse(&request.requested_checksum)?;
@@ -72,18 +80,29 @@ pub(crate) async fn write_block<E: Sockets>(
         framer: RefCell::new(Framer::new(chunker)),
         phase: Cell::new(Phase::Setup),
         has_progressed: Cell::new(false),
+        sending: Mutex::new(()),
     };
     let mut acks = pipeline;
     let mut receiving = pin!(shard.write(&header, PacketSource { pipeline, input }, &mut acks));
     let watchdog = pin!(pipeline.watchdog(&header));
-    let failure = tokio::select! {
-        biased;
-        () = &mut receiving => return Ok(()),
-        failure = when_woken(watchdog) => failure,
+    let setup_timeout = pin!(pipeline.setup_timeout(started));
+    let serving = async {
+        let failure = tokio::select! {
+            biased;
+            () = &mut receiving => return Ok(()),
+            failure = when_woken(watchdog) => failure,
+            failure = when_woken(setup_timeout) => failure,
+        };
+        // Notify the client right away so that it can start recovery while the receiver is still
+        // closing the replica.
+        futures_util::join!(pipeline.fail(failure), receiving).0
     };
-    // Notify the client right away so that it can start recovery while the receiver is still
-    // closing the replica.
-    futures_util::join!(pipeline.fail(failure), receiving).0
+    let keep_alive = pin!(pipeline.keep_alive());
+    tokio::select! {
+        biased;
+        outcome = serving => outcome,
+        never = when_woken(keep_alive) => match never {},
+    }
 }
 
 /// Blames the local node if it is shutting down. A stopping node loses its downstream connection,
@@ -123,6 +142,47 @@ async fn fail_setup<E: Sockets>(
 }
 
 impl<E: Sockets> Pipeline<'_, E> {
+    /// Sends heartbeat acks while a packet is stuck, so that the client waits to be told which node
+    /// has failed. The Java client's timeout runs from the last ack, even while it has nothing to
+    /// send, and it drops the first node when that timeout expires.
+    async fn keep_alive(&self) -> Infallible {
+        let nodes = self.request.targets.len() + 1;
+        let interval_ms = ack_timeout_step_ms(self.client.front_end.options().stream_timeout_ms);
+        if nodes == 1 {
+            return pending().await;
+        }
+        let mut previous = None;
+        loop {
+            pause(self.client.env(), interval_ms.max(1)).await;
+            let _sending = self.sending.lock().await;
+            let oldest = self.framer.borrow().ack_tracker.oldest();
+            if oldest.is_some() && oldest == previous && self.phase.get() == Phase::Streaming {
+                let ack = PipelineAckProto::new(HEARTBEAT, nodes);
+                // The receiver notices a broken connection too, and has a replica to close.
+                drop(self.client.send_message(&ack).await);
+            }
+            previous = oldest;
+        }
+    }
+
+    /// Blames the next node just before the client would give up on the setup and blame this one.
+    /// The protocol has no heartbeats at this stage, and the timeouts of the steps can add up.
+    async fn setup_timeout(&self, started: Tick) -> Failure {
+        let stream_timeout_ms = self.client.front_end.options().stream_timeout_ms;
+        let targets = self.request.targets.len();
+        let timeout_ms =
+            ack_timeout_ms(stream_timeout_ms, targets) + ack_timeout_step_ms(stream_timeout_ms) / 2;
+        self.client
+            .env()
+            .sleep_until(started.after_ms(timeout_ms))
+            .await;
+        if targets == 0 || self.phase.get() != Phase::Setup {
+            return pending().await;
+        }
+        let message = format!("the downstream nodes were not set up within {timeout_ms} ms");
+        Failure::of(1, Fault::new(FaultClass::Retry, message))
+    }
+
     /// Watches the pipeline while the client is waiting for it. Returns a failure if a node dies or
     /// the pipeline stays silent for too long.
     async fn watchdog(&self, header: &WriteBlock) -> Failure {
@@ -152,6 +212,17 @@ impl<E: Sockets> Pipeline<'_, E> {
             // a timeout.
             silent_ms += PROBE_INTERVAL_MS;
             if silent_ms >= timeout_ms {
+                // The receiver may be waiting for this diagnosis before it blames the next node.
+                if !targets.is_empty()
+                    && let Some(fault) = self
+                        .client
+                        .front_end
+                        .shard
+                        .diagnose_links(&header.pool)
+                        .await
+                {
+                    return Failure::here(fault);
+                }
                 let message = format!("no acknowledgment received for {timeout_ms} ms");
                 return Failure::here(Fault::new(FaultClass::Retry, message));
             }
@@ -166,7 +237,9 @@ impl<E: Sockets> Pipeline<'_, E> {
             "the pipeline for {address} failed at node {node}: {}",
             failure.reason
         );
-        match self.phase.replace(Phase::Failed) {
+        let phase = self.phase.replace(Phase::Failed);
+        let _sending = self.sending.lock().await;
+        match phase {
             Phase::Setup => fail_setup(self.client, self.request, failure).await,
             Phase::Streaming => {
                 let packet = self
@@ -174,6 +247,8 @@ impl<E: Sockets> Pipeline<'_, E> {
                     .borrow()
                     .ack_tracker
                     .oldest()
+                    // libhdfs3 skips the ack for a heartbeat without looking at its status.
+                    .filter(|packet| *packet != HEARTBEAT)
                     .unwrap_or(UNKNOWN_SEQNO);
                 let ack = PipelineAckProto::failed(packet, node, failure.status);
                 self.client.send_message(&ack).await
@@ -206,6 +281,7 @@ impl<E: Sockets> Pipeline<'_, E> {
             }
             (Phase::Streaming, None) => {}
         }
+        let _sending = self.sending.lock().await;
         self.client.send(out).await
     }
 }

@@ -13,8 +13,9 @@ use hadal_hadoop::rpc::{
 use hadal_hadoop::transfer::sasl::Channel;
 use hadal_hadoop::transfer::{
     BaseHeaderProto, BlockConstructionStage, BlockOpResponseProto, ClientOperationHeaderProto,
-    ClientReadStatusProto, DataChecksum, OpReadBlockProto, OpWriteBlockProto, Operation,
-    PacketHeaderProto, Status, put_operation, put_packet_head, take_message, take_packet,
+    ClientReadStatusProto, DataChecksum, HEARTBEAT, OpReadBlockProto, OpWriteBlockProto, Operation,
+    PacketHeaderProto, PipelineAckProto, Status, put_operation, put_packet_head, take_message,
+    take_packet,
 };
 use prost::Message;
 use std::cell::RefCell;
@@ -54,6 +55,7 @@ pub struct Connection {
     stream: SimStream,
     buffer: BytesMut,
     channel: RefCell<Option<Channel>>,
+    read_timeout_ms: u64,
 }
 
 /// Builds the header for a block operation, including the token that the NameNode issued.
@@ -95,6 +97,7 @@ impl Connection {
             stream,
             buffer: BytesMut::new(),
             channel: RefCell::default(),
+            read_timeout_ms: TIMEOUT_MS,
         })
     }
 
@@ -106,6 +109,25 @@ impl Connection {
             .parse()
             .expect("the DataNode should have a valid IP address");
         Self::open(env, SocketAddr::new(host, node.id.xfer_port as u16)).await
+    }
+
+    /// Extends the read timeout by 5 s per node, as the Java client does for a pipeline.
+    pub fn set_pipeline_length(&mut self, nodes: usize) {
+        self.read_timeout_ms = TIMEOUT_MS + 5_000 * nodes as u64;
+    }
+
+    /// Reads the next ack, skipping successful heartbeats. The Java client's timeout also runs
+    /// while it is idle, but its own heartbeats limit the loss to half a socket timeout. This
+    /// method assumes that worst case.
+    pub async fn ack(&mut self) -> io::Result<PipelineAckProto> {
+        let (env, timeout_ms) = (self.env.clone(), self.read_timeout_ms - TIMEOUT_MS / 2);
+        loop {
+            let ack = within(&env, timeout_ms, self.message()).await;
+            let ack: PipelineAckProto = ack.ok_or(io::ErrorKind::TimedOut)??;
+            if ack != PipelineAckProto::new(HEARTBEAT, ack.reply.len()) {
+                return Ok(ack);
+            }
+        }
     }
 
     /// Replaces the protection that a data transfer handshake negotiated, and returns the old one.
@@ -137,7 +159,12 @@ impl Connection {
             }
             self.buffer.reserve(16 << 10);
             let start = self.buffer.len();
-            let read = within(&self.env, TIMEOUT_MS, self.stream.read(&mut self.buffer)).await;
+            let read = within(
+                &self.env,
+                self.read_timeout_ms,
+                self.stream.read(&mut self.buffer),
+            )
+            .await;
             if read.ok_or(io::ErrorKind::TimedOut)?? == 0 {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }

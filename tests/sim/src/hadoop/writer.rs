@@ -257,6 +257,7 @@ impl Writer<'_> {
         let mut connection = Connection::to_datanode(&self.client.env, &block.locs[0])
             .await
             .map_err(|_| 0_usize)?;
+        connection.set_pipeline_length(block.locs.len());
         match connection
             .request(&Operation::WriteBlock(Box::new(request)))
             .await
@@ -415,7 +416,7 @@ impl Pipeline {
             (start, self.seqno) = (end, self.seqno + 1);
         }
         for (seqno, end) in sent {
-            let ack: PipelineAckProto = self.connection.message().await.map_err(|_| 0_usize)?;
+            let ack = self.connection.ack().await.map_err(|_| 0_usize)?;
             if let Some(bad_index) = ack
                 .reply
                 .iter()

@@ -69,7 +69,13 @@ impl Pipeline {
             .send_packet(header, &self.checksum.compute(&data), &data)
             .await
             .unwrap();
-        self.connection.message().await.unwrap()
+        loop {
+            let ack: PipelineAckProto = self.connection.message().await.unwrap();
+            // The DataNode sends heartbeats while a packet is stuck.
+            if ack != PipelineAckProto::new(HEARTBEAT, self.nodes) {
+                return ack;
+            }
+        }
     }
 
     async fn packet(&mut self, range: Range<u64>) {

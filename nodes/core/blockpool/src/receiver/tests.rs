@@ -61,7 +61,7 @@ impl Pipeline {
         let frames = (0..).zip(kinds);
         Self {
             receiver: receiver(if has_next {
-                Downstream::Opening
+                Downstream::Opening(NOW)
             } else {
                 Downstream::None
             }),
@@ -308,4 +308,13 @@ fn idle_writer_buffers_are_freed_once() {
         .expect("the frame is valid");
     assert!(!node.is_paused);
     assert!(node.handle_silence());
+}
+
+#[test]
+fn setup_times_out_even_if_the_writer_sends_nothing() {
+    let at = Tick::from_ms;
+    let mut node = receiver(Downstream::Opening(at(5)));
+    assert_eq!(node.ack_deadline(at(50), 60), at(65));
+    node.handle_ack(at(55), &Ack::for_stream(0)).unwrap();
+    assert!(node.ack_deadline(at(900), 60) > at(900));
 }

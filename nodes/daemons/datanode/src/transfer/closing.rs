@@ -8,7 +8,7 @@ use hadal_blockpool::PipelineError;
 use hadal_env::Env;
 use hadal_proto::datanode::ChangeKind;
 use hadal_proto::frame::Ack;
-use hadal_proto::transfer::{WriteBlock, ack_timeout_ms};
+use hadal_proto::transfer::WriteBlock;
 use hadal_types::{Block, GenerationStamp};
 use std::rc::Rc;
 
@@ -50,18 +50,7 @@ pub(crate) async fn close_recovery<E: Env>(
         let Some(mut next) = open_downstream(shard, header).await? else {
             return Ok(());
         };
-        if next.established {
-            return Ok(());
-        }
-        let timeout_ms = ack_timeout_ms(shard.config.stream_timeout_ms, header.targets.len());
-        match shard.within(timeout_ms, next.acks.next()).await {
-            Some(Ok(Some(ack))) => PipelineError::from_ack(&ack).map_or(Ok(()), Err),
-            Some(Ok(None)) => Err(PipelineError::next("the downstream node closed the stream")),
-            Some(Err(error)) => Err(PipelineError::next(error.to_string())),
-            None => Err(PipelineError::next(
-                "timed out waiting for an ack from the downstream node",
-            )),
-        }
+        next.await_setup(shard, header).await
     };
     let (here, downstream) = futures_util::future::join(finish, downstream).await;
     here.and(downstream)?;

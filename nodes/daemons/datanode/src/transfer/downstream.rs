@@ -3,10 +3,10 @@
 use crate::shard::{NetConn, Shard};
 use futures_util::future::{Either, select};
 use hadal_blockpool::PipelineError;
-use hadal_env::{Clock, Env, Expect, NetError, NetErrorKind};
+use hadal_env::{Clock, Env, Expect, NetError, NetErrorKind, until};
 use hadal_proto::transfer::{WriteBlock, ack_timeout_ms};
 use hadal_quic::{AckReceiver, AppendSender};
-use hadal_types::Role;
+use hadal_types::{Role, Tick};
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::rc::Rc;
@@ -22,6 +22,37 @@ pub(crate) struct NextNode<E: Env> {
     pub(crate) address: SocketAddr,
     /// Whether all downstream nodes have already confirmed the pipeline setup.
     pub(crate) established: bool,
+    /// When this node began to dial. The whole setup shares one timeout, because the upstream node
+    /// waits only slightly longer before it blames this one.
+    pub(crate) dialed_at: Tick,
+}
+
+impl<E: Env> NextNode<E> {
+    /// Waits until all downstream nodes have confirmed the pipeline setup.
+    pub(crate) async fn await_setup(
+        &mut self,
+        shard: &Shard<E>,
+        header: &WriteBlock,
+    ) -> Result<(), PipelineError> {
+        if self.established {
+            return Ok(());
+        }
+        let timeout_ms = ack_timeout_ms(shard.config.stream_timeout_ms, header.targets.len());
+        let ack = until(
+            &shard.env,
+            self.dialed_at.after_ms(timeout_ms),
+            self.acks.next(),
+        )
+        .await
+        .ok_or_else(|| PipelineError::next("the downstream node is not responding"))?
+        .map_err(|error| PipelineError::next(error.to_string()))?
+        .ok_or_else(|| PipelineError::next("the downstream node closed the stream"))?;
+        if let Some(refusal) = PipelineError::from_ack(&ack) {
+            return Err(refusal);
+        }
+        self.established = true;
+        Ok(())
+    }
 }
 
 /// Opens the stream to the next node, if there is one.
@@ -47,6 +78,7 @@ pub(crate) async fn open_downstream<E: Env>(
         may_pause: header.tolerates_pauses,
         ..Expect::node(Role::Datanode, next.name.clone())
     };
+    let dialed_at = shard.env.now();
     let peers = shard.peers_for(header);
     let open = redial(&shard.env, &expect, || {
         peers.open_pipeline(address, &expect, &forwarded)
@@ -64,6 +96,7 @@ pub(crate) async fn open_downstream<E: Env>(
         acks: opened.acks,
         address,
         established: opened.first_ack.is_some(),
+        dialed_at,
     }))
 }
 

@@ -9,7 +9,7 @@ use crate::shard::Shard;
 use hadal_blockpool::PipelineError;
 use hadal_env::{Env, pause};
 use hadal_proto::datanode::{Request, Response};
-use hadal_proto::transfer::{WriteBlock, WriteStage, ack_timeout_ms};
+use hadal_proto::transfer::{WriteBlock, WriteStage};
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{Block, Planted};
 
@@ -68,19 +68,8 @@ pub(crate) async fn confirm<E: Env>(
     header: &WriteBlock,
     next: Option<&mut NextNode<E>>,
 ) -> Result<(), PipelineError> {
-    if let Some(next) = next.filter(|next| !next.established) {
-        let timeout_ms = ack_timeout_ms(shard.config.stream_timeout_ms, header.targets.len());
-        let ack = match shard.within(timeout_ms, next.acks.next()).await {
-            Some(Ok(Some(ack))) => ack,
-            Some(Err(error)) => return Err(PipelineError::next(error.to_string())),
-            Some(Ok(None)) | None => {
-                return Err(PipelineError::next("the downstream node is not responding"));
-            }
-        };
-        if let Some(refusal) = PipelineError::from_ack(&ack) {
-            return Err(refusal);
-        }
-        next.established = true;
+    if let Some(next) = next {
+        next.await_setup(shard, header).await?;
     }
     let here = shard.identity().map_err(PipelineError::here)?.datanode;
     let others = header.targets.iter().map(|target| target.datanode);

@@ -148,7 +148,7 @@ async fn receive_block<E: Env>(
     let next_node = match &downstream {
         None => Downstream::None,
         Some(next) if next.established => Downstream::Ready,
-        Some(_) => Downstream::Opening,
+        Some(next) => Downstream::Opening(next.dialed_at),
     };
     let (syncs, slow_ms) = (header.sync_on_close, shard.config.slow_write_ms);
     let receiver = BlockReceiver::new(header.block, next_node, syncs, slow_ms);
