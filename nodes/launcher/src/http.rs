@@ -6,7 +6,7 @@ use crate::hadoop::{access, cannot_listen, superuser_check};
 use crate::security::{NodeSecurity, datanode_login, namenode_login};
 use crate::{host_names, https};
 use anyhow::{Context, Result};
-use hadal_client_core::{ClientOptions, KeySource, NamenodeAddress};
+use hadal_client_core::{ClientOptions, KeySource, NamenodeAddress, ReadFrom};
 use hadal_config::config::{Config, Member};
 use hadal_config::hadoop_site;
 use hadal_hadoop::access::Access;
@@ -218,6 +218,8 @@ fn web(
     let mut client = ClientOptions::from_config(config)?;
     // All uploads share this client, and any of them may set the `sync_block` flag.
     client.sync_on_close = true;
+    // HTTP clients cannot say what they have seen, so an observer could hide their own writes.
+    client.read_from = ReadFrom::Active;
     client.keys = match kms_login {
         Ok(login) => KeySource::kms(&config.kms, login.clone()),
         // A node without a principal can still serve every file that is not encrypted.

@@ -19,6 +19,7 @@ mod readiness;
 mod roles;
 mod sickness;
 mod snapshot_data;
+mod stale_reads;
 mod storage_policies;
 mod trash;
 // Release builds have no newer version to upgrade to.

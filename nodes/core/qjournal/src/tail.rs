@@ -67,6 +67,10 @@ pub const RETRY_DOUBLINGS: u32 = 3;
 /// The number of round trips allowed for a call. A large response or a lost packet takes several.
 const ROUND_TRIPS_PER_CALL: u64 = 3;
 
+/// How long a tail counts as current after it last confirmed its position, in milliseconds. This
+/// leaves time to wait for two silent JournalNodes out of five.
+const CURRENT_FOR_MS: u64 = 5_000;
+
 impl TailConfig {
     /// Creates a configuration with default timeouts.
     #[must_use]
@@ -140,6 +144,13 @@ pub struct Tail {
     at_end: Vec<bool>,
     /// The ID, target node and deadline of the call in flight.
     asked: Option<(TailCallId, usize, Tick)>,
+    /// When the latest call was sent. A response proves nothing about any later time, because this
+    /// process may have been paused before reading it.
+    sent_at: Tick,
+    /// For each node, when it last had no commits beyond the tail's position.
+    drained_at: Vec<Option<Tick>>,
+    /// When the tail last knew that it was following the writer.
+    confirmed_at: Option<Tick>,
     /// The node to query next.
     next_node: usize,
     next_id: u64,
@@ -171,6 +182,9 @@ impl Tail {
             ends: vec![None; count],
             at_end: vec![false; count],
             asked: None,
+            sent_at: Tick::default(),
+            drained_at: vec![None; count],
+            confirmed_at: None,
             next_node: 0,
             next_id: 0,
             round_trip_ms: 0,
@@ -278,6 +292,24 @@ impl Tail {
         self.missing_reported
     }
 
+    /// Returns until when the delivered edits count as current, so that a NameNode that has applied
+    /// them may serve reads. Returns `None` if they never have.
+    #[must_use]
+    pub fn current_until(&self) -> Option<Tick> {
+        let calls_ms = ROUND_TRIPS_PER_CALL * self.round_trip_ms * self.nodes.len() as u64;
+        Some(self.confirmed_at?.after_ms(CURRENT_FOR_MS + calls_ms))
+    }
+
+    /// Records that a node has no new commits. Only a majority proves that there are none, because
+    /// a minority may be cut off from the writer.
+    fn note_drained(&mut self, jn: usize) {
+        self.drained_at[jn] = Some(self.sent_at);
+        let mut times = self.drained_at.clone();
+        times.sort_unstable();
+        let by_majority = times[times.len() - crate::majority(times.len())];
+        self.confirmed_at = self.confirmed_at.max(by_majority);
+    }
+
     fn note_end(&mut self, jn: usize, committed: CommitMark, held: TxId) {
         let end = self.ends[jn].map_or(held, |end| end.min(held));
         self.ends[jn] = Some(end);
@@ -297,6 +329,9 @@ impl Tail {
             return self.skip(now, jn, skip_reason);
         }
         if edits.count == 0 {
+            if edits.committed.txid <= self.at.txid {
+                self.note_drained(jn);
+            }
             if edits.committed.txid < self.at.txid {
                 let skip_reason =
                     format!("only knows of commits up to txid {}", edits.committed.txid);
@@ -331,6 +366,10 @@ impl Tail {
             // This node's log has been read to its end, so query the next node, which may have
             // later edits.
             self.next_node = (jn + 1) % self.nodes.len();
+        }
+        // A busy tail stays with one node, whose new commits show that it hears from the writer.
+        if last >= self.committed.txid && self.is_caught_up() {
+            self.confirmed_at = Some(self.sent_at);
         }
         self.outputs.push_back(Output::Edits(edits));
     }
@@ -389,6 +428,7 @@ impl Tail {
         let grace_ms = self.config.grace_ms + ROUND_TRIPS_PER_CALL * self.round_trip_ms;
         let deadline = now.after_ms(wait_ms + grace_ms);
         self.asked = Some((id, jn, deadline));
+        self.sent_at = now;
         let call = Call::AwaitCommitted {
             after: self.at.txid,
             wait_ms: u32::try_from(wait_ms)

@@ -205,8 +205,7 @@ impl<'a, E: Sockets> RpcCall<'a, E> {
         call: CallId,
         request: Request,
     ) -> Result<Response, Fault> {
-        // Only clients that read from standbys send a state ID. Such clients have already checked
-        // this NameNode's role, so the read may run on a standby.
+        // As in HDFS, a state ID lets an observer serve the read, but not a standby.
         let state = self.call.header.state_id;
         let call = ClientCall {
             client,

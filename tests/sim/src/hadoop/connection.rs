@@ -56,6 +56,8 @@ pub struct Connection {
     buffer: BytesMut,
     channel: RefCell<Option<Channel>>,
     read_timeout_ms: u64,
+    /// The last txid that the client claims to have seen, which is sent with each call.
+    pub state_id: Option<i64>,
 }
 
 /// Builds the header for a block operation, including the token that the NameNode issued.
@@ -98,6 +100,7 @@ impl Connection {
             buffer: BytesMut::new(),
             channel: RefCell::default(),
             read_timeout_ms: TIMEOUT_MS,
+            state_id: None,
         })
     }
 
@@ -208,6 +211,7 @@ impl Connection {
         let header = RpcRequestHeaderProto {
             rpc_kind: Some(2),
             rpc_op: Some(0),
+            state_id: self.state_id,
             call_id,
             client_id: Bytes::copy_from_slice(&process.to_be_bytes()),
             ..RpcRequestHeaderProto::default()

@@ -14,6 +14,8 @@ pub(crate) struct OpenCall {
     pub(crate) notes: CallNotes,
     /// The service whose ACL applies, if any.
     pub(crate) service: Option<Service>,
+    /// Whether the call arrived over Hadoop RPC.
+    pub(crate) is_hadoop_rpc: bool,
     /// The ID of the block for which the call requests a new generation stamp or an additional
     /// DataNode. Zero for all other calls.
     pub(crate) block: BlockId,
@@ -39,6 +41,7 @@ impl OpenCall {
             responder,
             notes,
             service: Service::of_call(&call.request),
+            is_hadoop_rpc: false,
             block: match &call.request {
                 Request::UpdateBlockForPipeline { block, .. }
                 | Request::GetAdditionalDatanode { block, .. } => block.id,

@@ -83,6 +83,7 @@ impl LocalCalls {
         let (responder, outcome) = Responder::local();
         if let Some(mut open) = OpenCall::new(clock, &self.peer, &call, responder) {
             open.service = service;
+            open.is_hadoop_rpc = true;
             self.mailbox.post(stream.0, (call, open)).await;
         }
         outcome.await

@@ -34,6 +34,8 @@ pub(crate) struct EditLog<E: Env> {
     /// When the journal last responded to this NameNode's tail requests, or `None` if it is not
     /// tailing.
     tail_heard_at: Cell<Option<Tick>>,
+    /// See [`hadal_qjournal::tail::Tail::current_until`].
+    pub(crate) current_until: Cell<Option<Tick>>,
     /// Why the next edit cannot be read, if it is missing from a journal that has later edits.
     missing: RefCell<Option<String>>,
     /// The first txid of the current segment, while this NameNode is active.
@@ -60,6 +62,7 @@ impl<E: Env> EditLog<E> {
             silent: RefCell::default(),
             behind: Cell::default(),
             tail_heard_at: Cell::new(None),
+            current_until: Cell::new(None),
             missing: RefCell::default(),
             segment: Cell::new(TxId(0)),
             committed: Notify::new(),

@@ -104,6 +104,12 @@ impl<E: Env> Node<E> {
         }
         let mutation = call.request.is_mutation();
         let is_state_query = matches!(call.request, client::Request::GetServiceState);
+        let reads_namespace = call.request.is_standby_read() && !checks_credentials(&call.request);
+        if call.from_standby && reads_namespace && open.is_hadoop_rpc {
+            // Some clients always send a state ID, and stay with a NameNode until it refuses a call.
+            call.from_standby =
+                self.namesystem.borrow().as_ref().map(Namesystem::state) == Some(HaState::Observer);
+        }
         let standby_read = call.from_standby && call.request.is_standby_read();
         // Calls wait for a role change to finish, except for reads that a standby can serve.
         if !is_state_query && self.is_changing_role() && !(standby_read && self.is_follower()) {
@@ -135,6 +141,13 @@ impl<E: Env> Node<E> {
                 return open.answer(Err(fault));
             }
             let hint = self.role.active_hint(now, &self.config.name);
+            if standby_read && reads_namespace && self.edit_log.current_until.get() < Some(now) {
+                let message = format!(
+                    "{} cannot confirm with the journal that its namespace is current; use the active NameNode",
+                    self.config.name
+                );
+                return open.answer(Err(Fault::new(FaultClass::Standby, message).with_hint(hint)));
+            }
             namesystem.set_active_hint(hint);
         }
         if self.config.audit.is_some() {
@@ -469,6 +482,15 @@ impl<E: Env> Node<E> {
             audit.push(&event);
         }
     }
+}
+
+/// Returns whether a request only establishes who the caller is. Operators must be able to log in
+/// to a NameNode in any role, especially when the journal is down.
+fn checks_credentials(request: &client::Request) -> bool {
+    matches!(
+        request,
+        client::Request::CheckSuperuser { .. } | client::Request::LookUpDelegationToken { .. }
+    )
 }
 
 /// Starts the tasks that serve the [queues](crate::calls::queues).

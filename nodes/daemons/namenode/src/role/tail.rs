@@ -72,6 +72,9 @@ pub(crate) async fn follow<E: Env>(
         // A JournalNode that has purged the next edit does not say where its log ends.
         let behind = behind.max(tail.is_missing_edits().into());
         node.edit_log.set_behind(behind, node.env.now());
+        node.edit_log
+            .current_until
+            .update(|it| it.max(tail.current_until()));
         if tail.is_caught_up() && !has_caught_up {
             has_caught_up = true;
             if let Some(namesystem) = node.namesystem.borrow_mut().as_mut() {
