@@ -276,12 +276,15 @@ impl HdfsFileStatusProto {
             | (u32::from(status.is_encrypted) << 1)
             | (u32::from(status.ec_policy.is_some()) << 2)
             | (u32::from(status.is_snapshottable) << 3);
+        // Hadoop 2 predates `flags`, and looks for these two above the mode. Hadoop 3 ignores them.
+        let legacy_flags =
+            (u32::from(status.has_acl) << 12) | (u32::from(status.is_encrypted) << 13);
         Self {
             file_type: file_type.into(),
             path: Bytes::new(),
             length: status.length,
             permission: FsPermissionProto {
-                perm: status.permission.into(),
+                perm: u32::from(status.permission) | legacy_flags,
             },
             owner: status.owner,
             group: status.group,
@@ -521,6 +524,48 @@ mod tests {
             let storage = parse_storage(&target.storage.to_string()).unwrap();
             assert_eq!(info.target(storage).unwrap(), target);
             assert_eq!(info.id.uuid(), Some(target.datanode));
+        }
+    }
+
+    #[test]
+    fn hadoop_2_finds_acls_and_encryption_in_the_permission() {
+        let blank = FileStatus {
+            name: String::new(),
+            inode: hadal_types::InodeId(1),
+            is_dir: false,
+            length: 0,
+            replication: 1,
+            block_size: 0,
+            modified_ms: 0,
+            accessed_ms: 0,
+            permission: 0o1750,
+            owner: String::new(),
+            group: String::new(),
+            children: 0,
+            under_construction: false,
+            locations: None,
+            has_acl: false,
+            is_snapshottable: false,
+            storage_policy: None,
+            ec_policy: None,
+            is_encrypted: false,
+            encryption: None,
+            version: None,
+            digest: None,
+            checksum_kind: None,
+            has_lost_bytes: false,
+        };
+        for (has_acl, is_encrypted, perm) in [
+            (false, false, 0o1750),
+            (true, false, 0o11750),
+            (false, true, 0o21750),
+        ] {
+            let status = FileStatus {
+                has_acl,
+                is_encrypted,
+                ..blank.clone()
+            };
+            assert_eq!(HdfsFileStatusProto::named(status).permission.perm, perm);
         }
     }
 
