@@ -21,8 +21,9 @@ use hadal_types::{
 };
 use smallvec::SmallVec;
 
-/// Maximum number of reports queued per block. Beyond this limit, the oldest is dropped.
-const QUEUED_PER_BLOCK_MAX: usize = 64;
+/// Maximum number of reports queued per block and storage. Beyond this limit, that storage's oldest
+/// report is dropped, which the later ones have superseded.
+const QUEUED_PER_REPLICA_MAX: usize = 32;
 /// Maximum number of blocks per partition that are examined for the safe mode message.
 const EXAMPLE_SEARCH_MAX: usize = 64;
 
@@ -461,8 +462,11 @@ impl Partition {
             // A full report repeated an entry that is already queued.
             return;
         }
-        if queue.len() >= QUEUED_PER_BLOCK_MAX {
-            queue.remove(0);
+        let mut own = (0..queue.len())
+            .rev()
+            .filter(|at| queue[*at].storage == report.storage);
+        if let Some(oldest) = own.nth(QUEUED_PER_REPLICA_MAX - 1) {
+            queue.remove(oldest);
             cx.effects.push(Effect::Dequeued { count: 1 });
         }
         queue.push(report);

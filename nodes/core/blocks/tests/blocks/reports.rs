@@ -446,6 +446,21 @@ fn a_datanode_that_fills_the_queue_must_register_again() {
 }
 
 #[test]
+fn queued_report_is_not_displaced_by_those_of_other_datanodes() {
+    let mut w = standby(2);
+    let b = block(1, 1001, 5);
+    w.received(0, b);
+    for _ in 0..100 {
+        w.received(1, b);
+        w.deleted(1, b);
+    }
+    assert!(w.m.stats().queued_reports < 100);
+    w.allocate(1);
+    w.complete(b);
+    assert_eq!(w.locations(b.id), ["dn0"]);
+}
+
+#[test]
 fn queued_deletion_is_replayed_in_order() {
     let mut w = standby(1);
     let b = block(1, 1001, 5);
