@@ -328,8 +328,8 @@ section! {
         /// false, files are converted even if the racks are too few or too uneven for the policy,
         /// and groups get no extra replicas to make up for a crowded rack.
         pub keep_rack_tolerance: bool = true,
-        /// Whether lease recovery may close a file with replicas that were changed under discarded
-        /// metadata, if no others are left. Turn this on only to salvage open files after a
+        /// Whether reads and lease recovery may use replicas that were changed under discarded
+        /// metadata, if no others are left. Turn this on only to salvage open or closed files after a
         /// restore or `namenode -recover`.
         pub salvage_open_files: bool = false,
         /// Fraction of blocks that must be reported before the NameNode leaves safe mode.

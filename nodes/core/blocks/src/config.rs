@@ -73,7 +73,8 @@ pub struct BlockConfig {
     /// How long to keep replicas that belong to discarded metadata. An operator discards newer
     /// metadata with `-safemode forceExit`.
     pub discarded_retention_ms: u64,
-    /// Whether block recovery falls back to replicas that were changed under discarded metadata.
+    /// Whether reads and block recovery fall back to replicas that were changed under
+    /// discarded metadata.
     pub salvage_open_files: bool,
     /// The fraction of complete blocks that must be reported before leaving safe mode
     /// (`dfs.namenode.safemode.threshold-pct`).

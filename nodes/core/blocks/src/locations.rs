@@ -66,6 +66,16 @@ pub(crate) fn locate_entry(
     if all_corrupt {
         storages = usable(corrupt);
     }
+    if storages.is_empty()
+        && reader.status.config().salvage_open_files
+        && entry.is_complete()
+        && !entry.is_member()
+        && let Some((_, changed)) = reader.newest_foreign_version(block)
+    {
+        // After an append, these replicas still begin with the block's bytes. After a truncate and
+        // an append they do not, so the operator has to ask for them.
+        storages = changed;
+    }
     let readers = reader.nodes.on_host(reader_host);
     let rack = readers.first().map(|node| reader.nodes.node(*node).rack);
     placement.shuffle(&mut storages);

@@ -170,6 +170,33 @@ fn operator_can_salvage_an_open_file_from_its_newest_abandoned_replicas() {
 }
 
 #[test]
+fn operator_can_read_a_closed_file_that_an_abandoned_history_appended_to() {
+    for salvage_open_files in [false, true] {
+        let mut origin = World::with(config());
+        let old = write_on(&mut origin, 1, "/old");
+        let blocks = BlockConfig {
+            salvage_open_files,
+            ..BlockConfig::default()
+        };
+        let mut world = fork_with(&origin, 2, blocks);
+        let stamp = write_on(&mut origin, 2, "/abandoned").generation_stamp;
+        world.ns.begin_new_journal(world.wall_ms);
+        let mut nodes = [Node::register(1, &mut world)];
+        report_received(
+            &mut world,
+            &mut nodes,
+            restamped(old, stamp, old.length + 1),
+        );
+        world.safe_mode(SafeModeAction::ForceExit);
+        let located = locate(&mut world, "/old", 0, 10).blocks.remove(0);
+        assert_eq!(
+            (located.block, located.locations.len()),
+            (old, usize::from(salvage_open_files))
+        );
+    }
+}
+
+#[test]
 fn writer_cannot_give_its_block_a_skipped_stamp() {
     let (mut origin, _) = cluster();
     let inode = open_replicated(&mut origin, "/f");
