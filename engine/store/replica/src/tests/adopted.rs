@@ -3,7 +3,8 @@
 use super::loans::{hold_checksums, lend};
 use super::*;
 use crate::adopted::{
-    FINALIZED_FILE, FileName, INDEX_FILE, Index, IndexEntry, Layout, Leftover, TOMBSTONES_FILE,
+    FINALIZED_FILE, FileName, INDEX_COPY_FILE, INDEX_FILE, Index, IndexEntry, Layout, Leftover,
+    TOMBSTONES_FILE,
 };
 use crate::{BorrowerKind, Loan, VerifyOutcome};
 use hadal_env::Disk;
@@ -126,6 +127,28 @@ fn damaged_index_is_rejected() {
         damaged[at] ^= 1;
         assert!(Index::decode(&damaged).is_err() && Index::decode(&bytes[..at]).is_err());
     }
+}
+
+#[test]
+fn each_copy_of_the_index_is_repaired_from_the_other() {
+    block_on(async {
+        let disk = MemDisk::reordering();
+        adopt(&disk, 1, LENGTH);
+        let restart = async || {
+            let (store, _) = open(&disk, small()).await;
+            assert!(read_all(&store, 1).await.unwrap() == data(1, LENGTH));
+        };
+        restart().await;
+        let paths = [INDEX_FILE, INDEX_COPY_FILE].map(|name| volume(1).dir.join(name));
+        for path in &paths {
+            disk.flip(path, 20, 1);
+            restart().await;
+            disk.remove(path);
+            restart().await;
+        }
+        disk.break_sector(&paths[0], 0..512);
+        restart().await;
+    });
 }
 
 #[test]

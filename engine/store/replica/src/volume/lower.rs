@@ -6,8 +6,8 @@ use super::group_sync::GroupSync;
 use crate::StoreError;
 use crate::adopted::tombstones::{Fate, RECORD_BYTES, Record};
 use crate::adopted::{
-    FINALIZED_FILE, INDEX_FILE, Index, IndexEntry, Layout, Leftover, MetaHeader, TOMBSTONES_FILE,
-    Tombstones,
+    FINALIZED_FILE, INDEX_COPY_FILE, INDEX_FILE, Index, IndexEntry, Layout, Leftover, MetaHeader,
+    TOMBSTONES_FILE, Tombstones,
 };
 use hadal_env::{Disk, DiskError, File, OpenOptions};
 use hadal_types::{Block, BlockId};
@@ -123,16 +123,9 @@ impl<D: Disk> Volume<D> {
     pub(crate) async fn open_lower(
         &self,
     ) -> Result<Option<(Vec<IndexEntry>, Tombstones)>, StoreError> {
-        let path = self.dir.join(INDEX_FILE);
-        let file = match self.disk.open(&path, OpenOptions::read()).await {
-            Err(error) if error.is_not_found() => return Ok(None),
-            other => other?,
+        let Some(mut index) = Box::pin(self.load_lower_index()).await? else {
+            return Ok(None);
         };
-        let index = Index::decode(&self.read_whole(&file, &path).await?);
-        let mut index = index.map_err(|error| StoreError::BadIndex {
-            path,
-            what: error.0,
-        })?;
         let log_file = self.log_file().await?;
         // A killed process may have left tombstones that are only in the page cache.
         log_file.sync_data().await?;
@@ -179,6 +172,65 @@ impl<D: Disk> Volume<D> {
             .set(lower)
             .expect("a volume is opened only once");
         Ok(Some((index.replicas, tombstones)))
+    }
+
+    /// Reads the index, and makes sure that there are two good copies. Otherwise, one bad sector
+    /// would cost every replica on the volume.
+    async fn load_lower_index(&self) -> Result<Option<Index>, StoreError> {
+        let mut failure = None;
+        for (name, other) in [(INDEX_FILE, INDEX_COPY_FILE), (INDEX_COPY_FILE, INDEX_FILE)] {
+            let decode = |bytes: Vec<u8>| match Index::decode(&bytes) {
+                Ok(index) => Ok((index, bytes)),
+                Err(error) => Err(StoreError::BadIndex {
+                    path: self.dir.join(name),
+                    what: error.0,
+                }),
+            };
+            match self.read_named(name).await.and_then(decode) {
+                Ok((index, bytes)) => {
+                    if !self.read_named(other).await.is_ok_and(|it| it == bytes) {
+                        self.replace_unless_full(other, &bytes).await?;
+                    }
+                    return Ok(Some(index));
+                }
+                Err(StoreError::Disk(error)) if error.is_not_found() => {}
+                Err(error) => failure = failure.or(Some(error)),
+            }
+        }
+        failure.map_or(Ok(None), Err)
+    }
+
+    async fn read_named(&self, name: &str) -> Result<Vec<u8>, StoreError> {
+        let path = self.dir.join(name);
+        let file = self.disk.open(&path, OpenOptions::read()).await?;
+        self.read_whole(&file, &path).await
+    }
+
+    /// Replaces a file atomically. The caller must sync the directory.
+    async fn replace_unless_full(&self, name: &str, bytes: &[u8]) -> Result<(), DiskError> {
+        let new = self.dir.join(format!("{name}.new"));
+        // An offline tool may run as root, so never write through an existing name.
+        let _ = self.disk.remove_file(&new).await;
+        let replace = async {
+            let file = self.disk.open(&new, OpenOptions::create_new()).await?;
+            for (number, part) in (0..).zip(bytes.chunks(READ_BYTES as usize)) {
+                let mut buf = self.disk.buf(part.len()).await;
+                buf.as_mut()[..part.len()].copy_from_slice(part);
+                file.write_at(buf, 0..part.len(), number * READ_BYTES)
+                    .await
+                    .0?;
+            }
+            file.sync_data().await?;
+            self.disk.rename(&new, &self.dir.join(name)).await
+        };
+        match replace.await {
+            // A full disk can still serve reads, and the next startup tries again.
+            Err(error) if error.is_full() => {
+                let _ = self.disk.remove_file(&new).await;
+                Ok(())
+            }
+            outcome => outcome,
+        }
     }
 
     /// Fails the volume if HDFS's directory is missing or inaccessible. That can be repaired, so it
