@@ -46,6 +46,7 @@ jobs:
           - crates fuzz ranger_engine operator benchmarks comparison
           - large_cluster large_ui
           - faults soak addresses packages image
+          - combinations more_combinations combinations_hdfs
           - ansible hosts round_trips migration
           - s3 s3_control s3_comparison s3_memory
     steps:

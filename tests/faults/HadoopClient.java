@@ -17,11 +17,16 @@ import org.apache.hadoop.conf.Configuration;
 import org.apache.hadoop.fs.FSDataOutputStream;
 import org.apache.hadoop.fs.FileSystem;
 import org.apache.hadoop.fs.Path;
+import org.apache.hadoop.hdfs.DFSOutputStream;
+import org.apache.hadoop.hdfs.DistributedFileSystem;
 import org.apache.hadoop.hdfs.HdfsConfiguration;
+import org.apache.hadoop.hdfs.client.HdfsDataInputStream;
+import org.apache.hadoop.hdfs.protocol.DatanodeInfo;
 import org.apache.hadoop.io.IOUtils;
 
 /**
- * Makes calls with Hadoop's client on behalf of the harness, which connects to the Unix socket given as the argument.
+ * Makes calls with Hadoop's client on behalf of the harness, which connects to the Unix socket given as the first argument.
+ * Further arguments are properties, as KEY=VALUE.
  *
  * <p>Each connection has its own file system client and at most one open file. A request is a line of words, with data in Base64. The
  * response is a line with "ok" and the result, "absent" if the path does not exist, or "error" and the exception.
@@ -29,6 +34,7 @@ import org.apache.hadoop.io.IOUtils;
 public final class HadoopClient {
   private final FileSystem fs;
   private FSDataOutputStream out;
+  private long shortCircuitBytes;
 
   private HadoopClient(FileSystem fs) {
     this.fs = fs;
@@ -36,6 +42,7 @@ public final class HadoopClient {
 
   public static void main(String[] arguments) throws IOException {
     Configuration conf = new HdfsConfiguration();
+    Arrays.stream(arguments).skip(1).map(it -> it.split("=", 2)).forEach(it -> conf.set(it[0], it[1]));
     ServerSocketChannel listener = ServerSocketChannel.open(StandardProtocolFamily.UNIX);
     listener.bind(UnixDomainSocketAddress.of(arguments[0]));
     System.out.println("listening");
@@ -83,7 +90,7 @@ public final class HadoopClient {
       case "stat" -> fs.getFileStatus(path);
       // The harness never renames to an existing name, so false can only mean that the source is missing.
       case "rename" -> requireFound(fs.rename(path, new Path(argument)));
-      case "delete" -> requireFound(fs.delete(path, false));
+      case "delete" -> requireFound(fs.delete(path, argument.equals("recursive")));
       case "list" -> {
         return Arrays.stream(fs.listStatus(path)).map(entry -> entry.getPath().getName()).collect(Collectors.joining(" "));
       }
@@ -92,9 +99,51 @@ public final class HadoopClient {
           return Base64.getEncoder().encodeToString(in.readAllBytes());
         }
       }
+      case "range" -> {
+        String[] range = argument.split("\\+");
+        return readRange(path, Long.parseLong(range[0]), Integer.parseInt(range[1]));
+      }
+      case "short-circuited" -> {
+        return Long.toString(shortCircuitBytes);
+      }
+      case "pipeline" -> {
+        DatanodeInfo[] nodes = ((DFSOutputStream) out.getWrappedStream()).getPipeline();
+        return nodes == null ? "" : addresses(nodes);
+      }
+      case "locate" -> {
+        return hdfs().getClient().getLocatedBlocks(path.toString(), 0).getLocatedBlocks().stream()
+            .map(block -> addresses(block.getLocations())).collect(Collectors.joining(","));
+      }
+      case "recover" -> {
+        return Boolean.toString(hdfs().recoverLease(path));
+      }
+      case "closed" -> {
+        return Boolean.toString(hdfs().isFileClosed(path));
+      }
       default -> throw new IllegalArgumentException("unknown operation " + operation);
     }
     return "";
+  }
+
+  private String readRange(Path path, long offset, int length) throws IOException {
+    try (HdfsDataInputStream in = (HdfsDataInputStream) fs.open(path)) {
+      long visible = in.getVisibleLength();
+      byte[] data = new byte[(int) Math.max(0, Math.min(length, visible - offset))];
+      if (data.length > 0) {
+        in.seek(offset);
+        in.readFully(data);
+      }
+      shortCircuitBytes += in.getReadStatistics().getTotalShortCircuitBytesRead();
+      return visible + " " + Base64.getEncoder().encodeToString(data);
+    }
+  }
+
+  private DistributedFileSystem hdfs() {
+    return (DistributedFileSystem) fs;
+  }
+
+  private static String addresses(DatanodeInfo[] nodes) {
+    return Arrays.stream(nodes).map(DatanodeInfo::getIpAddr).collect(Collectors.joining(" "));
   }
 
   private FSDataOutputStream write(String base64) throws IOException {

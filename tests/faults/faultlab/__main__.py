@@ -5,6 +5,7 @@ import sys
 
 from . import faults, report, resources, rollouts, sandbox
 from .cluster import Cluster
+from .combined import command as combined
 from .experiment import Experiment
 from .faults import KINDS, Case, Target
 from .system import WORK, HarnessError, log
@@ -69,7 +70,21 @@ def _parse_arguments() -> argparse.Namespace:
         metavar="N",
         help="restart all roles at once N times, as Kubernetes does, with only three DataNodes",
     )
-    return parser.parse_args()
+    add(
+        "--combinations",
+        type=combined.numbers,
+        metavar="N[-M],...",
+        help="overlap two or three faults, as in these entries of the seed's schedule",
+    )
+    combined.add_options(parser.add_argument_group("options for --combinations"))
+    options = parser.parse_args()
+    if options.combinations and (options.kerberos or options.minutes or options.at_least):
+        parser.error("--combinations does not support --kerberos, --minutes or --at-least")
+    if not options.combinations and (
+        options.hdfs or options.kinds or options.resume or options.list
+    ):
+        parser.error("--hdfs, --kinds, --resume and --list require --combinations")
+    return options
 
 
 def _plan(options: argparse.Namespace) -> tuple[str, list[Case]]:
@@ -85,6 +100,8 @@ def _plan(options: argparse.Namespace) -> tuple[str, list[Case]]:
 
 def main() -> int:
     options = _parse_arguments()
+    if options.combinations:
+        return combined.main(options)
     sandbox.enter()
     if options.rollouts:
         rollouts.run(options.rollouts, options.kerberos)

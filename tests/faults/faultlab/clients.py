@@ -5,13 +5,18 @@ the caller cannot know whether the call took effect.
 """
 
 import base64
+import contextlib
 import socket
 import subprocess
+import threading
+from collections.abc import Iterable
+from pathlib import Path
 from typing import Protocol
 
 from .cluster import USER, Cluster
 from .kerberos import KRB5_CONF
-from .system import TOOLS, WORK, HarnessError, run
+from .network import Host
+from .system import JAVA, SOURCE, TOOLS, WORK, HarnessError
 
 #: Seconds after which the harness abandons a call.
 CALL_TIMEOUT = 300
@@ -22,6 +27,10 @@ class Absent(Exception):
 
 
 class CallFailed(Exception):
+    pass
+
+
+class ClientDied(HarnessError):
     pass
 
 
@@ -96,33 +105,102 @@ class HadalClient:
         raise CallFailed(message or f"{words[0]} exited with {done.returncode}")
 
 
+class Jvm:
+    """A process that serves `HadoopClient`s. `properties` override the files in `CONFIG`."""
+
+    CONFIG = WORK / "hadoop"
+
+    def __init__(
+        self,
+        name: str,
+        host: Host,
+        properties: dict[str, object] | None = None,
+        options: Iterable[str] = (),
+    ):
+        self.name, self.host, self.log = name, host, WORK / f"{name}.log"
+        self.is_running = threading.Event()
+        self._process: subprocess.Popen | None = None
+        self._command = host.command(
+            *JAVA,
+            *options,
+            # By default, the JVM caches a host's address for 30 s.
+            *("-Dsun.net.inetaddr.ttl=1", f"-DHADOOP_USER_NAME={USER}"),
+            f"-Djava.security.krb5.conf={KRB5_CONF}",
+            f"-Dlog4j.configuration=file:{SOURCE}/log4j.properties",
+            *("-cp", f"{self.CONFIG}:{TOOLS}:{TOOLS}/jars/*", "HadoopClient", _socket_of(name)),
+            *(f"{key}={value}" for key, value in (properties or {}).items()),
+        )
+
+    def start(self) -> None:
+        _socket_of(self.name).unlink(missing_ok=True)
+        with open(self.log, "a") as log:
+            self._process = subprocess.Popen(self._command, stdout=subprocess.PIPE, stderr=log)
+        if not self._process.stdout.readline():
+            raise HarnessError(f"Hadoop's client did not start; see {self.log.name}")
+        self.is_running.set()
+
+    def kill(self) -> None:
+        self.is_running.clear()
+        self._process.kill()
+        self._process.communicate()
+
+    def has_crashed(self) -> bool:
+        return self.is_running.is_set() and self._process.poll() is not None
+
+
+def _socket_of(jvm: str) -> Path:
+    return Path("/run", f"{jvm}-client")
+
+
 class HadoopClient:
-    """One long-lived client in the JVM that `start_jvm` runs. See HadoopClient.java."""
+    """One long-lived client in the `Jvm` with the given name. See HadoopClient.java."""
 
     name = "Hadoop"
     #: Hadoop's client waits over a minute on a silent pipeline, and may then blame the wrong node.
     outage_limit = 240
 
-    _SOCKET = "/run/hadoop-client"
-
-    def __init__(self):
+    def __init__(self, jvm: str = "hadoop"):
+        self._jvm = jvm
         self._stream = None
 
-    @classmethod
-    def start_jvm(cls, cluster: Cluster) -> None:
-        conf = WORK / "hadoop"
-        run(*cluster.command("client-config", "--hadoop", "--dir", conf))
-        command = cluster.client_host.command(
-            *("java", "-Xmx512m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"),
-            # By default, the JVM caches a host's address for 30 s.
-            *("-Dsun.net.inetaddr.ttl=1", "-XX:-UsePerfData", f"-DHADOOP_USER_NAME={USER}"),
-            f"-Djava.security.krb5.conf={KRB5_CONF}",
-            *("-cp", f"{conf}:{TOOLS}:{TOOLS}/jars/*", "HadoopClient", cls._SOCKET),
-        )
-        with open(WORK / "hadoop.log", "w") as log:
-            jvm = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=log)
-        if not jvm.stdout.readline():
-            raise HarnessError("Hadoop's client did not start; see hadoop.log")
+    @staticmethod
+    def start_jvm(cluster: Cluster) -> None:
+        cluster.write_client_config(Jvm.CONFIG)
+        Jvm("hadoop", cluster.client_host).start()
+
+    def disconnect(self) -> None:
+        """Closes the client. The next call creates a new one."""
+        stream, self._stream = self._stream, None
+        if stream:
+            with contextlib.suppress(ConnectionError):
+                stream.close()
+
+    def pipeline(self) -> set[str]:
+        """Returns the IP addresses of the open file's DataNodes, or nothing between blocks."""
+        return set(self._call("pipeline", "/").split())
+
+    def locate(self, path: str) -> list[set[str]]:
+        """Returns the IP addresses of each block's DataNodes."""
+        return [set(block.split()) for block in self._call("locate", path).split(",")]
+
+    def read_range(self, path: str, offset: int, length: int) -> tuple[int, bytes]:
+        """Returns the file's visible length, and the part of the range that lies within it."""
+        visible, _, data = self._call("range", path, f"{offset}+{length}").partition(" ")
+        return int(visible), base64.b64decode(data)
+
+    def short_circuit_bytes(self) -> int:
+        """Returns how much `read_range` has read from local files since the client was created."""
+        return int(self._call("short-circuited", "/"))
+
+    def recover_lease(self, path: str) -> bool:
+        """Returns whether the file is closed."""
+        return self._call("recover", path) == "true"
+
+    def is_closed(self, path: str) -> bool:
+        return self._call("closed", path) == "true"
+
+    def delete_tree(self, path: str) -> None:
+        self._call("delete", path, "recursive")
 
     def touch(self, path: str) -> None:
         self.write(path, b"", append=False)
@@ -154,17 +232,22 @@ class HadoopClient:
         self._call(then, path, base64.b64encode(data).decode())
 
     def _call(self, *words: str) -> str:
-        if self._stream is None:
-            with socket.socket(socket.AF_UNIX) as connection:
-                connection.connect(self._SOCKET)
-                connection.settimeout(CALL_TIMEOUT)
-                self._stream = connection.makefile("rw")
         try:
+            if self._stream is None:
+                with socket.socket(socket.AF_UNIX) as connection:
+                    connection.connect(str(_socket_of(self._jvm)))
+                    connection.settimeout(CALL_TIMEOUT)
+                    self._stream = connection.makefile("rw")
             print(*words, file=self._stream, flush=True)
             response = self._stream.readline()
         except TimeoutError as error:
             self._stream = None
             raise CallFailed(f"{words[0]} did not end within {CALL_TIMEOUT} s") from error
+        except (ConnectionError, FileNotFoundError):
+            response = ""
+        if not response.endswith("\n"):
+            self.disconnect()
+            raise ClientDied(f"Hadoop's client died; see {self._jvm}.log")
         match response.strip().partition(" "):
             case "ok", _, result:
                 return result
@@ -172,4 +255,4 @@ class HadoopClient:
                 raise Absent(f"{words[0]} {words[1]}: not found")
             case "error", _, message:
                 raise CallFailed(f"{words[0]} {words[1]}: {message}")
-        raise HarnessError("Hadoop's client died; see hadoop.log")
+        raise HarnessError(f"unexpected response to {words[0]}: {response!r}")

@@ -1,19 +1,23 @@
 """Sets up the cluster, and decides whether it has fully recovered."""
 
+import abc
 import json
 import os
 import time
+from collections.abc import Iterable
+from pathlib import Path
 
 from . import kerberos
-from .network import Network
-from .node import DATANODE, GATEWAY, JOURNALNODE, NAMENODE, Node, Role, libfaketime
+from .network import Host, Network
+from .node import DATANODE, GATEWAY, JOURNALNODE, NAMENODE, Daemon, Node, Role, libfaketime
 from .system import CONFIG, HADAL, HarnessError, run, spawn
 
-_ROLES = {
+METADATA_ROLES = {
     **{f"jn{n}": JOURNALNODE for n in (1, 2, 3)},
     **{f"nn{n}": NAMENODE for n in (1, 2)},
-    **{f"gw{n}": GATEWAY for n in (1, 2)},
 }
+#: Small, so that small files cross block boundaries.
+BLOCK_SIZE = 2 << 20
 _SETTINGS = [
     "cluster.nameservice=faults",
     "hadoop.listen=0.0.0.0",
@@ -21,8 +25,7 @@ _SETTINGS = [
     "namenode.shards=2",
     "datanode.shards=2",
     "audit.max_size=32MiB",
-    # Small blocks, so that small files cross block boundaries.
-    "namenode.block_size=2MiB",
+    f"namenode.block_size={BLOCK_SIZE}",
     # Low thresholds, so that checkpoints and purges happen during the run.
     "namenode.checkpoint_txns=5000",
     "namenode.extra_edits_retained=5000",
@@ -32,17 +35,84 @@ USER = "tester"
 RECOVERY_LIMIT = 300
 
 
-class Cluster:
-    """Every node has its own host, and the clients share another. All timers are the defaults."""
+class BaseCluster(abc.ABC):
+    """Hadal or Apache HDFS. Every node has its own host, and the clients share another."""
+
+    name: str
+    network: Network
+    client_host: Host
+    nodes: list[Daemon]
+
+    @abc.abstractmethod
+    def start(self) -> None: ...
+
+    @abc.abstractmethod
+    def command(self, *words: object) -> list[str]:
+        """Returns the command line that runs `dfs` or `dfsadmin` as the superuser."""
+
+    @abc.abstractmethod
+    def write_client_config(self, directory: Path) -> None: ...
+
+    @abc.abstractmethod
+    def _problems(self, node: Daemon) -> list[str]: ...
+
+    def with_role(self, role: Role) -> list[Daemon]:
+        return [node for node in self.nodes if node.role is role]
+
+    def active(self) -> Daemon:
+        """Waits for an active NameNode."""
+        deadline = time.monotonic() + RECOVERY_LIMIT
+        while time.monotonic() < deadline:
+            for node in self.with_role(NAMENODE):
+                if node.get("/isActive")[0] == 200:
+                    return node
+            time.sleep(0.2)
+        raise HarnessError(f"no NameNode became active within {RECOVERY_LIMIT} s")
+
+    def standby(self) -> Daemon:
+        active = self.active()
+        return next(node for node in self.with_role(NAMENODE) if node is not active)
+
+    def await_recovery(self) -> None:
+        """Waits until the cluster could survive another fault of any kind."""
+        deadline = time.monotonic() + RECOVERY_LIMIT
+        while problems := self.problems():
+            if time.monotonic() > deadline:
+                details = "; ".join(problems)
+                raise HarnessError(f"no full recovery within {RECOVERY_LIMIT} s: {details}")
+            time.sleep(0.5)
+
+    def problems(self) -> list[str]:
+        """Returns what keeps the cluster from being fully redundant."""
+        return [problem for node in self.nodes for problem in self._problems(node)]
+
+    def _supervise(self) -> None:
+        while True:
+            for node in self.nodes:
+                node.supervise()
+            time.sleep(0.1)
+
+
+class Cluster(BaseCluster):
+    """A Hadal cluster. All timers are the defaults, unless `settings` changes them."""
+
+    name = "Hadal"
 
     def __init__(
-        self, host_names: bool, fake_clocks: bool, datanodes: int = 6, has_kerberos: bool = False
+        self,
+        host_names: bool,
+        fake_clocks: bool,
+        datanodes: int = 6,
+        has_kerberos: bool = False,
+        gateways: int = 2,
+        settings: Iterable[str] = (),
     ):
         self.has_kerberos = has_kerberos
         #: The `id` and the `secret` of `USER`, once the cluster has started.
         self.access_key: dict[str, str] = {}
+        roles = METADATA_ROLES | {f"gw{n + 1}": GATEWAY for n in range(gateways)}
         # A striped group takes five DataNodes, and the sixth can replace a failed one.
-        roles = _ROLES | {f"dn{n + 1}": DATANODE for n in range(datanodes)}
+        roles |= {f"dn{n + 1}": DATANODE for n in range(datanodes)}
         self.network = Network([*roles, "client"])
         self.client_host = self.network.hosts["client"]
         self.nodes = [
@@ -52,7 +122,7 @@ class Cluster:
         self.storage_nodes = [node for node in self.nodes if node.role is not GATEWAY]
         if has_kerberos:
             kerberos.start([node.host for node in self.storage_nodes], USER)
-        self._prepare(backdate=fake_clocks)
+        self._prepare(settings, backdate=fake_clocks)
 
     def start(self) -> None:
         first, second = self.with_role(NAMENODE)
@@ -68,9 +138,6 @@ class Cluster:
         self.await_recovery()
         self.access_key = json.loads(run(*self.command("--json", "keys", "create", user=USER)))
 
-    def with_role(self, role: Role) -> list[Node]:
-        return [node for node in self.nodes if node.role is role]
-
     def command(self, *words: object, user: str = "hdfs") -> list[str]:
         """Returns the command line that runs `hadal` on the clients' host."""
         options = ["--config", CONFIG / "client.toml"]
@@ -79,28 +146,8 @@ class Cluster:
             options += ["-D", f"tls.name={user}"]
         return self.client_host.command(HADAL, *options, *words)
 
-    def active(self) -> Node:
-        """Waits for an active NameNode."""
-        deadline = time.monotonic() + RECOVERY_LIMIT
-        while time.monotonic() < deadline:
-            for node in self.with_role(NAMENODE):
-                if node.get("/isActive")[0] == 200:
-                    return node
-            time.sleep(0.2)
-        raise HarnessError(f"no NameNode became active within {RECOVERY_LIMIT} s")
-
-    def standby(self) -> Node:
-        active = self.active()
-        return next(node for node in self.with_role(NAMENODE) if node is not active)
-
-    def await_recovery(self) -> None:
-        """Waits until the cluster could survive another fault of any kind."""
-        deadline = time.monotonic() + RECOVERY_LIMIT
-        while problems := [problem for node in self.nodes for problem in self._problems(node)]:
-            if time.monotonic() > deadline:
-                details = "; ".join(problems)
-                raise HarnessError(f"no full recovery within {RECOVERY_LIMIT} s: {details}")
-            time.sleep(0.5)
+    def write_client_config(self, directory: Path) -> None:
+        run(*self.command("client-config", "--hadoop", "--dir", directory))
 
     def _problems(self, node: Node) -> list[str]:
         status, body = node.get("/readyz" if node.role is GATEWAY else "/healthz")
@@ -126,17 +173,11 @@ class Cluster:
                 problems.append(f"{node.name} reports {name} as {found}, not {value}")
         return problems
 
-    def _supervise(self) -> None:
-        while True:
-            for node in self.nodes:
-                node.supervise()
-            time.sleep(0.1)
-
-    def _prepare(self, backdate: bool) -> None:
+    def _prepare(self, overrides: Iterable[str], backdate: bool) -> None:
         # A node whose clock jumps back would reject certificates that were issued just now.
         past = {"LD_PRELOAD": libfaketime(), "FAKETIME": "-1d"} if backdate else {}
         env = os.environ | past
-        settings = _SETTINGS + (kerberos.SETTINGS if self.has_kerberos else [])
+        settings = [*_SETTINGS, *(kerberos.SETTINGS if self.has_kerberos else []), *overrides]
         options = [word for setting in settings for word in ("-D", setting)]
         nodes = [f"{node.name}={node.configured_host}" for node in self.storage_nodes]
         run(HADAL, *options, "dev", "--dir", CONFIG, "prepare", *nodes, env=env)

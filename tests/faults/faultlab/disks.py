@@ -1,18 +1,25 @@
-"""File systems on loop devices that can be frozen, filled and wiped."""
+"""File systems on loop devices that can be frozen, filled, wiped, corrupted and powered off."""
 
 import contextlib
 import errno
+import fcntl
 import os
 import shutil
+import struct
 import subprocess
 import threading
 import time
+from collections.abc import Container, Iterator
 from pathlib import Path
 
-from .system import WORK, HarnessError, run, spawn
+from .system import WORK, HarnessError, run, spawn, wait_until
 
 _IMAGES = WORK / "images"
 _SIZE = "2G"
+_EXT4_IOC_SHUTDOWN, _NO_LOG_FLUSH = 0x8004587D, 2
+SECTOR = 512
+#: A sector of random data is recognized by this many of its first bytes.
+KEY_BYTES = 16
 
 
 class Disk:
@@ -21,11 +28,11 @@ class Disk:
     def __init__(self, name: str):
         self._mount = WORK / "disks" / name
         self.directory = self._mount / "data"
-        image = _IMAGES / name
+        self._image = _IMAGES / name
         _IMAGES.mkdir(exist_ok=True)
         self._mount.mkdir(parents=True)
-        run("mkfs.ext4", "-q", "-m", 0, "-E", "lazy_journal_init", image, _SIZE)
-        run("mount", "-o", "loop,noinit_itable", image, self._mount)
+        run("mkfs.ext4", "-q", "-m", 0, "-E", "lazy_journal_init", self._image, _SIZE)
+        self._attach()
         self.directory.mkdir()
 
     @contextlib.contextmanager
@@ -58,6 +65,67 @@ class Disk:
     def wipe(self) -> None:
         shutil.rmtree(self.directory)
         self.directory.mkdir()
+
+    def sync(self) -> None:
+        run("sync", "--file-system", self._mount)
+
+    def lose_power(self) -> None:
+        """Discards all that the kernel has not written to the device. No file may be open."""
+        canary, text = self._mount / "canary", os.urandom(16)
+        with open(canary, "wb", buffering=0) as file:
+            file.write(text)
+            fcntl.ioctl(file, _EXT4_IOC_SHUTDOWN, struct.pack("I", _NO_LOG_FLUSH))
+
+        def unmount() -> bool:
+            return subprocess.run(["umount", self._mount], capture_output=True).returncode == 0
+
+        # The kernel closes the files of a dead process's io_uring in the background.
+        if not wait_until(unmount, 30, pause=0.1):
+            raise HarnessError(f"{self._mount} is still in use")
+        self._attach()
+        if canary.exists() and canary.read_bytes() == text:
+            raise HarnessError(f"an unsynced write to {self._mount} survived the power loss")
+
+    def _attach(self) -> None:
+        run("mount", "-o", "loop,noinit_itable", self._image, self._mount)
+
+
+def find_sectors(directory: Path, keys: Container[bytes], corrupt: bool = False) -> set[bytes]:
+    """Returns the keys that start a sector of some file. `corrupt` flips a bit in those sectors.
+
+    Searching by content works for any storage format that keeps data aligned to sectors.
+    """
+    found = set()
+    for path in [Path(parent, name) for parent, _, names in os.walk(directory) for name in names]:
+        with contextlib.suppress(FileNotFoundError), open(path, "r+b", buffering=0) as file:
+            for offset, key in _sectors(file.fileno()):
+                if key not in keys:
+                    continue
+                # A running node may have reused the sector since it was read.
+                head = os.pread(file.fileno(), KEY_BYTES + 1, offset)
+                if head[:-1] == key:
+                    found.add(key)
+                    if corrupt:
+                        os.pwrite(file.fileno(), bytes([head[-1] ^ 1]), offset + KEY_BYTES)
+    return found
+
+
+def _sectors(descriptor: int) -> Iterator[tuple[int, bytes]]:
+    """Yields the offset and key of each sector, skipping holes."""
+    start = 0
+    while True:
+        try:
+            start = os.lseek(descriptor, start, os.SEEK_DATA) // SECTOR * SECTOR
+        except OSError as error:
+            if error.errno != errno.ENXIO:
+                raise
+            return
+        # Read-ahead would turn preallocated space into cached zeros, which count as data.
+        os.posix_fadvise(descriptor, 0, 0, os.POSIX_FADV_RANDOM)
+        data = os.pread(descriptor, 1 << 16, start)
+        for at in range(0, len(data), SECTOR):
+            yield start + at, data[at : at + KEY_BYTES]
+        start += 1 << 16
 
 
 def _take_free_space(path: Path) -> None:

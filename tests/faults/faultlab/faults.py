@@ -5,7 +5,6 @@ Each fault is a context manager that injects the fault, yields a description, an
 
 import contextlib
 import enum
-import itertools
 import random
 import signal
 import subprocess
@@ -18,7 +17,7 @@ from .cluster import Cluster
 from .disks import Disk
 from .network import Link
 from .node import DATANODE, GATEWAY, JOURNALNODE, NAMENODE, Node
-from .system import run
+from .system import all_of, run
 from .workload import WIDE_TREE
 
 
@@ -70,15 +69,14 @@ class Fault:
         [node] = self.nodes
         return node
 
-    @property
-    def disk(self) -> Disk:
-        return self.node.audit_disk if self.target is Target.AUDIT else self.node.disk
+    def choose_disks(self) -> list[Disk]:
+        if self.target is Target.AUDIT:
+            return [self.node.audit_disk]
+        return self.node.choose_disks(self.rng)
 
     def links(self, outgoing: bool = True, incoming: bool = True) -> list[Link]:
         """Returns the links between the affected nodes and all other hosts."""
-        hosts = {node.host for node in self.nodes}
-        pairs = itertools.permutations(self.cluster.network.hosts.values(), 2)
-        return [(a, b) for a, b in pairs if (outgoing and a in hosts) or (incoming and b in hosts)]
+        return self.cluster.network.links({node.host for node in self.nodes}, outgoing, incoming)
 
 
 @contextlib.contextmanager
@@ -158,14 +156,14 @@ def _force_election(fault: Fault) -> None:
 
 @contextlib.contextmanager
 def _frozen_disk(fault: Fault):
-    with fault.disk.frozen():
+    with all_of(disk.frozen() for disk in fault.choose_disks()):
         _overflow_audit_queue(fault)
         yield ""
 
 
 @contextlib.contextmanager
 def _full_disk(fault: Fault):
-    with fault.disk.full():
+    with all_of(disk.full() for disk in fault.choose_disks()):
         if fault.target is Target.JOURNALNODE:
             # The current segment and a spare are preallocated, so use them up.
             for _ in range(4):
@@ -186,16 +184,14 @@ def _overflow_audit_queue(fault: Fault) -> None:
 
 @contextlib.contextmanager
 def _wiped_disk(fault: Fault):
-    node = fault.node
+    node, disks = fault.node, fault.choose_disks()
     node.stop(signal.SIGKILL)
-    node.disk.wipe()
+    for disk in disks:
+        disk.wipe()
     yield ""
     # Service must continue without intervention, but the new disk has to be set up as the handbook
     # describes.
-    if node.role is NAMENODE:
-        node.administer("-bootstrapStandby")
-    elif node.role is DATANODE:
-        node.administer("-acceptVolume", node.disk.directory)
+    node.accept_empty(disks)
     node.start()
 
 
@@ -220,9 +216,7 @@ def _address(fault: Fault):
 def _blocked_log(fault: Fault):
     journalnodes = fault.cluster.with_role(JOURNALNODE)
     victim = fault.rng.choice([node for node in journalnodes if [node] != fault.nodes])
-    with contextlib.ExitStack() as stack:
-        for node in fault.nodes:
-            stack.enter_context(node.log.blocked())
+    with all_of(node.log.blocked() for node in fault.nodes):
         # A healthy cluster logs little, so give the nodes something to report.
         for node in fault.nodes:
             node.signal(signal.SIGHUP)

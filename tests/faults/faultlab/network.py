@@ -7,6 +7,7 @@ can always reach every host, and a host gets no hint that its packets are being 
 import collections
 import contextlib
 import fcntl
+import itertools
 import os
 import random
 import select
@@ -20,6 +21,7 @@ from pathlib import Path
 from .system import WORK, run, spawn
 
 MTU = 1500
+_PRIORITIES = itertools.cycle(range(1, 30_000))
 
 
 @dataclass(eq=False)
@@ -87,6 +89,11 @@ class Network:
         _ip([f"route add blackhole {host.address}"])
         self.move(host)
 
+    def links(self, hosts: set[Host], outgoing: bool = True, incoming: bool = True) -> list[Link]:
+        """Returns the links that start or end at one of these hosts."""
+        pairs = itertools.permutations(self.hosts.values(), 2)
+        return [(a, b) for a, b in pairs if (outgoing and a in hosts) or (incoming and b in hosts)]
+
     def cut(self, links: Iterable[Link]):
         """Drops every packet on these links."""
         return _diverted(links, "blackhole")
@@ -142,6 +149,8 @@ class _SlowPath:
 
 @contextlib.contextmanager
 def _diverted(links: Iterable[Link], action: str):
+    # Overlapping faults can cut the same link, so each has rules with its own priority.
+    action += f" priority {next(_PRIORITIES)}"
     rules = [f"iif {sender.name} to {to.subnet}.0/24 {action}" for sender, to in links]
     _ip(f"rule add {rule}" for rule in rules)
     try:

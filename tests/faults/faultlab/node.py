@@ -1,8 +1,11 @@
 """One daemon, with its host, disks, clock and log."""
 
+import abc
 import contextlib
 import http.client
+import json
 import os
+import random
 import re
 import select
 import signal
@@ -21,12 +24,13 @@ from .system import CONFIG, HADAL, HADAL_S3, WORK, HarnessError, run, spawn
 @dataclass(frozen=True)
 class Role:
     name: str
-    http_port: int
+    http_port: int | None = None
+    disks: int = 0
 
 
-NAMENODE = Role("namenode", 9870)
-JOURNALNODE = Role("journalnode", 8480)
-DATANODE = Role("datanode", 9864)
+NAMENODE = Role("namenode", 9870, disks=1)
+JOURNALNODE = Role("journalnode", 8480, disks=1)
+DATANODE = Role("datanode", 9864, disks=2)
 GATEWAY = Role("gateway", 9879)
 S3_PORT = 9878
 
@@ -35,30 +39,20 @@ _RESTART_DELAY = 2
 _REFUSED_TO_START = 76
 
 
-class Node:
-    def __init__(self, role: Role, host: Host, host_name: bool, fake_clock: bool):
-        self.role, self.host, self.name = role, host, host.name
-        self.disk = None if role is GATEWAY else Disk(self.name)
-        self.audit_disk = Disk(f"{self.name}-audit") if role is NAMENODE else None
-        self.log = Log(WORK / f"{self.name}.log")
-        self.configured_host = host.domain_name if host_name else str(host.address)
+class Daemon(abc.ABC):
+    """A supervised process of Hadal or of Apache HDFS."""
+
+    def __init__(self, role: Role, host: Host, name: str):
+        self.role, self.host, self.name = role, host, name
+        self.disks = [Disk(f"{name}-{n + 1}") for n in range(role.disks)]
+        self.log = Log(WORK / f"{name}.log")
         #: The exit codes of the processes that ended without being told to.
         self.exits: list[int] = []
         #: None while the harness keeps the node stopped.
         self.process: subprocess.Popen | None = None
         self._restart_at: float | None = None
         self._lock = threading.RLock()
-        self._clock_file = Path("/run", f"{self.name}.clock")
         self._env = {"NO_COLOR": "1"}
-        if fake_clock:
-            self._set_clock(0)
-            self._env |= {
-                "LD_PRELOAD": libfaketime(),
-                "FAKETIME_TIMESTAMP_FILE": str(self._clock_file),
-                "FAKETIME_CACHE_DURATION": "1",
-                "FAKETIME_DONT_FAKE_MONOTONIC": "1",
-                "NO_FAKE_STAT": "1",
-            }
 
     def start(self) -> None:
         # A real node would not compete for CPU time with the clients and the harness. Some kernels
@@ -82,6 +76,10 @@ class Node:
     def signal(self, number: signal.Signals) -> None:
         self.process.send_signal(number)
 
+    def choose_disks(self, rng: random.Random) -> list[Disk]:
+        """Returns the disks for a fault, which on a DataNode are one of its volumes or both."""
+        return rng.sample(self.disks, rng.randint(1, len(self.disks)))
+
     def supervise(self) -> None:
         """Restarts the node as systemd would. Must be called periodically."""
         with self._lock:
@@ -98,6 +96,53 @@ class Node:
         """Runs a one-time command of the daemon, such as `-format`."""
         run(*self._command(*options))
 
+    def get(self, path: str) -> tuple[int, str]:
+        """Returns the HTTP status and body, or 0 and the error if there is no response."""
+        connection = http.client.HTTPConnection(self.host.address, self.role.http_port, timeout=5)
+        try:
+            connection.request("GET", path)
+            response = connection.getresponse()
+            return response.status, response.read().decode().strip()
+        except (OSError, http.client.HTTPException) as error:
+            return 0, str(error)
+        finally:
+            connection.close()
+
+    @abc.abstractmethod
+    def accept_empty(self, disks: list[Disk]) -> None:
+        """Does what an operator must do before the node can start with replaced disks."""
+
+    @abc.abstractmethod
+    def _command(self, *options: object) -> list[str]: ...
+
+
+class Node(Daemon):
+    """One of Hadal's daemons."""
+
+    def __init__(self, role: Role, host: Host, host_name: bool, fake_clock: bool):
+        super().__init__(role, host, host.name)
+        self.audit_disk = Disk(f"{self.name}-audit") if role is NAMENODE else None
+        self.configured_host = host.domain_name if host_name else str(host.address)
+        #: Overrides for this node alone, as `KEY=VALUE`.
+        self.settings: list[str] = []
+        self._clock_file = Path("/run", f"{self.name}.clock")
+        if fake_clock:
+            self._set_clock(0)
+            self._env |= {
+                "LD_PRELOAD": libfaketime(),
+                "FAKETIME_TIMESTAMP_FILE": str(self._clock_file),
+                "FAKETIME_CACHE_DURATION": "1",
+                "FAKETIME_DONT_FAKE_MONOTONIC": "1",
+                "NO_FAKE_STAT": "1",
+            }
+
+    def accept_empty(self, disks: list[Disk]) -> None:
+        if self.role is NAMENODE:
+            self.administer("-bootstrapStandby")
+        elif self.role is DATANODE:
+            for disk in disks:
+                self.administer("-acceptVolume", disk.directory)
+
     @contextlib.contextmanager
     def clock_shifted(self, seconds: int):
         """Steps the wall clock, and steps it back afterward."""
@@ -111,18 +156,6 @@ class Node:
             yield
         finally:
             self._set_clock(0)
-
-    def get(self, path: str) -> tuple[int, str]:
-        """Returns the HTTP status and body, or 0 and the error if there is no response."""
-        connection = http.client.HTTPConnection(self.host.address, self.role.http_port, timeout=5)
-        try:
-            connection.request("GET", path)
-            response = connection.getresponse()
-            return response.status, response.read().decode().strip()
-        except (OSError, http.client.HTTPException) as error:
-            return 0, str(error)
-        finally:
-            connection.close()
 
     def metrics(self) -> dict[str, float]:
         """Returns the samples by name and labels, or nothing if the node does not respond."""
@@ -152,11 +185,12 @@ class Node:
             )
         words = ["--config", CONFIG / self.configured_host / "hadal.toml"]
         if self.role is DATANODE:
-            words += ["-D", f'datanode.dirs=["{self.disk.directory}"]']
+            words += ["-D", f"datanode.dirs={json.dumps([str(it.directory) for it in self.disks])}"]
         else:
-            words += ["-D", f"{self.role.name}.dir={self.disk.directory}"]
+            words += ["-D", f"{self.role.name}.dir={self.disks[0].directory}"]
         if self.audit_disk:
             words += ["-D", f"audit.dir={self.audit_disk.directory}"]
+        words += [word for setting in self.settings for word in ("-D", setting)]
         return self.host.command(HADAL, *words, self.role.name, "--id", self.name, *options)
 
 

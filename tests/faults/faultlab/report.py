@@ -44,7 +44,7 @@ def render(title: str, command: str, commit: str, experiment: Experiment) -> str
     blocks = [
         f"## {title}",
         f"`{command}`",
-        _table(summary, [summary.values()]),
+        table(summary, [summary.values()]),
         "\n".join(listed),
         "Time to recovery in seconds, as median / maximum:",
         _recovery(experiment.outcomes),
@@ -76,7 +76,7 @@ def _recovery(outcomes: list[Outcome]) -> str:
                 failed = sum(it.failed_calls for it in group)
                 rows.append([kind.name, target.value, len(group), *outages, repair, failed])
     outages = [f"Outage, {client}'s client" for client in _CLIENTS]
-    return _table(["Fault", "Target", "Count", *outages, "Repair", "Failed calls"], rows)
+    return table(["Fault", "Target", "Count", *outages, "Repair", "Failed calls"], rows)
 
 
 def _resources(processes: list[Usage]) -> str:
@@ -86,10 +86,10 @@ def _resources(processes: list[Usage]) -> str:
         return [usage.node, f"{usage.lifetime / 60:.0f}", *series, verdict]
 
     header = ["Node", "Minutes", "Resident MiB", "File descriptors", "Verdict"]
-    return _table(header, map(row, processes))
+    return table(header, map(row, processes))
 
 
-def _table(header: Iterable[str], rows: Iterable[Iterable[object]]) -> str:
+def table(header: Iterable[str], rows: Iterable[Iterable[object]]) -> str:
     header = list(header)
     lines = ["| " + " | ".join(map(str, row)) + " |" for row in (header, *rows)]
     lines.insert(1, "|---" * len(header) + "|")

@@ -18,14 +18,21 @@ from . import disks
 from .system import HOME, WORK, run
 
 _MARKER = "HADAL_FAULTS_SANDBOX"
+#: The exit code with which the program asks to be run again in a new sandbox.
+AGAIN = 75
+
+
+def is_inside() -> bool:
+    return _MARKER in os.environ
 
 
 def enter() -> None:
     """Runs this program again inside the sandbox. Returns only in that copy."""
-    if _MARKER in os.environ:
-        # `ip netns` and libfaketime create files in these directories.
+    if is_inside():
+        # `ip netns` and libfaketime create files in these directories. Hadoop refuses a domain
+        # socket in a directory that everyone can write to.
         for directory in ("/run", "/dev/shm"):
-            run("mount", "-t", "tmpfs", "tmpfs", directory)
+            run("mount", "-t", "tmpfs", "-o", "mode=755", "tmpfs", directory)
         return
     if os.geteuid() != 0:
         sys.exit("network namespaces and loop devices require root")
@@ -36,7 +43,10 @@ def enter() -> None:
     if guardian == 0:
         os.close(held)
         try:
-            os._exit(_guard(watched))
+            os.setsid()
+            while (code := _guard(watched)) == AGAIN:
+                pass
+            os._exit(code)
         except Exception:
             traceback.print_exc()
             os._exit(1)
@@ -47,7 +57,6 @@ def enter() -> None:
 
 def _guard(launcher: int) -> int:
     """Runs the sandbox until it ends or the launcher does, and returns the exit code."""
-    os.setsid()
     for number in (signal.SIGHUP, signal.SIGINT, signal.SIGTERM):
         signal.signal(number, lambda *_: None)
 

@@ -1,10 +1,12 @@
 """Shared helpers for paths, commands and threads."""
 
+import contextlib
 import os
 import subprocess
 import threading
 import time
 import traceback
+from collections.abc import Callable, Iterable
 from pathlib import Path
 
 SOURCE = Path(__file__).resolve().parent.parent
@@ -15,6 +17,11 @@ TOOLS = HOME / "tools"
 #: Holds the logs and the report of the most recent run.
 WORK = HOME / "run"
 CONFIG = WORK / "config"
+#: A JVM that starts quickly and uses little CPU time.
+JAVA = (
+    *("java", "-Xmx512m", "-Xmn48m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"),
+    *("-XX:-UsePerfData", "-XX:MetaspaceSize=128m"),
+)
 
 _STARTED = time.monotonic()
 
@@ -41,6 +48,24 @@ def run(*command: object, stdin: str = "", env: dict[str, str] | None = None) ->
         output = (done.stderr + done.stdout).strip()
         raise HarnessError(f"`{' '.join(words)}` exited with {done.returncode}: {output}")
     return done.stdout.strip()
+
+
+def wait_until(condition: Callable[[], object], seconds: float, pause: float = 1) -> bool:
+    """Polls the condition, and returns whether it came true in time."""
+    deadline = time.monotonic() + seconds
+    while not condition():
+        if time.monotonic() > deadline:
+            return False
+        time.sleep(pause)
+    return True
+
+
+@contextlib.contextmanager
+def all_of(managers: Iterable[contextlib.AbstractContextManager]):
+    with contextlib.ExitStack() as stack:
+        for manager in managers:
+            stack.enter_context(manager)
+        yield
 
 
 def spawn(target) -> threading.Thread:

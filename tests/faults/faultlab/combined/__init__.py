@@ -1,0 +1,1 @@
+"""Overlapping faults, on Hadal and on Apache HDFS."""
