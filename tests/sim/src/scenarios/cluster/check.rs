@@ -603,6 +603,18 @@ async fn read_recovered(
         }
         wait_ms(env, 1000).await;
     }
+    // If the final fault damaged the only copy of the last block, recovery closes the file with a
+    // corrupt block. The blocks before it must still be readable.
+    if fault.corrupted.is_some()
+        && guaranteed > 0
+        && !reaches_last_block(guaranteed, file.written)
+        && let Ok(stream) = dfs.open(path).await
+        && let Ok(bytes) = stream.range(0..guaranteed).read_to_end().await
+        && bytes.len() as u64 == guaranteed
+        && file.bytes().starts_with(&bytes)
+    {
+        return world.count("files closed with a corrupt block", 1);
+    }
     if guaranteed > 0 || !fault.was_injected() {
         let detail = format!(
             "{path} cannot be read after its lease was recovered: {reason}; {guaranteed} bytes are guaranteed: {:?}, {fault:?}",
