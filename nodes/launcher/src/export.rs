@@ -6,6 +6,14 @@ use anyhow::Result;
 use hadal_namenode::FinalNamespace;
 use hadal_namesystem::View;
 
+/// See [`hadal_namenode::check_format`].
+pub fn check_format(args: &NodeArgs) -> Result<()> {
+    let (node, settings) = OfflineNamenode::load(args)?;
+    Ok(node.run("export", async move |env| {
+        hadal_namenode::check_format(&env, &settings).await
+    })??)
+}
+
 /// See [`hadal_namenode::final_namespace`].
 pub fn final_namespace(args: &NodeArgs) -> Result<FinalNamespace> {
     let (node, settings) = OfflineNamenode::load(args)?;

@@ -9,7 +9,7 @@ use anyhow::{Context, Result, ensure};
 use hadal_export::Release;
 use hadal_export::host::{Preparation, State, Undo};
 use hadal_export::plan::{Plan, Plans, Source};
-use hadal_launcher::export::final_namespace;
+use hadal_launcher::export::{check_format, final_namespace};
 use hadal_namenode::FinalNamespace;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -71,6 +71,8 @@ fn write_plan(
     release: Release,
     keeps_ha: bool,
 ) -> Result<()> {
+    // Fencing already writes to the NameNode's directories.
+    check_format(&reader.local.args)?;
     let Some(mut preparation) = Preparation::begin(&reader.local.node, &reader.id)? else {
         console.error(
             "This NameNode is already exported. To make a new plan, run `hadal export undo` first.",

@@ -18,14 +18,23 @@ pub(crate) async fn open_directory<E: Env>(
 ) -> Result<(<E::Disk as Disk>::Lock, Identity), RunError> {
     let dir = &config.dir;
     let lock = identity::lock(env.disk(), dir).await?;
-    if let Some(identity) = identity::peek(env, dir).await? {
-        check_cluster(env, config, &identity).await?;
-    }
+    check_format(env, config).await?;
     match identity::read(env.disk(), dir, env.net().formats().readable()).await? {
         Some(identity) => Ok((lock, identity)),
         None => Err(RunError::NotFormatted {
             dir: dir.display().to_string(),
         }),
+    }
+}
+
+/// Checks the format of a NameNode's cluster, without locking or changing its directory.
+///
+/// # Errors
+/// Fails if the format is too old, or if the directory cannot be read.
+pub async fn check_format<E: Env>(env: &E, config: &NamenodeConfig) -> Result<(), RunError> {
+    match identity::peek(env, &config.dir).await? {
+        Some(identity) => check_cluster(env, config, &identity).await,
+        None => Ok(()),
     }
 }
 

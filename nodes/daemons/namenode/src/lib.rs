@@ -62,6 +62,7 @@ pub use error::{
     BootstrapError, EXIT_REFUSED, FetchError, FormatError, InitializeError, RecoverError,
     RollbackError, RunError,
 };
+pub use format_check::check_format;
 pub use frontends::local::LocalCalls;
 pub use frontends::local::LocalStream;
 pub use frontends::local::StartFrontEnd;

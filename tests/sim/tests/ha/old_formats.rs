@@ -124,6 +124,7 @@ fn new_nodes_do_not_join_a_cluster_on_format_6() {
 enum Command {
     Bootstrap,
     Export,
+    ExportCheck,
     Initialize,
     Recover,
     RollBack,
@@ -142,6 +143,7 @@ fn with_commands(command: Rc<Cell<Option<Command>>>) -> ClusterBuilder {
                         drop(namenode::bootstrap_standby(env, &config, true).await?)
                     }
                     Command::Export => drop(namenode::final_namespace(env, config).await?),
+                    Command::ExportCheck => drop(namenode::recent_namespace(env, config).await?),
                     Command::Initialize => {
                         drop(namenode::initialize_shared_edits(env, config, true).await?)
                     }
@@ -157,12 +159,19 @@ fn with_commands(command: Rc<Cell<Option<Command>>>) -> ClusterBuilder {
 
 #[test]
 fn offline_commands_refuse_format_6_without_writing() {
-    use Command::{Bootstrap, Export, Initialize, Recover, RollBack};
+    use Command::{Bootstrap, Export, ExportCheck, Initialize, Recover, RollBack};
     let next = Rc::new(Cell::new(None));
     let (cluster, _) = unfinalized(&with_commands(Rc::clone(&next)));
     let active = cluster.elected();
     let (active, standby) = (cluster.namenodes[active], cluster.namenodes[1 - active]);
-    for command in [Bootstrap, Export, Initialize, Recover, RollBack] {
+    for command in [
+        Bootstrap,
+        Export,
+        ExportCheck,
+        Initialize,
+        Recover,
+        RollBack,
+    ] {
         next.set(Some(command));
         assert_refused(&cluster, standby);
     }

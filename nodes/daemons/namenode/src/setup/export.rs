@@ -88,6 +88,7 @@ pub async fn recent_namespace<E: Env>(
     env: E,
     config: NamenodeConfig,
 ) -> Result<View, ReadNamespaceError> {
+    format_check::check_format(&env, &config).await?;
     let dir = config.dir.display().to_string();
     let identity = identity::peek(&env, &config.dir).await?;
     // Without its keepers, the node can neither run for election nor write.
