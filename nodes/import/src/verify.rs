@@ -10,7 +10,9 @@ use std::cell::Cell;
 use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
 use std::{fmt, fs, io};
-use store_replica::adopted::{FormatError, INDEX_FILE, Index, TOMBSTONES_FILE, Tombstones};
+use store_replica::adopted::{
+    FormatError, INDEX_COPY_FILE, INDEX_FILE, Index, TOMBSTONES_FILE, Tombstones,
+};
 
 /// The work done so far, on all disks together. Damaged replicas count in full.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -113,9 +115,12 @@ pub fn verify(
 
 /// Returns the index with only the replicas that the store serves from HDFS's files.
 fn live_index(volume: &Volume) -> Result<Index> {
-    let path = volume.hadal_dir.join(INDEX_FILE);
-    let bytes = fs::read(&path).map_err(io_error(&path))?;
-    let mut index = Index::decode(&bytes).map_err(|error| VolumeError::Index { path, error })?;
+    let read = |name: &str| -> Result<Index> {
+        let path = volume.hadal_dir.join(name);
+        let bytes = fs::read(&path).map_err(io_error(&path))?;
+        Index::decode(&bytes).map_err(|error| VolumeError::Index { path, error })
+    };
+    let mut index = read(INDEX_FILE).or_else(|error| read(INDEX_COPY_FILE).or(Err(error)))?;
     let deleted = tombstones(volume)?;
     // An open replica may well end in a torn chunk. The store verifies it while copying it.
     index
@@ -175,6 +180,28 @@ mod tests {
     use super::*;
     use crate::index::scan;
     use crate::index::tests::{USUAL_DIR, put, volume};
+
+    #[test]
+    fn either_copy_of_the_index_is_enough() {
+        let temp = tempfile::tempdir().unwrap();
+        put(temp.path(), USUAL_DIR, "blk_1", &[]);
+        put(
+            temp.path(),
+            USUAL_DIR,
+            "blk_1_9.meta",
+            &[0, 1, 1, 0, 0, 0, 100],
+        );
+        let volumes = [volume(temp.path())];
+        scan(&volumes).unwrap().write().unwrap();
+        let [index, copy] = [INDEX_FILE, INDEX_COPY_FILE].map(|it| volumes[0].hadal_dir.join(it));
+        let count = || live_index(&volumes[0]).ok().map(|it| it.replicas.len());
+        fs::rename(&index, &copy).unwrap();
+        assert_eq!(count(), Some(1));
+        fs::write(&index, "damaged").unwrap();
+        assert_eq!(count(), Some(1));
+        fs::remove_file(&copy).unwrap();
+        assert_eq!(count(), None);
+    }
 
     #[test]
     fn damaged_replicas_are_reported() {

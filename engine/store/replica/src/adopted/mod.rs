@@ -19,7 +19,7 @@ use crate::layout::identity;
 /// Holds the [`Index`].
 pub const INDEX_FILE: &str = "hdfs.index";
 /// A second copy of the [`Index`]. The store creates it, and repairs either copy from the other.
-pub(crate) const INDEX_COPY_FILE: &str = "hdfs.index.copy";
+pub const INDEX_COPY_FILE: &str = "hdfs.index.copy";
 /// Holds the [`Tombstones`]. The store creates it.
 pub const TOMBSTONES_FILE: &str = "hdfs.tombstones";
 /// An empty file that exists once the import is finalized. From then on, HDFS's files may be

@@ -2,7 +2,7 @@
 
 use super::Shape;
 use crate::StoreError;
-use crate::adopted::{INDEX_FILE, Index, TOMBSTONES_FILE, Tombstones};
+use crate::adopted::{INDEX_COPY_FILE, INDEX_FILE, Index, TOMBSTONES_FILE, Tombstones};
 use crate::layout::format::{Found, SlotHeader, SlotLocation, StoredState, newest_header};
 use crate::layout::geometry::{PAGE, SlotClass};
 use crate::offline::{block_of, read, read_range};
@@ -193,15 +193,29 @@ impl<D: Disk> Scan<'_, D> {
         read(self.disk, file, offset, bytes).await.ok()
     }
 
-    async fn read_adopted(&self) -> Result<Option<Index>, StoreError> {
-        let path = self.dir.join(INDEX_FILE);
+    async fn read_index(&self, name: &str) -> Result<Option<Index>, StoreError> {
+        let path = self.dir.join(name);
         let Some(bytes) = self.read_whole(&path).await? else {
             return Ok(None);
         };
-        let mut index = Index::decode(&bytes).map_err(|error| StoreError::BadIndex {
+        let index = Index::decode(&bytes).map_err(|error| StoreError::BadIndex {
             path,
             what: error.0,
         })?;
+        Ok(Some(index))
+    }
+
+    async fn read_adopted(&self) -> Result<Option<Index>, StoreError> {
+        let found = match self.read_index(INDEX_FILE).await {
+            Ok(Some(index)) => Some(index),
+            first => match self.read_index(INDEX_COPY_FILE).await? {
+                None => first?,
+                copy => copy,
+            },
+        };
+        let Some(mut index) = found else {
+            return Ok(None);
+        };
         let log = self.read_whole(&self.dir.join(TOMBSTONES_FILE)).await?;
         let tombstones = Tombstones::decode(&log.unwrap_or_default());
         index
