@@ -1,7 +1,7 @@
 //! File operations that are durable, and whose errors name the path.
 
 use crate::error::{Result, damaged, io_error};
-use hadal_import::durable;
+use hadal_import::{durable, privilege};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::fs::{self, File};
@@ -51,6 +51,7 @@ pub(crate) fn rename(from: &Path, to: &Path) -> Result<()> {
 
 /// Removes a file or a whole directory, if it exists.
 pub(crate) fn remove(path: &Path) -> Result<()> {
+    privilege::check_links(parent(path)).map_err(io_error(path))?;
     let removed = if path.is_dir() {
         fs::remove_dir_all(path)
     } else {

@@ -2,8 +2,9 @@
 //! other users, whom the kernel's permissions already confine.
 
 use nix::unistd::{Uid, User, geteuid};
-use std::fs::File;
+use std::fs::{self, File};
 use std::io::{self, ErrorKind};
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
@@ -13,9 +14,19 @@ const LINKS_MAX: usize = 40;
 /// Checks a directory whose contents are about to change. It need not exist.
 ///
 /// # Errors
-/// Fails for root if [`check_links`] does, or if another user owns the directory. That user could
-/// replace anything below it with a link at any time, and could not use the files that root creates.
+/// Fails for root if [`check_links`] does, or if another user owns the directory or its `current`.
+/// That user could replace anything below it with a link at any time, and could not use the files
+/// that root creates.
 pub fn check_dir(dir: &Path) -> io::Result<()> {
+    check_owner(dir)?;
+    if dir.is_dir() {
+        // A mount point often belongs to root, whichever user runs HDFS in it.
+        check_owner(&dir.join("current"))?;
+    }
+    Ok(())
+}
+
+fn check_owner(dir: &Path) -> io::Result<()> {
     if geteuid().is_root()
         && let Ok(metadata) = dir.metadata()
         && metadata.uid() != 0
@@ -71,6 +82,33 @@ pub fn create(path: &Path) -> io::Result<File> {
     options.write(true).create(true).truncate(true).open(path)
 }
 
+/// Like [`fs::remove_dir_all`], for the path `relative` below `base`.
+///
+/// # Errors
+/// Also fails if root would follow another user's link below `base`.
+pub fn remove_dir_all(base: &Path, relative: &Path) -> io::Result<()> {
+    let mut path = base.join(relative);
+    if !geteuid().is_root() {
+        return fs::remove_dir_all(path);
+    }
+    check_links(&path)?;
+    // Any user who may write to a directory can swap in a link after that check, so each step
+    // starts from the descriptor of the previous one.
+    let mut held = Vec::new();
+    path = base.join(".");
+    for name in relative {
+        let mut flags = nix::libc::O_DIRECTORY;
+        let metadata = path.symlink_metadata()?;
+        if !metadata.is_symlink() || metadata.uid() != 0 {
+            flags |= nix::libc::O_NOFOLLOW;
+        }
+        let dir = File::options().read(true).custom_flags(flags).open(&path)?;
+        path = Path::new(&format!("/proc/self/fd/{}", dir.as_raw_fd())).join(name);
+        held.push(dir);
+    }
+    fs::remove_dir_all(path)
+}
+
 fn refusal(path: &Path, relation: &str, uid: u32) -> io::Error {
     let user = User::from_uid(Uid::from_raw(uid)).ok().flatten();
     let user = user.map_or_else(|| format!("#{uid}"), |it| it.name);
@@ -79,4 +117,33 @@ fn refusal(path: &Path, relation: &str, uid: u32) -> io::Error {
         path.display()
     );
     io::Error::new(ErrorKind::PermissionDenied, message)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::os::unix::fs::{PermissionsExt, lchown, symlink};
+
+    #[test]
+    fn root_may_use_a_shared_directory_but_not_what_another_user_put_there() {
+        if !geteuid().is_root() {
+            return;
+        }
+        let (base, victim) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let (base, precious) = (base.path(), victim.path().join("tmp"));
+        fs::set_permissions(base, fs::Permissions::from_mode(0o777)).unwrap();
+        fs::create_dir(&precious).unwrap();
+        fs::create_dir_all(base.join("current/own/tmp/below")).unwrap();
+        check_dir(base).unwrap();
+        remove_dir_all(base, Path::new("current/own/tmp")).unwrap();
+        assert_eq!(base.join("current/own").read_dir().unwrap().count(), 0);
+
+        symlink(victim.path(), base.join("current/planted")).unwrap();
+        lchown(base.join("current/planted"), Some(65534), None).unwrap();
+        remove_dir_all(base, Path::new("current/planted/tmp")).unwrap_err();
+        assert!(precious.exists());
+
+        lchown(base.join("current"), Some(65534), None).unwrap();
+        check_dir(base).unwrap_err();
+    }
 }

@@ -148,8 +148,9 @@ impl Handover<'_> {
         }
         dir.lock()?.finalize()?;
         for name in ["current/finalized", "current/rbw", "tmp"] {
-            let path = dir.current().join(pool).join(name);
-            if_found(fs::remove_dir_all(&path)).map_err(io_error(&path))?;
+            let path = Path::new("current").join(pool).join(name);
+            let removed = crate::privilege::remove_dir_all(&dir.root, &path);
+            if_found(removed).map_err(io_error(&dir.root.join(path)))?;
         }
         Ok(())
     }
