@@ -36,6 +36,7 @@ pub(crate) struct Copies {
 /// One of Hadal's replicas.
 struct Original {
     block: Block,
+    is_open: bool,
     /// The data file and the meta file, if they are in HDFS's format.
     files: Option<(PathBuf, PathBuf)>,
 }
@@ -87,11 +88,16 @@ impl Copies {
                     .and_then(|all| all.get(&it.block.id.signed()));
                 block.length = recorded.copied().unwrap_or(0);
             }
-            Original { block, files: None }
+            Original {
+                block,
+                is_open: it.is_open,
+                files: None,
+            }
         });
         let adopted = found.adopted.iter().flat_map(|index| {
             index.replicas.iter().map(move |it| Original {
                 block: it.block(),
+                is_open: it.is_open,
                 files: Some(files_of(index, it)),
             })
         });
@@ -147,6 +153,11 @@ fn is_intact(
     let mut length = data.metadata()?.len();
     // A truncate shortens a replica too, but gives it a new stamp.
     if (copy.stamp, length) < (block.generation_stamp, block.length) {
+        return Ok(false);
+    }
+    // So does lease recovery, which settles on the shortest replica, even a damaged one. Nothing
+    // records whether the bytes that it cut were acknowledged, so the operator has to decide.
+    if original.is_open && length < block.length {
         return Ok(false);
     }
     // Removing the other name of a hard link loses nothing.

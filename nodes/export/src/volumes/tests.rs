@@ -521,7 +521,13 @@ fn any_damage_to_a_copy_is_found_before_finalizing() {
                 true,
             ),
             ("stale", GenerationStamp(1), [Some(data), Some(meta)], true),
-            ("truncated by HDFS", NEW_STAMP, short, false),
+            ("shortened by HDFS", NEW_STAMP, short, id == open),
+            (
+                "recovered whole",
+                NEW_STAMP,
+                [Some(data), Some(meta)],
+                false,
+            ),
             ("intact", STAMP, [Some(data), Some(meta)], false),
         ] {
             present
@@ -541,4 +547,19 @@ fn any_damage_to_a_copy_is_found_before_finalizing() {
             );
         }
     }
+}
+
+#[test]
+fn adopted_replicas_are_checked_without_the_first_copy_of_the_index() {
+    let fixture = Fixture::new(1);
+    fixture.adopt(Layout::Narrow, &[entry(1, LARGE)]);
+    fixture.with_store(0, async |_| {});
+    let summary = fixture.finish();
+    let (data, _) = entry(1, LARGE).paths(fixture.layout);
+    fs::remove_file(fixture.volume.target.join("current/BP-1").join(data)).unwrap();
+    let index = fixture.volume.pools[0].store_dir.join(INDEX_FILE);
+    fs::remove_file(&index).unwrap();
+    assert_eq!(fixture.lacking(&summary, Depth::Lengths), [1]);
+    fs::write(&index, "damaged").unwrap();
+    assert_eq!(fixture.lacking(&summary, Depth::Lengths), [1]);
 }
