@@ -707,3 +707,30 @@ fn directories_follow_the_umask_and_keep_their_attributes() {
     assert!(s3.keys("").is_empty());
     assert_eq!(s3.head("private/").status, 404);
 }
+
+#[test]
+fn copy_to_itself_keeps_an_object_private() {
+    let _turn = take_turn();
+    let cluster = TestCluster::start(1);
+    let gateway = Gateway::start(&cluster, &[]);
+    let s3 = Bucket::new(&gateway);
+    s3.put("f", DIGITS).send().ok();
+    let script = "hadal dfs -setfacl -m user:eve:--- /buckets/data/f
+                  hadal dfs -chmod 600 /buckets/data/f";
+    cluster.script(script).ok();
+    let acl = || cluster.hadal("dfs -getfacl /buckets/data/f").ok().stdout;
+    let before = acl();
+    let copy = |name, text| {
+        s3.copy("f", "f")
+            .header("x-amz-metadata-directive", "REPLACE")
+            .header(name, text)
+    };
+    assert_reports(copy("if-match", "x"), "PreconditionFailed");
+    assert_eq!(value(copy("if-match", DIGITS_ETAG), "ETag"), DIGITS_ETAG);
+    assert_eq!(acl(), before);
+
+    let rewrite = copy("x-amz-checksum-algorithm", "CRC32");
+    assert_eq!(value(rewrite, "ChecksumCRC32"), DIGITS_CRC32);
+    let mode = cluster.hadal("dfs -stat %a /buckets/data/f").ok().stdout;
+    assert_eq!(mode, "600\n");
+}

@@ -3,6 +3,7 @@
 use crate::acls::{acl_of, modify};
 use crate::buckets::keys;
 use crate::datanode::{BLOCK, assert_replays};
+use crate::hidden_names::bob;
 use crate::quotas::{name_quota, set_policy};
 use crate::staging::{
     Upload, create_bucket, create_upload, delete_object, publish, put, put_directory, stage, write,
@@ -175,4 +176,34 @@ fn new_directories_get_what_mkdir_gives() {
             assert_eq!(world.names("/"), ["mkdir"]);
         }
     }
+}
+
+#[test]
+fn marker_cleanup_keeps_a_users_directory_in_a_shared_parent() {
+    for (format, listed) in [(V7, "d/"), (V8, "")] {
+        let world = &mut world_on(format);
+        world.mkdirs("/d");
+        world.ok(chown("/d", "bob", ""));
+        world.ok(chmod("/", 0o1777));
+        put(world, "/d/f");
+        for request in [
+            put_directory("/d"),
+            delete_object("/d/", Condition::Any),
+            delete_object("/d/f", Condition::Any),
+        ] {
+            world.call_as(&bob(), 2, request).unwrap();
+        }
+        assert_eq!(world.names("/"), ["d"]);
+        assert_eq!(keys(world, "/", "", "/").unwrap(), listed);
+    }
+}
+
+#[test]
+fn deleting_another_users_marker_keeps_the_directory() {
+    let world = &mut world_on(V8);
+    world.ok(put_directory("/d"));
+    world.ok(chown("/d", "bob", ""));
+    remove(world, "/d/");
+    assert_eq!(world.names("/"), ["d"]);
+    assert_eq!(keys(world, "/", "", "/").unwrap(), "");
 }

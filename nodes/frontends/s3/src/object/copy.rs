@@ -48,8 +48,11 @@ pub(super) async fn copy_object(request: Request) -> S3Result<Response> {
         },
         condition,
         algorithm: algorithm.or(old_algorithm),
+        mode: is_in_place.then(|| object.metadata().permissions().mode()),
     };
-    if is_in_place && file.is_some() && matches!(condition, Condition::Any | Condition::Exists) {
+    let holds = matches!(condition, Condition::Any | Condition::Exists)
+        || condition == Condition::Matches(object.metadata().etag());
+    if is_in_place && file.is_some() && holds {
         if put.algorithm == old_algorithm {
             return Ok(update_in_place(&put, &object).await?.into_response());
         }
@@ -82,7 +85,10 @@ async fn update_in_place(put: &Put, object: &Object) -> S3Result<Element> {
     let old = object.metadata();
     let updated = client.set_attributes(path, Some(old.version()), &put.attributes);
     if !updated.await.map_err(from_client)? {
-        return Err(concurrent_write(&put.target));
+        return Err(match put.condition {
+            Condition::Matches(_) => conditions::failed(),
+            _ => concurrent_write(&put.target),
+        });
     }
     let new = put.target.describe(&ObjectOptions::new()).await?;
     let new = new.metadata();

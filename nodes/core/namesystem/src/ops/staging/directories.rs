@@ -168,13 +168,23 @@ impl Planner<'_> {
         let is_plain = self.is_plain(&resolved, parent, target);
         let keeps_owner =
             [self.owner(parent), context.caller.user.as_str()].contains(&self.owner(target));
+        // In a directory that several users write to, the owner is only the first writer.
+        let is_shared = shared_write(target) != 0 && !excludes_writers(parent, target);
+        let may_lose_owner = match kind(target) {
+            DirectoryKind::Ordinary => false,
+            // A chown leaves a marker's kind as it is. Format 7 cannot delete only the key.
+            DirectoryKind::Marker => is_shared || !self.can_retain,
+            DirectoryKind::Implicit | DirectoryKind::Retained => true,
+        };
         if target.inode.child_count() > 0 {
             resolve_for_xattr_change(ns, context, path, HEADER_XATTR_PREFIX)?;
             check_unprotected(ns, context, &resolved)?;
-        } else if is_plain && (keeps_owner || kind(target) != DirectoryKind::Ordinary) {
+        } else if is_plain && (keeps_owner || may_lose_owner) {
             return Ok(Some(self.remove(&resolved)));
         }
-        let kind = if is_plain && keeps_owner {
+        // An implicit directory is pruned regardless of its owner.
+        let keeps_writers = is_shared || self.has_parents_writers(parent, target);
+        let kind = if is_plain && keeps_owner && keeps_writers {
             DirectoryKind::Implicit
         } else if self.can_retain {
             DirectoryKind::Retained
@@ -212,14 +222,16 @@ impl Planner<'_> {
     /// Returns whether a directory that the request did not name may go with its last entry.
     fn may_prune(&self, resolved: &Resolved<'_>, parent: Entry<'_>, it: Entry<'_>) -> bool {
         let checker = self.ns.checker(self.context).unrecorded();
-        // Otherwise, removing it would let more users write at its path, or lock its owner out.
-        let has_parents_writers = self.owner(it) == self.owner(parent)
-            && parent.inode.permission() & !it.inode.permission() & 0o022 == 0;
-        (kind(it) == DirectoryKind::Implicit || has_parents_writers)
+        (kind(it) == DirectoryKind::Implicit || self.has_parents_writers(parent, it))
             && it.inode.extras().xattrs.is_empty()
             && self.is_plain(resolved, parent, it)
             && checker.require(parent, Action::ChangeEntries).is_ok()
             && checker.require_removable(parent, it).is_ok()
+    }
+
+    /// Returns `false` if removing `it` could let more users write there, or lock its owner out.
+    fn has_parents_writers(&self, parent: Entry<'_>, it: Entry<'_>) -> bool {
+        self.owner(it) == self.owner(parent) && !excludes_writers(parent, it)
     }
 
     /// Returns whether a PUT would create a directory as it is, apart from its owner and headers.
@@ -250,6 +262,15 @@ impl Planner<'_> {
 
 fn kind(directory: Entry<'_>) -> DirectoryKind {
     directory.inode.extras().directory
+}
+
+/// Returns the write bits of the group and of other users.
+fn shared_write(directory: Entry<'_>) -> u16 {
+    directory.inode.permission() & 0o022
+}
+
+fn excludes_writers(parent: Entry<'_>, it: Entry<'_>) -> bool {
+    shared_write(parent) & !shared_write(it) != 0
 }
 
 fn is_base(resolved: &Resolved<'_>, directory: InodeId) -> bool {
