@@ -8,6 +8,9 @@ use hadal_types::{BlockId, Planted, Tick, mix};
 /// Maximum number of queued suspects, which are replicas that need a check because a read failed.
 /// Suspects beyond this limit are left for the regular scan.
 const SUSPECTS_MAX: usize = 1024;
+/// How many abandoned reads are remembered, and for how long. Hadoop's client retries within seconds.
+const ABANDONED_READS_MAX: usize = 4096;
+const ABANDONED_READS_MS: u64 = 60_000;
 
 /// Scanner settings. The defaults match HDFS.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -138,6 +141,9 @@ pub struct BlockScanner {
     suspects: VecDeque<BlockId>,
     /// Recent suspects, each with the time at which it can be queued again.
     recent: BTreeMap<BlockId, Tick>,
+    /// How often readers have hung up since `abandoned_since`, by block and start offset.
+    abandoned: BTreeMap<(BlockId, u64), u8>,
+    abandoned_since: Tick,
     /// The number of consecutive failed checks of the current replica.
     failed_checks: u32,
     unsaved: bool,
@@ -161,6 +167,8 @@ impl BlockScanner {
             remainder: 0,
             suspects: VecDeque::new(),
             recent: BTreeMap::new(),
+            abandoned: BTreeMap::new(),
+            abandoned_since: now,
             failed_checks: 0,
             unsaved: saved.is_none(),
             save_at: now.after_ms(config.save_interval_ms),
@@ -193,6 +201,23 @@ impl BlockScanner {
         self.recent.insert(id, until);
         self.suspects.push_back(id);
         true
+    }
+
+    /// Handles a reader that hung up without confirming the checksums of a read from `offset`. Returns
+    /// whether to verify what it was sent.
+    ///
+    /// If all replicas fail the same read, Hadoop's client blames itself and reports none of them
+    /// (`DFSInputStream.reportCheckSumFailure`). It also hangs up to seek, but then it does not retry.
+    pub fn handle_abandoned_read(&mut self, now: Tick, id: BlockId, offset: u64) -> bool {
+        if self.abandoned.len() >= ABANDONED_READS_MAX
+            || now.ms_since(self.abandoned_since) > ABANDONED_READS_MS
+        {
+            self.abandoned.clear();
+            self.abandoned_since = now;
+        }
+        let count = self.abandoned.entry((id, offset)).or_default();
+        *count = count.saturating_add(1);
+        *count == 2
     }
 
     /// Like [`Self::suspect`], but for new evidence, which a recent check does not refute.

@@ -43,29 +43,43 @@ pub(crate) async fn read_block<E: Sockets>(
             return Ok(true);
         }
     };
-    if let Err(fault) = send_range(client, &mut read, request.send_checksums()).await? {
-        // The protocol cannot report an error at this point. The client sees the connection close
-        // and reads from another node.
-        client.log(format_args!("could not read {block}: {}", fault.message));
-        return Ok(false);
+    let sent = send_range(client, &mut read, request.send_checksums()).await;
+    let range = read.close();
+    let status = match sent {
+        Ok(Ok(())) => receive_status(client, input).await,
+        Ok(Err(fault)) => {
+            // The protocol cannot report an error at this point. The client sees the connection close
+            // and reads from another node.
+            client.log(format_args!("could not read {block}: {}", fault.message));
+            return Ok(false);
+        }
+        Err(error) => Err(error),
+    };
+    match status {
+        Ok(Some(Status::ChecksumOk | Status::Success)) => return Ok(true),
+        Ok(Some(other)) => client.log(format_args!("read {block} and reported {other:?}")),
+        Ok(None) | Err(_) => {}
     }
-    drop(read);
+    if request.send_checksums() {
+        Box::pin(shard.check_abandoned_read(&block.pool(), block.block(), range)).await;
+    }
+    Ok(status?.is_some())
+}
+
+/// Waits for the client's verdict on a read. Some clients disconnect without sending one.
+async fn receive_status<E: Sockets>(
+    client: &Client<E>,
+    input: &mut Input,
+) -> Result<Option<Status>, ClientError> {
     client.security.shrink();
     let timeout_ms = client.front_end.options().client_timeout_ms;
     let take = |buffer: &mut BytesMut| {
         take_message::<ClientReadStatusProto>(buffer, "ClientReadStatusProto")
     };
-    // Some clients disconnect without sending a status.
-    let Some(read_status) = input.next(client, timeout_ms, take).await? else {
-        return Ok(false);
-    };
-    if !matches!(read_status.status(), Status::ChecksumOk | Status::Success) {
-        client.log(format_args!(
-            "read {block} and reported {:?}",
-            read_status.status()
-        ));
-    }
-    Ok(true)
+    Ok(input
+        .next(client, timeout_ms, take)
+        .await?
+        .map(|it| it.status()))
 }
 
 async fn open<E: Sockets>(

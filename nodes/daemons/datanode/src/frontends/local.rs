@@ -18,6 +18,7 @@ use hadal_proto::{Fault, admin};
 use hadal_token::{Access, Credential, Refusal};
 use hadal_types::{Block, BlockId, BlockPoolId, Principal, Role, shard_of};
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::sync::Arc;
 use store_replica::{Borrower, CachePolicy, Loan};
 
@@ -115,6 +116,12 @@ impl<E: Env> LocalShard<E> {
     pub async fn read(&self, request: &ReadBlock) -> Result<BlockRead<E>, Fault> {
         let shard = self.pools.of(&request.pool);
         read::open(shard, &self.caller, request, CachePolicy::HotData).await
+    }
+
+    /// Handles a client that hung up without confirming the checksums of `range`, which comes from
+    /// [`BlockRead::close`]. Verifies the range if that suggests damage.
+    pub async fn check_abandoned_read(&self, pool: &BlockPoolId, block: Block, range: Range<u64>) {
+        read::check_abandoned(self.pools.of(pool), block, range).await;
     }
 
     /// Like [`Self::read`], but takes a writer's token. The front end needs the last chunk in order

@@ -86,7 +86,7 @@ pub(super) fn recheck<E: Env>(shard: &Shard<E>, storage: StorageUuid, id: BlockI
 }
 
 /// Calls `f` with a volume's block scanner. Returns `None` if no scanner is running.
-fn with_scanner<E: Env, T>(
+pub(crate) fn with_scanner<E: Env, T>(
     shard: &Shard<E>,
     storage: StorageUuid,
     f: impl FnOnce(&mut BlockScanner) -> T,

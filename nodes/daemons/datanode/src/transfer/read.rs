@@ -16,6 +16,7 @@ use hadal_proto::{Fault, FaultClass, encode};
 use hadal_quic::ReadResponder;
 use hadal_token::Access;
 use hadal_types::{Block, Principal, ReplicaState, StorageUuid, Tick};
+use std::ops::Range;
 use std::rc::Rc;
 use store_replica::{CachePolicy, CachedPart, ReadPart, ReplicaReader, StoreError};
 
@@ -189,6 +190,15 @@ impl<E: Env> BlockRead<E> {
         }
     }
 
+    /// Ends the read, and returns the range that it has taken from a local replica.
+    #[must_use]
+    pub fn close(self) -> Range<u64> {
+        match &self.reader {
+            Reader::Stored(reader, _) => self.reply.start..reader.range().start.min(self.reply.end),
+            Reader::Decoded(_) => 0..0,
+        }
+    }
+
     /// Returns whether all parts have been read.
     #[must_use]
     pub fn is_finished(&self) -> bool {
@@ -203,6 +213,30 @@ impl<E: Env> Drop for BlockRead<E> {
     fn drop(&mut self) {
         let elapsed = self.shard.env.now().since(self.started);
         self.shard.activity.update(|it| it.reads.record(elapsed));
+    }
+}
+
+/// See [`crate::LocalShard::check_abandoned_read`].
+pub(crate) async fn check_abandoned<E: Env>(shard: &Rc<Shard<E>>, block: Block, range: Range<u64>) {
+    let (Ok(store), Ok(_counted)) = (shard.store(), shard.count_stream()) else {
+        return;
+    };
+    let (now, Range { start, end }) = (shard.env.now(), range);
+    let is_suspect = store
+        .get(block.id)
+        .filter(|_| start < end)
+        .and_then(|info| {
+            scanner::with_scanner(shard, info.storage, |it| {
+                it.handle_abandoned_read(now, block.id, start)
+            })
+        });
+    if is_suspect != Some(true) {
+        return;
+    }
+    let reader = store.open_located(block, start, end - start, CachePolicy::ShortReads);
+    // `guarded` hands a corrupt replica to the scanner.
+    if let Ok(mut reader) = guarded(shard, block, reader).await {
+        while let Ok(Some(_)) = guarded(shard, block, reader.next_verified()).await {}
     }
 }
 
