@@ -227,6 +227,9 @@ impl<'a> Editor<'a> {
                     }
                 }
             }
+            Effect::Verify { storage, block } => {
+                self.nodes.request_scan(self.nodes.node_of(storage), block);
+            }
             Effect::Completed { block, inode } => self.events.push(BlockEvent::Completed {
                 block: block.id,
                 inode,

@@ -149,3 +149,46 @@ fn replica_that_left_the_pipeline_supplies_a_chunk_that_the_last_one_lacks() {
         scene.assert_healed(&data, 2).await;
     });
 }
+
+/// Damages several bytes of a different chunk in each replica.
+async fn damage_every_replica(scene: &Scene) {
+    let block = scene.only_block("/f").await;
+    for (chunk, holder) in (0..).zip(&block.locations) {
+        for byte in 9..20 {
+            scene
+                .corrupt_byte(&holder.name, &block, chunk * CHUNK + byte)
+                .await;
+        }
+    }
+}
+
+/// Nothing on disk says that a volume's newest slot was synced, so its damage looks like a torn write.
+#[test]
+fn block_that_is_damaged_right_after_its_close_survives_a_restart() {
+    run(3, |scene, data| async move {
+        scene.make("/f", &data).await;
+        scene.wait(1_000).await;
+        damage_every_replica(&scene).await;
+        scene.cycle_power().await;
+        scene.wait(30_000).await;
+        assert!(scene.read("/f").await == data);
+        scene.assert_healed(&data, 3).await;
+    });
+}
+
+#[test]
+fn damage_that_hadoops_client_does_not_report_is_repaired() {
+    run(3, |scene, data| async move {
+        scene.make("/f", &data).await;
+        scene.wait(1_000).await;
+        damage_every_replica(&scene).await;
+        let namenodes = [0, 1].map(daemons::namenode_address).to_vec();
+        let mut java = sim::hadoop::Client::new(&scene.env, "ann", namenodes);
+        let range = 0..data.len() as u64;
+        for _ in 0..2 {
+            assert!(java.read("/f", range.clone()).await.is_err());
+        }
+        scene.wait(60_000).await;
+        assert!(java.read("/f", range).await.expect("read the file") == data);
+    });
+}

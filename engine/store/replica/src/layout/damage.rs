@@ -36,6 +36,12 @@ pub(crate) fn is_bit_rot(data: &[u8], checksum: u32) -> bool {
     })
 }
 
+/// Returns whether every sector of a data file's chunk has been written. A data file never reuses
+/// space, so a sector that a power failure left behind is zero from some point to its end.
+pub(crate) fn has_all_sectors(chunk: &[u8]) -> bool {
+    chunk.chunks(SECTOR).all(|it| it.last() != Some(&0))
+}
+
 /// How far a replica's data is usable, in bytes. Each field is at least as large as the one before.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Integrity {
@@ -48,20 +54,24 @@ pub(crate) struct Integrity {
 }
 
 impl Integrity {
-    /// Examines the next chunks, which start at `offset`.
+    /// Examines the next chunks, which start at `offset`. `was_written` may vouch that a damaged
+    /// chunk is not torn, given its offset, data and checksum.
     pub(crate) fn add(
         mut self,
         mut offset: u64,
         chunk: usize,
         data: &[u8],
         checksums: &[u32],
+        was_written: impl Fn(u64, &[u8], u32) -> bool,
     ) -> Self {
         for (piece, crc) in data.chunks(chunk).zip(checksums) {
             let (end, is_intact) = (offset + piece.len() as u64, crc32c(piece) == *crc);
             if self.verified == offset && is_intact {
                 self.verified = end;
             }
-            if self.written == offset && (is_intact || is_bit_rot(piece, *crc)) {
+            if self.written == offset
+                && (is_intact || was_written(offset, piece, *crc) || is_bit_rot(piece, *crc))
+            {
                 self.written = end;
             }
             if is_intact || self.written == end {

@@ -422,6 +422,19 @@ impl SlotHeader {
         is_valid
     }
 
+    /// Changes an encoded header to say that all of the slot's data is durable. Only its first sector
+    /// changes. Returns `false` if the header is corrupt.
+    pub(crate) fn set_synced(header: &mut [u8]) -> bool {
+        let (layout, _) =
+            SlotLayout::mut_from_prefix(header).expect("the buffer holds a whole slot header");
+        let is_valid = layout.crc == layout_crc(layout);
+        if is_valid {
+            layout.synced_length = layout.length;
+            layout.crc = layout_crc(layout);
+        }
+        is_valid
+    }
+
     /// Decodes the header of the slot at `slot_location`. `header` must contain the entire header.
     pub(crate) fn decode(slot_location: SlotLocation, header: &[u8]) -> Found<Self> {
         let (layout, checksums) =

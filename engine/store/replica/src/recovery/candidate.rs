@@ -5,7 +5,7 @@ use super::inspect::InspectedFile;
 use super::table::{Data, Decision, Header, decide};
 use crate::layout::damage::Integrity;
 use crate::layout::geometry::Geometry;
-use crate::replica::history::Remnant;
+use crate::replica::history::{DataEnd, Remnant};
 use crate::volume::extent::Extent;
 use hadal_env::Disk;
 use hadal_types::{Block, GenerationStamp};
@@ -20,8 +20,8 @@ pub(crate) struct Candidate<D: Disk> {
     pub(crate) sequence: u64,
     pub(crate) settled: bool,
     pub(crate) intact: bool,
-    /// Set if a slot's header says FINALIZED but some of its data fails verification.
-    pub(crate) overstated: bool,
+    /// Set if the header says FINALIZED, but the data may be torn.
+    pub(crate) closed_at: Option<DataEnd>,
     pub(crate) durable: u64,
     /// All zeros if the data was not read.
     pub(crate) integrity: Integrity,
@@ -39,10 +39,12 @@ impl<D: Disk> Candidate<D> {
         } = self.integrity;
         let is_rot = verified < written.max(self.durable);
         (self.decision != Decision::Finalized && (is_rot || verified < reach)).then_some(Remnant {
-            length: reach,
-            tail: match &self.location {
-                CandidateLocation::Slot(..) => None,
-                CandidateLocation::File(file) => file.last_tail,
+            end: DataEnd {
+                length: reach,
+                tail: match &self.location {
+                    CandidateLocation::Slot(..) => None,
+                    CandidateLocation::File(file) => file.last_tail,
+                },
             },
             is_rot,
         })
@@ -72,7 +74,7 @@ pub(crate) fn classify_file<D: Disk>(found: InspectedFile) -> Candidate<D> {
         // due to bit rot, so the replica is treated as settled (known to have been durable).
         settled: found.evidence.settled || found.evidence.header == Header::Unknown,
         intact: found.evidence.data == Data::All,
-        overstated: false,
+        closed_at: found.closed_at.filter(|_| decision != Decision::Finalized),
         durable: found.durable,
         integrity: found.integrity,
         location: CandidateLocation::File(Box::new(found)),

@@ -3,16 +3,17 @@
 
 use super::table::{Data, Evidence, Header, LocationKind};
 use crate::StoreError;
-use crate::layout::damage::Integrity;
+use crate::layout::damage::{Integrity, has_all_sectors};
 use crate::layout::format::{
     FILE_HEADER, FileHeader, Found, StoredState, TailRecord, decode_checksums,
 };
 use crate::layout::geometry::{Geometry, PAGE, TAIL_SLOTS};
 use crate::replica::file::{FileSnapshot, ReplicaFile, TailRef};
+use crate::replica::history::DataEnd;
 use crate::replica::names::meta_path;
 use crate::volume::Volume;
 use hadal_env::{Disk, File, OpenOptions};
-use hadal_types::BlockId;
+use hadal_types::{BlockId, chunk_salt};
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -41,6 +42,8 @@ pub(crate) struct InspectedFile {
     pub(crate) integrity: Integrity,
     /// The tail record that [`Integrity::reach`] ends in, if any.
     pub(crate) last_tail: Option<TailRef>,
+    /// See [`crate::replica::history::History::closed_at`].
+    pub(crate) closed_at: Option<DataEnd>,
     pub(crate) last_sequence: u64,
 }
 
@@ -70,6 +73,7 @@ impl InspectedFile {
             tail: None,
             integrity: Integrity::default(),
             last_tail: None,
+            closed_at: None,
             last_sequence: 0,
         }
     }
@@ -177,6 +181,7 @@ pub(crate) async fn inspect<D: Disk>(
         tail: None,
         integrity: Integrity::default(),
         last_tail: None,
+        closed_at: None,
         last_sequence: header.map_or(0, |header| header.sequence),
     };
     if let (Some(header), Some(geometry)) = (header, geometry) {
@@ -225,6 +230,11 @@ async fn read_tails<D: Disk>(
         }
         found.last_sequence = found.last_sequence.max(record.sequence);
         let data = &stored[PAGE..PAGE + record.bytes as usize];
+        let start = record.unit.saturating_mul(geometry.unit as u64);
+        let is_durable = found.header.is_some_and(|header| {
+            header.sequence > record.sequence
+                && header.synced_length.checked_sub(start) == Some(record.bytes.into())
+        });
         tails.push(InspectedTail {
             tail: TailRef {
                 slot,
@@ -238,6 +248,7 @@ async fn read_tails<D: Disk>(
                 geometry.bytes_per_checksum,
                 data,
                 &record.checksums,
+                |_, _, _| is_durable,
             ),
         });
     }
@@ -253,23 +264,40 @@ async fn inspect_settled<D: Disk>(
     header: &FileHeader,
     geometry: &Geometry,
 ) -> Result<(), StoreError> {
-    let whole = geometry.whole(header.length);
-    let partial = header.length - whole;
     (found.length, found.durable) = (header.length, header.length);
-    found.evidence.whole =
-        found.data_length >= whole && found.meta_length >= geometry.checksums_end(header.length);
-    if partial > 0 {
-        let unit = whole / geometry.unit as u64;
-        let tails = read_tails(volume, file, found, geometry).await?;
-        let tail = tails.iter().find(|tail| {
-            (tail.tail.sequence, tail.tail.unit) == (header.tail_sequence, unit)
-                // Damaged data is left to readers and scanners, like that of any other unit.
-                && u64::from(tail.tail.bytes) >= partial
-        });
-        found.tail = tail.map(|tail| tail.tail);
-        found.evidence.whole &= tail.is_some();
-    }
+    let tails = if geometry.whole(header.length) < header.length {
+        read_tails(volume, file, found, geometry).await?
+    } else {
+        Vec::new()
+    };
+    let end = finalized_end(found, header, geometry, &tails);
+    found.tail = end.and_then(|it| it.tail);
+    found.evidence.whole = end.is_some();
     Ok(())
+}
+
+/// Returns where a FINALIZED replica ends, unless a file is too short or the tail record is missing.
+/// Damaged data is left to readers and scanners.
+fn finalized_end(
+    found: &InspectedFile,
+    header: &FileHeader,
+    geometry: &Geometry,
+    tails: &[InspectedTail],
+) -> Option<DataEnd> {
+    let (length, whole) = (header.length, geometry.whole(header.length));
+    if found.data_length < whole || found.meta_length < geometry.checksums_end(length) {
+        return None;
+    }
+    let is_last = |it: &TailRef| {
+        (it.sequence, it.unit) == (header.tail_sequence, whole / geometry.unit as u64)
+            && u64::from(it.bytes) >= length - whole
+    };
+    let tail = if whole < length {
+        Some(tails.iter().map(|it| it.tail).find(is_last)?)
+    } else {
+        None
+    };
+    Some(DataEnd { length, tail })
 }
 
 /// Inspects an RBW replica, or a FINALIZED replica that a crash may have torn. Finds the longest
@@ -333,6 +361,10 @@ async fn inspect_data<D: Disk>(
     };
     (found.durable, found.last_tail) = (synced, last_tail);
     let length = (header.state == StoredState::Finalized).then_some(header.length);
+    found.closed_at = length
+        .and_then(|_| finalized_end(found, header, geometry, &tails))
+        // An older tail record may have the only intact copy of its bytes.
+        .filter(|end| tail.is_none() || tail == end.tail);
     found.evidence.data = Data::of(found.integrity, header.state, length, synced);
     (found.length, found.tail) = match found.evidence.data {
         Data::Rotted => (written, written_tail),
@@ -374,7 +406,18 @@ async fn verify_units<D: Disk>(
         let first = done / geometry.bytes_per_checksum as u64;
         let checksums = decode_checksums(found.id, first, geometry.chunks(bytes), buf.as_ref());
         let units = &buf.as_ref()[head..end];
-        integrity = integrity.add(done, geometry.bytes_per_checksum, units, &checksums);
+        let was_written = |offset: u64, chunk: &[u8], checksum: u32| {
+            // A checksum that was never written is stored as zero, and decodes to its salt.
+            let salt = chunk_salt(found.id, offset / geometry.bytes_per_checksum as u64);
+            checksum != salt && has_all_sectors(chunk)
+        };
+        integrity = integrity.add(
+            done,
+            geometry.bytes_per_checksum,
+            units,
+            &checksums,
+            was_written,
+        );
         done += bytes as u64;
     }
     Ok(integrity)

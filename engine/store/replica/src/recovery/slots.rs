@@ -7,6 +7,7 @@ use crate::StoreError;
 use crate::layout::damage::Integrity;
 use crate::layout::format::{Found, SlotHeader, StoredState};
 use crate::layout::geometry::{Geometry, PAGE};
+use crate::replica::history::DataEnd;
 use crate::volume::Volume;
 use crate::volume::extent::Extent;
 use futures_util::stream::{self, StreamExt};
@@ -211,6 +212,10 @@ pub(crate) async fn classify_slot<D: Disk>(
         durable = block.length;
     }
     let (decision, row) = decide(&evidence);
+    let end = DataEnd {
+        length: block.length,
+        tail: None,
+    };
     if matches!(evidence.data, Data::Prefix | Data::Short) {
         block.length = integrity.verified;
     }
@@ -226,7 +231,7 @@ pub(crate) async fn classify_slot<D: Disk>(
         sequence,
         settled,
         intact,
-        overstated,
+        closed_at: overstated.then_some(end),
         durable,
         integrity,
         location,
@@ -257,5 +262,8 @@ async fn verify_slot<D: Disk>(
         return Ok(Integrity::default());
     };
     let data = &buf.as_ref()[header..header + block.length as usize];
-    Ok(Integrity::default().add(0, found.bytes_per_checksum as usize, data, &found.checksums))
+    // A replica that was just reopened says the same. If that write was torn, its old slot wins.
+    let is_durable = found.state == StoredState::Rbw && found.synced_length == found.length;
+    let chunk = found.bytes_per_checksum as usize;
+    Ok(Integrity::default().add(0, chunk, data, &found.checksums, |_, _, _| is_durable))
 }

@@ -81,4 +81,6 @@ pub(crate) struct Body<D: Disk> {
     /// The replica's new length, if it was truncated on load and the truncation point is inside a
     /// complete unit. The data file then already holds the bytes of the new tail.
     pub(crate) cut_inside_unit: Option<u64>,
+    /// How many bytes syncs have made durable since [`Body::record_sync`] last ran.
+    pub(crate) newly_synced: u64,
 }

@@ -78,6 +78,7 @@ impl<D: Disk> Body<D> {
             broken: false,
             cut: false,
             cut_inside_unit: None,
+            newly_synced: 0,
         }
     }
 
@@ -292,6 +293,7 @@ impl<D: Disk> Body<D> {
         if self.gather.is_some() || !self.in_flight.is_empty() {
             self.flush(replica).await?;
         }
+        self.record_sync(replica).await?;
         self.spare = None;
         replica.trim_reservation();
         if replica.meta.borrow().on_disk == self.received() {

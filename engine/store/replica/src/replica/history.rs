@@ -13,6 +13,9 @@ pub(crate) struct History {
     /// After a restart, the offset from which a power failure may have torn the data.
     pub(crate) unsynced_from: Option<u64>,
     pub(crate) remnant: Option<Remnant>,
+    /// Where an RWR replica ended when it was closed, if only damage kept it from being loaded as
+    /// FINALIZED.
+    pub(crate) closed_at: Option<DataEnd>,
     /// Whether block recovery has found damage.
     pub(crate) had_damage: bool,
 }
@@ -27,10 +30,15 @@ impl History {
 /// The data that follows the verified prefix of an RWR replica. Only block recovery sees it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Remnant {
-    /// The replica's length with the remnant.
-    pub(crate) length: u64,
-    /// The tail record that the remnant ends in, if any.
-    pub(crate) tail: Option<TailRef>,
+    pub(crate) end: DataEnd,
     /// Whether the prefix is known to end because of bit rot rather than a torn write.
     pub(crate) is_rot: bool,
+}
+
+/// The end of a replica's data on disk, including any damaged chunks.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct DataEnd {
+    pub(crate) length: u64,
+    /// The tail record that the data ends in, if any.
+    pub(crate) tail: Option<TailRef>,
 }

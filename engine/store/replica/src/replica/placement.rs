@@ -328,7 +328,7 @@ impl<D: Disk> Body<D> {
             .filter(|it| state == StoredState::Finalized && it.extent.class == class);
         let (lease, data_bytes) = match current {
             Some(lease) => {
-                lease.is_rewritten.set(true);
+                lease.rewrites.update(|it| it | 1);
                 (lease, 0)
             }
             None => (Rc::new(take_slot(&replica.volume, class).await?), self.fill),
@@ -411,11 +411,58 @@ impl<D: Disk> Body<D> {
     /// Like [`Self::flush`], but also waits until all received data is on the device.
     pub(crate) async fn sync(&mut self, replica: &Replica<D>) -> Result<(), StoreError> {
         self.flush(replica).await?;
+        let before = replica.meta.borrow().durable;
         replica.sync_data().await?;
+        self.newly_synced += replica.meta.borrow().durable.saturating_sub(before);
         if let Some(writeback) = &self.writeback {
             writeback.synced(self.submitted);
         }
-        Self::free_stale(replica).await
+        Self::free_stale(replica).await?;
+        if self.newly_synced >= self.geometry.group as u64 {
+            Box::pin(self.record_sync(replica)).await?;
+        }
+        Ok(())
+    }
+
+    /// Writes the durable length to an open replica's header, so that startup does not take bit rot in
+    /// synced data for a torn write. The next tail record or slot would say the same, so a writer that
+    /// keeps syncing a few bytes at a time can skip this. The header itself needs no sync.
+    pub(crate) async fn record_sync(&mut self, replica: &Replica<D>) -> Result<(), StoreError> {
+        if std::mem::take(&mut self.newly_synced) == 0 || replica.state() != ReplicaState::Rbw {
+            return Ok(());
+        }
+        self.check_usable(replica)?;
+        let (durable, on_disk) = {
+            let meta = replica.meta.borrow();
+            (meta.durable, meta.on_disk)
+        };
+        match replica.location() {
+            Location::File(file) => {
+                let header = file.header(StoredState::Rbw, replica.stamp(), durable);
+                self.write_header(replica, &file, header).await?;
+            }
+            Location::Slot(lease) if durable == on_disk => {
+                let (page, offset) = (self.acquire(replica, PAGE).await?, lease.offset());
+                let read =
+                    replica
+                        .volume
+                        .read(replica.id, lease.file().await?, page, 0..PAGE, offset);
+                let mut page = read.await?;
+                if !SlotHeader::set_synced(page.as_mut()) {
+                    return Err(StoreError::corrupt(replica.id, "invalid slot header"));
+                }
+                lease.rewrites.update(|it| it | 1);
+                let write = async move {
+                    let file = lease.file().await.expect("the file was opened above");
+                    let written = file.write_at(page, 0..PAGE, offset).await;
+                    lease.rewrites.update(|it| it.wrapping_add(1));
+                    written
+                };
+                self.submit(replica, write, WriteKind::Page).await?;
+            }
+            _ => {}
+        }
+        self.drain(replica).await
     }
 
     /// Frees the slots that hold older versions. Call this only once the newest version is durable,

@@ -7,13 +7,15 @@ use crate::layout::format::encode_checksums;
 use crate::layout::geometry::PAGE;
 use crate::recovery::unreadable::Unreadable;
 use crate::replica::Replica;
+use crate::replica::body::Body;
 use crate::replica::file::{Access, ReplicaFile};
+use crate::replica::history::DataEnd;
 use crate::replica::location::Location;
 use crate::{
     CachePolicy, ReadPart, RecoveryInfo, ReplicaReader, ReplicaStore, StoreError, checksums_of,
 };
 use hadal_env::Disk;
-use hadal_types::{BlockId, GenerationStamp};
+use hadal_types::{Block, BlockId, GenerationStamp, ReplicaState};
 use std::ops::Range;
 use std::rc::Rc;
 use store_record::checksum::crc32c;
@@ -41,13 +43,39 @@ impl<D: Disk> ReplicaStore<D> {
     ) -> Result<Option<(RecoveryInfo, Vec<Damage>)>, StoreError> {
         let frozen = async {
             let (replica, mut info) = self.freeze(id, stamp, recovery_id).await?;
-            include_remnant(&replica);
+            let remnant = replica.meta.borrow().history.remnant;
+            if let Some(remnant) = remnant {
+                extend_to(&replica, remnant.end);
+            }
             info.block = replica.block();
             let damage = find_damage(&replica).await?;
             replica.meta.borrow_mut().history.had_damage |= !damage.is_empty();
             Ok((info, damage))
         };
         self.unless_absent(id, frozen.await)
+    }
+
+    /// Returns whether an RWR replica was closed as exactly `block`, and is short only because startup
+    /// took its damage for a torn write.
+    #[must_use]
+    pub fn was_closed_as(&self, block: Block) -> bool {
+        self.find(block.id)
+            .is_ok_and(|it| closed_end(&it, block).is_some())
+    }
+
+    /// Makes such a replica FINALIZED again, damage included, so that it can be read and repaired.
+    /// Call this only for a complete block, because block recovery would cut off a torn write.
+    ///
+    /// # Errors
+    /// Fails unless [`Self::was_closed_as`] still holds, or if the disk is full or fails.
+    pub async fn finalize_damaged(&self, block: Block) -> Result<(), StoreError> {
+        let replica = self.find(block.id)?;
+        let _guard = self.lock(&replica).await?;
+        let end = closed_end(&replica, block).ok_or(StoreError::Fenced { id: block.id })?;
+        extend_to(&replica, end);
+        let mut body = Box::new(Body::load_with(&replica, block.length, true).await?);
+        body.finish(&replica, block.generation_stamp, true).await?;
+        replica.resume_loans().await
     }
 
     /// Returns whether [`Self::init_salvage`] has found damage in a replica that is still under
@@ -116,15 +144,23 @@ impl<D: Disk> ReplicaStore<D> {
     }
 }
 
-fn include_remnant<D: Disk>(replica: &Replica<D>) {
+fn closed_end<D: Disk>(replica: &Replica<D>, block: Block) -> Option<DataEnd> {
+    let is_waiting =
+        replica.state() == ReplicaState::Rwr && replica.stamp() == block.generation_stamp;
+    let end = replica.meta.borrow().history.closed_at;
+    end.filter(|it| is_waiting && it.length == block.length)
+}
+
+/// Makes an RWR replica include the data that follows its verified prefix.
+fn extend_to<D: Disk>(replica: &Replica<D>, end: DataEnd) {
     let mut meta = replica.meta.borrow_mut();
-    if let Some(remnant) = meta.history.remnant.filter(|it| it.length > meta.on_disk) {
-        (meta.on_disk, meta.received) = (remnant.length, remnant.length);
+    if end.length > meta.on_disk {
+        (meta.on_disk, meta.received) = (end.length, end.length);
         meta.history.remnant = None;
         if let Location::File(file) = &meta.location {
-            file.in_place.set(file.geometry.whole(remnant.length));
-            file.tail.set(remnant.tail);
-            file.durable_tail.set(remnant.tail.map(|it| it.slot));
+            file.in_place.set(file.geometry.whole(end.length));
+            file.tail.set(end.tail);
+            file.durable_tail.set(end.tail.map(|it| it.slot));
         }
     }
 }

@@ -8,7 +8,7 @@ mod adoption;
 
 use super::survey::Findings;
 use crate::recovery::candidate::{Candidate, CandidateLocation};
-use crate::recovery::merge::merge_versions;
+use crate::recovery::merge::{merge_versions, rotted_successor};
 use crate::recovery::table::{Decision, Version, choose};
 use crate::replica::history::History;
 use crate::replica::location::Location;
@@ -98,7 +98,8 @@ impl<'a, D: Disk> Loader<'a, D> {
                 length: c.block.length,
             })
             .collect();
-        let choice = choose(&versions);
+        let choice = choose(&versions)
+            .map(|chosen| rotted_successor(&candidates, &candidates[chosen?]).or(chosen));
         let kept = match choice {
             Ok(Some(index)) | Err(index) => Some(candidates.swap_remove(index)),
             Ok(None) => None,
@@ -157,13 +158,15 @@ impl<'a, D: Disk> Loader<'a, D> {
             self.report.damaged.push(kept.block.id);
         }
         let history = History {
-            unsynced_from: (state != ReplicaState::Finalized).then_some(kept.durable),
+            unsynced_from: (state != ReplicaState::Finalized)
+                .then_some(kept.durable.max(kept.integrity.written)),
+            closed_at: kept.closed_at,
             remnant: kept.remnant(),
             ..History::default()
         };
         let location = match kept.location {
             CandidateLocation::Slot(extent, slot) => {
-                let overstated = kept.overstated.then_some(kept.sequence);
+                let overstated = kept.closed_at.map(|_| kept.sequence);
                 if !kept.settled {
                     // The header of the next slot write will claim that all earlier slots are
                     // durable, so sync this one first.

@@ -187,11 +187,13 @@ impl<D: Disk> ReplicaWriter<D> {
             drop(guard);
             return self.store.purge_replica(&self.replica).await;
         }
-        let flushed = guard
+        let body = guard
             .as_mut()
-            .expect("hold() checked that the replica has a body")
-            .flush(&self.replica)
-            .await;
+            .expect("hold() checked that the replica has a body");
+        let flushed = match body.flush(&self.replica).await {
+            Ok(()) => body.record_sync(&self.replica).await,
+            failed => failed,
+        };
         match flushed {
             Ok(()) => *guard = None,
             Err(_) => abandon_writer(&self.replica, &mut guard).await,

@@ -263,9 +263,11 @@ fn corrupt_replica_is_excluded_from_recovery() {
             writer.keep_for_recovery().await.unwrap();
             let path = file_with(&disk, 1, options);
             let needle = content(1, 9000)[4096..4128].to_vec();
-            let at = disk.edit(&path, |bytes| {
-                bytes.windows(32).position(|part| part == needle).unwrap()
-            });
+            let at = disk
+                .content(&path)
+                .windows(32)
+                .position(|part| part == needle)
+                .unwrap();
             disk.flip(&path, at, 1);
             let result = store.init_recovery(id(1), gs(10), gs(11)).await;
             assert!(

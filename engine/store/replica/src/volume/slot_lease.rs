@@ -150,8 +150,9 @@ pub(crate) struct SlotLease<D: Disk> {
     /// Set before the header is freed or marked as trash. Readers see the new header at once, while
     /// the replica stays in the map until the change is durable.
     pub(crate) is_vacated: Cell<bool>,
-    /// Set before the header is rewritten to finalize the replica in this slot.
-    pub(crate) is_rewritten: Cell<bool>,
+    /// Incremented before and after the header of an open replica is rewritten in place. It stays odd
+    /// once the replica is being finalized.
+    pub(crate) rewrites: Cell<u8>,
     /// The sequence number in the slot's header, if startup found the slot torn. A slot is torn if
     /// its header claims more bytes than can be verified.
     pub(crate) overstated: Option<u64>,
@@ -187,7 +188,7 @@ impl<D: Disk> SlotLease<D> {
             slot,
             detached: Cell::new(false),
             is_vacated: Cell::new(false),
-            is_rewritten: Cell::new(false),
+            rewrites: Cell::new(0),
             overstated,
         }
     }

@@ -226,20 +226,20 @@ impl Registry {
         self.unindex_deletions(committed);
         let trash_command = self.trash_command(status, node, heartbeat, committed);
         if !status.is_populated() {
-            // The trash may hold the very replicas that startup safe mode is waiting for.
+            // Restoring the trash or verifying a short replica may produce the very replicas that
+            // startup safe mode is waiting for.
             let is_starting = status.is_active()
                 && status.safe_mode().ends_automatically()
                 && !status.is_read_only();
+            let restore = trash_command.filter(|it| matches!(it, Action::RestoreTrash { .. }));
+            if !is_starting || (restore.is_none() && self.node(node).suspects.is_empty()) {
+                return Vec::new();
+            }
             let outbox = &mut self.node_mut(node).outbox;
-            return match trash_command {
-                Some(action @ Action::RestoreTrash { .. }) if is_starting => {
-                    if outbox.has_room() {
-                        outbox.send(action);
-                    }
-                    outbox.take(committed)
-                }
-                _ => Vec::new(),
-            };
+            if let Some(action) = restore.filter(|_| outbox.has_room()) {
+                outbox.send(action);
+            }
+            return self.take_commands(node, committed);
         }
         let (now, epoch, cause) = (status.now(), status.epoch(), status.txid());
         let committed = if Planted::CommandBeforeCommit.is_on() {
@@ -279,6 +279,12 @@ impl Registry {
         if must_finalize_import && entry.outbox.has_room() {
             entry.outbox.send(Action::FinalizeImport);
         }
+        self.take_commands(node, committed)
+    }
+
+    /// Returns the queued commands, followed by one that verifies the suspect replicas.
+    fn take_commands(&mut self, node: u32, committed: TxId) -> Vec<Command> {
+        let entry = &mut self.nodes[node as usize];
         if entry.outbox.has_room() && !entry.suspects.is_empty() {
             let suspects = core::mem::take(&mut entry.suspects);
             let blocks = suspects.into_values().collect();

@@ -155,7 +155,16 @@ impl BlockManager {
                 holders.extend(open.replicas(0).map(|it| it.storage));
             }
             if holders.iter().any(|it| self.nodes.node_of(*it) == node) {
-                self.nodes.request_scan(node, bad.block);
+                // With its length, the block would tell the DataNode that it is complete.
+                let is_open = self.map.open(bad.block.id).is_some();
+                let length = if is_open { 0 } else { bad.block.length };
+                self.nodes.request_scan(
+                    node,
+                    Block {
+                        length,
+                        ..bad.block
+                    },
+                );
             }
         }
     }

@@ -82,6 +82,27 @@ impl Partition {
         self.mark_corrupt(key, new, cx);
     }
 
+    /// Asks for the rest of the short replicas of a COMPLETE block that has no good one. A restarting
+    /// DataNode cannot always tell damage from a torn write, and then offers only the bytes before it.
+    pub(super) fn verify_shortened(&self, key: u64, cx: &mut Context<'_>) {
+        let is_missing = |it: &&Entry| it.is_complete() && self.live(it) == 0;
+        let Some(entry) = self
+            .table
+            .get(key)
+            .filter(|_| cx.view.active)
+            .filter(is_missing)
+        else {
+            return;
+        };
+        let block = entry.block();
+        for replica in self.corrupt.get(&key).into_iter().flatten() {
+            if !replica.finalized && replica.block.generation_stamp == block.generation_stamp {
+                let storage = replica.storage;
+                cx.effects.push(Effect::Verify { storage, block });
+            }
+        }
+    }
+
     /// Handles a replica that was reported without damage, so it has been repaired or replaced.
     pub(super) fn clear_damage(&mut self, key: u64, storage: u32, view: &View<'_>) {
         // A replica that is about to be deleted must not justify the deletion of another.

@@ -300,6 +300,9 @@ impl Partition {
             self.counters.subtract(before);
             return self.reconsider(key, cx);
         }
+        if entry.is_some_and(Entry::has_corrupt) {
+            self.verify_shortened(key, cx);
+        }
         let mut obsolete = ObsoleteReplicas::new();
         if let Some(entry) = entry
             && entry.state() == BlockState::Committed

@@ -82,6 +82,8 @@ pub(crate) enum Effect {
     Newer { storage: u32, block: Block },
     /// A replica was marked as damaged.
     Damaged { storage: u32, block: Block },
+    /// The DataNode should check whether its open replica is really a damaged copy of `block`.
+    Verify { storage: u32, block: Block },
     /// A COMMITTED block became COMPLETE.
     Completed { block: Block, inode: InodeId },
     /// Free `parts` of a DataNode's window for outgoing transfers.

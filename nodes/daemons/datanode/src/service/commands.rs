@@ -96,8 +96,17 @@ fn run<E: Env>(service: &Rc<BlockPoolService<E>>, slot: &ActorSlot, action: Acti
         }
         Action::Shutdown => tracing::warn!("Shutdown is not supported in this version"),
         Action::Verify { blocks } => {
-            for Block { id, .. } in blocks {
-                service.on(service.owner(id), move |shard| scanner::verify(shard, id));
+            for block in blocks {
+                service.on(service.owner(block.id), move |shard| {
+                    if shard.store().is_ok_and(|it| it.was_closed_as(block)) {
+                        shard.env.spawn(
+                            "datanode damaged replica",
+                            Rc::clone(shard).finalize_damaged(block),
+                        );
+                    } else {
+                        scanner::verify(shard, block.id);
+                    }
+                });
             }
         }
     }

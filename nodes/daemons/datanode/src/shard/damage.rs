@@ -150,6 +150,27 @@ impl<E: Env> Shard<E> {
         }
     }
 
+    /// Turns a replica that startup has cut short at its damage back into a FINALIZED, damaged one.
+    pub(crate) async fn finalize_damaged(self: Rc<Self>, block: Block) {
+        let Some(volume) = self
+            .store
+            .get(block.id)
+            .and_then(|it| self.volume(it.storage))
+        else {
+            return;
+        };
+        // Mark it first, so that no report can list it as a good replica.
+        volume.damage.blocks.borrow_mut().insert(block.id);
+        self.save_mark(Rc::clone(&volume), block.id).await;
+        match self.store.finalize_damaged(block).await {
+            Ok(()) => {
+                self.announce_damage(volume.storage, block.id);
+                self.report_bad(block, volume.storage).await;
+            }
+            Err(error) => tracing::warn!("cannot finalize the damaged replica of {block}: {error}"),
+        }
+    }
+
     /// Reports all damaged replicas on a storage again. This must precede each block report, which
     /// lists them like any other.
     pub(crate) fn repeat_damage(&self, storage: StorageUuid) {

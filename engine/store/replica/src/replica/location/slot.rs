@@ -29,9 +29,10 @@ pub(super) async fn read_unlocked<D: Disk>(
     end: u64,
 ) -> Result<ReadPart, StoreError> {
     let was_open = replica.state() != ReplicaState::Finalized;
+    let finished_rewrites = lease.rewrites.get() & !1;
     let mut result = read(&replica, &lease, position, end).await;
     // The page cache can show a header that is half rewritten.
-    let may_be_torn = was_open && lease.is_rewritten.get();
+    let may_be_torn = was_open && lease.rewrites.get() != finished_rewrites;
     if may_be_torn && matches!(result, Err(StoreError::Corrupt { .. })) {
         result = Box::pin(read(&replica, &lease, position, end)).await;
     }
