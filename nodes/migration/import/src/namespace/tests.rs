@@ -28,7 +28,7 @@ const CRYPTO_NAMES: [(&str, u32); 2] = [(ZONE_XATTR, 1_000), (FILE_XATTR, 1_001)
 
 fn sample(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("../../tests/hdfs-samples")
+        .join("../../../tests/hdfs-samples")
         .join(name)
 }
 
