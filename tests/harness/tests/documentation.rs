@@ -270,7 +270,7 @@ fn modules_import_only_the_layers_below_them() {
     let mut upward = Vec::new();
     for name in [
         "engine/store/replica",
-        "nodes/cli",
+        "nodes/tools/cli",
         "nodes/core/blocks",
         "nodes/core/namesystem",
         "nodes/core/namespace",

@@ -1,6 +1,6 @@
 //! Runs the handbook's commands the way a reader would: page by page, in one directory and against
 //! one cluster. This covers the code blocks marked `sh run`. The remaining blocks are checked by
-//! `nodes/cli/src/handbook.rs`.
+//! `nodes/tools/cli/src/handbook.rs`.
 
 use harness::{TestCluster, take_turn};
 use std::path::Path;

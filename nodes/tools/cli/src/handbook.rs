@@ -28,14 +28,14 @@ pub(crate) fn read(path: &str) -> String {
 
 /// Returns the name and text of every handwritten page.
 fn pages() -> Vec<(String, String)> {
-    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../handbook");
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../handbook");
     let entries = std::fs::read_dir(dir)
         .expect("read the handbook directory")
         .flatten();
     let names = entries.map(|entry| entry.file_name().to_string_lossy().into_owned());
     let names = names.filter(|name| name.ends_with(".md"));
     names
-        .map(|name| (name.clone(), read(&format!("../handbook/{name}"))))
+        .map(|name| (name.clone(), read(&format!("../../handbook/{name}"))))
         .collect()
 }
 
@@ -144,8 +144,8 @@ fn every_configuration_in_the_handbook_can_be_loaded() {
 
 #[test]
 fn handbook_matches_client_library_example() {
-    let example = read("../../wire/client/examples/hello.rs");
-    let (blocks, _) = split(&read("../handbook/library.md"));
+    let example = read("../../../wire/client/examples/hello.rs");
+    let (blocks, _) = split(&read("../../handbook/library.md"));
     let shown = blocks.iter().filter(|(language, _)| language == "rust");
     for (_, code) in shown {
         assert!(example.contains(&**code), "not in the example:\n{code}");
@@ -154,8 +154,8 @@ fn handbook_matches_client_library_example() {
 
 #[test]
 fn readme_matches_client_library_example() {
-    let example = read("../../wire/client/examples/hello.rs").replace("\n    ", "\n");
-    let (blocks, _) = split(&read("../../README.md"));
+    let example = read("../../../wire/client/examples/hello.rs").replace("\n    ", "\n");
+    let (blocks, _) = split(&read("../../../README.md"));
     let mut shown = blocks.iter().filter(|(language, _)| language == "rust");
     let (_, code) = shown.next().expect("the README shows the client library");
     assert!(code.lines().count() <= 6, "too long:\n{code}");
@@ -166,7 +166,7 @@ fn readme_matches_client_library_example() {
 /// the handbook includes the cluster's configuration.
 #[test]
 fn example_configurations_are_consistent() {
-    let text = read("../packaging/examples/cluster.toml");
+    let text = read("../../packaging/examples/cluster.toml");
     let host = load(&text).expect("the cluster configuration loads");
     let cluster = &host.cluster;
     assert_eq!(
@@ -174,8 +174,8 @@ fn example_configurations_are_consistent() {
         (2, 3)
     );
     assert!(host.datanode.address.is_wildcard() && host.datanode.http.is_wildcard());
-    let client =
-        load(&read("../packaging/examples/client.toml")).expect("the client configuration loads");
+    let client = load(&read("../../packaging/examples/client.toml"))
+        .expect("the client configuration loads");
     let addresses = |config: &Config| {
         let members = config.cluster.namenodes.iter();
         members
@@ -183,8 +183,8 @@ fn example_configurations_are_consistent() {
             .collect::<Vec<_>>()
     };
     assert_eq!(addresses(&client), addresses(&host));
-    load(&read("../packaging/etc/hadal.toml")).expect("the packaged configuration loads");
-    assert!(read("../handbook/three-hosts.md").contains(&text));
+    load(&read("../../packaging/etc/hadal.toml")).expect("the packaged configuration loads");
+    assert!(read("../../handbook/three-hosts.md").contains(&text));
 }
 
 #[test]
@@ -216,7 +216,7 @@ fn the_handbook_lists_every_command() {
     }
     page += "\n## Global options\n\n";
     list_arguments(&mut page, "", &root);
-    expect_file!["../../handbook/reference/commands.md"].assert_eq(&page);
+    expect_file!["../../../handbook/reference/commands.md"].assert_eq(&page);
 }
 
 fn about(command: &Command) -> String {

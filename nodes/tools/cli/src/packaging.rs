@@ -7,14 +7,14 @@ use std::path::Path;
 
 #[test]
 fn every_packaged_file_exists() {
-    let files = read("../packaging/files");
+    let files = read("../../packaging/files");
     let lines = files.lines().filter(|line| !line.starts_with('#'));
     let sources: Vec<&str> = lines.filter_map(|line| line.split(' ').next()).collect();
     assert!(sources.len() > 5, "{sources:?}");
     for source in sources {
         let path = source.split('*').next().unwrap_or_default();
         let path = Path::new(env!("CARGO_MANIFEST_DIR"))
-            .join("../packaging")
+            .join("../../packaging")
             .join(path);
         let exists = match std::fs::read_dir(&path) {
             Ok(mut files) => files.next().is_some(),
@@ -31,7 +31,7 @@ fn every_packaged_file_exists() {
 /// help. The systemd unit must therefore not restart it.
 #[test]
 fn systemd_units_are_valid_and_do_not_restart_rejected_nodes() {
-    let template = read("../packaging/hadal-ROLE@.service");
+    let template = read("../../packaging/hadal-ROLE@.service");
     for role in ["namenode", "journalnode", "datanode"] {
         let unit = template.replace("ROLE", role).replace("%i", "node1");
         let value = |key: &str| {
