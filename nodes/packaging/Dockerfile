@@ -1,7 +1,7 @@
 # Builds an image with `hadal` as its entry point: docker build --file nodes/packaging/Dockerfile --tag hadal .
 #
 # The default seccomp profiles of Docker, containerd and Podman block io_uring, so Hadal falls back to threads for disk I/O
-# (nodes/handbook/platforms.md#disk-io). The handbook's containers page shows how to allow io_uring.
+# (nodes/docs/handbook/platforms.md#disk-io). The handbook's containers page shows how to allow io_uring.
 
 # BUILD_IMAGE needs Rust and a C compiler. RUNTIME_IMAGE needs useradd, and a glibc that is at least as new as BUILD_IMAGE's.
 # It also needs either apt-get, or MIT's libgssapi_krb5.so.2 along with bash, curl and jq.

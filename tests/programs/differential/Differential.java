@@ -230,7 +230,7 @@ public final class Differential {
     return kinds.isEmpty() ? null : "results differ in " + kinds;
   }
 
-  /** Recognizes the differences from HDFS that nodes/handbook/differences.md lists. */
+  /** Recognizes the differences from HDFS that nodes/docs/handbook/differences.md lists. */
   private boolean isDeliberate(Call call, Outcome expected, Outcome actual) throws Exception {
     if (hidesName(call, expected, actual) || rejectsBlockSizeFirst(call, expected, actual)
         || treatsRootAsSnapshottable(expected, actual)

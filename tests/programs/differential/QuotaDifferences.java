@@ -15,7 +15,7 @@ import org.apache.hadoop.hdfs.server.namenode.INode;
 import org.apache.hadoop.hdfs.server.namenode.INodeReference.WithName;
 import org.apache.hadoop.hdfs.server.namenode.INodesInPath;
 
-/** Recognizes the differences in quotas that nodes/handbook/differences.md lists. */
+/** Recognizes the differences in quotas that nodes/docs/handbook/differences.md lists. */
 record QuotaDifferences(Cluster hdfs, Cluster hadal) {
   private static final Pattern DIRECTORY = Pattern.compile(" (/.*) is exceeded");
 

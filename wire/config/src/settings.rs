@@ -216,6 +216,6 @@ variables and `-D section.key=value` options override the file. `hadal getconf` 
                 page += &format!("| `{key}` | `{default}` | {about} |\n");
             }
         }
-        expect_file!["../../../nodes/handbook/reference/settings.md"].assert_eq(&page);
+        expect_file!["../../../nodes/docs/handbook/reference/settings.md"].assert_eq(&page);
     }
 }

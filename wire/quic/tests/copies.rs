@@ -1,4 +1,4 @@
-//! Checks that the transport makes only the copies listed in `nodes/architecture/network.md`.
+//! Checks that the transport makes only the copies listed in `nodes/docs/architecture/network.md`.
 //! Also checks what an idle connection costs. These tests count allocated bytes, so they must run in
 //! their own process.
 

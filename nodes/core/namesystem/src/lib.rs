@@ -33,7 +33,7 @@
 //! replay all apply edits with the same function, and nothing else modifies the tree.
 //!
 //! Operations check their arguments in the same order as HDFS and fail with the same messages,
-//! because applications depend on both. `nodes/handbook/differences.md` lists the differences.
+//! because applications depend on both. `nodes/docs/handbook/differences.md` lists the differences.
 //!
 //! # Layers
 //!

@@ -28,14 +28,14 @@ pub(crate) fn read(path: &str) -> String {
 
 /// Returns the name and text of every handwritten page.
 fn pages() -> Vec<(String, String)> {
-    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../handbook");
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/handbook");
     let entries = std::fs::read_dir(dir)
         .expect("read the handbook directory")
         .flatten();
     let names = entries.map(|entry| entry.file_name().to_string_lossy().into_owned());
     let names = names.filter(|name| name.ends_with(".md"));
     names
-        .map(|name| (name.clone(), read(&format!("../../handbook/{name}"))))
+        .map(|name| (name.clone(), read(&format!("../../docs/handbook/{name}"))))
         .collect()
 }
 
@@ -145,7 +145,7 @@ fn every_configuration_in_the_handbook_can_be_loaded() {
 #[test]
 fn handbook_matches_client_library_example() {
     let example = read("../../../wire/client/examples/hello.rs");
-    let (blocks, _) = split(&read("../../handbook/library.md"));
+    let (blocks, _) = split(&read("../../docs/handbook/library.md"));
     let shown = blocks.iter().filter(|(language, _)| language == "rust");
     for (_, code) in shown {
         assert!(example.contains(&**code), "not in the example:\n{code}");
@@ -184,7 +184,7 @@ fn example_configurations_are_consistent() {
     };
     assert_eq!(addresses(&client), addresses(&host));
     load(&read("../../packaging/etc/hadal.toml")).expect("the packaged configuration loads");
-    assert!(read("../../handbook/three-hosts.md").contains(&text));
+    assert!(read("../../docs/handbook/three-hosts.md").contains(&text));
 }
 
 #[test]
@@ -216,7 +216,7 @@ fn the_handbook_lists_every_command() {
     }
     page += "\n## Global options\n\n";
     list_arguments(&mut page, "", &root);
-    expect_file!["../../../handbook/reference/commands.md"].assert_eq(&page);
+    expect_file!["../../../docs/handbook/reference/commands.md"].assert_eq(&page);
 }
 
 fn about(command: &Command) -> String {

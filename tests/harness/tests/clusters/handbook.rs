@@ -13,7 +13,7 @@ fn handbook_commands_succeed() {
     // have created a cluster.
     std::os::unix::fs::symlink(cluster.root(), cluster.local("hadal-dev"))
         .expect("the symlink is created");
-    let book = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../nodes/handbook");
+    let book = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../nodes/docs/handbook");
     let read = |page: &str| std::fs::read_to_string(book.join(page)).expect("the page is readable");
     let summary = read("SUMMARY.md");
     let links = summary.split("](").skip(1);

@@ -13,7 +13,7 @@ use serde_json::Value;
 use sha2::{Digest, Sha256};
 
 const SAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../hdfs-samples");
-const RUNBOOK: &str = include_str!("../../../../nodes/handbook/import.md");
+const RUNBOOK: &str = include_str!("../../../../nodes/docs/handbook/import.md");
 
 /// Unpacks a sample into the local directory `hdfs`. The cluster imports it when it starts.
 fn unpack(sample: &str, namenodes: u16) -> TestCluster {

@@ -465,12 +465,12 @@ async fn the_handbook_lists_every_metric() {
             }
         }
     }
-    expect_file!["../../../../handbook/reference/metrics.md"].assert_eq(&page);
+    expect_file!["../../../../docs/handbook/reference/metrics.md"].assert_eq(&page);
 }
 
 #[test]
 fn alerts_and_dashboard_use_metrics_that_exist() {
-    let list = include_str!("../../../../handbook/reference/metrics.md");
+    let list = include_str!("../../../../docs/handbook/reference/metrics.md");
     for text in [
         include_str!("../../monitoring/alerts.yml"),
         include_str!("../../monitoring/grafana.json"),
