@@ -11,7 +11,7 @@ use hadal_blockpool::{ActorConfig, ScannerConfig};
 use hadal_blocks::BlockConfig;
 use hadal_client_core::{ClientOptions, CreateOptions, DistributedFileSystem};
 use hadal_datanode::{DatanodeConfig, DiskConfig, DiskHost, NamenodePeer};
-use hadal_env::{Env, pause};
+use hadal_env::{Clock, Env, Random, Runtime, pause};
 use hadal_journalnode::JournalnodeConfig;
 use hadal_namenode::{
     BootstrapError, FormatError, FormatOptions, GracefulStop, HaSettings, JournalnodePeer,
@@ -298,8 +298,8 @@ pub fn datanode(
 ///
 /// # Errors
 /// Returns the same errors as [`hadal_namenode::run`].
-pub async fn run_namenode<E: Env>(
-    env: E,
+pub(crate) async fn run_namenode(
+    env: SimEnv,
     config: NamenodeConfig,
     stop: GracefulStop,
     front_ends: impl FnOnce(u16) -> Vec<StartFrontEnd>,
@@ -347,8 +347,8 @@ pub async fn run_namenode<E: Env>(
 ///
 /// # Errors
 /// Returns the error that ended the NameNode. An unreachable peer only causes another attempt.
-pub async fn run_or_format<E: Env>(
-    env: &E,
+pub(crate) async fn run_or_format(
+    env: &SimEnv,
     index: usize,
     config: &NamenodeConfig,
     run: impl AsyncFn() -> Result<(), RunError>,
@@ -381,7 +381,7 @@ pub async fn run_or_format<E: Env>(
 }
 
 /// Waits until `count` DataNodes are available, by trying to create a file with that many replicas.
-pub async fn await_datanodes<E: Env>(env: &E, dfs: &DistributedFileSystem<E>, count: usize) {
+pub async fn await_datanodes(env: &SimEnv, dfs: &Dfs, count: usize) {
     let path = "/ready";
     let options = CreateOptions {
         replication: Some(u16::try_from(count).expect("the node count fits in a u16")),

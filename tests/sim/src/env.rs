@@ -2,12 +2,14 @@
 //! `engine/env` traits.
 
 use crate::disk::SimDisk;
-use crate::network::SimNet;
+use crate::network::ModelNet;
 use crate::node::NodeId;
 use crate::report::Invariant;
 use crate::timers::TimerKey;
+use crate::transport::{SimNet, Transport};
 use crate::world::{Handle, WorldState, disarm, poll_until};
 use hadal_env::{Clock, Compute, Env, Random, Runtime};
+use hadal_quic::QuicNet;
 use hadal_types::Tick;
 use std::future::Future;
 use std::pin::Pin;
@@ -22,6 +24,8 @@ pub struct SimEnv {
     pub(crate) node: NodeId,
     pub(crate) incarnation: u32,
     net: SimNet,
+    /// Carries TCP, even if `net` is QUIC.
+    pub(crate) model_net: ModelNet,
     disk: SimDisk,
 }
 
@@ -36,15 +40,35 @@ impl SimEnv {
             .endpoints
             .get(shard)
             .unwrap_or_else(|| panic!("{} has no shard {shard}", entry.principal));
-        let net = SimNet::new(Rc::clone(&shared), node, incarnation, endpoint);
+        let model_net = ModelNet::new(Rc::clone(&shared), node, incarnation, endpoint);
         let disk = SimDisk::new(Rc::clone(&shared), cell, node, incarnation);
         drop(nodes);
         Self {
             shared,
             node,
             incarnation,
-            net,
+            net: SimNet(Transport::Model(model_net.clone())),
+            model_net,
             disk,
+        }
+    }
+
+    pub(crate) fn over_quic(&self, net: QuicNet) -> Self {
+        Self {
+            net: SimNet(Transport::Quic(Box::new(net))),
+            ..self.clone()
+        }
+    }
+
+    /// Returns the QUIC endpoint.
+    ///
+    /// # Panics
+    /// Panics unless the environment comes from [`crate::quic::Datagrams::env`].
+    #[must_use]
+    pub fn quic(&self) -> &QuicNet {
+        match &self.net.0 {
+            Transport::Quic(net) => net,
+            Transport::Model(_) => panic!("this node does not use QUIC"),
         }
     }
 
@@ -62,6 +86,10 @@ impl SimEnv {
     pub fn shard(&self, shard: usize) -> Self {
         let mut env = Self::new(&self.world(), self.node, shard);
         env.incarnation = self.incarnation;
+        if let Transport::Quic(_) = self.net.0 {
+            assert_eq!(shard, 0, "only the first shard has a QUIC endpoint");
+            env.net = self.net.clone();
+        }
         env
     }
 

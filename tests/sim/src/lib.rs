@@ -54,6 +54,7 @@ pub mod scenario;
 mod scenarios;
 mod timers;
 mod trace;
+mod transport;
 mod world;
 
 pub use builder::{ClusterBuilder, Nodes};
@@ -64,9 +65,10 @@ pub use disk::{
 pub use env::SimEnv;
 pub use executor::TaskFuture;
 pub use logged::logged;
-pub use network::{NetConfig, SimConn, SimListener, SimNet, SimRecv, SimSend, SimStream};
+pub use network::{NetConfig, SimListener, SimStream};
 pub use node::{Crash, NodeId, NodeSpec, Status};
 pub use report::{Counters, Invariant, Violation};
 pub use rng::{Rng, Stream};
 pub use scenarios::cluster::erasure;
+pub use transport::{SimConn, SimNet, SimRecv, SimSend};
 pub use world::{Handle, World, WorldConfig};

@@ -41,13 +41,13 @@ mod tcp;
 #[cfg(test)]
 mod tests;
 
-pub use conn::SimConn;
+pub(crate) use conn::ModelConn;
 pub(crate) use events::{
     MAX_EXPIRY_CLOSE_DELAY, close_untrusted_connections, handle_event, node_ended, node_started,
     update_all_idle_timers,
 };
 pub(crate) use state::{NetEvent, NetState};
-pub use stream::{SimRecv, SimSend};
+pub(crate) use stream::{ModelRecv, ModelSend};
 pub use tcp::{SimListener, SimStream};
 
 use crate::node::{NodeId, Status};
@@ -105,7 +105,7 @@ impl Default for NetConfig {
 
 /// A network endpoint that belongs to one of a node's processes.
 #[derive(Clone)]
-pub struct SimNet {
+pub(crate) struct ModelNet {
     shared: Rc<WorldState>,
     node: NodeId,
     incarnation: u32,
@@ -119,7 +119,7 @@ enum Attempt {
     Connected(ConnKey),
 }
 
-impl SimNet {
+impl ModelNet {
     pub(crate) fn new(
         shared: Rc<WorldState>,
         node: NodeId,
@@ -232,14 +232,14 @@ fn check_identity(principal: &Principal, expect: &Expect) -> Result<(), String> 
     ))
 }
 
-impl Net for SimNet {
-    type Conn = SimConn;
+impl Net for ModelNet {
+    type Conn = ModelConn;
 
     async fn connect(
         &self,
         address: impl Into<Address>,
         expect: &Expect,
-    ) -> Result<SimConn, NetError> {
+    ) -> Result<ModelConn, NetError> {
         hadal_env::connect(self, &address.into(), expect).await
     }
 
@@ -255,7 +255,7 @@ impl Net for SimNet {
         Some(self.local_addr().ip())
     }
 
-    async fn dial(&self, addr: SocketAddr, expect: &Expect) -> Result<SimConn, NetError> {
+    async fn dial(&self, addr: SocketAddr, expect: &Expect) -> Result<ModelConn, NetError> {
         if !self.shared.alive(self.node, self.incarnation) {
             return std::future::pending().await;
         }
@@ -274,7 +274,7 @@ impl Net for SimNet {
             self.sleep(delay).await;
             match self.attempt(addr, expect) {
                 Attempt::Connected(key) => {
-                    let connection = SimConn::new(&self.shared, key, 0);
+                    let connection = ModelConn::new(&self.shared, key, 0);
                     self.sleep(delay).await;
                     return connection.ok_or_else(|| {
                         NetError::new(
@@ -303,7 +303,7 @@ impl Net for SimNet {
         }
     }
 
-    async fn accept(&self) -> Option<SimConn> {
+    async fn accept(&self) -> Option<ModelConn> {
         poll_fn(|cx| {
             if !self.shared.alive(self.node, self.incarnation) {
                 return Poll::Pending;
@@ -321,7 +321,7 @@ impl Net for SimNet {
                 let Some(key) = next else {
                     return Poll::Pending;
                 };
-                if let Some(conn) = SimConn::new(&self.shared, key, 1) {
+                if let Some(conn) = ModelConn::new(&self.shared, key, 1) {
                     return Poll::Ready(Some(conn));
                 }
             }

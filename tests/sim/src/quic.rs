@@ -2,9 +2,8 @@
 //! clock and a simulated datagram network.
 //!
 //! [`Datagrams`] is the network. It can drop, duplicate, delay and reorder datagrams, limit their
-//! size, cut a link in one or both directions, and change a socket's address. [`QuicEnv`] is the
-//! environment for a node on that network. The real drivers run on it just as they do on
-//! [`SimEnv`].
+//! size, cut a link in one or both directions, and change a socket's address. [`Datagrams::env`] puts
+//! a node on that network.
 //!
 //! # Determinism
 //!
@@ -22,17 +21,13 @@ mod socket;
 
 pub use socket::{DatagramCounters, DatagramFaults};
 
-use crate::disk::SimDisk;
 use crate::env::SimEnv;
 use crate::rng::{Rng, Stream};
 use crate::world::{Handle, WorldState};
-use hadal_env::{Clock, Compute, Env, Random, Runtime};
 use hadal_quic::{Identity, QuicNet, TransportError, TransportOptions};
-use hadal_types::Tick;
 use runtime::SimRuntime;
 use socket::{SimSocket, State};
 use std::cell::RefCell;
-use std::future::Future;
 use std::net::{IpAddr, SocketAddr};
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
@@ -102,7 +97,7 @@ impl Datagrams {
         identity: &Identity,
         options: &TransportOptions,
         listen: bool,
-    ) -> Result<QuicEnv, TransportError> {
+    ) -> Result<SimEnv, TransportError> {
         let seed = {
             let mut rng = Rng::fork(&mut self.0.state.borrow_mut().rng);
             let mut seed = [0; 32];
@@ -114,10 +109,7 @@ impl Datagrams {
         let socket = SimSocket::bind(&self.0, env, addr);
         let runtime = Arc::new(SimRuntime::new(self.0.index, env));
         let net = QuicNet::on_socket(socket, runtime, identity, options, listen, Some(seed))?;
-        Ok(QuicEnv {
-            env: env.clone(),
-            net,
-        })
+        Ok(env.over_quic(net))
     }
 
     /// Sets the faults that apply to all subsequent datagrams.
@@ -157,75 +149,5 @@ impl Datagrams {
     #[must_use]
     pub fn counters(&self) -> DatagramCounters {
         self.0.state.borrow().counters
-    }
-}
-
-/// The environment for a node that uses QUIC over [`Datagrams`]. The clock, random numbers, tasks
-/// and disk come from [`SimEnv`].
-#[derive(Clone)]
-pub struct QuicEnv {
-    env: SimEnv,
-    net: QuicNet,
-}
-
-impl QuicEnv {
-    /// Returns the underlying environment.
-    #[must_use]
-    pub fn sim(&self) -> &SimEnv {
-        &self.env
-    }
-}
-
-impl Clock for QuicEnv {
-    fn now(&self) -> Tick {
-        self.env.now()
-    }
-
-    fn wall_ms(&self) -> u64 {
-        self.env.wall_ms()
-    }
-
-    fn sleep_until(&self, deadline: Tick) -> impl Future<Output = ()> {
-        self.env.sleep_until(deadline)
-    }
-}
-
-impl Random for QuicEnv {
-    fn random_u64(&self) -> u64 {
-        self.env.random_u64()
-    }
-}
-
-impl Runtime for QuicEnv {
-    type Net = QuicNet;
-
-    fn net(&self) -> &QuicNet {
-        &self.net
-    }
-
-    fn count_event(&self, event: &'static str) {
-        self.env.count_event(event);
-    }
-}
-
-impl Compute for QuicEnv {}
-
-impl Env for QuicEnv {
-    type Disk = SimDisk;
-
-    fn disk(&self) -> &SimDisk {
-        self.env.disk()
-    }
-
-    fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + 'static) {
-        self.env.spawn(name, task);
-    }
-
-    fn stop(&self, exit_code: i32, reason: &str) {
-        self.env.stop(exit_code, reason);
-    }
-
-    fn queue_length(&self, queue: &'static str, length: usize, limit: usize) {
-        self.env.queue_length(queue, length, limit);
     }
 }

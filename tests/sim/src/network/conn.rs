@@ -2,7 +2,7 @@
 
 use super::events::{close, register_waker, wake_all};
 use super::state::{ConnKey, StreamKey};
-use super::stream::{SimRecv, SimSend};
+use super::stream::{ModelRecv, ModelSend};
 use crate::node::NodeId;
 use crate::world::WorldState;
 use hadal_env::{Conn, NetError, NetErrorKind};
@@ -48,17 +48,17 @@ impl Drop for ConnHandle {
 
 /// A connection between two nodes.
 #[derive(Clone)]
-pub struct SimConn {
+pub(crate) struct ModelConn {
     pub(super) handle: Rc<ConnHandle>,
 }
 
-impl fmt::Debug for SimConn {
+impl fmt::Debug for ModelConn {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "SimConn({})", self.handle.peer)
+        write!(f, "ModelConn({})", self.handle.peer)
     }
 }
 
-impl SimConn {
+impl ModelConn {
     /// Creates a handle for one side of a connection. Returns `None` if the connection has already
     /// been removed.
     pub(super) fn new(shared: &Rc<WorldState>, key: ConnKey, side: usize) -> Option<Self> {
@@ -81,10 +81,10 @@ impl SimConn {
         })
     }
 
-    pub(super) fn halves(&self, stream: StreamKey) -> (SimSend, SimRecv) {
+    pub(super) fn halves(&self, stream: StreamKey) -> (ModelSend, ModelRecv) {
         (
-            SimSend::new(Rc::clone(&self.handle), stream),
-            SimRecv::new(Rc::clone(&self.handle), stream),
+            ModelSend::new(Rc::clone(&self.handle), stream),
+            ModelRecv::new(Rc::clone(&self.handle), stream),
         )
     }
 
@@ -101,9 +101,9 @@ impl SimConn {
     }
 }
 
-impl Conn for SimConn {
-    type Send = SimSend;
-    type Recv = SimRecv;
+impl Conn for ModelConn {
+    type Send = ModelSend;
+    type Recv = ModelRecv;
 
     fn peer(&self) -> &Principal {
         &self.handle.peer
@@ -125,7 +125,7 @@ impl Conn for SimConn {
         self.handle.version
     }
 
-    async fn open(&self) -> Result<(SimSend, SimRecv), NetError> {
+    async fn open(&self) -> Result<(ModelSend, ModelRecv), NetError> {
         let handle = &self.handle;
         let stream = poll_fn(|cx| {
             if !handle.alive() {
@@ -153,7 +153,7 @@ impl Conn for SimConn {
         Ok(self.halves(stream))
     }
 
-    async fn accept(&self) -> Result<(SimSend, SimRecv), NetError> {
+    async fn accept(&self) -> Result<(ModelSend, ModelRecv), NetError> {
         let handle = &self.handle;
         let stream = poll_fn(|cx| {
             if !handle.alive() {

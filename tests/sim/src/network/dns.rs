@@ -1,6 +1,6 @@
 //! The simulated DNS server.
 
-use super::SimNet;
+use super::ModelNet;
 use crate::node::NodeId;
 use crate::world::Handle;
 use hadal_env::{Lookup, NetError, Resolver};
@@ -52,7 +52,7 @@ impl Handle {
     }
 }
 
-impl SimNet {
+impl ModelNet {
     pub(super) async fn query_dns(&self, name: &str) -> Result<Vec<IpAddr>, NetError> {
         let resolver = {
             let resolvers = &mut self.shared.net.borrow_mut().dns.resolvers;

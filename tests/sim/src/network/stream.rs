@@ -16,13 +16,13 @@ fn no_connection_error() -> NetError {
 }
 
 /// The sending half of a stream.
-pub struct SimSend {
+pub(crate) struct ModelSend {
     handle: Rc<ConnHandle>,
     stream: StreamKey,
     done: bool,
 }
 
-impl SimSend {
+impl ModelSend {
     pub(super) fn new(handle: Rc<ConnHandle>, stream: StreamKey) -> Self {
         Self {
             handle,
@@ -34,7 +34,7 @@ impl SimSend {
     /// Returns the number of bytes that have been sent but not yet credited back by flow control.
     /// This never exceeds the stream window.
     #[must_use]
-    pub fn in_flight(&self) -> usize {
+    pub(crate) fn in_flight(&self) -> usize {
         let mut net = self.handle.shared.net.borrow_mut();
         net.pipe(self.handle.key, self.stream, self.handle.side)
             .map_or(0, |pipe| pipe.outstanding())
@@ -125,7 +125,7 @@ impl SimSend {
     }
 }
 
-impl SendStream for SimSend {
+impl SendStream for ModelSend {
     async fn write_chunk(&mut self, chunk: Bytes) -> Result<(), NetError> {
         let mut chunks = [chunk];
         poll_fn(|cx| self.poll_write(&mut chunks, cx)).await
@@ -144,7 +144,7 @@ impl SendStream for SimSend {
     }
 }
 
-impl Drop for SimSend {
+impl Drop for ModelSend {
     fn drop(&mut self) {
         if self.handle.alive() {
             self.end(Item::Reset(0));
@@ -154,12 +154,12 @@ impl Drop for SimSend {
 }
 
 /// The receiving half of a stream.
-pub struct SimRecv {
+pub(crate) struct ModelRecv {
     handle: Rc<ConnHandle>,
     stream: StreamKey,
 }
 
-impl SimRecv {
+impl ModelRecv {
     pub(super) fn new(handle: Rc<ConnHandle>, stream: StreamKey) -> Self {
         Self { handle, stream }
     }
@@ -268,7 +268,7 @@ impl SimRecv {
     }
 }
 
-impl RecvStream for SimRecv {
+impl RecvStream for ModelRecv {
     async fn read_chunk(&mut self, max: usize) -> Result<Option<Bytes>, NetError> {
         poll_fn(|cx| self.poll_read(max, cx)).await
     }
@@ -278,7 +278,7 @@ impl RecvStream for SimRecv {
     }
 }
 
-impl Drop for SimRecv {
+impl Drop for ModelRecv {
     fn drop(&mut self) {
         if self.handle.alive() {
             self.send_stop(0);

@@ -6,12 +6,12 @@
 
 use super::events::{register_waker, wake_all};
 use super::state::{ConnKey, Side, StreamKey};
-use super::{SimConn, SimRecv, SimSend};
+use super::{ModelConn, ModelRecv, ModelSend};
 use crate::disk::SimFile;
 use crate::env::SimEnv;
 use crate::node::{NodeId, Status};
 use bytes::{Buf, Bytes, BytesMut};
-use hadal_env::{Conn, Disk, Env, File, Net, Random, Runtime, SendStream, Sockets, TcpStream};
+use hadal_env::{Conn, Disk, Env, File, Net, Random, SendStream, Sockets, TcpStream};
 use std::cell::RefCell;
 use std::future::{pending, poll_fn};
 use std::io;
@@ -27,14 +27,14 @@ pub struct SimListener {
 /// One end of a TCP connection.
 pub struct SimStream {
     env: SimEnv,
-    send: RefCell<SimSend>,
-    recv: RefCell<SimRecv>,
+    send: RefCell<ModelSend>,
+    recv: RefCell<ModelRecv>,
     peer: SocketAddr,
 }
 
 impl SimStream {
     fn new(env: &SimEnv, (conn, stream): (ConnKey, StreamKey), side: usize) -> Option<Self> {
-        let conn = SimConn::new(&env.shared, conn, side)?;
+        let conn = ModelConn::new(&env.shared, conn, side)?;
         let (send, recv) = conn.halves(stream);
         Some(Self {
             env: env.clone(),
@@ -94,7 +94,7 @@ impl TcpStream for SimStream {
     }
 
     fn local_addr(&self) -> SocketAddr {
-        self.env.net().local_addr()
+        self.env.model_net.local_addr()
     }
 }
 
@@ -108,7 +108,7 @@ impl SimEnv {
     /// Starts listening for TCP connections on this shard's address.
     #[must_use]
     pub fn listen(&self) -> SimListener {
-        let endpoint = self.net().endpoint;
+        let endpoint = self.model_net.endpoint;
         self.shared.net.borrow_mut().endpoints[endpoint]
             .tcp_backlog
             .get_or_insert_default();
@@ -122,7 +122,7 @@ impl SimEnv {
     /// is unreachable.
     pub async fn connect_tcp(&self, address: SocketAddr) -> io::Result<SimStream> {
         let Some(peer) = self.round_trip(address).await else {
-            self.net()
+            self.model_net
                 .sleep(self.shared.config.net.handshake_timeout_ms * 1_000_000)
                 .await;
             return Err(io::ErrorKind::TimedOut.into());
@@ -148,7 +148,7 @@ impl SimEnv {
             return Err(io::ErrorKind::ConnectionRefused.into());
         }
         let key = net.add_conn(
-            side(self.node, self.net().endpoint),
+            side(self.node, self.model_net.endpoint),
             side(peer, endpoint),
             Default::default(),
         );
@@ -176,7 +176,7 @@ impl SimEnv {
             let peer = net.endpoints[*net.by_addr.get(&address)?].node;
             (peer, net.delay(self.node, peer, 0))
         };
-        self.net().sleep(2 * delay).await;
+        self.model_net.sleep(2 * delay).await;
         let net = self.shared.net.borrow();
         let is_reachable = net.by_addr.contains_key(&address)
             && !net.is_cut(self.node, peer)

@@ -15,8 +15,9 @@
 mod client;
 mod server;
 
+use crate::env::SimEnv;
 use crate::node::{Crash, NodeId};
-use crate::quic::{DatagramFaults, Datagrams, QuicEnv};
+use crate::quic::{DatagramFaults, Datagrams};
 use crate::report::{Counters, Invariant, Violation};
 use crate::rng::{Rng, Stream};
 use crate::scenario::{Run, Scenario};
@@ -308,11 +309,11 @@ async fn faults(ctx: Ctx, server: NodeId, until: Duration) {
 /// Creates an endpoint for the node's current process.
 fn endpoint(
     ctx: &Ctx,
-    env: &crate::env::SimEnv,
+    env: &SimEnv,
     addr: SocketAddr,
     identity: &Identity,
     listen: bool,
-) -> QuicEnv {
+) -> SimEnv {
     ctx.net
         .env(env, addr, identity, &options(), listen)
         .expect("failed to create the endpoint")

@@ -29,24 +29,15 @@ pub(super) fn over_quic(
     ClusterBuilder::default()
         .journalnode_process(move |env, _, config| {
             let env = bind(env, Role::Journalnode, &config.name);
-            Box::pin(async { hadal_journalnode::run(env, config).await.unwrap() })
+            daemons::journalnode(env, config)
         })
         .namenode_process(move |env, index, config| {
             let env = bind_namenode(env, Role::Namenode, &config.name);
-            Box::pin(async move {
-                let run = async || {
-                    daemons::run_namenode(env.clone(), config.clone(), Default::default(), |_| {
-                        Vec::new()
-                    })
-                    .await
-                };
-                let result = daemons::run_or_format(&env, index, &config, run).await;
-                daemons::exit(&env, result);
-            })
+            daemons::namenode(env, index, config, Default::default())
         })
         .datanode_process(move |env, _, config| {
             let env = bind_datanode(env, Role::Datanode, &config.name);
-            Box::pin(async { hadal_datanode::run(env, config).await.unwrap() })
+            daemons::datanode(env, config, Default::default())
         })
 }
 

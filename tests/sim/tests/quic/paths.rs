@@ -2,7 +2,7 @@
 //! wrong identity.
 
 use bytes::Bytes;
-use hadal_env::{Clock, Conn, Env, Expect, Net, NetErrorKind, Runtime};
+use hadal_env::{Clock, Conn, Env, Expect, Net, NetErrorKind};
 use hadal_proto::frame::FrameKind;
 use hadal_proto::{Protocol, ProtocolId};
 use hadal_quic::{
@@ -10,7 +10,7 @@ use hadal_quic::{
     open_append,
 };
 use hadal_types::Role;
-use sim::quic::{DatagramFaults, Datagrams, QuicEnv};
+use sim::quic::{DatagramFaults, Datagrams};
 use sim::{Crash, NodeId, SimEnv, World};
 use std::cell::Cell;
 use std::net::SocketAddr;
@@ -61,8 +61,8 @@ pub(crate) fn identity(ca: &ClusterCa, role: Role, name: &str) -> Identity {
 }
 
 /// Echoes calls and reads append streams.
-async fn serve(env: QuicEnv, read: Rc<Cell<u64>>) {
-    while let Some(conn) = env.net().accept().await {
+async fn serve(env: SimEnv, read: Rc<Cell<u64>>) {
+    while let Some(conn) = env.quic().accept().await {
         let (env, read) = (env.clone(), Rc::clone(&read));
         env.clone().spawn("connection", async move {
             while let Ok(incoming) = accept(&conn).await {
@@ -119,23 +119,23 @@ impl Endpoints {
         }
     }
 
-    fn client_env(&self, identity: &Identity, addr: SocketAddr) -> QuicEnv {
+    fn client_env(&self, identity: &Identity, addr: SocketAddr) -> SimEnv {
         let env = self.world.env_of(self.client);
         self.net
             .env(&env, addr, identity, &options(), false)
             .unwrap()
     }
 
-    fn alice(&self) -> QuicEnv {
+    fn alice(&self) -> SimEnv {
         self.client_env(&identity(&self.ca, Role::Client, "alice"), client_addr())
     }
 
-    fn connect(&self, env: &QuicEnv) -> QuicConn {
+    fn connect(&self, env: &SimEnv) -> QuicConn {
         let dial_env = env.clone();
         self.world.block_on(self.client, async move {
             let expect = Expect::node(Role::Datanode, "dn1");
             dial_env
-                .net()
+                .quic()
                 .connect(server_addr(), &expect)
                 .await
                 .unwrap()
@@ -354,7 +354,7 @@ fn identities_are_verified_on_unreliable_network() {
             let (dial_env, expected_peer) = (env.clone(), expect.clone());
             let (outcome, elapsed_ms) = scene.world.block_on(scene.client, async move {
                 let started = dial_env.now();
-                let outcome = dial_env.net().connect(server_addr(), &expected_peer).await;
+                let outcome = dial_env.quic().connect(server_addr(), &expected_peer).await;
                 (outcome, dial_env.now().ms_since(started))
             });
             assert!(elapsed_ms <= u64::from(options().handshake_timeout_ms) + 1);

@@ -6,11 +6,10 @@ use super::{
     server_addr,
 };
 use crate::env::SimEnv;
-use crate::quic::QuicEnv;
 use crate::report::Invariant;
 use bytes::Bytes;
 use futures_util::future::{Either, join, join_all, select};
-use hadal_env::{Clock, Env, Expect, Net, NetError, NetErrorKind, Random, Runtime};
+use hadal_env::{Clock, Env, Expect, Net, NetError, NetErrorKind, Random};
 use hadal_proto::ProtocolId;
 use hadal_proto::frame::FrameKind;
 use hadal_quic::transport::LONG_PATH_FACTOR;
@@ -32,7 +31,7 @@ const DIAL_SLACK_MS: u64 = 1;
 /// returns `None`.
 async fn timed<T>(
     ctx: &Ctx,
-    env: &QuicEnv,
+    env: &SimEnv,
     description: &str,
     limit: Duration,
     future: impl Future<Output = T>,
@@ -49,9 +48,9 @@ async fn timed<T>(
     }
 }
 
-async fn dial(ctx: &Ctx, env: &QuicEnv, expect: &Expect) -> Result<QuicConn, NetError> {
+async fn dial(ctx: &Ctx, env: &SimEnv, expect: &Expect) -> Result<QuicConn, NetError> {
     let limit = u64::from(options().handshake_timeout_ms) + DIAL_SLACK_MS;
-    let attempt = env.net().connect(server_addr(), expect);
+    let attempt = env.quic().connect(server_addr(), expect);
     match timed(ctx, env, "a dial", Duration::from_millis(limit), attempt).await {
         Some(outcome) => outcome,
         None => Err(NetError::new(NetErrorKind::Unreachable, "never")),
@@ -88,7 +87,7 @@ pub(super) async fn work(ctx: Ctx, env: SimEnv, index: usize, until: Duration) {
 }
 
 /// Makes calls and writes a stream concurrently. Returns whether both succeeded.
-async fn session(ctx: &Ctx, env: &QuicEnv, conn: QuicConn, next: &Cell<u64>) -> bool {
+async fn session(ctx: &Ctx, env: &SimEnv, conn: QuicConn, next: &Cell<u64>) -> bool {
     let (calls, stream) = join(calls(ctx, env, &conn, next), append(ctx, env, &conn, next)).await;
     calls && stream
 }
@@ -97,7 +96,7 @@ fn id(next: &Cell<u64>) -> u64 {
     next.replace(next.get() + 1)
 }
 
-async fn calls(ctx: &Ctx, env: &QuicEnv, conn: &QuicConn, next: &Cell<u64>) -> bool {
+async fn calls(ctx: &Ctx, env: &SimEnv, conn: &QuicConn, next: &Cell<u64>) -> bool {
     let opening = CallClient::<Echo>::open(conn);
     let opened = timed(ctx, env, "opening a call stream", LIMIT, opening).await;
     let Some(Ok((client, driver))) = opened else {
@@ -159,7 +158,7 @@ async fn calls(ctx: &Ctx, env: &QuicEnv, conn: &QuicConn, next: &Cell<u64>) -> b
     true
 }
 
-async fn append(ctx: &Ctx, env: &QuicEnv, conn: &QuicConn, next: &Cell<u64>) -> bool {
+async fn append(ctx: &Ctx, env: &SimEnv, conn: &QuicConn, next: &Cell<u64>) -> bool {
     let id = id(next);
     let opening = open_append(conn, ProtocolId::Transfer, &id);
     let opened = timed(ctx, env, "opening a stream", LIMIT, opening).await;

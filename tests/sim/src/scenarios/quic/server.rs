@@ -2,16 +2,15 @@
 
 use super::{Ctx, Echo, certificates, endpoint, is_pattern, pattern, server_addr};
 use crate::env::SimEnv;
-use crate::quic::QuicEnv;
 use crate::report::Invariant;
 use bytes::Bytes;
-use hadal_env::{Clock, Conn, Env, Net, Random, Runtime};
+use hadal_env::{Clock, Conn, Env, Net, Random};
 use hadal_proto::frame::{Ack, FrameKind};
 use hadal_quic::{AppendReceiver, CallStream, Incoming, QuicConn, accept};
 
 pub(super) async fn serve(ctx: Ctx, env: SimEnv) {
     let env = endpoint(&ctx, &env, server_addr(), &certificates().server, true);
-    while let Some(conn) = env.net().accept().await {
+    while let Some(conn) = env.quic().accept().await {
         if conn.peer().name != "alice" {
             let detail = format!("accepted a connection from {}", conn.peer());
             ctx.handle.violate(Invariant::P8, detail);
@@ -33,14 +32,14 @@ pub(super) async fn serve(ctx: Ctx, env: SimEnv) {
     }
 }
 
-async fn pause(env: &QuicEnv, max_ms: u64) {
+async fn pause(env: &SimEnv, max_ms: u64) {
     let ms = env.random_u64() % (max_ms + 1);
     env.sleep_until(env.now().after_ms(ms)).await;
 }
 
 /// Serves calls. A request is `{id: u64, response length: u32}` followed by padding. The response
 /// is `{id: u64}` followed by the requested number of bytes.
-async fn calls(ctx: Ctx, env: QuicEnv, stream: CallStream<QuicConn>) {
+async fn calls(ctx: Ctx, env: SimEnv, stream: CallStream<QuicConn>) {
     let (mut requests, response_driver) = stream.split::<Echo>();
     env.spawn("answers", response_driver);
     while let Some((request, responder)) = requests.next().await {
@@ -82,7 +81,7 @@ async fn calls(ctx: Ctx, env: QuicEnv, stream: CallStream<QuicConn>) {
     }
 }
 
-async fn append(ctx: Ctx, env: QuicEnv, stream: AppendReceiver<QuicConn>) {
+async fn append(ctx: Ctx, env: SimEnv, stream: AppendReceiver<QuicConn>) {
     let id: u64 = stream.header().expect("the header contains an ID");
     if ctx
         .log
