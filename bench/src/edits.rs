@@ -1,25 +1,25 @@
-//! `edits`: sends records through the journal writer to three JournalNode processes that share one
-//! device.
+//! `edits`: sends records through the NameNode's journal keeper to three JournalNode processes that
+//! share one device.
 
 use crate::cluster::reserve_ports;
 use crate::cpu::{own_cpu_seconds, process_seconds};
 use crate::disk;
-use crate::journal_driver::JournalDriver;
 use crate::report::{BenchmarkResult, Better, Row, Run};
 use crate::settings::{Settings, values_or_default};
 use crate::stats::Latencies;
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Error, Result, ensure};
+use bytes::Bytes;
 use hadal_config::Config;
 use hadal_config::config::Member;
-use hadal_env::Address;
+use hadal_env::{Address, Env};
+use hadal_namenode::{JournalnodePeer, StandaloneJournal};
 use hadal_quic::{ClusterCa, Identity, QuicNet, TransportOptions, Validity};
 use hadal_shard::{ShardHandle, ShardOptions, run_on_this_thread, udp};
-use hadal_types::{Role, TxId};
+use hadal_types::Role;
 use std::collections::VecDeque;
 use std::net::Ipv4Addr;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 /// The number of JournalNodes.
@@ -28,8 +28,6 @@ const JOURNALNODES: u16 = 3;
 const CALLERS: [usize; 4] = [1, 64, 1024, 4096];
 /// The size of a record in bytes, excluding 24 bytes of framing.
 const RECORD_BYTES: usize = 200;
-/// The maximum number of batches in flight.
-const BATCHES_IN_FLIGHT: usize = 4;
 /// The name in the writer's certificate.
 const WRITER: &str = "nn1";
 
@@ -81,10 +79,13 @@ impl Journalnodes {
         Ok(nodes)
     }
 
-    fn addresses(&self) -> Vec<(String, Address)> {
+    fn peers(&self) -> Vec<JournalnodePeer> {
         self.0
             .iter()
-            .map(|(name, address, _)| (name.clone(), address.clone()))
+            .map(|(name, address, _)| JournalnodePeer {
+                name: name.clone(),
+                address: address.clone(),
+            })
             .collect()
     }
 
@@ -135,15 +136,20 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
         notes: vec![
             crate::cluster::datagrams(settings.datagram_bytes().unwrap_or(0)),
             format!(
-                "{RECORD_BYTES}-byte records (plus 24 bytes of framing each) passed directly to the journal writer, {JOURNALNODES} JournalNodes on one device; includes framing and digests"
+                "{RECORD_BYTES}-byte records (plus 24 bytes of framing each) passed directly to the NameNode's journal keeper, {JOURNALNODES} JournalNodes on one device; includes framing and digests"
             ),
             format!(
-                "each caller submits its next record once the previous one is durable on a majority; at most {BATCHES_IN_FLIGHT} batches in flight"
+                "each caller submits its next record once the previous one is durable on a majority; at most {} batches in flight",
+                batches_in_flight()
             ),
             batches,
         ],
         rows,
     })
+}
+
+fn batches_in_flight() -> usize {
+    Config::default().namenode.batches_in_flight
 }
 
 fn logs(dir: &Path, nodes: &Journalnodes) -> String {
@@ -171,24 +177,27 @@ async fn rows(
         ..TransportOptions::default()
     };
     let net = QuicNet::new(bound.socket, udp::runtime(), identity, &options, false)?;
-    let journal = JournalDriver::start(shard.clock(), &net, &nodes.addresses()).await?;
+    let mut journal = StandaloneJournal::start(shard.env(net), nodes.peers(), batches_in_flight())
+        .await
+        .map_err(Error::msg)?;
     let (mut rows, mut batches) = (Vec::new(), Vec::new());
     for callers in callers {
         let mut runs = Vec::new();
         let mut per_batch = 0.0;
         for round in 0..=settings.runs {
             let cpu = nodes.cpu_seconds()?;
-            let load = load(&journal, *callers, settings.time).await?;
+            let batches_before = journal.batches();
+            let load = load(&mut journal, *callers, settings.time).await?;
             let records = load.latencies.count() as f64;
             if round > 0 {
-                per_batch = records / load.batches as f64;
                 runs.push(Run {
                     value: records / load.elapsed.as_secs_f64(),
                     cpu: Some((nodes.cpu_seconds()? - cpu) / records * 1e6),
                     latencies: Some(load.latencies),
                 });
             }
-            journal.roll_and_purge().await?;
+            journal.roll_and_purge().await.map_err(Error::msg)?;
+            per_batch = records / (journal.batches() - batches_before) as f64;
         }
         batches.push(format!("{per_batch:.0} with {callers} callers"));
         let row = Row::new(
@@ -206,57 +215,35 @@ async fn rows(
 struct Load {
     latencies: Latencies,
     elapsed: Duration,
-    batches: u64,
 }
 
 /// Keeps one record per caller in flight until `time` has elapsed.
-async fn load(journal: &Rc<JournalDriver>, callers: usize, time: Duration) -> Result<Load> {
-    let record = [0x5A; RECORD_BYTES];
+async fn load(
+    journal: &mut StandaloneJournal<impl Env>,
+    callers: usize,
+    time: Duration,
+) -> Result<Load> {
+    let records = |count: usize| vec![Bytes::from_static(&[0x5A; RECORD_BYTES]); count];
     let start = Instant::now();
-    // `waiting` holds the time at which each waiting caller became ready. `in_flight` holds the
-    // last txid and the callers of each outstanding batch.
-    let mut waiting: VecDeque<Instant> = vec![start; callers].into();
-    let mut in_flight: VecDeque<(TxId, Vec<Instant>)> = VecDeque::new();
+    // When each record in flight was submitted, starting at txid `oldest`.
+    let mut in_flight: VecDeque<Instant> = vec![start; callers].into();
+    let mut oldest = journal.append(records(callers));
     let mut latencies = Latencies::default();
-    let mut batches = 0;
-    let max_records = batch_records(callers);
-    loop {
-        while in_flight.len() < BATCHES_IN_FLIGHT && !waiting.is_empty() {
-            let batch: Vec<Instant> = waiting.drain(..waiting.len().min(max_records)).collect();
-            let last = journal.append(batch.iter().map(|_| &record))?;
-            in_flight.push_back((last, batch));
-            batches += 1;
-        }
-        if in_flight.is_empty() {
-            break;
-        }
-        let committed = journal.committed().await?;
+    while !in_flight.is_empty() {
+        let end = journal.committed().await.map_err(Error::msg)?.next();
+        let count = usize::try_from(end.0 - oldest.0)?;
+        oldest = end;
         let now = Instant::now();
-        while in_flight
-            .front()
-            .is_some_and(|(last, _)| *last <= committed)
-        {
-            let (_, batch) = in_flight
-                .pop_front()
-                .expect("the loop condition checked that the queue is not empty");
-            for submitted in batch {
-                latencies.record(now - submitted);
-                if now - start < time {
-                    waiting.push_back(now);
-                }
-            }
+        for submitted in in_flight.drain(..count) {
+            latencies.record(now - submitted);
+        }
+        if now - start < time {
+            journal.append(records(count));
+            in_flight.resize(callers, now);
         }
     }
     Ok(Load {
         latencies,
         elapsed: start.elapsed(),
-        batches,
     })
-}
-
-/// Returns the maximum number of records per batch, which is half the number of callers. If all
-/// callers waited on the same batch, the JournalNodes would sit idle while the next batch was being
-/// built.
-fn batch_records(callers: usize) -> usize {
-    callers.div_ceil(2)
 }

@@ -34,7 +34,6 @@ mod hosted;
 mod hosts;
 pub mod idle_peers;
 pub mod image;
-pub mod journal_driver;
 pub mod large_cluster;
 pub mod large_namespace;
 pub mod load;

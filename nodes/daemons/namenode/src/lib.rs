@@ -10,6 +10,7 @@
 //!
 //! From the top layer to the bottom. A module imports only from modules listed below it.
 //!
+//! * `standalone`: the journal's write path alone, for benchmarks.
 //! * `setup`: startup options that prepare or repair a NameNode, such as `-format`.
 //! * `start`: assembles the components and starts their threads.
 //! * `frontends`: accepts calls over QUIC and from the Hadoop front ends.
@@ -43,6 +44,7 @@ mod journal;
 mod node;
 mod role;
 mod setup;
+mod standalone;
 mod start;
 
 pub use audit::{AuditLog, AuditText, ContextLimits};
@@ -90,5 +92,6 @@ pub use setup::recover::Damage;
 pub use setup::recover::Recovered;
 pub use setup::recover::recover;
 pub use setup::rollback::roll_back;
+pub use standalone::StandaloneJournal;
 pub use start::{Start, Threads, run, run_with};
 pub use store_fsimage::image_name;

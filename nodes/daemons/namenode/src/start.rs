@@ -223,7 +223,7 @@ pub(crate) fn assemble<E: Env>(
         lease: LeaseKeeper::new(node.role.controller.clone(), &node.config, info),
         journal: JournalKeeper {
             journal: node.edit_log.writer.clone(),
-            controller: node.role.controller.clone(),
+            controller: Some(node.role.controller.clone()),
             journalnodes: node.config.journalnodes.clone(),
         },
     };

@@ -25,7 +25,8 @@ const SLEEP_MS: u64 = 1_000;
 /// calls [`JournalKeeper::run`].
 pub struct JournalKeeper {
     pub(crate) journal: SharedWriter,
-    pub(crate) controller: SharedController,
+    /// `None` for a [`crate::StandaloneJournal`], which holds no lease.
+    pub(crate) controller: Option<SharedController>,
     pub(crate) journalnodes: Vec<JournalnodePeer>,
 }
 
@@ -33,7 +34,7 @@ pub struct JournalKeeper {
 struct KeeperState<E: Env> {
     env: E,
     journal: SharedWriter,
-    controller: SharedController,
+    controller: Option<SharedController>,
     links: Vec<Link<E>>,
 }
 
@@ -102,11 +103,13 @@ impl JournalKeeper {
 fn execute<E: Env>(keeper: &Rc<KeeperState<E>>, output: Output) {
     match output {
         Output::Call { jn, id, request } => {
-            if let Call::NewEpoch { epoch, .. } = &request.call {
+            if let Call::NewEpoch { epoch, .. } = &request.call
+                && let Some(controller) = &keeper.controller
+            {
                 // A JournalNode rejects lease renewals whose epoch is below its promised epoch, so
                 // renewals must carry the proposed epoch as soon as the first `NewEpoch` call is
                 // sent.
-                let mut controller = keeper.controller.update();
+                let mut controller = controller.update();
                 controller.handle_claiming(keeper.env.now(), *epoch);
             }
             let call = call(Rc::clone(keeper), jn, id, request);
