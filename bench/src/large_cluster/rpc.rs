@@ -1,12 +1,9 @@
 //! A minimal Hadoop RPC client. Thousands of Hadoop's own would leave no room for the cluster.
 
 use anyhow::{Context, Result, bail};
-use bytes::{BufMut, Bytes};
+use bytes::Bytes;
 use hadal_hadoop::exception::{RETRIABLE, STANDBY};
-use hadal_hadoop::rpc::{
-    IpcConnectionContextProto, RequestHeaderProto, RpcRequestHeaderProto, RpcResponseHeaderProto,
-    UserInformationProto,
-};
+use hadal_hadoop::rpc::{RpcResponseHeaderProto, request};
 use prost::Message;
 use std::io;
 use std::net::SocketAddr;
@@ -17,7 +14,6 @@ use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::{sleep, timeout};
 
 const PROTOCOL: &str = "org.apache.hadoop.hdfs.protocol.ClientProtocol";
-const CONNECTION_CONTEXT: i32 = -3;
 const RESPONSE_MAX: usize = 64 << 20;
 /// A call fails if no NameNode has served it after this long.
 const CALL_TIMEOUT: Duration = Duration::from_secs(60);
@@ -55,13 +51,7 @@ impl Rpc {
         method: &str,
         request: impl Message,
     ) -> Result<R> {
-        let header = RequestHeaderProto {
-            method_name: method.into(),
-            declaring_class_protocol_name: PROTOCOL.into(),
-            client_protocol_version: 1,
-        };
-        let mut body = header.encode_length_delimited_to_vec();
-        request.encode_length_delimited(&mut body)?;
+        let body = request::call_body(PROTOCOL, method, &request);
         self.calls += 1;
         let response = timeout(CALL_TIMEOUT, self.retry(&body))
             .await
@@ -74,7 +64,9 @@ impl Rpc {
     async fn retry(&mut self, body: &[u8]) -> Result<Bytes> {
         let mut retries = 0;
         loop {
-            let response = self.attempt(&self.frame(self.calls, retries, body)).await;
+            let mut header = request::header(self.id.into(), self.calls);
+            header.retry_count = Some(retries);
+            let response = self.attempt(&request::frame(&header, body)).await;
             let should_fail_over = match response {
                 Ok((header, body)) => match header.exception_class_name.as_deref() {
                     None => return Ok(body),
@@ -118,39 +110,10 @@ impl Rpc {
         socket.bind(([127, 0, 1, self.id as u8], 0).into())?;
         let mut stream = socket.connect(self.namenodes[self.current]).await?;
         stream.set_nodelay(true)?;
-        let context = IpcConnectionContextProto {
-            user_info: Some(UserInformationProto {
-                effective_user: Some(self.user.clone()),
-                real_user: None,
-            }),
-            protocol: Some(PROTOCOL.into()),
-        };
-        let context = self.frame(
-            CONNECTION_CONTEXT,
-            -1,
-            &context.encode_length_delimited_to_vec(),
-        );
+        let context = request::context_frame(self.id.into(), Some(&self.user), Some(PROTOCOL));
         stream
-            .write_all(&[b"hrpc\x09\0\0", &context[..]].concat())
+            .write_all(&[request::SIMPLE_PREAMBLE, &context[..]].concat())
             .await?;
         Ok(stream)
-    }
-
-    fn frame(&self, call_id: i32, retries: i32, body: &[u8]) -> Vec<u8> {
-        let header = RpcRequestHeaderProto {
-            rpc_kind: Some(2),
-            rpc_op: Some(0),
-            call_id,
-            client_id: Bytes::copy_from_slice(&u128::from(self.id).to_be_bytes()),
-            retry_count: Some(retries),
-            caller_context: None,
-            state_id: None,
-        };
-        let header = header.encode_length_delimited_to_vec();
-        let mut frame = Vec::with_capacity(4 + header.len() + body.len());
-        frame.put_u32((header.len() + body.len()) as u32);
-        frame.put_slice(&header);
-        frame.put_slice(body);
-        frame
     }
 }

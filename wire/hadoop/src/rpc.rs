@@ -11,6 +11,7 @@
 //! input can no longer be valid. In that case, send [`RpcError::final_response`] to the client.
 
 mod messages;
+pub mod request;
 pub mod sasl;
 
 pub use messages::{

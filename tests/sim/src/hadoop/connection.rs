@@ -6,10 +6,7 @@ use crate::network::SimStream;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use hadal_env::{TcpStream, within, write_all};
 use hadal_hadoop::hdfs::{DatanodeInfoProto, LocatedBlockProto};
-use hadal_hadoop::rpc::{
-    IpcConnectionContextProto, RequestHeaderProto, RpcRequestHeaderProto, RpcResponseHeaderProto,
-    UserInformationProto, frame_length,
-};
+use hadal_hadoop::rpc::{RpcResponseHeaderProto, frame_length, request};
 use hadal_hadoop::transfer::sasl::Channel;
 use hadal_hadoop::transfer::{
     BaseHeaderProto, BlockConstructionStage, BlockOpResponseProto, ClientOperationHeaderProto,
@@ -27,8 +24,6 @@ use std::ops::Range;
 pub const JAVA_CHECKSUM: DataChecksum = DataChecksum::crc32c(512);
 /// How long to wait for an unresponsive server (`dfs.client.socket-timeout`).
 const TIMEOUT_MS: u64 = 60_000;
-/// The call ID used for the connection context.
-const CONTEXT_CALL_ID: i32 = -3;
 
 /// An error from a Hadoop client operation.
 #[derive(Debug, thiserror::Error)]
@@ -190,35 +185,8 @@ impl Connection {
 
     /// Performs the Hadoop RPC handshake as `user`.
     pub async fn greet(&self, user: &str) -> io::Result<()> {
-        self.send(b"hrpc\x09\0\0").await?;
-        let user_info = Some(UserInformationProto {
-            effective_user: Some(user.into()),
-            real_user: None,
-        });
-        let context = IpcConnectionContextProto {
-            user_info,
-            protocol: None,
-        };
-        self.send_frame(
-            0,
-            CONTEXT_CALL_ID,
-            &context.encode_length_delimited_to_vec(),
-        )
-        .await
-    }
-
-    async fn send_frame(&self, process: u128, call_id: i32, body: &[u8]) -> io::Result<()> {
-        let header = RpcRequestHeaderProto {
-            rpc_kind: Some(2),
-            rpc_op: Some(0),
-            state_id: self.state_id,
-            call_id,
-            client_id: Bytes::copy_from_slice(&process.to_be_bytes()),
-            ..RpcRequestHeaderProto::default()
-        };
-        let header = header.encode_length_delimited_to_vec();
-        let length = (header.len() + body.len()) as u32;
-        self.send(&[&length.to_be_bytes()[..], &header, body].concat())
+        self.send(request::SIMPLE_PREAMBLE).await?;
+        self.send(&request::context_frame(0, Some(user), None))
             .await
     }
 
@@ -231,16 +199,10 @@ impl Connection {
         method: &str,
         request: &impl Message,
     ) -> io::Result<()> {
-        let method = RequestHeaderProto {
-            method_name: method.into(),
-            declaring_class_protocol_name: protocol.into(),
-            client_protocol_version: 1,
-        };
-        let body = [
-            method.encode_length_delimited_to_vec(),
-            request.encode_length_delimited_to_vec(),
-        ];
-        self.send_frame(id.0, id.1, &body.concat()).await
+        let mut header = request::header(id.0, id.1);
+        header.state_id = self.state_id;
+        let body = request::call_body(protocol, method, request);
+        self.send(&request::frame(&header, &body)).await
     }
 
     /// Reads the next response frame and strips its length prefix.

@@ -1,6 +1,6 @@
 //! A Hadoop RPC client that lets a test skip or corrupt any step.
 
-use super::connection::{Connection, Outcome, frame, respond, take_frame, wrap};
+use super::connection::{Connection, Outcome, respond, take_frame, wrap};
 use super::tickets::NAMENODE;
 use bytes::{Bytes, BytesMut};
 use hadal_auth::Protection;
@@ -9,19 +9,20 @@ use hadal_auth::sasl::{Layer, gssapi};
 use hadal_hadoop::client::{FileResponseProto, MkdirsRequestProto, TextProto};
 use hadal_hadoop::hdfs::TokenProto;
 use hadal_hadoop::rpc::{
-    IpcConnectionContextProto, RequestHeaderProto, RpcRequestHeaderProto, RpcResponseHeaderProto,
-    RpcSaslProto, RpcStatus, SaslAuthProto, SaslOfferProto, SaslState, UserInformationProto,
+    RpcResponseHeaderProto, RpcSaslProto, RpcStatus, SaslAuthProto, SaslOfferProto, SaslState,
+    request,
 };
 use prost::Message;
 use std::path::Path;
 use std::sync::atomic::{AtomicI32, Ordering};
 
-pub(super) const SIMPLE_PREAMBLE: &[u8] = b"hrpc\x09\x00\x00";
+pub(super) use hadal_hadoop::rpc::request::SIMPLE_PREAMBLE;
+
 pub(super) const SASL_PREAMBLE: &[u8] = b"hrpc\x09\x00\xdf";
 pub(super) const KERBEROS: [&str; 2] = ["KERBEROS", "GSSAPI"];
 const TOKEN: [&str; 2] = ["TOKEN", "DIGEST-MD5"];
 const PROTOCOL: &str = "org.apache.hadoop.hdfs.protocol.ClientProtocol";
-const CONTEXT_CALL: i32 = -3;
+const CLIENT_ID: u128 = 1;
 const SASL_CALL: i32 = -33;
 
 pub(crate) struct Rpc {
@@ -97,17 +98,7 @@ impl Rpc {
 
     /// Sends the connection context.
     pub(super) fn claim(mut self, user: Option<&str>) -> Self {
-        let context = IpcConnectionContextProto {
-            user_info: Some(UserInformationProto {
-                effective_user: user.map(String::from),
-                real_user: None,
-            }),
-            protocol: Some(PROTOCOL.into()),
-        };
-        self.send(&message(
-            CONTEXT_CALL,
-            &context.encode_length_delimited_to_vec(),
-        ));
+        self.send(&request::context_frame(CLIENT_ID, user, Some(PROTOCOL)));
         self
     }
 
@@ -181,14 +172,7 @@ fn decode<R: Message + Default>(mut response: Bytes) -> Outcome<R> {
 }
 
 fn message(call_id: i32, body: &[u8]) -> Vec<u8> {
-    let header = RpcRequestHeaderProto {
-        rpc_kind: Some(2),
-        rpc_op: Some(0),
-        call_id,
-        client_id: Bytes::from_static(&[1; 16]),
-        ..Default::default()
-    };
-    frame(&[&header.encode_length_delimited_to_vec()[..], body].concat())
+    request::frame(&request::header(CLIENT_ID, call_id), body)
 }
 
 pub(super) fn sasl(state: SaslState, token: &[u8], method: Option<[&str; 2]>) -> Vec<u8> {
@@ -212,13 +196,7 @@ pub(super) fn call(method: &str, request: &impl Message) -> Vec<u8> {
 fn call_in(protocol: &str, method: &str, request: &impl Message) -> Vec<u8> {
     // All connections share a client ID, so a reused call ID would look like a retry.
     static NEXT_ID: AtomicI32 = AtomicI32::new(0);
-    let header = RequestHeaderProto {
-        method_name: method.into(),
-        declaring_class_protocol_name: protocol.into(),
-        client_protocol_version: 1,
-    };
-    let mut body = header.encode_length_delimited_to_vec();
-    body.extend(request.encode_length_delimited_to_vec());
+    let body = request::call_body(protocol, method, request);
     message(NEXT_ID.fetch_add(1, Ordering::Relaxed), &body)
 }
 
