@@ -17,12 +17,8 @@ use std::fs::{self, File};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
 use tempfile::TempDir;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::task::spawn_blocking;
-use tokio::time::timeout;
 
 pub(super) const NAMENODES: [&str; 2] = ["nn1", "nn2"];
 const JOURNALNODES: [&str; 3] = ["jn1", "jn2", "jn3"];
@@ -30,7 +26,7 @@ const JOURNALNODES: [&str; 3] = ["jn1", "jn2", "jn3"];
 const JOURNAL_PORTS: u16 = 2;
 const HTTP_PORTS: u16 = 10;
 const DATANODE_PORT: u16 = 20;
-const HTTP_TIMEOUT: Duration = Duration::from_secs(60);
+const HTTP_TIMEOUT_S: u64 = 60;
 
 pub(super) struct Servers {
     // The processes must exit before their directory and ports are released.
@@ -263,23 +259,13 @@ impl Servers {
 
     /// Fetches a page from a NameNode's HTTP port.
     pub(super) async fn get(&self, namenode: usize, path: &str) -> Result<String> {
-        let address = self.http_address(namenode);
-        let mut response = String::new();
-        let fetch = async {
-            let mut stream = TcpStream::connect(address).await?;
-            stream
-                .write_all(format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n").as_bytes())
-                .await?;
-            stream.read_to_string(&mut response).await
-        };
-        timeout(HTTP_TIMEOUT, fetch)
-            .await
-            .with_context(|| format!("GET {path}"))??;
-        ensure!(
-            response.split(' ').nth(1) == Some("200"),
-            "GET {path}: {response}"
-        );
-        Ok(response)
+        let url = format!("http://{}{path}", self.http_address(namenode));
+        let request = minreq::get(url).with_follow_redirects(false);
+        let response = spawn_blocking(|| request.with_timeout(HTTP_TIMEOUT_S).send()).await?;
+        let response = response.with_context(|| format!("GET {path}"))?;
+        let (status, body) = (response.status_code, response.as_str()?);
+        ensure!(status == 200, "GET {path}: {status} {body}");
+        Ok(body.into())
     }
 }
 

@@ -14,11 +14,9 @@ use nix::unistd::Pid;
 use serde_json::Value;
 use std::collections::HashMap;
 use std::fs;
-use std::io::{self, Write};
-use std::net::{Ipv4Addr, SocketAddr, TcpStream};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::time::Duration;
 
 pub(super) const SUPERUSER: &str = "hdfs";
 /// Offsets from the base port.
@@ -29,7 +27,7 @@ const ZKFC_PORTS: usize = 6;
 const JOURNAL_PORTS: usize = 8;
 const JOURNAL_HTTP_PORTS: usize = 11;
 const ZOOKEEPER_PORT: usize = 14;
-const HTTP_TIMEOUT: Duration = Duration::from_secs(10);
+const HTTP_TIMEOUT_S: u64 = 10;
 
 const NAMENODE: &str = "org.apache.hadoop.hdfs.server.namenode.NameNode";
 const JOURNALNODE: &str = "org.apache.hadoop.hdfs.qjournal.server.JournalNode";
@@ -256,14 +254,11 @@ impl Daemons {
 
     /// Reads one JMX attribute. Returns `None` if the NameNode does not serve it yet.
     pub(super) fn jmx(&self, namenode: usize, bean: &str, attribute: &str) -> Option<Value> {
-        let mut stream = TcpStream::connect(self.address(HTTP_PORTS + namenode)).ok()?;
-        stream.set_read_timeout(Some(HTTP_TIMEOUT)).ok()?;
-        let request = format!(
-            "GET /jmx?get=Hadoop:service=NameNode,name={bean}::{attribute} HTTP/1.0\r\n\r\n"
-        );
-        stream.write_all(request.as_bytes()).ok()?;
-        let response = io::read_to_string(stream).ok()?;
-        let body: Value = serde_json::from_str(response.split_once("\r\n\r\n")?.1).ok()?;
+        let address = self.address(HTTP_PORTS + namenode);
+        let url =
+            format!("http://{address}/jmx?get=Hadoop:service=NameNode,name={bean}::{attribute}");
+        let response = minreq::get(url).with_timeout(HTTP_TIMEOUT_S).send().ok()?;
+        let body: Value = serde_json::from_slice(response.as_bytes()).ok()?;
         body["beans"][0].get(attribute).cloned()
     }
 }

@@ -14,8 +14,7 @@ use object_store::ObjectStoreExt;
 use object_store::path::Path;
 use prost::Message;
 use std::fs::File;
-use std::io::{self, ErrorKind, Read, SeekFrom, Write};
-use std::net::TcpStream;
+use std::io::{self, ErrorKind, SeekFrom};
 use std::os::unix::fs::FileExt;
 use std::process::Command;
 use tokio::io::{AsyncReadExt, AsyncSeekExt, AsyncWriteExt};
@@ -345,23 +344,24 @@ impl Fixture {
             .as_ref()
             .unwrap();
         let url = format!("http://{namenode}/webhdfs/v1{path}?op=OPEN&user.name=ann");
-        assert!(!header(&get(&url, false), "location").contains("/.reserved/raw"));
+        let plain = get(&url, false);
+        assert!(!plain.header("location").unwrap().contains("/.reserved/raw"));
         let redirect = get(&url, true);
         let status = self.client.block_on(self.dfs.core().file_status(path));
         let info = FileEncryptionInfoProto::from(&*status.unwrap().encryption.unwrap());
         assert_eq!(
-            header(&redirect, "x-hadoop-feinfo"),
+            redirect.header("x-hadoop-feinfo").unwrap(),
             BASE64.encode(&info.encode_to_vec())
         );
-        let location = header(&redirect, "location");
+        let location = redirect.header("location").unwrap();
         let stored = self
             .cluster
             .hadal("dfs -cat /.reserved/raw/zone/web")
             .ok()
             .bytes;
-        assert!(get(&location, true).ends_with(&stored));
+        assert!(get(location, true).into_bytes() == stored);
         self.web("PUT", path, "CREATE&overwrite=true", "ann", 201);
-        assert!(get(&location, true).starts_with(b"HTTP/1.1 404"));
+        assert_eq!(get(location, true).status_code, 404);
     }
 
     fn conversion(&self) {
@@ -458,24 +458,10 @@ impl Fixture {
     }
 }
 
-/// Returns the whole response to a GET, without following a redirect.
-fn get(url: &str, decrypts: bool) -> Vec<u8> {
-    let (host, target) = url.trim_start_matches("http://").split_once('/').unwrap();
-    let request = format!(
-        "GET /{target} HTTP/1.1\r\nHost: {host}\r\nX-Hadoop-Accept-EZ: {decrypts}\r\nConnection: close\r\n\r\n"
-    );
-    let (mut stream, mut response) = (TcpStream::connect(host).unwrap(), Vec::new());
-    stream.write_all(request.as_bytes()).unwrap();
-    stream.read_to_end(&mut response).unwrap();
-    response
-}
-
-fn header(response: &[u8], name: &str) -> String {
-    let text = String::from_utf8_lossy(response);
-    let mut headers = text.lines().filter_map(|line| line.split_once(": "));
-    let found = headers.find(|(key, _)| key.eq_ignore_ascii_case(name));
-    found
-        .unwrap_or_else(|| panic!("no {name} in {text}"))
-        .1
-        .into()
+fn get(url: &str, decrypts: bool) -> minreq::Response {
+    minreq::get(url)
+        .with_header("X-Hadoop-Accept-EZ", decrypts.to_string())
+        .with_follow_redirects(false)
+        .send()
+        .unwrap()
 }
