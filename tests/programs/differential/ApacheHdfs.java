@@ -10,10 +10,8 @@ import java.util.TreeMap;
 import java.util.stream.Collectors;
 import org.apache.hadoop.conf.Configuration;
 import org.apache.hadoop.hdfs.server.datanode.DataNode;
-import org.apache.hadoop.hdfs.server.namenode.EditLogFileOutputStream;
 import org.apache.hadoop.hdfs.server.namenode.FSDirectory;
 import org.apache.hadoop.hdfs.server.namenode.NameNode;
-import org.apache.hadoop.metrics2.lib.DefaultMetricsSystem;
 
 /** Runs Apache HDFS inside this JVM, with one NameNode and one DataNode on ephemeral ports. */
 final class ApacheHdfs {
@@ -21,26 +19,15 @@ final class ApacheHdfs {
 
   /** Formats {@code directory}, starts the nodes, and connects to them. */
   static Cluster start(Configuration common, Path directory) throws Exception {
-    Configuration conf = new Configuration(common);
+    Configuration conf = LocalHdfs.configure(new Configuration(common));
     conf.set("hadoop.tmp.dir", directory.toAbsolutePath().toString());
-    conf.set("fs.defaultFS", "hdfs://127.0.0.1:0");
-    conf.set("dfs.namenode.http-address", "127.0.0.1:0");
-    conf.set("dfs.datanode.address", "127.0.0.1:0");
-    conf.set("dfs.datanode.ipc.address", "127.0.0.1:0");
-    conf.set("dfs.datanode.http.address", "127.0.0.1:0");
-    conf.set("dfs.datanode.hostname", "127.0.0.1");
-    conf.setBoolean("dfs.namenode.redundancy.considerLoad", false);
     conf.setInt("dfs.namenode.quota.init-threads", 1);
     // Block recovery starts on a heartbeat.
     conf.set("dfs.heartbeat.interval", "100ms");
-    // Matches `hadal dev`.
-    conf.setLong("dfs.namenode.fs-limits.min-block-size", 1024);
     // Hadal always captures the length of open files and accepts satisfyStoragePolicy.
     conf.setBoolean("dfs.namenode.snapshot.capture.openfiles", true);
     conf.set("dfs.storage.policy.satisfier.mode", "external");
 
-    DefaultMetricsSystem.setMiniClusterMode(true);
-    EditLogFileOutputStream.setShouldSkipFsyncForTesting(true);
     NameNode.format(conf);
     NameNode namenode = NameNode.createNameNode(new String[0], conf);
     URI rpc = URI.create("hdfs://127.0.0.1:" + namenode.getNameNodeAddress().getPort());

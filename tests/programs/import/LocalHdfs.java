@@ -68,9 +68,13 @@ final class LocalHdfs extends Case {
   }
 
   static Configuration configuration() {
+    return configure(new HdfsConfiguration());
+  }
+
+  /** Adds the settings for running HDFS in this JVM to {@code conf}, and returns it. */
+  static Configuration configure(Configuration conf) {
     DefaultMetricsSystem.setMiniClusterMode(true);
     EditLogFileOutputStream.setShouldSkipFsyncForTesting(true);
-    Configuration conf = new HdfsConfiguration();
     conf.set("fs.defaultFS", "hdfs://127.0.0.1:0");
     for (String key : List.of("namenode.http-address", "datanode.address", "datanode.ipc.address", "datanode.http.address")) {
       conf.set("dfs." + key, "127.0.0.1:0");
