@@ -4,14 +4,13 @@
 mod election;
 mod namenode;
 
-use hadal_env::Env;
 use hadal_journalnode::{EXIT_DISK_FAILED, JournalnodeConfig, RunError};
 use hadal_proto::FaultClass;
 use hadal_proto::qjournal::{Call, Response, Standing};
 use hadal_qjournal::reader::Until;
 use hadal_types::{Role, TxId};
 use namenode::{Namenode, info};
-use sim::{Crash, DiskFault, NodeId, NodeSpec, SimEnv, Status, World};
+use sim::{Crash, DiskFault, NodeId, NodeSpec, SimEnv, Status, TaskFuture, World};
 use std::future::{Future, pending};
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -34,15 +33,13 @@ fn addresses() -> Vec<(String, SocketAddr)> {
         .collect()
 }
 
-async fn journalnode(env: SimEnv, jn: usize) {
+fn journalnode(env: SimEnv, jn: usize) -> TaskFuture {
     let mut peers = addresses();
     let (name, _) = peers.remove(jn);
     let peers = peers.into_iter().map(|(name, at)| (name, at.into()));
     let mut config = JournalnodeConfig::new(name, "/data".into(), peers.collect());
     config.lease_ttl_ms = election::TTL;
-    if let Err(error) = hadal_journalnode::run(env.clone(), config).await {
-        env.stop(1, &error.to_string());
-    }
+    sim::daemons::journalnode(env, config)
 }
 
 impl Cluster {
@@ -50,9 +47,7 @@ impl Cluster {
         let world = World::new(seed);
         let mut journalnodes = Vec::new();
         for (jn, (name, address)) in addresses().into_iter().enumerate() {
-            let start = move |env| -> std::pin::Pin<Box<dyn Future<Output = ()>>> {
-                Box::pin(journalnode(env, jn))
-            };
+            let start = move |env| journalnode(env, jn);
             journalnodes.push(world.add_node(&name, Role::Journalnode, address, start));
         }
         let address = SocketAddr::from(([10, 0, 1, 1], 8020));
@@ -218,7 +213,7 @@ fn second_process_cannot_open_the_directory() {
     spec.machine_of = Some(cluster.journalnodes[0]);
     let second = cluster
         .world
-        .add_node_with(&spec, |env| Box::pin(journalnode(env, 0)));
+        .add_node_with(&spec, |env| journalnode(env, 0));
     cluster.world.run_for(Duration::from_secs(5));
     match cluster.world.status(second) {
         Status::Exited { reason, .. } => assert!(reason.contains("in use"), "{reason}"),
