@@ -1,61 +1,6 @@
-//! Kills the processes that a test started, no matter how the test ends.
+//! Finds the processes that a [`crate::Reaper`] would kill.
 
-use std::os::unix::process::CommandExt;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
-
-/// The reaper's script. Once its standard input is closed, it repeatedly kills every process whose
-/// command line contains `$DIR` until none are left. The directory is passed to `grep` through a
-/// pipe so that the script does not match its own commands. A slow disk can keep a process stuck in
-/// the kernel for seconds, so the script retries for a minute before giving up.
-const SCRIPT: &str = r#"
-cat
-pass=0
-while [ "$pass" -lt 600 ]; do
-  pass=$((pass + 1))
-  found=$(printf %s "$DIR" | grep -laFs -f - /proc/[0-9]*/cmdline)
-  [ -n "$found" ] || exit 0
-  for path in $found; do
-    path=${path%/cmdline}
-    kill -9 "${path#/proc/}"
-  done
-  sleep 0.1
-done
-"#;
-
-/// Kills every process whose command line contains a given directory. This happens on drop, or when
-/// the test process exits without running destructors. Daemons run in their own background process
-/// groups, so they would otherwise survive both Ctrl-C and the end of the test.
-#[derive(Debug)]
-pub struct Reaper(Child);
-
-impl Reaper {
-    /// Starts a reaper for processes that refer to `dir`, which no other test may use.
-    ///
-    /// # Panics
-    ///
-    /// Panics if the shell cannot be started.
-    #[must_use]
-    pub fn over(dir: &Path) -> Self {
-        let child = Command::new("sh")
-            .args(["-c", SCRIPT])
-            .env("DIR", dir)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .process_group(0)
-            .spawn();
-        Self(child.expect("cannot start a shell"))
-    }
-}
-
-impl Drop for Reaper {
-    fn drop(&mut self) {
-        drop(self.0.stdin.take());
-        // The script exits on its own, but it still has to be waited for.
-        drop(self.0.wait());
-    }
-}
 
 /// Returns the command lines of all processes that refer to `dir`.
 ///
@@ -77,7 +22,9 @@ pub fn processes(dir: &Path) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Reaper;
     use std::os::unix::process::ExitStatusExt;
+    use std::process::{Child, Command, Stdio};
     use std::time::Duration;
 
     /// The environment variable that is set only in the subprocess that aborts.

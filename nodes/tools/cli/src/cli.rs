@@ -407,7 +407,7 @@ pub(crate) struct DemoCommand {
     /// Upload the entire tree instead of stopping at 5,000 files or 600 MB
     #[arg(long)]
     full: bool,
-    /// Keep the cluster's directory afterward
+    /// Keep the cluster's directory afterward. By default, only the logs of a failed run are kept
     #[arg(long)]
     keep: bool,
 }

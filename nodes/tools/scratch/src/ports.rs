@@ -1,8 +1,9 @@
 //! Reserves ports that no other process is using.
 
-use std::fs::File;
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::ops::Range;
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
 
 /// The number of ports in a range.
 const RANGE: u16 = 100;
@@ -14,11 +15,11 @@ const FALLBACK_PORTS: Range<u16> = 10_000..65_000;
 const EPHEMERAL: (u16, u16) = (32_768, 60_999);
 
 /// A range of 100 ports, reserved until dropped. All of them were free when the range was reserved,
-/// and a lock file keeps tests in other processes from using them.
+/// and a lock keeps other demos and tests from using them.
 #[derive(Debug)]
 pub struct Ports {
     base: u16,
-    _lock: File,
+    _lock: UnixDatagram,
 }
 
 impl Ports {
@@ -28,20 +29,25 @@ impl Ports {
     ///
     /// Panics if no range is free.
     pub fn take() -> Self {
+        Self::find().expect("all port ranges are in use")
+    }
+
+    /// Like [`Ports::take`], but returns `None` if no range is free.
+    pub fn find() -> Option<Self> {
         let text = std::fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range");
         let ephemeral = text.ok().as_deref().and_then(parse).unwrap_or(EPHEMERAL);
         let mut bases = bases(ephemeral);
         let start = std::process::id() as usize % bases.len();
         bases.rotate_left(start);
-        let found = bases.iter().copied().find_map(Self::try_take);
-        found.unwrap_or_else(|| panic!("all {} port ranges are in use", bases.len()))
+        bases.into_iter().find_map(Self::try_take)
     }
 
     /// Reserves the range that starts at `base`. Returns `None` if it is in use or does not fit.
     pub fn try_take(base: u16) -> Option<Self> {
-        let path = std::env::temp_dir().join(format!("hadal-harness-ports-{base}"));
-        let lock = File::create(path).ok()?;
-        lock.try_lock().ok()?;
+        // An abstract socket has the same scope as the ports, whatever the user or TMPDIR, and
+        // leaves no file behind.
+        let name = SocketAddr::from_abstract_name(format!("hadal-ports-{base}")).ok()?;
+        let lock = UnixDatagram::bind_addr(&name).ok()?;
         let is_free = |port| {
             UdpSocket::bind((Ipv4Addr::LOCALHOST, port)).is_ok()
                 && TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok()
@@ -87,6 +93,12 @@ fn bases((low, high): (u16, u16)) -> Vec<u16> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn range_is_reserved_even_while_no_port_is_bound() {
+        let ports = Ports::take();
+        assert!(Ports::try_take(ports.base()).is_none());
+    }
 
     #[test]
     fn range_with_a_bound_port_is_not_reserved() {

@@ -9,6 +9,7 @@ mod care;
 mod console;
 mod contention;
 mod datanode;
+mod demo;
 mod dev;
 mod directories;
 mod encryption;

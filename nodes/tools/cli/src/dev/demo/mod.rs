@@ -7,17 +7,19 @@ mod work;
 
 use super::{Cluster, UpArgs, kill_process};
 use crate::common::session;
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use hadal_client_core::Dfs;
-use std::path::PathBuf;
+use hadal_scratch::{Ports, Reaper};
+use nix::sys::statvfs::statvfs;
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use tree::Tree;
 
-/// Base port of the demo cluster. It differs from the development cluster's, so that both can run
-/// at once.
-const PORT_BASE: u16 = 18_400;
+/// Space for journals, images and logs, and for the blocks that DataNodes reserve before a write.
+const HEADROOM_BYTES: u64 = 500_000_000;
 /// Number of DataNodes. This is one more than the replication factor, so that a lost node can be
 /// replaced.
 const DATANODES: u16 = 4;
@@ -55,57 +57,100 @@ enum Victim {
 /// Runs the demo. Returns 0 only if every byte matched.
 pub(crate) fn run(args: &DemoArgs) -> Result<i32> {
     let started = Instant::now();
-    let scratch = tempfile::Builder::new()
-        .prefix("hadal-demo-")
-        .tempdir()
+    let ports = Ports::find().context("cannot find a free range of ports on 127.0.0.1")?;
+    // Normalized like the paths in the daemons' command lines, which the reaper has to match.
+    let scratch = std::path::absolute(std::env::temp_dir())
+        .and_then(|parent| tempfile::TempDir::with_prefix_in("hadal-demo-", parent))
         .context("cannot create a temporary directory")?;
-    let tree = Arc::new(Tree::collect(
-        args.tree.as_deref(),
-        args.full,
-        scratch.path(),
-    )?);
-    println!(
+    let dir = scratch.path().join("cluster");
+    // Match only `conf`, so that a pager that is showing a log is not killed.
+    let reaper = Reaper::start(&dir.join("conf"), (!args.keep).then_some(scratch.path()))
+        .context("cannot start the process that cleans up after the demo")?;
+    let scratch = scratch.keep();
+    let tree = Arc::new(Tree::collect(args.tree.as_deref(), args.full, &scratch)?);
+    check_space(&tree)?;
+    writeln!(
+        io::stdout(),
         "tree: {} files, {} directories, {:.0} MB from {}, plus one generated file of {:.2} GiB",
         tree.files.len(),
         tree.directories.len(),
         tree.bytes as f64 / 1e6,
         tree.root.display(),
         tree::BIG_BYTES as f64 / f64::from(1 << 30),
+    )?;
+    if args.keep {
+        writeln!(
+            io::stdout(),
+            "keeping the cluster's directory: {}",
+            dir.display()
+        )?;
+    }
+    if let Err(error) = run_cluster(&dir, &ports, &tree, started) {
+        let kind = error.downcast_ref::<io::Error>().map(io::Error::kind);
+        let output_closed = kind == Some(io::ErrorKind::BrokenPipe);
+        let logs = scratch.with_extension("logs");
+        if !args.keep && !output_closed && std::fs::rename(dir.join("logs"), &logs).is_ok() {
+            eprintln!(
+                "kept the nodes' logs in {}; use --keep to keep their data too",
+                logs.display()
+            );
+        }
+        return Err(error);
+    }
+    drop(reaper);
+    writeln!(
+        io::stdout(),
+        "every byte matched; total time {:.1} s",
+        started.elapsed().as_secs_f64()
+    )?;
+    Ok(0)
+}
+
+fn check_space(tree: &Tree) -> Result<()> {
+    // A killed DataNode keeps its replicas while they are replaced, so for a while every DataNode
+    // may have a copy of a block.
+    let copies = (tree.bytes + tree::BIG_BYTES) as f64 * f64::from(DATANODES);
+    let needed = copies + HEADROOM_BYTES as f64;
+    let dir = std::env::temp_dir();
+    let disk = statvfs(dir.as_path())
+        .with_context(|| format!("cannot check the free space in {}", dir.display()))?;
+    let free = disk.blocks_available() as f64 * disk.fragment_size() as f64;
+    let fits = free >= needed;
+    ensure!(
+        fits,
+        "the demo needs {:.1} GB of free space, but {} has only {:.1} GB: free some space, or set TMPDIR to a directory on a larger disk",
+        needed / 1e9,
+        dir.display(),
+        free / 1e9
     );
-    let dir = scratch.path().join("cluster");
+    Ok(())
+}
+
+/// Starts a cluster in `dir`, runs every phase, and stops the cluster.
+fn run_cluster(dir: &Path, ports: &Ports, tree: &Arc<Tree>, started: Instant) -> Result<()> {
     let cluster = Cluster::start(&UpArgs {
-        dir: dir.clone(),
+        dir: dir.to_owned(),
         nameservices: None,
         namenodes: Some(2),
         journalnodes: Some(3),
         datanodes: Some(DATANODES),
         shards: Some(2),
-        port_base: Some(PORT_BASE),
+        port_base: Some(ports.base()),
         fresh: true,
         detach: true,
         ..UpArgs::default()
     })?;
-    println!(
+    writeln!(
+        io::stdout(),
         "cluster: 2 NameNodes, 3 JournalNodes, {DATANODES} DataNodes ready after {:.1} s",
         started.elapsed().as_secs_f64()
-    );
+    )?;
     let config = cluster.layout.admin_config()?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .enable_all()
         .build()?;
-    let outcome =
-        runtime.block_on(async { phases(&cluster, session::connect(&config)?, &tree).await });
-    if outcome.is_err() || args.keep {
-        println!("kept the cluster's directory: {}", scratch.keep().display());
-    }
-    outcome?;
-    drop(cluster);
-    println!(
-        "every byte matched; total time {:.1} s",
-        started.elapsed().as_secs_f64()
-    );
-    Ok(0)
+    runtime.block_on(async { phases(&cluster, session::connect(&config)?, tree).await })
 }
 
 async fn phases(cluster: &Cluster, dfs: Dfs, tree: &Arc<Tree>) -> Result<()> {
@@ -174,10 +219,11 @@ async fn phases(cluster: &Cluster, dfs: Dfs, tree: &Arc<Tree>) -> Result<()> {
     .await?;
     let restart = Instant::now();
     tokio::task::block_in_place(|| cluster.crash_and_restart())?;
-    println!(
+    writeln!(
+        io::stdout(),
         "killed every daemon with SIGKILL and restarted them: ready after {:.1} s",
         restart.elapsed().as_secs_f64()
-    );
+    )?;
     phase(
         cluster,
         "read and compare again",
@@ -245,11 +291,12 @@ where
     } else {
         format!("   ({})", notes.join(", "))
     };
-    println!(
+    writeln!(
+        io::stdout(),
         "{name}: {seconds:.2} s, {:.0} MB/s, {:.0} files/s{note}",
         bytes as f64 / 1e6 / seconds,
         files as f64 / seconds
-    );
+    )?;
     Ok(killed)
 }
 
@@ -259,11 +306,12 @@ async fn wait_until_replicated(dfs: &Dfs) -> Result<()> {
     loop {
         let stats = dfs.fs_stats().await?;
         if stats.under_replicated == 0 && stats.missing_blocks == 0 && stats.corrupt_blocks == 0 {
-            println!(
+            writeln!(
+                io::stdout(),
                 "all {} blocks fully replicated after {:.1} s",
                 stats.blocks,
                 started.elapsed().as_secs_f64()
-            );
+            )?;
             return Ok(());
         }
         if started.elapsed() > REPLICATION_TIMEOUT {
