@@ -15,7 +15,8 @@ import org.apache.hadoop.hdfs.server.datanode.DatanodeUtil;
 import org.apache.hadoop.util.DataChecksum;
 
 /**
- * Fills a newly formatted HDFS cluster while it is stopped: `Generator FILES REPLICAS LARGE_BLOCKS NAME_DIR DATA_DIR...`.
+ * Fills a newly formatted HDFS cluster while it is stopped: `Generator FILES REPLICAS LARGE_BLOCKS NAME_DIR VOLUMES...`.
+ * Each VOLUMES lists one DataNode's directories, separated by commas.
  *
  * <p>Each DataNode gets the only replica of REPLICAS small files, and the other files are empty. The first DataNode also gets
  * /adopted and /legacy, which have LARGE_BLOCKS full blocks each.
@@ -48,7 +49,7 @@ public class Generator {
     Generator generator = new Generator(arguments, datanodes);
     generator.writeImage();
     Program.inParallel(new Program.Workload("generate", datanodes, datanodes, 0),
-        (thread, node) -> generator.writeVolume(new File(arguments[4 + node], "current"), node));
+        (thread, node) -> generator.writeDatanode(arguments[4 + node].split(","), node));
   }
 
   private BlockProto block(long index) {
@@ -81,15 +82,25 @@ public class Generator {
     image.finish();
   }
 
-  private void writeVolume(File current, int node) throws IOException {
+  /** Formats a volume, and returns its directory for finalized replicas. */
+  private File formatVolume(File current, UUID datanode) throws IOException {
     File pool = new File(current, version.getProperty("blockpoolID") + "/current"), finalized = new File(pool, "finalized");
     Files.createDirectories(finalized.toPath());
     writeVersion(current, "storageType=DATA_NODE", "cTime=0", inherited("clusterID"),
-        "datanodeUuid=" + UUID.randomUUID(), "storageID=DS-" + UUID.randomUUID());
+        "datanodeUuid=" + datanode, "storageID=DS-" + UUID.randomUUID());
     writeVersion(pool, inherited("namespaceID"), inherited("blockpoolID"), inherited("cTime"));
+    return finalized;
+  }
+
+  private void writeDatanode(String[] volumes, int node) throws IOException {
+    UUID datanode = UUID.randomUUID();
+    File[] finalized = new File[volumes.length];
+    for (int i = 0; i < volumes.length; i++) {
+      finalized[i] = formatVolume(new File(volumes[i], "current"), datanode);
+    }
     byte[] meta = meta(new byte[Downtime.SMALL_BYTES]), sparse = {};
     for (int i = 0; i < replicas; i++) {
-      writeReplica(finalized, block((long) node * replicas + i), sparse, meta);
+      writeReplica(finalized[i % volumes.length], block((long) node * replicas + i), sparse, meta);
     }
     if (node == 0) {
       ByteBuffer data = ByteBuffer.allocate((int) Downtime.BLOCK_BYTES);
@@ -98,8 +109,8 @@ public class Generator {
       }
       meta = meta(data.array());
       for (int i = 0; i < adopted.size(); i++) {
-        writeReplica(finalized, adopted.get(i), data.array(), meta);
-        writeReplica(finalized, legacy.get(i), data.array(), meta);
+        writeReplica(finalized[i % volumes.length], adopted.get(i), data.array(), meta);
+        writeReplica(finalized[i % volumes.length], legacy.get(i), data.array(), meta);
       }
     }
   }

@@ -1,5 +1,7 @@
 //! Compares the two disk I/O backends. Each round runs a benchmark once with each of them, in
 //! alternating order, so that a drift in the machine's speed cancels out.
+//!
+//! DataNodes have two volumes, so they write replicas on threads with either backend.
 
 use crate::compare::{Pair, pairs};
 use crate::report::{Document, number};

@@ -36,7 +36,7 @@ const ROOT: &str = "/bench/background";
 const LIMITED: &[(&str, &str)] = &[
     ("HADAL_NAMENODE__REPLICATION_INTERVAL", "50ms"),
     ("HADAL_DATANODE__BALANCE_BANDWIDTH", "1TiB"),
-    ("HADAL_DATANODE__VOLUME_CAPACITY", "4GiB"),
+    ("HADAL_DATANODE__VOLUME_CAPACITY", "2GiB"),
 ];
 const UNLIMITED: &[(&str, &str)] = &[
     LIMITED[0],

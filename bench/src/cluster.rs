@@ -189,11 +189,12 @@ impl Cluster {
         succeeded(&self.nodes.run(words)).with_context(|| words.join(" "))
     }
 
-    /// Makes a DataNode accept its data directory as a new disk. The caller must empty the
-    /// directory first.
-    pub fn accept_new_disk(&self, id: &str) -> Result<()> {
-        let data = self.nodes.data(id).display().to_string();
-        self.run_offline(id, &["datanode", "-acceptVolume", &data])
+    /// Makes a DataNode accept its volumes as new disks. The caller must empty them first.
+    pub fn accept_new_disks(&self, id: &str) -> Result<()> {
+        self.nodes.volumes(id).iter().try_for_each(|volume| {
+            let volume = volume.display().to_string();
+            self.run_offline(id, &["datanode", "-acceptVolume", &volume])
+        })
     }
 
     /// Spawns the binary as a client of this cluster without waiting for it. Its output is

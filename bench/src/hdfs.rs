@@ -221,7 +221,7 @@ impl Clusters<'_> {
         }
         let datanodes = hadal.servers.split_off(FIRST_DATANODE);
         for (old, host) in datanodes.into_iter().zip(Host::SERVERS) {
-            let mut volumes = vec![self.hadal.volume(host).display().to_string()];
+            let mut volumes = self.hadal.volumes(host).to_vec();
             if let Some(spindles) = self.spindles {
                 volumes.push(spindles.volume("hadal", host)?);
             }

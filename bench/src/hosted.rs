@@ -119,9 +119,10 @@ impl<'a> HostedCluster<'a> {
         }
     }
 
-    /// Returns the volume that a DataNode is configured with.
-    pub(crate) fn volume(&self, host: Host) -> PathBuf {
-        self.config(host).with_file_name("datanode")
+    /// Returns the volumes that a DataNode is configured with.
+    pub(crate) fn volumes(&self, host: Host) -> [String; 2] {
+        let config = self.config(host);
+        ["datanode", "datanode-2"].map(|name| config.with_file_name(name).display().to_string())
     }
 
     /// Restarts a DataNode with more `overrides`, and waits until it has registered again.

@@ -148,8 +148,10 @@ async fn measure_failures(
         tokio::task::block_in_place(|| cluster.dev(&["kill", &victim]))?;
         // Remove the dead DataNode's files in the background, so that the measurement does not wait
         // for the removal.
-        let disk = cluster.nodes().data(&victim);
-        let wipe_task = tokio::task::spawn_blocking(move || std::fs::remove_dir_all(disk));
+        let volumes = cluster.nodes().volumes(&victim);
+        let wipe_task = tokio::task::spawn_blocking(move || {
+            volumes.iter().try_for_each(std::fs::remove_dir_all)
+        });
         let dead = cluster
             .await_stats(
                 &dfs,
@@ -179,7 +181,7 @@ async fn measure_failures(
         }
         wipe_task.await??;
         tokio::task::block_in_place(|| {
-            cluster.accept_new_disk(&victim)?;
+            cluster.accept_new_disks(&victim)?;
             cluster.restart_daemon(&victim)
         })?;
     }

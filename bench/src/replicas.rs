@@ -26,7 +26,7 @@ const WARM_UP: usize = 20_000;
 const RECENT: usize = 128;
 const CALLERS: usize = 32;
 const DATANODE: &str = "dn1";
-/// What a DataNode logs once it has found its replicas.
+/// What a DataNode logs once it has found a volume's replicas.
 const OPENED: &str = "replica store: ";
 const OPEN_TIMEOUT: Duration = Duration::from_secs(600);
 /// Time for block reports to finish before memory is measured.
@@ -129,9 +129,13 @@ fn memory(cluster: &Cluster) -> Result<f64> {
 /// Returns the number of FINALIZED replicas whose headers the last startup had to read.
 fn count_inspected(cluster: &Cluster) -> Result<f64> {
     let log = cluster.nodes().log(DATANODE);
+    let volumes = cluster.nodes().volumes(DATANODE).len();
     let count = |label: &str| {
-        let (before, _) = log.rsplit_once(OPENED)?.1.split_once(label)?;
-        before.split_whitespace().next_back()?.parse::<f64>().ok()
+        let counts = log.rsplit(OPENED).take(volumes).map(|opening| {
+            let (before, _) = opening.split_once(label)?;
+            before.split_whitespace().next_back()?.parse::<f64>().ok()
+        });
+        counts.sum::<Option<f64>>()
     };
     let counts = count("finalized").zip(count("loaded from the restart index"));
     let (all, indexed) = counts.context("the DataNode did not log its replica counts")?;
@@ -145,9 +149,10 @@ fn restart(cluster: &Cluster, is_crash: bool) -> Result<Duration> {
         cluster.dev(&["stop", DATANODE])?;
     }
     let openings = || cluster.nodes().log(DATANODE).matches(OPENED).count();
-    let (before, started) = (openings(), Instant::now());
+    let expected = openings() + cluster.nodes().volumes(DATANODE).len();
+    let started = Instant::now();
     cluster.restart_daemon(DATANODE)?;
-    while openings() == before {
+    while openings() < expected {
         ensure!(
             started.elapsed() < OPEN_TIMEOUT,
             "{DATANODE} did not open its store within {OPEN_TIMEOUT:?}"

@@ -117,7 +117,7 @@ impl<'a> Apache<'a> {
     }
 
     /// Selects the release that has `NativeIO` instead of the latest, and DataNodes that support
-    /// [`set_sync_on_close`]. They get a second volume on `spindles`.
+    /// [`set_sync_on_close`]. They get a third volume on `spindles`.
     pub(super) fn switchable(self, spindles: Option<&'a Spindles>) -> Result<Self> {
         self.java.build(&DATANODE)?;
         Ok(Self {
@@ -142,6 +142,11 @@ impl<'a> Apache<'a> {
     /// Returns a daemon's storage directory. `kind` is `nn`, `jn` or `dn`.
     pub(super) fn data(&self, kind: &str, host: Host) -> PathBuf {
         self.dir.join(format!("{kind}{}", host.0))
+    }
+
+    /// Returns a DataNode's volumes. Like Hadal's DataNodes, it has two.
+    pub(super) fn volumes(&self, host: Host) -> [String; 2] {
+        ["", "-2"].map(|suffix| format!("{}{suffix}", self.data("dn", host).display()))
     }
 
     fn command(&self, host: Host, jvm_options: &[String], class: &str) -> Result<Command> {
@@ -173,7 +178,10 @@ impl<'a> Apache<'a> {
                 format!("dfs.domain.socket.path={}", self.hosts.socket("hdfs", host)),
             ),
         };
-        let mut data = format!("{data_key}={}", self.data(kind, host).display());
+        let mut data = match kind {
+            "dn" => format!("{data_key}={}", self.volumes(host).join(",")),
+            _ => format!("{data_key}={}", self.data(kind, host).display()),
+        };
         if let ("dn", Some(spindles)) = (kind, self.spindles) {
             data = format!("{data},{}", spindles.volume("hdfs", host)?);
         }

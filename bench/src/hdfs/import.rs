@@ -234,7 +234,12 @@ impl Bench<'_> {
                 .compile(&GENERATOR, self.hosts, Host::CLIENT, &apache.conf)?
                 .args(counts.map(|it| it.to_string()))
                 .arg(apache.data("nn", Host::FIRST))
-                .args(self.hosts.datanodes.iter().map(|it| apache.data("dn", *it))),
+                .args(
+                    self.hosts
+                        .datanodes
+                        .iter()
+                        .map(|it| apache.volumes(*it).join(",")),
+                ),
         )?;
         // HDFS replaces the generated image with its own, whose inodes are not sorted.
         self.run_hdfs(apache, &mut Figures::default(), "warm-up", false)
@@ -324,10 +329,11 @@ impl Bench<'_> {
     /// Times the switch, a restart, reads and an export, and then rolls back.
     fn run_hadal(&self, figures: &mut Figures, dir: &Path) -> Result<()> {
         let section = |host: Host| {
-            let [names, journal, data] =
-                ["nn", "jn", "dn"].map(|kind| self.apache.data(kind, host).display().to_string());
+            let [first, second] = self.apache.volumes(host);
+            let [names, journal] =
+                ["nn", "jn"].map(|kind| self.apache.data(kind, host).display().to_string());
             format!(
-                "import = {{ namenode_dirs = ['{names}'], journalnode_dir = '{journal}', datanode_dirs = ['{data}'] }}\n"
+                "import = {{ namenode_dirs = ['{names}'], journalnode_dir = '{journal}', datanode_dirs = ['{first}', '{second}'] }}\n"
             )
         };
         let cluster =

@@ -370,9 +370,21 @@ impl TestCluster {
         self.external_root.clone().unwrap_or_else(own)
     }
 
-    /// A node's data directory.
+    /// A node's data directory. For a DataNode, this is only the first of its [`Self::volumes`].
     pub fn data(&self, id: &str) -> PathBuf {
         self.root().join("data").join(id)
+    }
+
+    /// Returns a DataNode's `datanode.dirs`. A new DataNode has two.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the node's configuration does not list them on one line.
+    pub fn volumes(&self, id: &str) -> Vec<PathBuf> {
+        // Avoid loading the file, because another version may have written it.
+        let config = self.config(id);
+        let list = config.lines().find_map(|line| line.strip_prefix("dirs = "));
+        serde_json::from_str(list.expect("datanode.dirs is set")).expect("it is a list of paths")
     }
 
     /// A node's configuration file.

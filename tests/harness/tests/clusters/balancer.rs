@@ -51,7 +51,7 @@ fn balancing_onto_a_new_datanode_preserves_replicas_and_racks() {
     let mut cluster = TestCluster::start(2);
     cluster.grow(3);
     fn settings(rack: &str) -> [(&str, &str); 2] {
-        [("volume_capacity", "\"64MiB\""), ("rack", rack)]
+        [("volume_capacity", "\"32MiB\""), ("rack", rack)]
     }
     cluster.reconfigure("dn1", &settings("\"/a\""));
     cluster.reconfigure("dn2", &settings("\"/b\""));
@@ -169,8 +169,10 @@ fn balancing_onto_a_new_datanode_preserves_replicas_and_racks() {
 fn large_blocks_do_not_oscillate_and_terminated_balancer_releases_its_lock() {
     const MIB: usize = 1 << 20;
     let _turn = take_turn();
-    let mut cluster = TestCluster::start(1);
-    cluster.reconfigure("dn1", &[("volume_capacity", "\"256MiB\"")]);
+    // A block of the default size would not fit on these volumes.
+    let mut cluster =
+        TestCluster::start_with_environment(1, &[("HADAL_NAMENODE__BLOCK_SIZE", "32MiB")]);
+    cluster.reconfigure("dn1", &[("volume_capacity", "\"128MiB\"")]);
     cluster.await_live(1, WAIT_LIMIT);
     for number in 0..5 {
         cluster.write_local("block", Pattern(number).bytes(0, 16 * MIB));
@@ -178,13 +180,13 @@ fn large_blocks_do_not_oscillate_and_terminated_balancer_releases_its_lock() {
     }
     cluster.grow(3);
     for id in ["dn2", "dn3"] {
-        cluster.reconfigure(id, &[("volume_capacity", "\"256MiB\"")]);
+        cluster.reconfigure(id, &[("volume_capacity", "\"128MiB\"")]);
     }
     eventually("the new capacities are reported", || {
         let ids = ["dn1", "dn2", "dn3"];
         let capacities =
             ids.map(|id| report_entry(&cluster, id)["storages"][0]["capacity"].as_u64());
-        let known = capacities.iter().all(|it| *it == Some(256 << 20));
+        let known = capacities.iter().all(|it| *it == Some(128 << 20));
         known.then_some(()).ok_or(format!("{capacities:?}"))
     });
     let balance = |min_block_size: &str| {

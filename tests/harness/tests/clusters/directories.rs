@@ -48,37 +48,54 @@ fn datanode_rejects_directory_from_another_cluster_or_version() {
     cluster.write_local("hello", "hello\n");
     cluster.dfs(&["-put", "hello", "/hello"]).ok();
     cluster.kill_node("dn1");
-    let version = cluster.data("dn1").join("current/VERSION");
-    let original = std::fs::read_to_string(&version).unwrap();
+    let volumes = cluster.volumes("dn1");
+    let versions = [0, 1].map(|index| volumes[index].join("current/VERSION"));
+    let read_versions = || {
+        versions
+            .each_ref()
+            .map(|it| std::fs::read_to_string(it).unwrap())
+    };
+    let write_versions = |texts: &[String; 2]| {
+        for (version, text) in versions.iter().zip(texts) {
+            std::fs::write(version, text).unwrap();
+        }
+    };
+    let originals = read_versions();
     let config = cluster.config_file("dn1");
     let dir = cluster.data("dn1").display().to_string();
-    let (body, _) = original.rsplit_once("crc32c=").unwrap();
     for (key, value, message) in [
         ("cluster", "CID-of-another", "Cluster ID mismatch"),
         ("block_pool", "BP-of-another", "Blockpool ID mismatch"),
         ("format", "999", &*dir),
     ] {
-        let changed: String = body
-            .lines()
-            .map(|line| match line.split_once('=') {
-                Some((name, _)) if name == key => format!("{key}={value}\n"),
-                _ => format!("{line}\n"),
-            })
-            .collect();
-        assert_ne!(changed, body, "{key}");
-        let text = format!("{changed}crc32c={:08x}\n", crc32c(changed.as_bytes()));
-        std::fs::write(&version, &text).unwrap();
+        let texts = originals.each_ref().map(|original| {
+            let (body, _) = original.rsplit_once("crc32c=").unwrap();
+            let changed: String = body
+                .lines()
+                .map(|line| match line.split_once('=') {
+                    Some((name, _)) if name == key => format!("{key}={value}\n"),
+                    _ => format!("{line}\n"),
+                })
+                .collect();
+            assert_ne!(changed, body, "{key}");
+            format!("{changed}crc32c={:08x}\n", crc32c(changed.as_bytes()))
+        });
+        write_versions(&texts);
         if key == "format" {
             daemon("datanode", "dn1", &config).fails(76, &[message, value, &dir]);
         } else {
             start_and_expect_rejection(&cluster, "dn1", &[message, value, &dir]);
         }
-        assert_eq!(std::fs::read_to_string(&version).unwrap(), text);
+        assert_eq!(read_versions(), texts);
     }
-    // Edit the file without updating its checksum.
-    std::fs::write(&version, original.replace("format=", "format=9")).unwrap();
+    // Edit the files without updating their checksums.
+    write_versions(
+        &originals
+            .each_ref()
+            .map(|it| it.replace("format=", "format=9")),
+    );
     daemon("datanode", "dn1", &config).fails(1, &[&dir, "VERSION", "corrupt"]);
-    std::fs::write(&version, &original).unwrap();
+    write_versions(&originals);
     for (role, id) in NODES {
         if id != "dn1" {
             cluster.kill_node(id);
@@ -86,7 +103,10 @@ fn datanode_rejects_directory_from_another_cluster_or_version() {
         let file = cluster.local(&format!("file-{id}"));
         std::fs::write(&file, "").unwrap();
         let (from, to) = (cluster.data(id), file.display().to_string());
-        let text = cluster.config(id).replace(&*from.to_string_lossy(), &to);
+        // The quotes keep this from matching a DataNode's second volume.
+        let text = cluster
+            .config(id)
+            .replace(&format!("\"{}\"", from.display()), &format!("\"{to}\""));
         let config = cluster.local(&format!("in-file-{id}.toml"));
         std::fs::write(&config, text).unwrap();
         daemon(role, id, &config).fails(1, &[&to]);
@@ -197,7 +217,8 @@ fn directory_from_another_cluster_is_rejected() {
     }
     cluster.start_node("nn1");
     {
-        let _swapped = SwappedDir::with(&dn1, &other.data("dn1"));
+        let (own, foreign) = (cluster.volumes("dn1"), other.volumes("dn1"));
+        let _swapped = [0, 1].map(|index| SwappedDir::with(&own[index], &foreign[index]));
         let dir = dn1.display().to_string();
         let words = [
             &dir,

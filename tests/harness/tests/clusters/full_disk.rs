@@ -47,15 +47,18 @@ fn full_datanode_rejects_blocks_until_space_is_freed() {
     cluster.write_local("kept", &existing);
     cluster.write_local("more", &additional);
     cluster.kill_node("dn1");
-    let disk = SmallDisk::replacing(&cluster.data("dn1"), 256);
+    let volumes = cluster.volumes("dn1");
+    let disks = [0, 1].map(|index| SmallDisk::replacing(&volumes[index], 256));
     cluster.start_node("dn1");
     cluster.await_put("kept", "/kept");
-    let filler = disk.fill();
+    let fillers = disks.each_ref().map(SmallDisk::fill);
     let output = cluster.hadal("-D client.retry_window=5s dfs -put more /more");
     assert_eq!((output.code, &*output.stdout), (1, ""));
     assert!(output.stderr.starts_with("put: "), "{}", output.stderr);
     assert!(cluster.dfs(&["-cat", "/kept"]).ok().bytes == existing);
-    std::fs::remove_file(filler).unwrap();
+    for filler in fillers {
+        std::fs::remove_file(filler).unwrap();
+    }
     await_success("a put succeeds after space is freed", || {
         // Restart the DataNode in case it exited.
         cluster.start_node("dn1");

@@ -33,7 +33,14 @@ fn await_all_edits_at(cluster: &TestCluster, id: &str) {
 pub(crate) fn wipe(cluster: &TestCluster, ids: &[&str]) {
     for id in ids {
         cluster.kill_node(id);
-        std::fs::remove_dir_all(cluster.data(id)).expect("the data directory is removed");
+        let dirs = if id.starts_with("dn") {
+            cluster.volumes(id)
+        } else {
+            vec![cluster.data(id)]
+        };
+        for dir in dirs {
+            std::fs::remove_dir_all(dir).expect("the data directory is removed");
+        }
     }
 }
 

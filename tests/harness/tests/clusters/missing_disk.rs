@@ -39,12 +39,9 @@ impl Unmounted {
 fn unmounted_disk_is_detected_and_replacement_must_be_accepted() {
     let _turn = take_turn();
     let cluster = TestCluster::start(1);
-    let (first, second) = (cluster.data("dn1"), cluster.data("dn1-second"));
+    let (first, second) = (cluster.data("dn1"), cluster.data("dn1-new"));
     let config = cluster.config_file("dn1");
-    let quoted = |dir: &Path| format!("\"{}\"", dir.display());
-    let both = format!("{}, {}", quoted(&first), quoted(&second));
-    let text = cluster.config("dn1").replace(&quoted(&first), &both);
-    std::fs::write(&config, text).unwrap();
+    cluster.configure("dn1", &[("dirs", &format!("{:?}", [&first, &second]))]);
     cluster.kill_node("dn1");
     // A directory that has never existed is created automatically.
     cluster.start_node("dn1");
@@ -98,12 +95,12 @@ fn unmounted_disk_is_detected_and_replacement_must_be_accepted() {
 fn disk_is_added_removed_and_replaced_without_a_restart() {
     let _turn = take_turn();
     let cluster = TestCluster::start(1);
-    let (first, second) = (cluster.data("dn1"), cluster.data("dn1-second"));
+    let (first, third) = (cluster.data("dn1"), cluster.data("dn1-3"));
     let quoted = |dir: &Path| format!("\"{}\"", dir.display());
-    let one = cluster.config("dn1");
-    let both = one.replace(
+    let two = cluster.config("dn1");
+    let three = two.replace(
         &quoted(&first),
-        &format!("{}, {}", quoted(&first), quoted(&second)),
+        &format!("{}, {}", quoted(&first), quoted(&third)),
     );
     let reconfig = |action| {
         cluster
@@ -127,28 +124,28 @@ fn disk_is_added_removed_and_replaced_without_a_restart() {
     let success = "SUCCESS: Changed property datanode.dirs";
     assert!(reconfig("properties").contains("datanode.dirs"));
     assert!(reconfig("status").contains("no task was found"));
-    apply(&both, success);
+    apply(&three, success);
     for file in ["/1", "/2", "/3", "/4"] {
         cluster.write_local("file", file);
         cluster.await_put("file", file);
     }
-    apply(&one, success);
+    apply(&two, success);
     eventually("the disk can be unmounted", || {
         let list = |dir: PathBuf| std::fs::read_dir(dir).into_iter().flatten().flatten();
         let descriptors = list("/proc".into()).flat_map(|it| list(it.path().join("fd")));
         let mut files = descriptors.filter_map(|it| it.path().read_link().ok());
         files
-            .find(|it| it.starts_with(&second))
+            .find(|it| it.starts_with(&third))
             .map_or(Ok(()), |it| Err(format!("{it:?} is open")))
     });
-    let original = Unmounted::at(&second);
-    apply(&both, success);
+    let original = Unmounted::at(&third);
+    apply(&three, success);
     assert!(!original.is_empty());
-    apply(&one, success);
-    let _replacement = Unmounted::at(&second);
+    apply(&two, success);
+    let _replacement = Unmounted::at(&third);
     original.mount();
-    apply(&both, success);
+    apply(&three, success);
     cluster.await_healthy("/", WAIT_LIMIT);
-    let other = both.replace("streams_max = 4096", "streams_max = 77");
+    let other = three.replace("streams_max = 4096", "streams_max = 77");
     apply(&other, "datanode.streams_max cannot be reconfigured");
 }

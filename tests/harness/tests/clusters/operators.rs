@@ -36,7 +36,7 @@ fn corrupt_file_is_detected_and_salvaged() {
     assert!(info.stdout.starts_with("Uptime: "), "{}", info.stdout);
     let volumes = cluster.hadal("dfsadmin -getVolumeReport dn1").ok();
     let first = volumes.stdout.lines().next();
-    assert_eq!(first, Some("Active Volumes : 1"));
+    assert_eq!(first, Some("Active Volumes : 2"));
     let racks = cluster.hadal("dfsadmin -printTopology").ok().stdout;
     let expected = format!("Rack: /default-rack\n   {address} (dn1) In Service\n");
     assert_eq!(racks.trim_end(), expected.trim_end());

@@ -323,7 +323,12 @@ fn roll_back_to(old: Software) {
     assert_eq!(longer, format!("{large}{small}"));
     let datanodes = ["dn1", "dn2", "dn3"];
     eventually("the DataNodes have deleted the replicas", || {
-        let has_trash = |id: &&str| !find_files(&cluster.data(id), "trash_").is_empty();
+        let has_trash = |id: &&str| {
+            let volumes = cluster.volumes(id);
+            volumes
+                .iter()
+                .any(|it| !find_files(it, "trash_").is_empty())
+        };
         let all = datanodes.iter().all(has_trash);
         all.then_some(()).ok_or_else(|| "not yet".into())
     });

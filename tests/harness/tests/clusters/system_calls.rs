@@ -181,8 +181,20 @@ impl Pipeline {
     }
 }
 
+/// A DataNode with several volumes writes on the disk's threads, even if its backend is io_uring.
+/// Per node, that adds two writes, and up to four calls to hand the work over and back.
 #[test]
-fn hflush_costs_three_datanodes_at_most_24_system_calls() {
+fn hflush_costs_three_datanodes_at_most_42_system_calls() {
+    check_hflush(2, 42.0);
+}
+
+/// Only a DataNode with a single volume writes through the ring.
+#[test]
+fn hflush_costs_three_single_volume_datanodes_at_most_24_system_calls() {
+    check_hflush(1, 24.0);
+}
+
+fn check_hflush(volumes: usize, calls_max: f64) {
     let probe = Command::new("strace").arg("true").output();
     if !probe.is_ok_and(|it| it.status.success()) {
         return report_skipped("strace is not installed, or ptrace is forbidden");
@@ -193,6 +205,10 @@ fn hflush_costs_three_datanodes_at_most_24_system_calls() {
     let metrics = expect(&cluster, "dn1", "/metrics", 200, "hadal_disk_backend_info");
     if metrics.contains(r#"hadal_disk_backend_info{backend="threads"} 1"#) {
         return report_skipped("io_uring is unavailable");
+    }
+    for id in DATANODES {
+        let dirs = format!("{:?}", &cluster.volumes(id)[..volumes]);
+        cluster.configure(id, &[("dirs", &dirs)]);
     }
     let mut nodes = DATANODES.map(|id| Traced::restart(&cluster, id));
 
@@ -233,7 +249,9 @@ fn hflush_costs_three_datanodes_at_most_24_system_calls() {
     }
     let counts = nodes.each_ref().map(Traced::calls_per_flush);
     let total: f64 = counts.iter().flat_map(BTreeMap::values).sum();
+    let writes_on_threads = counts.iter().any(|it| it.contains_key("pwrite64"));
     let by_node = counts.map(|it| format!("{it:?}")).join("\n");
     println!("{total} system calls per hflush. By DataNode:\n{by_node}");
-    assert!(total <= 24.0, "an hflush costs {total} system calls");
+    assert_eq!(writes_on_threads, volumes > 1);
+    assert!(total <= calls_max, "an hflush costs {total} system calls");
 }

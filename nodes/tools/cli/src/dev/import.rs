@@ -92,6 +92,8 @@ impl HdfsTree {
             return;
         };
         config.import.datanode_dirs.clone_from(volumes);
+        // As in a real import, the node gets exactly one volume for each of HDFS's.
+        config.datanode.dirs.truncate(1);
         if volumes.len() > 1 {
             let data = config.datanode.dirs.remove(0);
             config

@@ -467,7 +467,6 @@ impl Layout {
         common.namenode.datanode_restart_timeout = Duration(30_000);
         common.namenode.replication_interval = Duration(500);
         common.namenode.parity_check_delay = Duration(2_000);
-        common.namenode.max_transfers = 8;
         common.namenode.safe_mode_extension = Duration(0);
         common.namenode.safe_mode_min_datanodes = 1;
         common.namenode.min_block_size = Size(1 << 10);
@@ -498,7 +497,7 @@ impl Layout {
                 Role::Namenode => config.namenode.dir = data,
                 Role::Journalnode => config.journalnode.dir = data,
                 _ => {
-                    config.datanode.dirs = vec![data];
+                    config.datanode.dirs = volumes(&data).into();
                     config.datanode.state_dir = self.dir.join("state");
                     config.datanode.address = self.address(&node.id).into();
                     config.datanode.http = self.configured_http(&node.id);
@@ -521,8 +520,17 @@ impl Layout {
         let draft = tempfile::NamedTempFile::new_in(&self.dir)?;
         std::fs::write(&draft, toml::to_string(config)?)?;
         let loaded = hadal_config::load(Some(draft.path()), [], &self.shape.settings)?;
-        write_atomically(path, &toml::to_string_pretty(&loaded.config)?)
+        // Keep each list on one line, so that scripts can replace it.
+        write_atomically(path, &toml::to_string(&loaded.config)?)
     }
+}
+
+/// Returns a DataNode's volumes. There are two, because real DataNodes have several disks, and a
+/// node with only one takes a different write path.
+pub(super) fn volumes(first: &Path) -> [PathBuf; 2] {
+    let mut second = first.as_os_str().to_owned();
+    second.push("-2");
+    [first.to_owned(), second.into()]
 }
 
 /// Returns whether `name` has a certificate. If not, removes what an interrupted run left behind,

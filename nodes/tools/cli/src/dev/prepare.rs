@@ -3,7 +3,7 @@
 //! Unlike the development cluster, it has the standard ports and the default timers. The files
 //! contain only the settings that were given, so older versions of Hadal can read them too.
 
-use super::layout::VALIDITY_DAYS;
+use super::layout::{VALIDITY_DAYS, volumes};
 use super::shape::write_atomically;
 use anyhow::{Context, Result, bail};
 use hadal_quic::{ClusterCa, Validity};
@@ -60,6 +60,7 @@ pub(crate) fn prepare(dir: &Path, nodes: &[String], overrides: &[(String, String
         issue(role, id)?;
         let home = dir.join(host);
         let path = |name: &str| home.join(name).display().to_string();
+        let data_dirs = volumes(&home.join("datanode")).map(|it| it.display().to_string());
         // Commands such as `import rollback` cover every role, so none may keep its default path.
         let own = [
             ("audit.dir", home.display().to_string()),
@@ -67,15 +68,20 @@ pub(crate) fn prepare(dir: &Path, nodes: &[String], overrides: &[(String, String
             ("journalnode.dir", path("journalnode")),
             (
                 "datanode.dirs",
-                toml::Value::from(vec![path("datanode")]).to_string(),
+                toml::Value::from(data_dirs.to_vec()).to_string(),
             ),
             ("datanode.state_dir", path("state")),
             ("datanode.address", format!("{host}:9866")),
             ("datanode.http", format!("{host}:9864")),
         ];
         let config = render(&[&common[..], &own].concat(), overrides)?;
-        let data = path(role.as_str());
-        std::fs::create_dir_all(&data).with_context(|| format!("cannot create {data}"))?;
+        let used = match role {
+            Role::Datanode => data_dirs.to_vec(),
+            _ => vec![path(role.as_str())],
+        };
+        for data in used {
+            std::fs::create_dir_all(&data).with_context(|| format!("cannot create {data}"))?;
+        }
         write_atomically(&home.join("hadal.toml"), &config)?;
     }
     println!("cluster prepared in {}", dir.display());
@@ -127,6 +133,7 @@ mod tests {
         let config = hadal_config::load(Some(&file), [], &[]).unwrap().config;
         assert_eq!(config.cluster.namenodes[0].address.to_string(), "a:8020");
         assert_eq!(config.datanode.address.to_string(), "b:9866");
+        assert_eq!(config.datanode.dirs.len(), 2);
         assert_eq!(config.tls.name, "alice");
     }
 }

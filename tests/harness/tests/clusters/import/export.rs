@@ -60,7 +60,7 @@ fn federated_cluster_that_never_was_hdfs_is_exported_in_one_command() {
         .script("hadal export check; hadal export host out; hadal export host out")
         .ok();
     let site = std::fs::read_to_string(cluster.local("out/conf/dn1/hdfs-site.xml")).unwrap();
-    assert_contains(&site, &["out/dn1</value>"]);
+    assert_contains(&site, &["out/dn1/1,", "out/dn1/2</value>"]);
     assert_eq!(
         cluster.script("stat -c %a out/conf/dn1").ok().stdout,
         "700\n"
@@ -75,7 +75,7 @@ fn federated_cluster_that_never_was_hdfs_is_exported_in_one_command() {
         cluster.script(&script).ok().stdout
     };
     assert_eq!(ids("nn*").lines().count(), 2);
-    assert_eq!(ids("nn*"), ids("dn1/current/BP-*"));
+    assert_eq!(ids("nn*"), ids("dn1/*/current/BP-*"));
     cluster.hadal(UNDO).ok();
     let again = cluster.hadal("export host out").ok();
     assert_contains(&again.stderr, &["nn is reopened as HDFS left it"]);
@@ -94,6 +94,9 @@ fn an_export_that_does_not_fit_is_refused_before_it_begins() {
     cluster
         .script("head -c 5M /dev/zero | hadal dfs -put - /file")
         .ok();
+    let replica = cluster.replicas("dn1").unwrap().remove(0);
+    let volumes = cluster.volumes("dn1");
+    let index = volumes.iter().position(|it| replica.file.starts_with(it));
     // The replica has to be copied to this disk, where it fits only once.
     let _disk = SmallDisk::at(&cluster.local("out"), 8);
     cluster.write_local("out/filler", vec![1_u8; 4 << 20]);
@@ -104,13 +107,14 @@ fn an_export_that_does_not_fit_is_refused_before_it_begins() {
 
     // Neither what an interrupted run has left behind nor a finished volume counts twice.
     let script = r"
-        mkdir -p out/dn1/{current,hadal-export.tmp}; mv out/filler out/dn1/hadal-export.tmp
-        echo 1 >out/dn1/hadal-export.id
+        mkdir -p $volume/{current,hadal-export.tmp}; mv out/filler $volume/hadal-export.tmp
+        echo 1 >$volume/hadal-export.id
         printf '%s\n' '' \
           '# This export is unfinished or was undone. Starting HDFS on it would destroy data.' \
-          {layoutVersion,cTime}'=fenced by Hadal, see hadal export' >out/dn1/current/VERSION
+          {layoutVersion,cTime}'=fenced by Hadal, see hadal export' >$volume/current/VERSION
         hadal export host out && hadal export host out";
-    assert_contains(&cluster.script(script).ok().stdout, &["1 copied"]);
+    let script = format!("volume=out/dn1/{}{script}", index.unwrap() + 1);
+    assert_contains(&cluster.script(&script).ok().stdout, &["1 copied"]);
 }
 
 #[test]
