@@ -326,6 +326,38 @@ fn modules_import_only_the_layers_below_them() {
     assert!(upward.is_empty(), "{}", upward.join("\n"));
 }
 
+/// Returns the first `name` in a manifest, or in an entry of the lock file.
+fn package_name(toml: &str) -> Option<&str> {
+    toml.split_once("\nname = \"")?.1.split('"').next()
+}
+
+/// The clients and the stores must build, and be testable, without the daemons.
+#[test]
+fn wire_and_engine_do_not_depend_on_nodes() {
+    let manifests = files(&["toml"]);
+    let crates_in = |dir: &str| -> BTreeSet<&str> {
+        manifests
+            .iter()
+            .filter(|(path, _)| path.starts_with(root().join(dir)) && path.ends_with("Cargo.toml"))
+            .map(|(_, text)| package_name(text).expect("the manifest names its package"))
+            .collect()
+    };
+    let [nodes, wire, engine] = ["nodes", "wire", "engine"].map(crates_in);
+    assert!(!nodes.is_empty() && !wire.is_empty() && !engine.is_empty());
+    // The lock file lists every kind of dependency by its real name, however it was declared.
+    let lock = std::fs::read_to_string(root().join("Cargo.lock")).expect("read the lock file");
+    let mut upward = Vec::new();
+    for &name in wire.union(&engine) {
+        let entry = lock
+            .split("[[package]]")
+            .find(|entry| package_name(entry) == Some(name))
+            .unwrap_or_else(|| panic!("Cargo.lock does not list {name}"));
+        let forbidden = entry.split(['"', ' ']).filter(|word| nodes.contains(word));
+        upward.extend(forbidden.map(|other| format!("{name} depends on {other}")));
+    }
+    assert!(upward.is_empty(), "{}", upward.join("\n"));
+}
+
 /// Returns the name of the type that `line` opens an `impl` block for, if it opens one.
 fn implemented_type(line: &str) -> Option<&str> {
     let rest = line.strip_prefix("impl")?;
