@@ -12,6 +12,7 @@ use std::error::Error;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
+use test_support::effort;
 
 const JOURNALNODES: usize = 3;
 const NAMENODES: usize = 2;
@@ -205,7 +206,7 @@ fn moved(address: SocketAddr) -> SocketAddr {
 
 #[test]
 fn every_node_restarts_with_a_new_ip_address_and_no_call_fails() {
-    for seed in 0..3 {
+    for seed in 0..effort::count(1, 3) {
         let cluster = Cluster::start(seed);
         let world = &cluster.world;
         for &(node, address) in &cluster.nodes {

@@ -4,7 +4,6 @@ mod certificates;
 mod cluster;
 mod paths;
 
-/// Takes about 39 CPU seconds.
 #[test]
 fn calls_and_streams_uphold_invariants_on_unreliable_network() {
     crate::world::assert_sweep_passes("quic", 50, 1, &[]);

@@ -12,6 +12,7 @@ use std::net::SocketAddr;
 use std::process::Command;
 use std::rc::Rc;
 use std::time::Duration;
+use test_support::effort;
 
 fn addr(host: u8) -> SocketAddr {
     SocketAddr::from(([10, 0, 0, host], 9866))
@@ -23,30 +24,37 @@ fn idle(world: &World, name: &str, host: u8) -> sim::NodeId {
     })
 }
 
-fn hash_of(seed: u64) -> u64 {
+/// Runs the default scenario for a minute, and returns the hash of its trace.
+fn hash_of(seed: u64, is_logged: bool) -> u64 {
     let scenario = find(None).expect("the default scenario exists");
     let mut run = Run::new(scenario.name(), seed, 1, None);
+    if is_logged {
+        run.log = Some(Box::new(std::io::sink()));
+    }
     run_caught(scenario, &mut run).expect("no invariant should be violated");
     run.trace_hash
 }
 
-/// A seed produces the same trace when repeated in this process and in a separate process.
-/// Different seeds produce different traces.
+/// A seed produces the same trace when repeated in this process, with logging, and in a separate
+/// process.
 #[test]
 fn the_same_seed_gives_the_same_trace() {
-    let local_hashes: Vec<u64> = (0..4).map(hash_of).collect();
+    let count = effort::count(2, 4);
+    let local_hashes: Vec<u64> = (0..count).map(|seed| hash_of(seed, false)).collect();
     // Run the seeds again on a different thread and in reverse order, after other worlds have run.
-    let rerun = std::thread::spawn(|| {
-        let mut hashes: Vec<u64> = (0..4).rev().map(hash_of).collect();
+    let rerun = std::thread::spawn(move || {
+        let mut hashes: Vec<u64> = (0..count).rev().map(|seed| hash_of(seed, true)).collect();
         hashes.reverse();
         hashes
     });
     assert_eq!(
         local_hashes,
-        rerun.join().expect("the thread should not panic")
+        rerun.join().expect("the thread should not panic"),
+        "logging or an earlier run changed the trace"
     );
+    let seeds = format!("0..{count}");
     let output = Command::new(env!("CARGO_BIN_EXE_sim"))
-        .args(["--hashes", "--seeds", "0..4", "--minutes", "1"])
+        .args(["--hashes", "--seeds", seeds.as_str(), "--minutes", "1"])
         .output();
     let text = String::from_utf8(output.expect("failed to run the simulator").stdout)
         .expect("the output should be valid UTF-8");
@@ -59,7 +67,11 @@ fn the_same_seed_gives_the_same_trace() {
     let mut distinct = local_hashes;
     distinct.sort_unstable();
     distinct.dedup();
-    assert_eq!(distinct.len(), 4);
+    assert_eq!(
+        distinct.len() as u64,
+        count,
+        "two seeds have the same trace"
+    );
 }
 
 /// Every planted fault is detected within 300 seeds, including the faults in Hadal's own code.
@@ -86,7 +98,7 @@ fn every_planted_bug_is_found_within_300_seeds() {
 const FENCED: &str = "fenced writes";
 
 /// When several NameNodes claim the journal and the active role at once, exactly one writer remains
-/// and no acknowledged edit is lost. Takes about 15 CPU seconds.
+/// and no acknowledged edit is lost.
 #[test]
 fn competing_namenodes_leave_one_writer_and_lose_no_edits() {
     assert_sweep_passes("duel", 4, 1, &[FENCED, "elections"]);
@@ -171,12 +183,12 @@ fn moves_spare_the_trash_and_the_last_space_of_a_tier() {
     assert_sweep_passes("tiers", 4, 1, &[]);
 }
 
-/// Runs `count` seeds from `HADAL_SEED` on. Then runs more, until each of the scenario's floors and
-/// of the `events` has occurred, so that a rare event does not depend on a lucky range.
+/// Runs one seed, or `count` at full length. A full run then continues until each of the scenario's
+/// floors and of the `events` has occurred, so that a rare event does not depend on a lucky range.
 pub(crate) fn assert_sweep_passes(name: &str, count: u64, minutes: u64, events: &[&'static str]) {
     let scenario = find(Some(name)).expect("the scenario exists");
-    let first =
-        std::env::var("HADAL_SEED").map_or(1000, |it| it.parse().expect("HADAL_SEED is a number"));
+    let seeds = effort::seeds(1, 1000..1000 + count);
+    let (first, count) = (seeds.start, seeds.end - seeds.start);
     let mut missing = [scenario.floors(), events].concat();
     for start in (0..10).map(|round| first + round * count) {
         let summary = sweep(
@@ -192,7 +204,7 @@ pub(crate) fn assert_sweep_passes(name: &str, count: u64, minutes: u64, events: 
             panic!("{}\nrepeat with: {}", failure.violation, failure.repeat);
         }
         missing.retain(|event| summary.counters.get(event) == 0);
-        if missing.is_empty() {
+        if effort::is_reduced() || missing.is_empty() {
             return;
         }
     }
@@ -265,7 +277,7 @@ fn command_line_output_and_exit_codes_are_stable() {
             .output()
             .expect("failed to run the simulator")
     };
-    let passed = run(&["--seeds", "0..3", "--minutes", "1"]);
+    let passed = run(&["--scenario", "records", "--seeds", "0..3", "--minutes", "1"]);
     let text = String::from_utf8_lossy(&passed.stdout).into_owned();
     assert_eq!(text.lines().last(), Some("3 passed, 0 failed"));
     assert!(passed.status.success());
@@ -290,12 +302,14 @@ fn command_line_output_and_exit_codes_are_stable() {
         "{text}"
     );
     let missed = run(&[
+        "--scenario",
+        "records",
         "--seeds",
         "0..1",
         "--minutes",
         "0",
         "--planted",
-        "skip-fsync",
+        "skip-dsync",
     ]);
     assert_eq!(
         missed.status.code(),
@@ -480,15 +494,6 @@ fn random_streams_are_independent_and_seeded() {
     let (a, b, c) = draw(8);
     assert!(a != b && b != c && a != c);
     assert_ne!(draw(8), draw(9));
-}
-
-#[test]
-fn logging_does_not_change_the_run() {
-    let scenario = find(None).expect("the default scenario exists");
-    let mut run = Run::new(scenario.name(), 11, 1, None);
-    run.log = Some(Box::new(std::io::sink()));
-    run_caught(scenario, &mut run).expect("no invariant should be violated");
-    assert_eq!(run.trace_hash, hash_of(11));
 }
 
 /// Tasks, timers and start closures must not keep their world alive through the handles they hold.

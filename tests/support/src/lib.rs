@@ -1,8 +1,9 @@
 //! What the tests of many crates share: a seeded random generator, an in-memory disk with fault
-//! injection, and an executor to run it on.
+//! injection, an executor to run it on, and the length of random runs.
 #![forbid(unsafe_code)]
 
 mod disk;
+pub mod effort;
 mod executor;
 mod rng;
 

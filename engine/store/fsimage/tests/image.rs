@@ -10,7 +10,7 @@ use store_fsimage::{
     CHUNK_LEN, Image, ImageCopy, ImageError, ImageInfo, ImageWriter, SectionId, list,
     list_rollback, newest, newest_read, retain, retain_rollback,
 };
-use test_support::{Fault, Keep, MemDisk, block_on};
+use test_support::{Fault, Keep, MemDisk, block_on, effort};
 
 const DIRECTORY: &str = "/nn/current";
 const NAMESPACE: u64 = 7;
@@ -478,7 +478,7 @@ fn corruption_anywhere_in_an_image_is_detected() {
             }
         });
     };
-    for bit in 0..original.len() * 8 {
+    for bit in effort::sample(1999, 0, 0..original.len() * 8) {
         let mut content = original.clone();
         content[bit / 8] ^= 1 << (bit % 8);
         rejected(content, &|| format!("flipping bit {bit}"));

@@ -10,14 +10,9 @@ use harness::{
 use nix::sys::signal::Signal;
 use std::time::{Duration, Instant};
 
-/// How many times the NameNode is killed. Override this with `HARNESS_KILLS`.
-const KILLS: usize = 5;
-
+/// Returns how many times the NameNode is killed.
 fn kills() -> usize {
-    let request = std::env::var("HARNESS_KILLS").ok();
-    request.map_or(KILLS, |text| {
-        text.parse().expect("HARNESS_KILLS must be a number")
-    })
+    test_support::effort::count(3, 5) as usize
 }
 
 /// Prints the longest call latency and the time from the fault to the first acknowledged change.

@@ -5,8 +5,6 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-/// How many times the NameNode is killed. Override this with `HADAL_KILLS`.
-const KILLS: u32 = 50;
 /// Maximum number of acknowledged operations between kills. Each file takes three or four
 /// operations.
 const MAX_OPERATIONS_BETWEEN_KILLS: u64 = 12;
@@ -101,14 +99,12 @@ fn check(cluster: &TestCluster, acknowledged: &Acknowledged) {
     }
 }
 
-/// Every acknowledged operation survives 50 NameNode crashes (override the count with
-/// `HADAL_KILLS`). Clients retry, so no namespace operation fails.
+/// Every acknowledged operation survives repeated NameNode crashes. Clients retry, so no
+/// namespace operation fails.
 #[test]
 fn acknowledged_operations_survive_sigkill() {
     let _turn = take_turn();
-    let kills = std::env::var("HADAL_KILLS").map_or(KILLS, |text| {
-        text.parse().expect("HADAL_KILLS must be a number")
-    });
+    let kills = test_support::effort::count(10, 50);
     let cluster = TestCluster::start(3);
     let mut random = Rng::fresh();
     let acknowledged = Acknowledged::default();

@@ -11,6 +11,7 @@ use hadal_quic::CallClient;
 use hadal_types::{DatanodeUuid, HaState, Role};
 use sim::{Crash, NodeId, SimEnv};
 use std::time::Duration;
+use test_support::effort;
 
 /// The maximum virtual time from the death of the active NameNode until its successor responds to a
 /// call. HDFS 1 took 30 to 150 s.
@@ -21,7 +22,7 @@ const FAILOVER_MS: u64 = 2_000;
 /// call. No acknowledged edit is lost.
 #[test]
 fn failover_happens_only_when_active_dies() {
-    for seed in 51..56 {
+    for seed in 51..51 + effort::count(1, 5) {
         let cluster = Cluster::start(seed, &automatic());
         cluster.until("a NameNode is active", |cluster| cluster.active().is_some());
         let first = cluster.active().expect("a NameNode should be active");

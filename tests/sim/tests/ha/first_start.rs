@@ -5,6 +5,7 @@ use hadal_namenode::{FirstStart, first_start};
 use hadal_types::NamespaceInfo;
 use sim::{Crash, NodeId, daemons};
 use std::time::Duration;
+use test_support::effort;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -45,8 +46,8 @@ fn wipe(cluster: &Cluster, nodes: &[NodeId]) {
 
 #[test]
 fn first_start_survives_a_crash_at_any_disk_operation() {
-    for (victim, last) in [("nn1", 0), ("jn2", 0), ("nn2", 1)] {
-        for crash in [Crash::Process, Crash::Power] {
+    for (turn, (victim, last)) in (1..).zip([("nn1", 0), ("jn2", 0), ("nn2", 1)]) {
+        for crash in effort::sample(1, turn, [Crash::Process, Crash::Power]) {
             for step in 0.. {
                 let cluster = start(step);
                 request(&cluster);

@@ -22,6 +22,7 @@ use std::time::Duration;
 use store_record::checksum::crc32c;
 use store_replica::VolumeIdentity;
 use store_replica::adopted::{INDEX_FILE, Index, IndexEntry, Layout, VERSION_FILE, version_file};
+use test_support::effort;
 
 const COUNTED: i64 = (1 << 30) + 1;
 /// The blocks of `/f0`, `/f1` and so on. The last ID is random, but looks like a group's.
@@ -278,7 +279,9 @@ fn finalize_under_faults(seed: u64) {
 
 #[test]
 fn hdfs_files_stay_until_finalization_is_committed() {
-    (1..=4).for_each(finalize_under_faults);
+    for seed in effort::sample(1, 0, 1..=4) {
+        finalize_under_faults(seed);
+    }
 }
 
 #[cfg(planted_faults)]

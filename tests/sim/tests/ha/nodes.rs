@@ -9,6 +9,7 @@ use hadal_proto::nodes::ServiceState::{
 };
 use sim::Crash;
 use std::time::Duration;
+use test_support::effort;
 
 const DECOMMISSION: NodeAction = NodeAction::Decommission { force: false };
 const FORCE: NodeAction = NodeAction::Decommission { force: true };
@@ -82,7 +83,7 @@ fn restart_namenodes(cluster: &Cluster) {
 
 #[test]
 fn decommissioning_survives_failovers_and_restarts() {
-    for seed in 0..4 {
+    for seed in 0..effort::count(2, 4) {
         let cluster = start(seed, 1);
         let (world, active) = (&cluster.world, cluster.elected());
         let (first, second) = (cluster.namenodes[active], cluster.namenodes[1 - active]);

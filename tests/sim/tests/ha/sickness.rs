@@ -11,6 +11,7 @@ use hadal_types::{HaState, Role};
 use sim::daemons::datanode_name;
 use sim::{ClusterBuilder, Crash, Hang, NodeId, logged};
 use std::time::Duration;
+use test_support::effort;
 
 fn diagnosis(cluster: &Cluster, nn: usize) -> Diagnosis {
     match cluster.send_admin(nn, Request::Diagnose) {
@@ -277,7 +278,7 @@ fn planted_trust_in_one_witness_is_detected() {
 /// Closing a file needs the DataNodes to report its block to the new active NameNode.
 #[test]
 fn file_is_written_within_a_second_of_the_active_going_silent() {
-    for seed in 0..6 {
+    for seed in 0..effort::count(3, 6) {
         let (cluster, active) = start(seed, &automatic().datanodes(3));
         cluster.world.run_for(Duration::from_secs(5));
         if seed % 3 > 0 {
@@ -300,7 +301,7 @@ fn file_is_written_within_a_second_of_the_active_going_silent() {
 /// A DataNode consults the active NameNode before it reopens a block.
 #[test]
 fn append_does_not_wait_for_a_silent_former_active() {
-    for seed in 0..4 {
+    for seed in 0..effort::count(2, 4) {
         let (cluster, active) = start(seed, &automatic().datanodes(3));
         cluster.world.run_for(Duration::from_secs(5));
         let (dfs, world) = (cluster.dfs.clone(), &cluster.world);

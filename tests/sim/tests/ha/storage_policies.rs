@@ -8,6 +8,7 @@ use hadal_client_core::{AppendOptions, CreateOptions};
 use sim::daemons::{self};
 use sim::{ClusterBuilder, Crash, NodeId};
 use std::time::Duration;
+use test_support::effort;
 
 /// Three blocks have their own files, and the last one is small enough for a slot.
 const LENGTH: usize = 200_000;
@@ -117,7 +118,7 @@ fn replicas_follow_policy_changes_and_renames() {
 
 #[test]
 fn the_only_replica_survives_a_crash_during_its_move() {
-    for seed in 0..12_u64 {
+    for seed in effort::sample(3, 0, 0..12_u64) {
         let (cluster, datanodes) = start(seed, &automatic(), 1);
         set_policy(&cluster, "/d", Cold);
         await_disk_writes(&cluster, &datanodes);
@@ -142,7 +143,7 @@ fn the_only_replica_survives_a_crash_during_its_move() {
 
 #[test]
 fn appends_and_reads_succeed_during_moves() {
-    for seed in 0..6 {
+    for seed in effort::sample(2, 0, 0..6_u64) {
         let (cluster, datanodes) = start(seed, &automatic(), 3);
         set_policy(&cluster, "/d", Cold);
         await_disk_writes(&cluster, &datanodes);

@@ -8,6 +8,7 @@ use hadal_proto::admin::{Request, Response};
 use sim::Hang;
 use sim::daemons::ConfigFile;
 use std::cell::Cell;
+use test_support::effort;
 
 const DIRS: [&str; 3] = ["/a", "/b", "/c"];
 
@@ -52,7 +53,7 @@ async fn ask_dn1(scene: &Scene, request: Request) -> Option<Response> {
 
 #[test]
 fn files_survive_random_disk_changes() {
-    for seed in 0..8 {
+    for seed in 0..effort::count(1, 8) {
         let mask = Rc::new(Cell::new(3));
         let configure = |options: &mut ClientOptions| options.replacement.best_effort = true;
         start(seed, Rc::clone(&mask)).run_with(configure, |scene| async move {

@@ -8,7 +8,7 @@ use hadal_proto::{
     qjournal, transfer,
 };
 use hadal_types::FormatVersion;
-use test_support::Rng;
+use test_support::{Rng, effort};
 
 /// The version under test. The newest version is a superset of all older ones.
 const VERSION: FormatVersion = FormatVersion::NEWEST;
@@ -43,7 +43,7 @@ fn try_decode<T: Wire + PartialEq + std::fmt::Debug>(bytes: &Bytes) -> Option<T>
 }
 
 /// Decodes `count` random inputs and returns how many were valid.
-fn fuzz<T: Wire + PartialEq + std::fmt::Debug>(seed: u64, count: u32) -> u32 {
+fn fuzz<T: Wire + PartialEq + std::fmt::Debug>(seed: u64, count: u64) -> u32 {
     let mut rng = Rng::new(seed);
     let inputs = (0..count).map(|_| Bytes::from(plausible_bytes(&mut rng)));
     let decoded = inputs.filter_map(|bytes| try_decode::<T>(&bytes));
@@ -95,7 +95,7 @@ fn fuzz_variants<T: Wire + PartialEq + std::fmt::Debug>(variants: &[(u8, &str)])
                 }
             }
             decoded += 1;
-            if decoded == 20 {
+            if decoded == effort::count(3, 20) {
                 break;
             }
         }
@@ -144,8 +144,11 @@ macro_rules! hostile {
     ($($name:ident: $ty:ty),* $(,)?) => {$(
         #[test]
         fn $name() {
-            let decoded = fuzz::<$ty>(1, 400_000);
-            assert!(decoded > 20, "only {decoded} inputs decoded; the generator does not cover this type");
+            let decoded = fuzz::<$ty>(1, effort::count(20_000, 400_000));
+            assert!(
+                effort::is_reduced() || decoded > 20,
+                "only {decoded} inputs decoded; the generator does not cover this type"
+            );
         }
     )*};
 }

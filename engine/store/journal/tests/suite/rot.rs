@@ -5,7 +5,7 @@ use crate::common::*;
 use hadal_types::{Epoch, TxId};
 use std::path::{Path, PathBuf};
 use store_journal::{EMPTY_DIGEST, End, Journal, SegmentInfo, Start};
-use test_support::{MemDisk, block_on};
+use test_support::{MemDisk, block_on, effort};
 
 const LAST: u64 = 30;
 
@@ -75,7 +75,7 @@ fn every_flipped_bit_is_detected() {
             "the file should contain records followed by zeros"
         );
         let mut detected = 0;
-        for bit in 0..original.len() * 8 {
+        for bit in effort::sample(1999, 0, 0..original.len() * 8) {
             let corrupted = disk.fork();
             flip(&corrupted, &path, bit);
             let info = inspect(&corrupted, 0);
@@ -119,7 +119,10 @@ fn every_flipped_bit_is_detected() {
                 );
             }
         }
-        assert!(detected >= used * 8, "only {detected} flips were detected");
+        assert!(
+            effort::is_reduced() || detected >= used * 8,
+            "only {detected} flips were detected"
+        );
     }
 }
 
@@ -142,7 +145,7 @@ fn every_truncation_is_detected() {
         let (disk, path) = disk_with_segment(finalize);
         let original = disk.content(&path);
         let used = 4096 + batch(1, 1, LAST, EMPTY_DIGEST).bytes().len();
-        for length in 0..original.len() {
+        for length in effort::sample(999, 0, 0..original.len()) {
             let cut = disk.fork();
             cut.put(&path, original[..length].to_vec());
             let info = inspect(&cut, 0);

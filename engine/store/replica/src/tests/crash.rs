@@ -349,10 +349,16 @@ fn store_configs() -> [StoreOptions; 5] {
     ]
 }
 
-fn workloads() -> impl Iterator<Item = (Workload, StoreOptions)> {
+/// A short run gives each workload one configuration. Each test passes a different `turn`, so that
+/// together they use all of them.
+fn workloads(turn: u64) -> impl Iterator<Item = (Workload, StoreOptions)> {
     WORKLOADS
         .into_iter()
-        .flat_map(|workload| store_configs().map(|options| (workload, options)))
+        .zip(turn..)
+        .flat_map(|(workload, turn)| {
+            let configs = effort::sample(1, turn, store_configs());
+            configs.into_iter().map(move |options| (workload, options))
+        })
 }
 
 /// Runs `workload`, optionally injecting a fault after the given number of operations. Returns the
@@ -382,10 +388,10 @@ fn run(
 
 /// Cuts the power at every operation. With up to 6 unsynced changes, the test tries every subset of
 /// surviving changes. With more, it tries 32 random subsets. It also tears changes at 512-byte
-/// boundaries.
+/// boundaries. A short run samples these outcomes.
 #[test]
 fn guarantees_hold_after_power_failure_at_any_operation() {
-    for (workload, options) in workloads() {
+    for (workload, options) in workloads(0) {
         let (_, _, completed, operations) = run(workload, options, None);
         assert!(
             completed && operations > 100,
@@ -409,7 +415,7 @@ fn guarantees_hold_after_power_failure_at_any_operation() {
                 .into_iter()
                 .map(Keep::Mask)
                 .chain((0..16).map(|seed| Keep::Torn(k * 100 + seed)));
-            for keep in keeps {
+            for keep in effort::sample(3, k, keeps) {
                 let case = format!(
                     "{workload:?}, small {}, operation {k}, {keep:?}",
                     options.small_bytes
@@ -424,7 +430,7 @@ fn guarantees_hold_after_power_failure_at_any_operation() {
                 cases += 1;
             }
         }
-        assert!(cases > 3000, "{cases}");
+        assert!(cases > effort::floor(3000), "{cases}");
     }
 }
 
@@ -440,7 +446,7 @@ fn planted_unsynced_removal_from_the_index_is_detected() {
 /// bytes must survive as well.
 #[test]
 fn flushed_bytes_survive_process_crash() {
-    for (workload, options) in workloads() {
+    for (workload, options) in workloads(1) {
         let (_, _, _, operations) = run(workload, options, None);
         for k in 0..operations {
             let (disk, guarantees, ..) = run(workload, options, Some((k, Fault::Crash)));
@@ -466,11 +472,11 @@ fn flushed_bytes_survive_process_crash() {
 /// verified at the startup after the second crash.
 #[test]
 fn guarantees_hold_after_second_crash() {
-    for (workload, options) in workloads() {
+    for (workload, options) in workloads(2) {
         let (_, _, _, operations) = run(workload, options, None);
         for k in 0..operations {
             let (disk, guarantees, ..) = run(workload, options, Some((k, Fault::Crash)));
-            for first in [Keep::Cached, Keep::Torn(k), Keep::Torn(k + 1000)] {
+            for first in effort::sample(1, k, [Keep::Cached, Keep::Torn(k), Keep::Torn(k + 1000)]) {
                 let disk_after_first_crash = disk.after_crash(first);
                 let second_block = content(98, 900);
                 block_on(async {
@@ -535,7 +541,7 @@ fn slot_freed_by_killed_process_is_synced_before_reuse() {
             if completed {
                 break;
             }
-            for seed in 0..200 {
+            for seed in 0..effort::count(20, 200) {
                 let found = disk_after_first_crash.after_crash(Keep::Torn(seed));
                 block_on(async {
                     let (store, report) = open(&found, small()).await;
@@ -554,7 +560,7 @@ fn slot_freed_by_killed_process_is_synced_before_reuse() {
 /// Every acknowledged operation must survive, and no replica may end up in the wrong state.
 #[test]
 fn disk_errors_are_reported_and_guarantees_hold() {
-    for (workload, options) in workloads() {
+    for (workload, options) in workloads(3) {
         let (_, _, _, operations) = run(workload, options, None);
         for k in 0..operations {
             for fault in [IO_ERROR, Fault::Full] {
@@ -563,12 +569,13 @@ fn disk_errors_are_reported_and_guarantees_hold() {
                     !completed || fault == Fault::Full,
                     "operation {k} failed, but the failure was not reported"
                 );
-                for keep in [
+                let keeps = [
                     Keep::All,
                     Keep::Mask(0),
                     Keep::Torn(k),
                     Keep::Torn(k + 1000),
-                ] {
+                ];
+                for keep in effort::sample(1, k, keeps) {
                     let case = format!(
                         "{workload:?}, small {}, operation {k} {fault:?}, {keep:?}",
                         options.small_bytes
@@ -590,7 +597,7 @@ fn disk_errors_are_reported_and_guarantees_hold() {
 /// Fails each disk operation of startup in turn. The next startup must find all of the data.
 #[test]
 fn failed_startup_loses_no_data() {
-    for (workload, options) in workloads() {
+    for (workload, options) in workloads(4) {
         let (disk, guarantees, completed, _) = run(workload, options, None);
         assert!(completed);
         let crashed = disk.after_crash(Keep::All);
@@ -753,7 +760,7 @@ async fn cut(
 #[test]
 fn guarantees_hold_after_crash_in_random_workload() {
     let mut crashes = 0;
-    for seed in 0..3000 {
+    for seed in 0..effort::count(100, 3000) {
         let mut rng = Rng::new(seed);
         let options = store_configs()[(seed % 5) as usize];
         let disk = MemDisk::reordering();
@@ -799,5 +806,5 @@ fn guarantees_hold_after_crash_in_random_workload() {
             ));
         }
     }
-    assert!(crashes > 1400, "{crashes}");
+    assert!(crashes > effort::floor(1400), "{crashes}");
 }

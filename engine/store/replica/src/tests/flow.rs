@@ -641,7 +641,7 @@ fn slot_is_not_reused_while_reader_is_open() {
 /// call left in flight.
 #[test]
 fn writer_calls_are_cancel_safe() {
-    for seed in 0..300 {
+    for seed in 0..effort::count(30, 300) {
         let options = if seed % 2 == 0 { small() } else { files_only() };
         let disk = MemDisk::reordering();
         let (store, _) = block_on(open(&disk, options));

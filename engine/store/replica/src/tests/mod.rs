@@ -32,7 +32,7 @@ use hadal_types::{
     ReplicaState, StorageUuid,
 };
 use store_record::checksum::crc32c;
-use test_support::{Fault, Keep, MemDisk, Rng, block_on, poll_and_drop};
+use test_support::{Fault, Keep, MemDisk, Rng, block_on, effort, poll_and_drop};
 
 type Store = ReplicaStore<MemDisk>;
 type Writer = ReplicaWriter<MemDisk>;

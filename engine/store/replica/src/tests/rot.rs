@@ -56,7 +56,7 @@ fn every_bit_flip_is_detected_on_read() {
             let disk = disk_with_replica(options, &data, 4096).await;
             let (store, _) = open(&disk, options).await;
             let (mut detected, mut unchanged) = (0, 0);
-            for (path, byte) in byte_positions(&disk, options) {
+            for (path, byte) in effort::sample(499, 0, byte_positions(&disk, options)) {
                 for bit in 0..8 {
                     // Flip every bit in areas that may hold metadata, but only one bit per byte
                     // elsewhere.
@@ -75,7 +75,7 @@ fn every_bit_flip_is_detected_on_read() {
                 }
             }
             assert!(
-                detected > 65_000 && unchanged > 0,
+                detected > effort::floor(65_000) && unchanged > 0,
                 "{detected} flips detected, {unchanged} had no effect"
             );
             assert_eq!(read_all(&store, 1).await, Ok(data));
@@ -91,7 +91,7 @@ fn every_bit_flip_is_detected_after_restart() {
         block_on(async {
             let data = content(1, 9000);
             let disk = disk_with_replica(options, &data, 512).await;
-            for (path, byte) in byte_positions(&disk, options) {
+            for (path, byte) in effort::sample(499, 0, byte_positions(&disk, options)) {
                 let bits = if byte % 4096 < 512 {
                     0..8
                 } else {

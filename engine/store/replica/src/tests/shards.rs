@@ -98,7 +98,7 @@ fn changing_shard_count_moves_no_data() {
 /// crashes. Each restart must find all acknowledged data, regardless of the new shard count.
 #[test]
 fn acked_data_survives_crashes_and_shard_count_changes() {
-    for seed in 0..60_u64 {
+    for seed in 0..effort::count(6, 60) {
         block_on(async {
             let mut rng = Rng::new(seed);
             let mut disk = MemDisk::reordering();

@@ -12,7 +12,7 @@ use hadal_types::{
     ReplicaState, digest_leaf, mix,
 };
 use std::collections::BTreeMap;
-use test_support::Rng;
+use test_support::{Rng, effort};
 
 const DNS: usize = 3;
 
@@ -377,7 +377,7 @@ impl NamenodePair {
 #[test]
 fn digest_and_full_reports_agree_after_random_events() {
     let (mut matched, mut descended) = (0, 0);
-    for seed in 1..=150 {
+    for seed in 1..=effort::count(15, 150) {
         let mut pair = NamenodePair::new(seed);
         for _ in 0..12 {
             for _ in 0..20 {
@@ -392,7 +392,10 @@ fn digest_and_full_reports_agree_after_random_events() {
             }
         }
     }
-    assert!(matched > 100 && descended > 500, "{matched} {descended}");
+    assert!(
+        matched > effort::floor(100) && descended > effort::floor(500),
+        "{matched} {descended}"
+    );
 }
 
 fn active_with(blocks: u64) -> (World, Disk) {

@@ -6,7 +6,7 @@ use crate::world::{EPOCH, RACK, World, block, config, info, with_length};
 use hadal_blocks::{BlockConfig, BlockManager};
 use hadal_proto::datanode::ChangeKind;
 use hadal_types::{Block, BlockId, DatanodeUuid, InodeId, ReplicaState, StorageUuid};
-use test_support::Rng;
+use test_support::{Rng, effort};
 
 /// The block data in an image. Each block has its replication factor and the indices of its
 /// storages.
@@ -283,7 +283,7 @@ fn state_before_first_report() -> (bool, u64) {
 #[test]
 fn remembered_locations_and_full_reports_produce_the_same_map() {
     let mut root_only_reports = 0;
-    for seed in 1..60 {
+    for seed in 1..=effort::count(10, 59) {
         let mut random = Rng::new(seed);
         let (old, blocks, mut disks) = stored(4, 120, 2 + random.index(3));
         let image = save_image(&old, &blocks);
@@ -376,7 +376,7 @@ fn remembered_locations_and_full_reports_produce_the_same_map() {
         }
     }
     assert!(
-        root_only_reports > 20,
+        root_only_reports > effort::floor(20),
         "only {root_only_reports} storages were confirmed by one call"
     );
 }

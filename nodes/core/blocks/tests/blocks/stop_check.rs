@@ -8,7 +8,7 @@ use hadal_proto::datanode::{ChangeKind, OpenReplica};
 use hadal_proto::edit::PipelineMember;
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{Block, Epoch, HaState, InodeId, ReplicaState};
-use test_support::Rng;
+use test_support::{Rng, effort};
 
 const NODES: usize = 6;
 
@@ -96,7 +96,7 @@ fn add_data(w: &mut World, rng: &mut Rng) -> (Vec<usize>, usize) {
 #[test]
 fn verdict_matches_brute_force_for_every_set_of_datanodes() {
     let mut verdicts = [0; 2];
-    for seed in 0..60 {
+    for seed in 0..effort::count(10, 60) {
         let mut rng = Rng::new(seed);
         let mut w = World::active(config(), &[RACK; NODES]);
         let data = [(); 2].map(|()| add_data(&mut w, &mut rng));
@@ -121,7 +121,10 @@ fn verdict_matches_brute_force_for_every_set_of_datanodes() {
             verdicts[usize::from(expected)] += 1;
         }
     }
-    assert!(verdicts.iter().all(|count| *count > 300), "{verdicts:?}");
+    assert!(
+        verdicts.iter().all(|count| *count > effort::floor(300)),
+        "{verdicts:?}"
+    );
 }
 
 #[cfg(planted_faults)]

@@ -3,10 +3,10 @@
 
 use crate::world::{MS, TTL, World, failover_to};
 use hadal_failover::Command;
+use test_support::effort;
 
 /// Extra time allowed beyond the lease for in-flight messages, slow clocks and the claim.
 const SLACK_MS: u64 = 150;
-const SEEDS: u64 = 300;
 
 /// What happens before the active dies.
 #[derive(Clone, Copy, Debug)]
@@ -76,7 +76,9 @@ fn hand_over(world: &mut World) {
 }
 
 fn assert_failover_within_lease(scenario: Scenario) {
-    let mut outages_ms: Vec<u64> = (0..SEEDS).map(|seed| outage_ms(seed, scenario)).collect();
+    let mut outages_ms: Vec<u64> = (0..effort::count(30, 300))
+        .map(|seed| outage_ms(seed, scenario))
+        .collect();
     let worst = outages_ms.iter().max().copied();
     let seed = outages_ms.iter().position(|ms| Some(*ms) == worst);
     outages_ms.sort_unstable();

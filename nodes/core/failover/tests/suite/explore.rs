@@ -4,6 +4,7 @@
 
 use crate::world::{MS, NetworkConditions, World};
 use hadal_failover::Command;
+use test_support::effort;
 
 /// Runs `storms` periods of random network quality, with crashes, restarts, pauses and handovers.
 fn storm(world: &mut World, storms: u64) {
@@ -88,7 +89,7 @@ fn heal(world: &mut World) {
 #[test]
 fn at_most_one_namenode_serves_and_one_eventually_does() {
     let (mut elections, mut lapses, mut handovers) = (0, 0, 0);
-    for seed in 0..600 {
+    for seed in 0..effort::count(30, 600) {
         let mut world = World::new(seed, true);
         storm(&mut world, 60);
         assert_eq!(world.violation, None, "seed {seed}");
@@ -121,6 +122,9 @@ fn at_most_one_namenode_serves_and_one_eventually_does() {
         lapses += world.lapses;
         handovers += world.handovers;
         assert!(world.now > 30_000 * MS);
+    }
+    if effort::is_reduced() {
+        return;
     }
     // Make sure that the runs actually exercised the behavior under test.
     assert!(elections > 4_000, "the runs had only {elections} elections");

@@ -9,7 +9,7 @@ use hadal_namesystem::{Answer, Event, Output};
 use hadal_proto::client::{Request, Response};
 use hadal_proto::{FaultClass, admin};
 use hadal_types::{HaState, TxId};
-use test_support::Rng;
+use test_support::{Rng, effort};
 
 /// The reply to a mutation is held until its edit commits. So are the replies to later reads and
 /// failed calls. The reply to an earlier read is not held.
@@ -56,7 +56,7 @@ fn replies_wait_for_the_edits_they_could_have_seen() {
 /// call eventually gets exactly one reply.
 #[test]
 fn replies_never_overtake_the_journal_under_random_load() {
-    for seed in 0..20 {
+    for seed in 0..effort::count(4, 20) {
         let mut rng = Rng::new(seed);
         let mut world = World::new();
         world.auto_commit = false;

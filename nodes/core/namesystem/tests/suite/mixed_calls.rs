@@ -12,7 +12,7 @@ use hadal_proto::client::{Request, Response};
 use hadal_proto::inode_path;
 use hadal_proto::staging::{Condition, Written};
 use hadal_types::{Block, BlockId, GenerationStamp, InodeId};
-use test_support::Rng;
+use test_support::{Rng, effort};
 
 struct Run {
     world: World,
@@ -180,8 +180,7 @@ impl Run {
 
 #[test]
 fn mixed_calls_keep_the_namespace_consistent() {
-    let seeds = std::env::var("STAGING_SEEDS").map_or(20, |it| it.parse().unwrap());
-    for seed in 0..seeds {
+    for seed in 0..effort::count(2, 20) {
         println!("seed {seed}");
         let mut run = Run::new(seed);
         for _ in 0..60 {

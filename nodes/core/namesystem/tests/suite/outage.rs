@@ -11,7 +11,7 @@ use hadal_proto::client::{LocatedBlocks, Reply, Request, Response};
 use hadal_proto::datanode::ChangeKind;
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{HaState, TxId};
-use test_support::Rng;
+use test_support::{Rng, effort};
 
 fn alone() -> NamesystemConfig {
     NamesystemConfig {
@@ -54,7 +54,7 @@ fn exists(reply: &Reply) -> bool {
 /// times.
 #[test]
 fn reads_see_only_committed_edits() {
-    for seed in 0..4 {
+    for seed in 0..effort::count(1, 4) {
         let mut rng = Rng::new(70 + seed);
         let mut world = World::with(alone());
         world.auto_commit = false;

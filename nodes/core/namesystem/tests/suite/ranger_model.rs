@@ -8,7 +8,7 @@ use crate::support::{
 use hadal_proto::inode_path;
 use std::collections::BTreeMap;
 use std::path::Path;
-use test_support::Rng;
+use test_support::{Rng, effort};
 
 const SNAPSHOT: &str = "/.snapshot/s";
 
@@ -260,7 +260,7 @@ fn run(rng: &mut Rng) -> Result<(), String> {
 }
 
 fn run_many(mut rng: Rng) -> Result<(), String> {
-    (0..300).try_for_each(|_| run(&mut rng))
+    (0..effort::count(30, 300)).try_for_each(|_| run(&mut rng))
 }
 
 #[test]

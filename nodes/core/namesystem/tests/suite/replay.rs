@@ -9,7 +9,7 @@ use crate::support::{
 };
 use hadal_namesystem::{ImageError, ImageSource, NamesystemConfig, Section};
 use hadal_proto::edit::EditOp;
-use test_support::Rng;
+use test_support::{Rng, effort};
 
 /// Makes random calls from a few clients, many of which fail. Returns the number that succeeded.
 fn run_random_calls(world: &mut World, rng: &mut Rng, calls: u64) -> u64 {
@@ -28,7 +28,7 @@ fn run_random_calls(world: &mut World, rng: &mut Rng, calls: u64) -> u64 {
 /// Replaying the edits reproduces the namespace and the retry cache.
 #[test]
 fn replay_reproduces_the_namespace() {
-    for seed in 0..40 {
+    for seed in 0..effort::count(5, 40) {
         let mut rng = Rng::new(seed);
         let mut world = World::new();
         let succeeded = run_random_calls(&mut world, &mut rng, 400);
@@ -55,7 +55,7 @@ fn replay_reproduces_the_namespace() {
 /// An image taken at any txid captures the full state, and replay can continue from it.
 #[test]
 fn image_plus_later_edits_reproduces_the_namespace() {
-    for seed in 100..120 {
+    for seed in 100..100 + effort::count(4, 20) {
         let mut rng = Rng::new(seed);
         let mut world = World::new();
         run_random_calls(&mut world, &mut rng, 250);
@@ -257,7 +257,7 @@ fn image_with_a_directory_cycle_is_rejected() {
 /// after a failover, or after loading an image.
 #[test]
 fn a_retried_call_runs_once() {
-    for seed in 0..20 {
+    for seed in 0..effort::count(4, 20) {
         let mut rng = Rng::new(900 + seed);
         let mut world = World::new();
         let mut mutations = Vec::new();

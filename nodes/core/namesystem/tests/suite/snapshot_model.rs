@@ -1,7 +1,6 @@
 //! Runs random calls against the namesystem and an independent model of snapshots and quotas.
 //!
-//! Set `SNAPSHOT_SEEDS=0..100000` for a longer run. If the range has just one seed, its calls are
-//! printed.
+//! The calls of the first seed are printed, and `HADAL_SEED` chooses that seed.
 
 use crate::datanode::{
     Node, YES, add, append, complete, expect_block, fsync, recoveries, recovery_result, truncate,
@@ -19,9 +18,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
-use test_support::Rng;
+use test_support::{Rng, effort};
 
-const SEEDS: Range<u64> = 0..200;
 const STEPS: u32 = 250;
 /// Enough time for one `Reclaim` edit, in milliseconds.
 const RECLAIM_MS: u64 = 10;
@@ -447,22 +445,19 @@ fn run_seed(seed: u64, is_verbose: bool) -> BTreeSet<&'static str> {
 
 /// Returns the events that occurred, or the first seed that failed.
 fn sweep(seeds: Range<u64>) -> Result<BTreeSet<&'static str>, u64> {
-    let is_verbose = seeds.end == seeds.start + 1;
+    let first = seeds.start;
     let mut events = BTreeSet::new();
     for seed in seeds {
-        events.extend(std::panic::catch_unwind(|| run_seed(seed, is_verbose)).map_err(|_| seed)?);
+        events
+            .extend(std::panic::catch_unwind(|| run_seed(seed, seed == first)).map_err(|_| seed)?);
     }
     Ok(events)
 }
 
 #[test]
 fn snapshots_and_quotas_match_the_model() {
-    let seeds = std::env::var("SNAPSHOT_SEEDS").map_or(SEEDS, |range| {
-        let (start, end) = range.split_once("..").expect("a range such as 0..1000");
-        start.parse().unwrap()..end.parse().unwrap()
-    });
-    let events = sweep(seeds.clone())
-        .unwrap_or_else(|seed| panic!("repeat with SNAPSHOT_SEEDS={seed}..{}", seed + 1));
+    let events = sweep(effort::seeds(5, 0..2000))
+        .unwrap_or_else(|seed| panic!("repeat with HADAL_SEED={seed}"));
     for event in [
         "snapshot diffs checked",
         "open files in snapshots",
@@ -473,7 +468,7 @@ fn snapshots_and_quotas_match_the_model() {
         "summaries compared",
     ] {
         assert!(
-            seeds != SEEDS || events.contains(event),
+            effort::is_reduced() || events.contains(event),
             "no seed had {event}"
         );
     }
@@ -496,6 +491,6 @@ fn planted_snapshot_and_quota_faults_are_detected() {
         Planted::OverchargeMoves,
     ] {
         let _planted = hadal_types::plant(&[fault]);
-        assert!(sweep(SEEDS).is_err(), "{fault:?} was not detected");
+        assert!(sweep(0..200).is_err(), "{fault:?} was not detected");
     }
 }

@@ -15,7 +15,7 @@ use hadal_proto::client::{Request, Response};
 use hadal_proto::staging::{Condition, Written};
 use hadal_types::Block;
 use std::collections::BTreeMap;
-use test_support::Rng;
+use test_support::{Rng, effort};
 
 /// The objects by key. A directory marker's key ends with a slash. Other directories exist only as
 /// prefixes, so pruning needs no model.
@@ -350,8 +350,7 @@ fn assert_shows(world: &mut World, top: &str, objects: &Objects) {
 }
 
 fn sweep() {
-    let seeds = std::env::var("STAGING_SEEDS").map_or(20, |it| it.parse().unwrap());
-    for seed in 0..seeds {
+    for seed in 0..effort::count(2, 20) {
         println!("seed {seed}");
         let mut run = Run::new(seed);
         for _ in 0..300 {

@@ -2,6 +2,7 @@
 
 use crate::world::{Cut, Delivery, Message, World};
 use std::collections::BTreeMap;
+use test_support::effort;
 
 /// Becomes the writer, writes edits 1-3, rolls, writes edits 4-6, and rolls again. Stops at the
 /// first failure.
@@ -226,12 +227,9 @@ pub fn randomized(seed: u64, writers: u64, mut world: World) -> u64 {
     trace
 }
 
-/// `HADAL_QJM_SEEDS` sets the number of random runs.
 #[test]
 fn nothing_is_lost_with_random_faults() {
-    let seeds: u64 = std::env::var("HADAL_QJM_SEEDS")
-        .map_or(20, |n| n.parse().expect("HADAL_QJM_SEEDS is a number"));
-    for seed in 1..=seeds {
+    for seed in 1..=effort::count(2, 20) {
         let trace = randomized(seed, 50, World::new(3));
         if seed <= 2 {
             assert_eq!(trace, randomized(seed, 50, World::new(3)), "deterministic");

@@ -14,6 +14,7 @@ use sim::{Crash, DiskFault, NodeId, NodeSpec, SimEnv, Status, TaskFuture, World}
 use std::future::{Future, pending};
 use std::net::SocketAddr;
 use std::time::Duration;
+use test_support::effort;
 
 struct Cluster {
     world: World,
@@ -122,7 +123,7 @@ async fn claim_and_verify(nn: &mut Namenode) -> u64 {
 /// Writes two segments, drops the writer, and cuts power to every JournalNode.
 #[test]
 fn writes_survive_power_failures() {
-    for seed in 1..=8 {
+    for seed in 1..=effort::count(2, 8) {
         let cluster = Cluster::formatted(seed);
         cluster.run(seed, |mut nn| async move {
             assert_eq!(claim_and_verify(&mut nn).await, 0);
@@ -144,7 +145,7 @@ fn writes_survive_power_failures() {
 /// If only one of the two running nodes has some edits, recovery copies them to the other.
 #[test]
 fn recovery_copies_from_a_peer() {
-    for seed in 1..=8 {
+    for seed in 1..=effort::count(2, 8) {
         let cluster = Cluster::formatted(seed);
         cluster.run(seed, |mut nn| async move {
             claim_and_verify(&mut nn).await;
@@ -275,12 +276,13 @@ fn acked_edits_survive_a_failure_of_any_disk_operation() {
         "the workload performed only {count} disk operations"
     );
     let mut stopped = 0;
-    for fault in [
+    let faults = [
         DiskFault::Eio,
         DiskFault::Full,
         DiskFault::CrashDuring(Crash::Power),
-    ] {
-        for k in 0..count {
+    ];
+    for k in 0..count {
+        for fault in effort::sample(1, k, faults) {
             let cluster = Cluster::formatted(11);
             let jn1 = cluster.journalnodes[1];
             let disk = cluster.world.disk_of(jn1);
@@ -309,7 +311,10 @@ fn acked_edits_survive_a_failure_of_any_disk_operation() {
             });
         }
     }
-    assert!(stopped > 10, "only {stopped} runs stopped the node");
+    assert!(
+        stopped > effort::floor(10),
+        "only {stopped} runs stopped the node"
+    );
 }
 
 async fn workload(mut nn: Namenode) {
@@ -401,7 +406,7 @@ fn missed_segments_are_copied() {
 /// votes again. After that, the cluster survives the loss of another node.
 #[test]
 fn wiped_journalnode_votes_again() {
-    for seed in 51..=54 {
+    for seed in 51..51 + effort::count(1, 4) {
         let cluster = Cluster::new(seed);
         let empty = cluster.world.disk_of(cluster.journalnodes[2]).image();
         cluster.run(seed, |mut nn| async move {

@@ -6,11 +6,10 @@ use std::collections::BTreeSet;
 use hadal_import::namespace::{Options, convert_image};
 use hadal_namespace::image::inode_view::InodeView;
 use store_hdfs::image::Diffs;
-use test_support::Rng;
+use test_support::{Rng, effort};
 
 use super::*;
 
-const SEEDS: u64 = 200;
 const STEPS: u16 = 200;
 
 /// Applies random edits, most of which move something or take a snapshot.
@@ -310,7 +309,8 @@ fn round_trip(view: View, release: Release) -> (View, bool) {
 #[test]
 fn random_snapshots_survive_a_round_trip() {
     let mut with_copies = 0;
-    for seed in 0..SEEDS {
+    let seeds = effort::count(20, 200);
+    for seed in 0..seeds {
         println!("seed {seed}");
         let mut history = History {
             ns: Namespace::new(),
@@ -325,7 +325,7 @@ fn random_snapshots_survive_a_round_trip() {
         with_copies += u64::from(has_copies);
     }
     assert!(
-        (SEEDS / 10..SEEDS * 9 / 10).contains(&with_copies),
+        effort::is_reduced() || (seeds / 10..seeds * 9 / 10).contains(&with_copies),
         "{with_copies} seeds had copies"
     );
 }

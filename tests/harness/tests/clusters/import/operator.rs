@@ -11,6 +11,7 @@ use super::hosts::{DATANODES, Hosts};
 use harness::{Rng, WAIT_LIMIT, await_text, eventually, take_turn};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
+use test_support::effort;
 
 struct Operator {
     hosts: Hosts,
@@ -29,7 +30,7 @@ struct Operator {
 
 impl Operator {
     fn new(seed: u64) -> Self {
-        println!("repeat with OPERATOR_SEEDS={seed}..{}", seed + 1);
+        println!("repeat with HADAL_SEED={seed} HADAL_EFFORT=0 .ci/full operator");
         let mut random = Rng::new(seed);
         // Few replicas, so that every disk matters.
         let hosts = Hosts::new(|_| {
@@ -50,11 +51,6 @@ impl Operator {
     }
 
     fn run(mut self) {
-        self.move_in();
-        self.leave();
-    }
-
-    fn move_in(&mut self) {
         if self.seed % 2 == 1 {
             self.rehearse();
         }
@@ -71,6 +67,7 @@ impl Operator {
         if self.seed % 4 != 3 {
             self.finalize();
         }
+        self.leave();
     }
 
     fn one_in(&mut self, count: u64) -> bool {
@@ -362,25 +359,17 @@ impl Operator {
     }
 }
 
-fn run(seeds: impl IntoIterator<Item = u64>) {
-    let _turn = take_turn();
-    seeds.into_iter().for_each(|seed| Operator::new(seed).run());
-}
-
 #[test]
 fn nothing_is_lost_silently() {
     let _turn = take_turn();
     Operator::new(1).run();
-    // The final export is slow, and `.ci/full operator` repeats it with every seed.
-    Operator::new(2).move_in();
 }
 
 #[test]
 #[ignore = "takes minutes; run it with `.ci/full operator`"]
 fn nothing_is_lost_silently_with_many_seeds() {
-    let range = std::env::var("OPERATOR_SEEDS").unwrap_or_else(|_| "0..100".into());
-    let (start, end) = range.split_once("..").expect("expected START..END");
-    run(start.parse().unwrap()..end.parse().unwrap());
+    let _turn = take_turn();
+    effort::seeds(1, 0..25).for_each(|seed| Operator::new(seed).run());
 }
 
 #[cfg(planted_faults)]

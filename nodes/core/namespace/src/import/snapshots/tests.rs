@@ -11,6 +11,7 @@ use crate::tree::usage::Amount;
 use alloc::collections::BTreeSet;
 use alloc::format;
 use hadal_types::{GenerationStamp, Random};
+use test_support::effort;
 
 const TOPS: [InodeId; 2] = [InodeId(InodeId::ROOT.0 + 1), InodeId(InodeId::ROOT.0 + 2)];
 
@@ -287,7 +288,7 @@ impl Hdfs {
 
 #[test]
 fn imported_snapshots_match_full_copies_and_free_exactly_their_blocks() {
-    for seed in 0..100 {
+    for seed in 0..effort::count(10, 100) {
         let (mut hdfs, mut random) = (Hdfs::new(), Random::new(seed));
         (0..150).for_each(|_| hdfs.step(&mut random));
         // This leaves diffs whose IDs are not those of any snapshot.

@@ -6,7 +6,7 @@ use crate::inode::{BlockList, Body, FileBody, Inode};
 use alloc::collections::BTreeSet;
 use hadal_proto::key::stored_name;
 use hadal_types::InodeId;
-use test_support::Rng;
+use test_support::{Rng, effort};
 
 /// Includes the neighbors of every character that sorts specially.
 #[rustfmt::skip]
@@ -97,7 +97,7 @@ fn model(keys: &[String], query: &KeyQuery) -> Vec<(String, bool)> {
 }
 
 fn compare_with_model() {
-    for seed in 0..200 {
+    for seed in 0..effort::count(24, 200) {
         let rng = &mut Rng::new(seed);
         let mut alphabet: Vec<_> = (0..2 + seed % 6).map(|_| *rng.one_of(&ALPHABET)).collect();
         let (tree, keys) = random_tree(rng, &alphabet);

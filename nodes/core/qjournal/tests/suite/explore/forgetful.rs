@@ -13,6 +13,7 @@ use hadal_proto::qjournal::Standing;
 use hadal_types::{Tick, TxId};
 use std::hash::{DefaultHasher, Hasher};
 use std::rc::Rc;
+use test_support::effort;
 
 /// Longer than any of a node's timers.
 const NODE_PAUSE_MS: u64 = 10_000;
@@ -346,9 +347,7 @@ fn run_timers(state: &mut State, jn: u8) -> Result<(), String> {
 /// JournalNodes, and power failures on learners.
 #[test]
 fn no_order_of_events_breaks_the_log_with_wiped_or_restored_nodes() {
-    let limit = std::env::var("HADAL_EXPLORE_STATES").map_or(8_000, |n| {
-        n.parse().expect("HADAL_EXPLORE_STATES is a number")
-    });
+    let limit = effort::count(600, 8_000) as usize;
     let explorer = Explorer { peers: true };
     let base = Budget {
         writers: 1,

@@ -5,7 +5,7 @@
 //! Requests on a connection arrive in order or not at all, because a broken connection loses
 //! everything in flight. Requests from a deposed writer may arrive at any later time. Responses
 //! arrive immediately or never. States are identified by a 128-bit fingerprint, and
-//! `HADAL_EXPLORE_STATES` sets how many to visit. [`forgetful`] adds nodes that are wiped or run on
+//! `HADAL_EFFORT` scales how many to visit. [`forgetful`] adds nodes that are wiped or run on
 //! an old disk image.
 
 mod fingerprint;
@@ -21,6 +21,7 @@ use hadal_qjournal::writer::{RequestId, StreamId, Writer, WriterConfig};
 use hadal_types::{Epoch, Tick, TxId};
 use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
 use std::rc::Rc;
+use test_support::effort;
 
 const NOW: Tick = Tick::from_ms(1);
 
@@ -351,9 +352,7 @@ fn budget(writers: u8, edits: u8, breaks: u8, crashes: u8) -> Budget {
 /// Within these bounds, no order of events loses a committed edit or commits two different logs.
 #[test]
 fn no_order_of_events_breaks_the_log() {
-    let limit = std::env::var("HADAL_EXPLORE_STATES").map_or(50_000, |n| {
-        n.parse().expect("HADAL_EXPLORE_STATES is a number")
-    });
+    let limit = effort::count(4_000, 50_000) as usize;
     for bounds in [
         budget(2, 1, 0, 0),
         budget(2, 3, 0, 0),
