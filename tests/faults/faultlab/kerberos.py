@@ -15,6 +15,7 @@ SETTINGS = [
     f"security.datanode_principal=dn/_HOST@{_REALM}",
     'security.rpc_protection=["privacy"]',
     'security.data_transfer_protection=["privacy"]',
+    "security.require_aes=true",
     # The harness itself has no login.
     "security.open_metrics=true",
     "security.open_probes=true",

@@ -266,7 +266,7 @@ public final class HadalCluster {
     config.put("cluster.groups", Settings.quote(SCRATCH.resolve("groups")));
     config.put("tls.dir", Settings.quote(System.getProperty("suites.tls")));
     config.put("tls.name", Settings.quote(System.getProperty("user.name")));
-    config.putIfAbsent("hadoop.domain_socket", Settings.quote(""));
+    config.putIfAbsent("hadoop.domain_socket", Settings.quote(ShortCircuit.SOCKET));
     config.putIfAbsent("namenode.hosts", Settings.quote(dir.resolve("hosts")));
     config.put("audit.dir", Settings.quote(dir));
     if (role(node).equals("datanode")) {

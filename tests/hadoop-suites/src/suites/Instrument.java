@@ -34,6 +34,11 @@ public final class Instrument implements Opcodes {
         method.instructions.insert(call("HadalCluster", "shutdownRequested", ""));
       }
     });
+    rewrite(args[0], "org/apache/hadoop/hdfs/client/impl/BlockReaderLocal", method -> {
+      if (method.name.equals("read")) {
+        method.instructions.insert(call("ShortCircuit", "recordRead", ""));
+      }
+    });
     // Tests write their TLS settings next to their own class file, which fails inside a jar.
     rewrite(args[0], "org/apache/hadoop/security/ssl/KeyStoreTestUtil", method -> {
       if (method.name.equals("getClasspathDir")) {

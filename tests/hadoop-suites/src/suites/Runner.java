@@ -237,6 +237,11 @@ public final class Runner {
   private List<String> workerCommand(Selection selection, Set<String> excluded, Path dir, int port) {
     Path scratch = dir.resolve("tmp");
     List<String> hadalSettings = new ArrayList<>(classes.getOrDefault(selection.className(), List.of()));
+    boolean shortCircuit = hadalSettings.remove("short-circuit") && !hdfs;
+    if (shortCircuit) {
+      // The tests' files are tiny, and replicas that share a file are read over TCP.
+      hadalSettings.add("datanode.small_replica='0'");
+    }
     hadalSettings.addAll(settings);
     List<String> command = new ArrayList<>(List.of(
         "java", "-ea", "-Xmx3g", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC",
@@ -261,10 +266,15 @@ public final class Runner {
         "java.util.concurrent", "sun.nio.ch")) {
       command.add("--add-opens=java.base/" + name + "=ALL-UNNAMED");
     }
+    if (shortCircuit) {
+      command.addAll(List.of("-Dsuites.shortCircuit=true", "-Djava.library.path=" + WORK.resolve("native"),
+          "-javaagent:" + WORK.resolve("native/agent.jar")));
+    }
     if (archiveReady) {
       command.add("-XX:SharedArchiveFile=" + archive);
-    } else if (selection.className().startsWith("fs.") && archiveWriter.compareAndSet(null, selection)) {
+    } else if (!shortCircuit && selection.className().startsWith("fs.") && archiveWriter.compareAndSet(null, selection)) {
       // After some of the other classes, such as TestEncryptionZonesWithKMS, this crashes JDK 17.
+      // A JVM with an agent refuses to write an archive.
       command.add("-XX:ArchiveClassesAtExit=" + archive);
     }
     // Classes that come first in the class path shadow Hadoop's. See Instrument for the last entry.

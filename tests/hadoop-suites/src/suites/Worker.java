@@ -41,6 +41,9 @@ public final class Worker {
         case "methods" -> MethodsSuite.run(worker);
         default -> JUnitSuite.run(worker);
       }
+      if (worker.selection.isWholeClass()) {
+        ShortCircuit.checkUsed();
+      }
     } catch (Throwable e) {
       worker.fail(worker.current, e);
     }

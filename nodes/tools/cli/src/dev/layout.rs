@@ -577,3 +577,57 @@ fn user_name() -> String {
         .flatten()
         .map_or_else(|| "hadal".into(), |user| user.name)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the keys in which a new cluster's files differ from the defaults.
+    fn changed_keys(args: &UpArgs) -> Vec<String> {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::create_dir(dir.path().join("conf")).unwrap();
+        let layout = Layout {
+            dir: dir.path().to_owned(),
+            shape: Shape::new(args, dir.path()),
+        };
+        layout.write_configuration().unwrap();
+        let mut files = vec![layout.client_config()];
+        files.extend(layout.nodes().iter().map(|node| layout.config(&node.id)));
+        let defaults = toml::Table::try_from(Config::default()).unwrap();
+        let mut keys = Vec::new();
+        for file in files {
+            let text = std::fs::read_to_string(file).unwrap();
+            for (section, values) in toml::from_str::<toml::Table>(&text).unwrap() {
+                for (name, value) in values.as_table().unwrap() {
+                    if defaults[section.as_str()].get(name.as_str()) != Some(value) {
+                        keys.push(format!("{section}.{name}"));
+                    }
+                }
+            }
+        }
+        keys
+    }
+
+    #[test]
+    fn settings_page_lists_every_difference() {
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../tests/SETTINGS.md");
+        let page = std::fs::read_to_string(path).unwrap();
+        let mut sections = page.split("\n## ");
+        let section = sections.find(|it| it.starts_with("`hadal dev`")).unwrap();
+        let with_options = UpArgs {
+            nameservices: Some(2),
+            datanodes: Some(1),
+            kerberos: true,
+            ..UpArgs::default()
+        };
+        for key in [UpArgs::default(), with_options]
+            .iter()
+            .flat_map(changed_keys)
+        {
+            assert!(
+                section.contains(&format!("`{key}`")),
+                "`hadal dev` changes {key}: keep the default, or give the reason in tests/SETTINGS.md"
+            );
+        }
+    }
+}

@@ -53,6 +53,7 @@ import suites.HadalCluster;
 import suites.Hints;
 import suites.Hints.ServerInternals;
 import suites.Settings;
+import suites.ShortCircuit;
 import suites.TestUsers;
 
 /**
@@ -228,6 +229,7 @@ public class MiniDFSCluster implements AutoCloseable {
       OPEN.get(1).shutdown();
     }
     hadal = obtainCluster(builder, settings);
+    ShortCircuit.configure(conf, hadal);
     if (hadal.nameNodes().size() == 1) {
       addNameNode(conf);
     } else {
