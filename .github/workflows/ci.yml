@@ -21,6 +21,8 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
+      # .ci/lint gets Helm and ShellCheck from conda-forge.
+      - uses: mamba-org/setup-micromamba@v2
       # io_uring pins memory, and only root may raise that limit.
       - run: sudo prlimit --pid $$ --memlock=unlimited && .ci/run
 
@@ -31,6 +33,8 @@ jobs:
       - uses: actions/checkout@v4
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
       - run: .ci/full deny
+      # Not in .ci/full, which records results by commit: a new advisory can fail an unchanged commit.
+      - run: cargo deny --workspace check advisories
 
   full:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
@@ -45,8 +49,8 @@ jobs:
           - deny sweeps planted upgrades previous_release suites programs import
           - crates fuzz ranger_engine operator benchmarks comparison
           - large_cluster large_ui
-          - faults soak addresses packages image
-          - combinations more_combinations combinations_hdfs
+          - faults faults_kerberos soak addresses packages image
+          - guard seed_loops combinations combinations_hdfs
           - ansible hosts round_trips migration
           - s3 s3_control s3_comparison s3_memory
     steps:

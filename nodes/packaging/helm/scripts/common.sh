@@ -7,6 +7,7 @@ cd "$(mktemp -d)"
 
 account=/var/run/secrets/kubernetes.io/serviceaccount
 namespace=$(<$account/namespace)
+# shellcheck disable=SC2034 # Used by the other scripts.
 roles=(journalnode namenode datanode)
 
 fail() { echo "error: $*" >&2; exit 1; }

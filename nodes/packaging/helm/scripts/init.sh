@@ -1,6 +1,7 @@
 # shellcheck shell=bash
 # Creates the file system if the first installation asked for it. Later runs do nothing, even if the
 # volumes are empty: they may have been lost.
+# shellcheck source=common.sh
 . /etc/hadal/common.sh
 
 load configmaps state

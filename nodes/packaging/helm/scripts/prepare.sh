@@ -1,6 +1,7 @@
 # shellcheck shell=bash
 # Runs before Helm changes anything, with the new image and configuration. It first refuses unsafe
 # changes, and then creates what the pods need. It can be repeated after an interruption.
+# shellcheck source=common.sh
 . /etc/hadal/common.sh
 
 new() { jq -cr "$1" /etc/hadal/plan.json; }
@@ -58,6 +59,7 @@ check_decommissioned() {
   from=$(live datanode ".spec.replicas // $(old .datanode.replicas)")
   to=$(new .datanode.replicas)
   ((to < from)) || return 0
+  # shellcheck disable=SC2094 # The first "nodes" is a subcommand.
   hadal nodes list --json >nodes || refuse decommission "datanode.replicas cannot go from $from to $to unless the cluster is running."
   busy=$(jq -r "[range($to; $from) | \"$RELEASE-datanode-\(.)\"]
     - map(select(.state == \"decommissioned\").id) | join(\" \")" nodes)

@@ -1,5 +1,6 @@
 # shellcheck shell=bash
 # Replaces all certificates and their keys. Running nodes reload them.
+# shellcheck source=common.sh
 . /etc/hadal/common.sh
 
 load secrets ca

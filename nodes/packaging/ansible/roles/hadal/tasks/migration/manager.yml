@@ -1,6 +1,7 @@
 # Has a cluster manager, or the operator, `_hadal_verb` all of HDFS. The next step waits for that.
 
-- name: Run hadal_hdfs_{{ _hadal_verb }}
+- name: Run hadal_hdfs_{{ _hadal_verb }} # noqa: command-instead-of-shell
+  # The operator supplies this command, which may use shell syntax.
   ansible.builtin.shell: "{{ hadal_hdfs_stop if _hadal_verb == 'stop' else hadal_hdfs_start }}"
   changed_when: true
   when: _hadal_is_admin and hadal_hdfs_control == 'manager'
