@@ -1,12 +1,15 @@
 //! Limits how many clusters run at the same time.
 
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Condvar, LazyLock, Mutex, MutexGuard, PoisonError};
 
-/// The number of clusters that may run at once. Tests spend most of their time waiting for a lease
-/// to expire or a node to restart, so the machine has capacity for a second cluster.
-const CLUSTERS: usize = 2;
+/// Tests spend most of their time waiting for a lease to expire or a node to restart, so a core can
+/// carry more than one cluster. `.cargo/config.toml` provides enough test threads.
+const CLUSTERS_PER_CORE: usize = 2;
 
-static FREE: Mutex<usize> = Mutex::new(CLUSTERS);
+static FREE: LazyLock<Mutex<usize>> = LazyLock::new(|| {
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    Mutex::new(CLUSTERS_PER_CORE * cores)
+});
 static RETURNED: Condvar = Condvar::new();
 
 /// A permit that a test holds while its cluster is running.
