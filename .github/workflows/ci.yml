@@ -26,6 +26,16 @@ jobs:
       # io_uring pins memory, and only root may raise that limit.
       - run: sudo prlimit --pid $$ --memlock=unlimited && .ci/run
 
+  guard:
+    runs-on: ubuntu-24.04
+    # The counts depend on glibc and Valgrind too, so use the baseline's distribution.
+    container: rust:1.95-bookworm
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v4
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
+      - run: .ci/guard
+
   deny:
     runs-on: ubuntu-24.04
     timeout-minutes: 30
@@ -50,7 +60,7 @@ jobs:
           - crates fuzz ranger_engine operator benchmarks comparison
           - large_cluster large_ui
           - faults faults_kerberos soak addresses packages image
-          - guard seed_loops combinations combinations_hdfs
+          - seed_loops combinations combinations_hdfs
           - ansible hosts round_trips migration
           - s3 s3_control s3_comparison s3_memory
     steps:
