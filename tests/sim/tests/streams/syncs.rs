@@ -40,6 +40,22 @@ fn a_closed_file_survives_a_power_failure_of_all_datanodes() {
     });
 }
 
+#[test]
+fn sync_on_close_covers_the_flushed_bytes_of_a_writer_that_disconnects() {
+    // A replica in a slot, and one with its own files.
+    for length in [5_000, 30_000] {
+        Cluster::start(length, 3).run(move |scene| async move {
+            let data = content(length, 74);
+            let mut file = scene.create("/f", None).await;
+            file.write_all(&data).await.expect("write the file");
+            file.hflush().await.expect("flush the file");
+            drop(file);
+            scene.wait(2_000).await;
+            assert!(read_after_blackout(&scene, "/f").await == data);
+        });
+    }
+}
+
 /// An hsync exactly at the end of a block makes that block durable.
 #[test]
 fn hsync_at_block_boundary_is_durable() {

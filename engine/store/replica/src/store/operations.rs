@@ -76,6 +76,21 @@ impl<D: Disk> ReplicaStore<D> {
         }
     }
 
+    /// Syncs an open replica whose writer is gone. Does nothing if another writer or a recovery has
+    /// taken over, because they sync it themselves.
+    pub async fn sync_abandoned(&self, id: BlockId) -> Result<(), StoreError> {
+        let replica = self.find(id)?;
+        let guard = self.lock(&replica).await?;
+        let is_durable = {
+            let meta = replica.meta.borrow();
+            meta.durable >= meta.on_disk
+        };
+        if guard.is_none() && replica.state() == ReplicaState::Rbw && !is_durable {
+            replica.sync_data().await?;
+        }
+        Ok(())
+    }
+
     fn writer(&self, replica: &Rc<Replica<D>>) -> ReplicaWriter<D> {
         let token = replica.take_over();
         ReplicaWriter::new(self.clone(), replica.clone(), token)

@@ -196,6 +196,7 @@ pub(crate) async fn keep_for_recovery<E: Env>(
     }
     let kept = shard.detach_on(hang, writer.keep_for_recovery());
     let reason = match shard.within(limit_ms, kept).await {
+        Some(Ok(Ok(()))) if header.sync_on_close => return sync_abandoned(shard, block),
         // The hang is logged when it is detected.
         Some(Ok(Ok(())) | Err(_)) => return,
         Some(Ok(Err(error))) => error.to_string(),
@@ -204,6 +205,22 @@ pub(crate) async fn keep_for_recovery<E: Env>(
     if let Some(suppressed) = shard.may_log() {
         tracing::warn!("cannot flush {block}: {reason}{suppressed}");
     }
+}
+
+/// Sync on close also covers a stream that breaks, as in HDFS (`BlockReceiver.close`). The sync runs in
+/// the background, because the writer may be waiting to learn which node failed.
+fn sync_abandoned<E: Env>(shard: &Rc<Shard<E>>, block: Block) {
+    let Ok(store) = shard.store() else { return };
+    let owner = Rc::clone(shard);
+    shard.env.spawn("datanode abandoned replica", async move {
+        match store.sync_abandoned(block.id).await {
+            Ok(()) | Err(StoreError::NotFound { .. }) => {}
+            Err(error) => {
+                tracing::warn!("cannot sync {block}: {error}");
+                owner.suspect_volumes();
+            }
+        }
+    });
 }
 
 /// Removes an outdated replica so that this node can rejoin a pipeline that it dropped out of after
