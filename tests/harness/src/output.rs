@@ -4,8 +4,9 @@ use std::io::{Read, Seek};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-/// Timeout for each command that a test runs.
-const LIMIT: Duration = Duration::from_secs(180);
+/// Timeout for each command that a test runs. It only ends a hang, so it must suit the longest command
+/// on a slow machine that is running several clusters.
+const LIMIT: Duration = Duration::from_secs(600);
 const POLL: Duration = Duration::from_millis(2);
 
 /// The result of a command.
@@ -50,7 +51,7 @@ impl Output {
 /// # Panics
 ///
 /// Panics if the command cannot be started or is terminated by a signal. Also panics if the command
-/// runs for more than three minutes, in which case the command is killed first.
+/// runs for more than ten minutes, in which case the command is killed first.
 pub fn run(command: &mut Command) -> Output {
     let (mut out, mut err) = (temporary(), temporary());
     let mut child = command
@@ -67,8 +68,9 @@ pub fn run(command: &mut Command) -> Output {
         if Instant::now() > deadline {
             child.kill().expect("cannot kill the child");
             child.wait().expect("cannot get the child's status");
-            let stderr_text = String::from_utf8_lossy(&read(&mut err)).into_owned();
-            panic!("{command:?} timed out; stderr: {stderr_text}");
+            let printed = [read(&mut out), read(&mut err)].concat();
+            let last = String::from_utf8_lossy(&printed[printed.len().saturating_sub(8192)..]);
+            panic!("{command:?} timed out; its output ends with:\n{last}");
         }
         std::thread::sleep(POLL);
     };

@@ -3,8 +3,10 @@
 
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
+use hadal_types::{BlockId, mix};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::LazyLock;
 
 /// Maximum number of files without `--full`.
 const FILES_MAX: usize = 5_000;
@@ -105,18 +107,20 @@ fn default_root(scratch: &Path) -> Result<PathBuf> {
     Ok(root)
 }
 
-/// Returns bytes `offset..offset + length` of the generated file. `offset` must be a multiple of 8.
+/// Returns bytes `offset..offset + length` of the generated file.
+///
+/// The file repeats a random pattern, because computing every byte would take longer than storing
+/// it. The period is a prime, so data that is off by any number of pages or blocks does not match.
 pub(super) fn big_bytes(offset: u64, length: usize) -> Bytes {
-    assert!(offset.is_multiple_of(8), "offset must be a multiple of 8");
-    let words = length.div_ceil(8) as u64;
-    let mut out = Vec::with_capacity(length + 8);
-    for word in offset / 8..offset / 8 + words {
-        // Use splitmix64 of the word's position, so that every word is different.
-        let mut z = word.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        out.extend_from_slice(&(z ^ (z >> 31)).to_le_bytes());
+    const PERIOD: usize = 1_000_003;
+    static PATTERN: LazyLock<Vec<u8>> = LazyLock::new(|| {
+        let words = (1..).map(|index| mix(BlockId(index)));
+        words.flat_map(u64::to_le_bytes).take(PERIOD).collect()
+    });
+    let mut out = Vec::with_capacity(length);
+    while out.len() < length {
+        let rest = &PATTERN[((offset + out.len() as u64) % PERIOD as u64) as usize..];
+        out.extend_from_slice(&rest[..rest.len().min(length - out.len())]);
     }
-    out.truncate(length);
     Bytes::from(out)
 }

@@ -127,9 +127,7 @@ async fn compare_big(dfs: &Dfs, progress: &AtomicU64) -> Result<()> {
     );
     let mut at = 0;
     while let Some(bytes) = file.read_chunk().await? {
-        let skip = at % 8;
-        let expected = big_bytes(at - skip, bytes.len() + usize::try_from(skip)?);
-        if bytes != expected.slice(usize::try_from(skip)?..) {
+        if bytes != big_bytes(at, bytes.len()) {
             bail!("contents differ between bytes {at} and {}", file.position());
         }
         at += bytes.len() as u64;
