@@ -97,6 +97,7 @@ impl Cluster {
         let identity = self.identity(Role::Datanode, name)?;
         let options = TransportOptions {
             mtu: Some(self.config.cluster.mtu).filter(|mtu| *mtu > 0),
+            large_packets: self.config.cluster.large_packets,
             ..TransportOptions::default()
         };
         let runtime = udp::runtime();

@@ -81,6 +81,8 @@ pub struct ClientOptions {
     /// With `None`, the default, the size adapts to the network path (see
     /// `hadal_quic::TransportOptions`).
     pub mtu: Option<u16>,
+    /// Whether blocks may travel in QUIC packets that span several datagrams.
+    pub large_packets: bool,
     /// Whether to use short-circuit reads, which read blocks directly from the files of local
     /// DataNodes that allow it.
     pub local_reads: bool,
@@ -197,6 +199,7 @@ impl ClientOptions {
                 .unwrap_or(u32::MAX)
                 .max(300),
             mtu: (cluster.mtu > 0).then_some(cluster.mtu),
+            large_packets: cluster.large_packets,
             local_reads: client.local_reads,
             use_datanode_hostname: client.use_datanode_hostname,
             caller_context: CallerContext::new(client.caller_context.as_bytes(), &[]),

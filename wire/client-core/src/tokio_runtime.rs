@@ -56,6 +56,7 @@ impl TokioRuntime {
         let wildcard = host::wildcard_for(&namenode.address);
         let transport = TransportOptions {
             mtu: options.mtu,
+            large_packets: options.large_packets,
             idle_timeout_ms: options.connection_timeout_ms,
             keep_alive_ms: options.connection_timeout_ms / 3,
             ..TransportOptions::default()

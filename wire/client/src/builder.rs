@@ -99,6 +99,12 @@ impl ClientBuilder {
         self.set("client.sockets", count)
     }
 
+    /// Sets whether blocks may travel in large packets, Hadal's own extension of QUIC that saves
+    /// CPU time (`cluster.large_packets`). With `false`, all of the client's traffic is standard.
+    pub fn large_packets(self, allowed: bool) -> Self {
+        self.set("cluster.large_packets", allowed)
+    }
+
     /// Labels the client's calls in the audit log and in traces, for example with a job ID
     /// (`client.caller_context`).
     pub fn caller_context(self, context: &str) -> Self {

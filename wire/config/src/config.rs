@@ -184,6 +184,10 @@ section! {
         /// the size automatically: connections between hosts start at 1452 bytes and probe for
         /// sizes up to 8900, and connections within a host use 65000.
         pub mtu: u16 = 0,
+        /// Whether blocks and images may travel in large QUIC packets that span several datagrams,
+        /// which saves CPU time. This is Hadal's own extension of QUIC. A connection uses it only
+        /// if both ends allow it.
+        pub large_packets: bool = true,
     }
 }
 

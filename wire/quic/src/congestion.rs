@@ -29,6 +29,7 @@ impl ControllerFactory for CappedCubicConfig {
             cubic,
             buffer,
             limit: buffer,
+            min_round_trip: Duration::MAX,
         })
     }
 }
@@ -37,6 +38,8 @@ struct CappedCubic {
     cubic: Box<dyn Controller>,
     buffer: u64,
     limit: u64,
+    /// quinn forgets its own minimum when a connection switches to or from large packets.
+    min_round_trip: Duration,
 }
 
 impl Controller for CappedCubic {
@@ -48,7 +51,9 @@ impl Controller for CappedCubic {
         app_limited: bool,
         rtt: &RttEstimator,
     ) {
-        self.limit = self.buffer * (1 + rtt.min().div_duration_f32(ROUND_TRIP_PER_BUFFER) as u64);
+        self.min_round_trip = self.min_round_trip.min(rtt.min());
+        self.limit =
+            self.buffer * (1 + self.min_round_trip.div_duration_f32(ROUND_TRIP_PER_BUFFER) as u64);
         // If Cubic's window grew past the limit, shrinking it after a loss would have no effect.
         let may_not_grow = app_limited || self.cubic.window() >= self.limit;
         self.cubic.on_ack(now, sent, bytes, may_not_grow, rtt);

@@ -98,7 +98,7 @@ impl ConnectionInner {
         let stats = PathStats {
             round_trip: path.rtt,
             congestion_window: path.cwnd,
-            mtu: path.current_mtu,
+            mtu: self.connection.path_mtu(),
             sent_packets: path.sent_packets - sent,
             lost_packets: path.lost_packets - lost,
         };

@@ -23,6 +23,9 @@ const FIRST_ID_BYTES: usize = 20;
 /// ID has to carry this hint because a listener must announce its flow control windows before it
 /// learns anything else from the peer.
 const LONG_PATH_MARK: &[u8] = b"long";
+/// Follows the first byte of an initial connection ID if the dialer offers large packets. The
+/// handshake authenticates this ID (RFC 9000, 7.3), and ten of its bytes always remain random.
+const LARGE_PACKETS_MARK: &[u8] = b"large";
 
 /// One of the sockets on a port.
 #[derive(Clone, Copy, Debug)]
@@ -86,7 +89,7 @@ impl ConnectionIdGenerator for LaneIds {
 /// A process picks a random lane for its first connection to an address, and assigns later
 /// connections round-robin. With purely random lanes, a service with a few busy connections could
 /// end up with all of them on one thread.
-pub(crate) fn first_id(to: SocketAddr, path: PathKind) -> ConnectionId {
+pub(crate) fn first_id(to: SocketAddr, path: PathKind, offers_large: bool) -> ConnectionId {
     /// The number of connection attempts to each address, indexed by a hash of the address.
     /// Addresses with the same hash share a counter, which keeps the table small.
     static DIALS: [AtomicU8; 1024] = [const { AtomicU8::new(0) }; 1024];
@@ -98,7 +101,14 @@ pub(crate) fn first_id(to: SocketAddr, path: PathKind) -> ConnectionId {
     if path == PathKind::Long {
         id[FIRST_ID_BYTES - LONG_PATH_MARK.len()..].copy_from_slice(LONG_PATH_MARK);
     }
+    if offers_large {
+        id[1..][..LARGE_PACKETS_MARK.len()].copy_from_slice(LARGE_PACKETS_MARK);
+    }
     id
+}
+
+pub(crate) fn offers_large_packets(first_id: &ConnectionId) -> bool {
+    first_id.get(1..=LARGE_PACKETS_MARK.len()) == Some(LARGE_PACKETS_MARK)
 }
 
 /// Returns whether this initial connection ID requests the larger windows of a long path.

@@ -8,7 +8,7 @@ use crate::options::PathKind;
 use crate::relay::yield_now;
 use crate::route::QuicConn;
 use crate::tls;
-use crate::transport::{GREETING, PortState, verified_peer};
+use crate::transport::{ACCEPTS_LARGE_PACKETS, GREETING, PortState, verified_peer};
 use hadal_env::{NetErrorKind, uptime};
 use hadal_types::Role;
 use quinn::{ConnectionError, Dir};
@@ -89,8 +89,11 @@ async fn receive(listener: &Listener, incoming: Incoming, shared: &PortState) ->
         addr,
         is_datanode && lane::is_marked_long(incoming.orig_dst_cid()),
     );
+    let is_offered = lane::offers_large_packets(incoming.orig_dst_cid());
+    let (transport, large) = shared.options.transport(path, true, is_offered);
+    let accepts_large = large.is_some();
     let handshake = async {
-        let connection = listener.accept(incoming, configs.server(path))?;
+        let connection = listener.accept(incoming, configs.server(transport), large)?;
         connection.established().await?;
         let peer = match verified_peer(&connection) {
             Ok(peer) => peer,
@@ -133,7 +136,7 @@ async fn receive(listener: &Listener, incoming: Incoming, shared: &PortState) ->
         let node_streams = if is_node { options.node_streams } else { 0 };
         connection.allow_streams(options.concurrent_streams.max(node_streams));
         let counted = counted.map(|counted| (counted, shared.user_stream_limit.clone()));
-        greet(&connection).await?;
+        greet(&connection, accepts_large).await?;
         let accepted_by = Arc::clone(&configs.credentials);
         let limit = Arc::clone(&shared.refusal_limit);
         let conn = NetworkConn::new(connection, peer, accepted_by, version, limit, counted);
@@ -160,10 +163,16 @@ fn log(shared: &PortState, addr: SocketAddr, reason: impl Display) {
     }
 }
 
-async fn greet(connection: &Connection) -> Result<(), ConnectionError> {
+async fn greet(connection: &Connection, accepts_large: bool) -> Result<(), ConnectionError> {
     let greeting = connection.open(Dir::Uni).await?;
+    let bytes: &[u8] = if accepts_large {
+        connection.agree_on_large_packets();
+        &[GREETING, ACCEPTS_LARGE_PACKETS]
+    } else {
+        &[GREETING]
+    };
     // The write fails only if the connection has ended, which the next operation on it will report.
-    connection.update(|proto| proto.send_stream(greeting).write(&[GREETING]).ok());
+    connection.update(|proto| proto.send_stream(greeting).write(bytes).ok());
     connection.finish(greeting);
     Ok(())
 }

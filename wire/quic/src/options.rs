@@ -2,8 +2,10 @@
 
 use crate::congestion::CappedCubicConfig;
 use crate::conn::var_int;
+use crate::large_packets::segments::MAX_PACKET;
+use crate::large_packets::{LargePackets, Sizes};
 use hadal_types::FormatRange;
-use quinn::congestion::CubicConfig;
+use quinn::congestion::{ControllerFactory, CubicConfig};
 use quinn::{IdleTimeout, MtuDiscoveryConfig, TransportConfig, VarInt};
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
@@ -95,6 +97,9 @@ pub struct TransportOptions {
     /// A fixed datagram payload size for all paths, in bytes. If `None`, loopback paths use
     /// [`LOOPBACK_MTU`], and other paths start at [`SAFE_MTU`] and probe up to [`JUMBO_MTU`].
     pub mtu: Option<u16>,
+    /// Whether connections that carry blocks or images may spread one packet over several
+    /// datagrams, which saves CPU time. This is Hadal's own extension, and both peers must allow it.
+    pub large_packets: bool,
     /// How long a connection may go without receiving anything before it is considered lost, in
     /// milliseconds.
     pub idle_timeout_ms: u32,
@@ -145,6 +150,7 @@ impl Default for TransportOptions {
         Self {
             formats: hadal_env::formats(),
             mtu: None,
+            large_packets: true,
             idle_timeout_ms: 10_000,
             pause_timeout_ms: 0,
             keep_alive_ms: 3_000,
@@ -234,8 +240,14 @@ impl TransportOptions {
         (fitting as u16).max(self.mtu.unwrap_or(0))
     }
 
-    /// Builds the transport configuration for one connection.
-    pub(crate) fn transport(&self, path: PathKind, may_pause: bool) -> Arc<TransportConfig> {
+    /// Builds the transport configuration for one connection. If `wants_large` is set, and large
+    /// packets are enabled and would help, also returns the state that the driver needs for them.
+    pub(crate) fn transport(
+        &self,
+        path: PathKind,
+        may_pause: bool,
+        wants_large: bool,
+    ) -> (Arc<TransportConfig>, Option<Box<LargePackets>>) {
         let pause_ms = if may_pause { self.pause_timeout_ms } else { 0 };
         let idle_timeout = VarInt::from_u32(self.idle_timeout_ms.max(pause_ms));
         let (initial, bound, window_datagrams) = match self.mtu {
@@ -246,10 +258,6 @@ impl TransportOptions {
             }
             None => (SAFE_MTU, JUMBO_MTU, INITIAL_WINDOW_DATAGRAMS),
         };
-        let mut discovery = MtuDiscoveryConfig::default();
-        discovery
-            .upper_bound(bound)
-            .black_hole_cooldown(BLACK_HOLE_COOLDOWN);
         // Leave room for enough datagrams that the peer does not delay its acknowledgments.
         let buffer = (self.socket_buffer as u64).max(4 * u64::from(bound));
         let (stream, send) = (u64::from(self.stream_window), u64::from(self.send_window));
@@ -264,14 +272,31 @@ impl TransportOptions {
         // datagram would never be sent.
         let mut cubic = CubicConfig::default();
         cubic.initial_window(window_datagrams * u64::from(initial));
-        let mut transport = TransportConfig::default();
         let cubic = Arc::new(cubic);
-        if buffer < stream {
-            transport.congestion_controller_factory(Arc::new(CappedCubicConfig { cubic, buffer }));
+        let mut controller: Arc<dyn ControllerFactory + Send + Sync> = if buffer < stream {
+            Arc::new(CappedCubicConfig { cubic, buffer })
         } else {
-            transport.congestion_controller_factory(cubic);
+            cubic
+        };
+        let mut discovery = MtuDiscoveryConfig::default();
+        discovery
+            .upper_bound(bound)
+            .black_hole_cooldown(BLACK_HOLE_COOLDOWN);
+        let (max_packet, mut large) = (self.max_payload().min(MAX_PACKET), None);
+        if wants_large && self.large_packets && initial <= max_packet / 2 {
+            let sizes = Sizes {
+                initial_mtu: initial,
+                max_mtu: bound,
+                max_packet,
+            };
+            controller = large
+                .insert(Box::new(LargePackets::new(sizes, controller)))
+                .controller();
+            discovery.upper_bound(max_packet);
         }
+        let mut transport = TransportConfig::default();
         transport
+            .congestion_controller_factory(controller)
             .initial_mtu(initial)
             .mtu_discovery_config(Some(discovery))
             .initial_rtt(Duration::from_millis(INITIAL_RTT_MS))
@@ -290,6 +315,6 @@ impl TransportOptions {
             let interval = Duration::from_millis(u64::from(self.keep_alive_ms));
             transport.keep_alive_interval(Some(interval));
         }
-        Arc::new(transport)
+        (Arc::new(transport), large)
     }
 }

@@ -14,7 +14,8 @@ pub struct PathStats {
     pub mtu: u16,
     /// The number of packets sent. Never decreases while the peer stays connected.
     pub sent_packets: u64,
-    /// How many of the `sent_packets` were declared lost, excluding MTU probes.
+    /// How many of the `sent_packets` were declared lost. MTU probes are excluded, except for one
+    /// that is in flight during a switch to or from large packets.
     pub lost_packets: u64,
 }
 

@@ -4,6 +4,10 @@
 //! [`GREETING`] on a unidirectional stream. In TLS 1.3, the dialer finishes its handshake before
 //! the listener has checked the dialer's certificate. Without the greeting, a rejected peer would
 //! not find out until its first call.
+//!
+//! A dialer offers **large packets** with a mark in its initial connection ID, and the listener
+//! accepts with a second byte in the greeting. A listener without the extension takes the mark for
+//! random bytes, and a dialer that made no offer is never sent the second byte.
 
 use crate::certificate::{Holder, holder, role_name};
 use crate::code;
@@ -25,7 +29,7 @@ use bytes::Bytes;
 use hadal_env::{Address, Expect, Net, NetError, NetErrorKind, Resolver, uptime};
 use hadal_types::{FormatRange, LogLimit, Principal, Role};
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
-use quinn::{AsyncUdpSocket, ClientConfig, Dir, Runtime, ServerConfig};
+use quinn::{AsyncUdpSocket, ClientConfig, Dir, Runtime, ServerConfig, TransportConfig};
 use std::future::{Future, poll_fn};
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::num::NonZeroU8;
@@ -41,6 +45,8 @@ pub use crate::options::{
 
 /// The byte that the listener sends once it has accepted a peer.
 pub const GREETING: u8 = 1;
+/// Follows [`GREETING`] if the listener accepts large packets.
+pub(crate) const ACCEPTS_LARGE_PACKETS: u8 = 1;
 /// On a high-latency path, the dialer reconnects to get larger flow control windows. This is the
 /// timeout for reconnecting, in round trips. If it expires, the first connection is used instead.
 const REDIAL_ROUND_TRIPS: u32 = 10;
@@ -58,9 +64,7 @@ pub(crate) struct Configs {
     /// The credentials that these settings were built from.
     pub(crate) credentials: Arc<Credentials>,
     client: ClientConfig,
-    server: Arc<ServerConfig>,
-    server_loopback: Arc<ServerConfig>,
-    server_long: Arc<ServerConfig>,
+    server: ServerConfig,
 }
 
 impl Configs {
@@ -81,26 +85,17 @@ impl Configs {
             .max_incoming(options.refuse_above.max(1))
             .incoming_buffer_size(INCOMING_BUFFER)
             .incoming_buffer_size_total(INCOMING_BUFFERS);
-        let server_for = |path| {
-            let mut server = server.clone();
-            server.transport_config(options.transport(path, true));
-            Arc::new(server)
-        };
         Ok(Self {
             credentials,
             client,
-            server: server_for(PathKind::Local),
-            server_loopback: server_for(PathKind::Loopback),
-            server_long: server_for(PathKind::Long),
+            server,
         })
     }
 
-    pub(crate) fn server(&self, path: PathKind) -> Arc<ServerConfig> {
-        Arc::clone(match path {
-            PathKind::Loopback => &self.server_loopback,
-            PathKind::Local => &self.server,
-            PathKind::Long => &self.server_long,
-        })
+    pub(crate) fn server(&self, transport: Arc<TransportConfig>) -> Arc<ServerConfig> {
+        let mut server = self.server.clone();
+        server.transport_config(transport);
+        Arc::new(server)
     }
 }
 
@@ -335,9 +330,10 @@ impl QuicNet {
             .rng_seed(seed)
             .max_udp_payload_size(shared.options.max_payload())
             .expect("the maximum UDP payload is in range");
+        let (transport, _) = options.transport(PathKind::Local, true, false);
         let endpoint = Endpoint::new(
             endpoint_config,
-            listen.then(|| shared.configs().server(PathKind::Local)),
+            listen.then(|| shared.configs().server(transport)),
             socket,
             Arc::clone(runtime),
         )?;
@@ -521,10 +517,19 @@ async fn dial(
         NetError::new(kind, detail)
     };
     let mut config = configs.client.clone();
-    config.transport_config(shared.options.transport(path, expect.may_pause));
-    config.initial_dst_cid_provider(Arc::new(move || lane::first_id(addr, path)));
+    // Blocks go to and from DataNodes, and images travel between NameNodes.
+    let carries_bulk = matches!(
+        (shared.identity.principal().role, expect.role),
+        (_, Role::Datanode) | (Role::Namenode, Role::Namenode)
+    );
+    let (transport, large) = shared
+        .options
+        .transport(path, expect.may_pause, carries_bulk);
+    let offers_large = large.is_some();
+    config.transport_config(transport);
+    config.initial_dst_cid_provider(Arc::new(move || lane::first_id(addr, path, offers_large)));
     let connection = endpoint
-        .connect(config, addr, &role_name(expect.role))
+        .connect(config, large, addr, &role_name(expect.role))
         .map_err(|error| NetError::new(NetErrorKind::Unreachable, error.to_string()))?;
     connection
         .established()
@@ -558,6 +563,13 @@ async fn dial(
     let mut greeting = greeting.map_err(|error| to_net_error(&error))?.into();
     let mut first = [Bytes::new()];
     let read = poll_fn(|cx| connection.poll_read(cx, &mut greeting, 1, &mut first)).await;
+    if offers_large {
+        let mut second = [Bytes::new()];
+        let read = poll_fn(|cx| connection.poll_read(cx, &mut greeting, 1, &mut second)).await;
+        if read.is_ok() && *second[0] == [ACCEPTS_LARGE_PACKETS] {
+            connection.agree_on_large_packets();
+        }
+    }
     connection.stop(&mut greeting, var_int(code::DROPPED));
     match read {
         Ok(Some(_)) if *first[0] == [GREETING] => {

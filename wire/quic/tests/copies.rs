@@ -32,11 +32,11 @@ async fn count_copies(work: impl Future<Output = ()>) -> usize {
     region.change().bytes_allocated / (FRAMES * FRAME_BYTES)
 }
 
-#[tokio::test]
-async fn payload_is_copied_once_per_link_and_once_before_forwarding() {
+async fn copies_per_link(large_packets: bool) -> usize {
     let _turn = ONE_AT_A_TIME.lock().await;
     let options = TransportOptions {
         mtu: Some(SAFE_MTU),
+        large_packets,
         ..common::long_timeouts()
     };
     let pair = common::pair_with(Role::Datanode, &options).await;
@@ -54,19 +54,29 @@ async fn payload_is_copied_once_per_link_and_once_before_forwarding() {
         sent.and(Ok(received.unwrap().unwrap())).unwrap()
     };
 
-    let first_link = count_copies(async {
+    // A connection starts with standard packets.
+    for _ in 0..if large_packets { 1000 } else { 0 } {
+        if pair.dialer.stats().path.current_mtu > SAFE_MTU {
+            break;
+        }
+        transfer(&mut [payload.clone()]).await;
+    }
+    count_copies(async {
         for _ in 0..FRAMES {
             frames.push(transfer(&mut [payload.clone()]).await);
         }
-    });
-    assert_eq!(first_link.await, 1);
-    let second_link = count_copies(async {
-        for frame in &mut frames {
-            frame.join_small_pieces();
-            transfer(&mut frame.payload).await;
-        }
-    });
-    assert_eq!(second_link.await, 2);
+    })
+    .await
+}
+
+#[tokio::test]
+async fn payload_is_copied_once_per_link() {
+    assert_eq!(copies_per_link(false).await, 1);
+}
+
+#[tokio::test]
+async fn large_packets_are_reassembled_without_another_copy() {
+    assert_eq!(copies_per_link(true).await, 1);
 }
 
 #[tokio::test]

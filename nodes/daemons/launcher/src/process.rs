@@ -122,6 +122,7 @@ pub fn transport(cluster: &Cluster) -> TransportOptions {
     let idle_timeout_ms = u32::try_from(timeout_ms).unwrap_or(u32::MAX).max(300);
     TransportOptions {
         mtu: (cluster.mtu > 0).then_some(cluster.mtu),
+        large_packets: cluster.large_packets,
         idle_timeout_ms,
         keep_alive_ms: idle_timeout_ms / 3,
         user_connections: cluster.user_connections as usize,

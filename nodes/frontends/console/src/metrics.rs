@@ -572,6 +572,10 @@ impl Collector for ConnectionMetrics {
         metrics! { out;
             /// QUIC connections, both incoming and outgoing
             Gauge "quic_connections" = hadal_quic::open_connections();
+            /// Bytes sent in large QUIC packets, which span several datagrams
+            Counter "quic_large_packet_sent" in Bytes = hadal_quic::large_packet_bytes();
+            /// Times that a connection returned from large packets to standard ones
+            Counter "quic_large_packet_fallbacks" = hadal_quic::large_packet_fallbacks();
             /// Current usage of each limit on connections, handshakes or descriptors
             Gauge "connection_limit_used" by "limit" =
                 limits.iter().filter_map(|(name, it)| Some((*name, it.used? as f64)));

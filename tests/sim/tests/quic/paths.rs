@@ -247,7 +247,15 @@ fn send_stream(
 #[test]
 fn stream_survives_mtu_reduction() {
     let scene = Endpoints::new(11);
-    let env = scene.alice();
+    // With large packets, quinn's statistics would show their size instead of the path's MTU.
+    let standard = TransportOptions {
+        large_packets: false,
+        ..options()
+    };
+    let alice = identity(&scene.ca, Role::Client, "alice");
+    let env = scene.world.env_of(scene.client);
+    let env = scene.net.env(&env, client_addr(), &alice, &standard, false);
+    let env = env.unwrap();
     let conn = scene.connect(&env);
     let total = 16 << 20;
     let net = scene.net.clone();

@@ -2,6 +2,7 @@
 
 use super::lock;
 use super::run_queue::RunQueue;
+use crate::large_packets::LargePackets;
 use bytes::Bytes;
 use quinn::Runtime;
 use quinn_proto::{
@@ -50,6 +51,8 @@ pub(super) struct SharedConnection {
 
 pub(super) struct ConnectionState {
     pub(super) proto: proto::Connection,
+    /// Present if `proto` is configured for large packets, even if the peer has declined them.
+    pub(super) large: Option<Box<LargePackets>>,
     /// Whether the connection is in the run queue.
     pub(super) is_queued: bool,
     /// The connection's deadline in the endpoint's timer set. It may be earlier than necessary.
@@ -150,6 +153,7 @@ impl Connection {
     pub(super) fn new(
         handle: ConnectionHandle,
         proto: proto::Connection,
+        large: Option<Box<LargePackets>>,
         run_queue: Arc<RunQueue>,
         runtime: Arc<dyn Runtime>,
     ) -> Self {
@@ -157,6 +161,7 @@ impl Connection {
             handle,
             state: Mutex::new(ConnectionState {
                 proto,
+                large,
                 is_queued: false,
                 timer: None,
                 is_established: false,
@@ -184,6 +189,22 @@ impl Connection {
         let result = change(&mut state.proto);
         self.shared.schedule(state);
         result
+    }
+
+    /// Allows large packets in both directions. The peer must have been authenticated.
+    pub(crate) fn agree_on_large_packets(&self) {
+        let state = &mut *self.shared.lock();
+        if let Some(large) = &mut state.large {
+            large.agree(&state.proto);
+        }
+        self.shared.schedule(state);
+    }
+
+    /// Returns the largest datagram known to reach the peer, in bytes. Packets may be larger.
+    pub(crate) fn path_mtu(&self) -> u16 {
+        let state = self.shared.lock();
+        let segment_size = state.large.as_ref().and_then(|it| it.segment_size());
+        segment_size.unwrap_or(state.proto.current_mtu())
     }
 
     /// Lets the peer's stream limit grow up to `max`.

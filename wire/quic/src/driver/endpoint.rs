@@ -4,6 +4,7 @@ use super::connection::Connection;
 use super::socket::respond;
 use super::table::{ConnectionTable, SharedEndpoint};
 use super::{lock, task};
+use crate::large_packets::LargePackets;
 use bytes::Bytes;
 use quinn::{AsyncUdpSocket, Runtime};
 use quinn_proto::{
@@ -45,6 +46,7 @@ impl Endpoint {
     pub(crate) fn connect(
         &self,
         config: ClientConfig,
+        large: Option<Box<LargePackets>>,
         address: SocketAddr,
         server_name: &str,
     ) -> Result<Connection, ConnectError> {
@@ -59,7 +61,7 @@ impl Endpoint {
         }
         let now = self.shared.runtime.now();
         let started = table.proto.connect(now, config, address, server_name)?;
-        Ok(add(&self.shared, table, started))
+        Ok(add(&self.shared, table, started, large))
     }
 
     /// Returns a listener for this endpoint's incoming connection attempts.
@@ -117,9 +119,16 @@ fn add(
     endpoint: &SharedEndpoint,
     table: &mut ConnectionTable,
     (handle, proto): (ConnectionHandle, proto::Connection),
+    large: Option<Box<LargePackets>>,
 ) -> Connection {
     let (run_queue, runtime) = (&endpoint.run_queue, &endpoint.runtime);
-    let connection = Connection::new(handle, proto, Arc::clone(run_queue), Arc::clone(runtime));
+    let connection = Connection::new(
+        handle,
+        proto,
+        large,
+        Arc::clone(run_queue),
+        Arc::clone(runtime),
+    );
     table
         .connections
         .insert(handle, Arc::clone(&connection.shared));
@@ -152,6 +161,7 @@ impl Listener {
         &self,
         attempt: proto::Incoming,
         config: Arc<ServerConfig>,
+        large: Option<Box<LargePackets>>,
     ) -> Result<Connection, ConnectionError> {
         let table = &mut *lock(&self.0.table);
         if table.is_closed {
@@ -163,7 +173,7 @@ impl Listener {
             .proto
             .accept(attempt, now, &mut response, Some(config))
         {
-            Ok(started) => Ok(add(&self.0, table, started)),
+            Ok(started) => Ok(add(&self.0, table, started, large)),
             Err(error) => {
                 if let Some(transmit) = &error.response {
                     respond(&*self.0.socket, transmit, &response);

@@ -194,6 +194,7 @@ impl Task {
         connection: &SharedConnection,
     ) -> io::Result<usize> {
         let (mut batches, mut bytes) = (0, 0);
+        let mut now = self.endpoint.runtime.now();
         loop {
             let mut state = connection.lock();
             while let Some(event) = state.proto.poll_endpoint_events() {
@@ -205,10 +206,13 @@ impl Task {
                     state.proto.handle_event(event);
                 }
             }
-            let (now, mtu) = (self.endpoint.runtime.now(), state.proto.current_mtu());
-            let batch = self.sender.fill(mtu, |segments, buffer| {
-                state.proto.poll_transmit(now, segments, buffer)
-            });
+            let ConnectionState { proto, large, .. } = &mut *state;
+            match large.as_ref().and_then(|it| it.incoming()) {
+                Some(token) if proto.is_drained() => self.receiver.reassembler.forget(token),
+                Some(token) if batches == 0 => self.receiver.reassembler.admit(token),
+                _ => {}
+            }
+            let batch = self.sender.fill(now, proto, large.as_deref_mut());
             if state.proto.is_drained()
                 && table.connections.contains_key(&handle)
                 && batch.is_none()
@@ -216,7 +220,7 @@ impl Task {
                 // The connection drained during this send. Loop again to notify the endpoint.
                 continue;
             }
-            let Some(batch_bytes) = batch else {
+            let Some(batch) = batch else {
                 state.is_queued = false;
                 connection.dispatch_events(&mut state);
                 self.set_timer(handle, &mut state);
@@ -225,11 +229,16 @@ impl Task {
             // Release the lock, so that writers on other threads do not wait for the system call.
             drop(state);
             batches += 1;
-            bytes += batch_bytes;
+            bytes += batch.bytes;
             if self.sender.poll_flush(cx)?.is_pending() || batches == BATCHES_PER_CONNECTION {
                 self.set_timer(handle, &mut connection.lock());
                 self.endpoint.run_queue.push(handle);
                 return Ok(bytes);
+            }
+            // A short batch may have emptied the pacer. The time that it took to send would earn
+            // credit for another packet or two, and so on, in a trickle of tiny system calls.
+            if batch.is_full {
+                now = self.endpoint.runtime.now();
             }
         }
     }

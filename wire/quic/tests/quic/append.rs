@@ -155,6 +155,7 @@ async fn payload_pieces_are_forwarded_without_a_copy() {
 async fn small_pieces_are_joined_before_forwarding() {
     let options = TransportOptions {
         mtu: Some(1452),
+        large_packets: false,
         ..long_timeouts()
     };
     let pair = pair_with(Role::Datanode, &options).await;

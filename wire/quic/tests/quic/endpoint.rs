@@ -129,6 +129,7 @@ async fn bulk_transfer_works_at_every_mtu() {
     ] {
         let options = TransportOptions {
             mtu,
+            large_packets: false,
             ..long_timeouts()
         };
         let pair = pair_with(Role::Datanode, &options).await;

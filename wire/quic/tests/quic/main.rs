@@ -1,5 +1,5 @@
 //! Transport tests over real loopback UDP. The generic code is also tested over in-memory
-//! connections.
+//! connections, and large packets over a simulated link.
 
 mod append;
 mod calls;
@@ -9,6 +9,8 @@ mod endpoint;
 mod flow_control;
 mod identity;
 mod lanes;
+mod large_packets;
+mod link;
 mod memory;
 mod renewal;
 mod roles;

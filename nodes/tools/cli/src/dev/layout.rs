@@ -521,7 +521,10 @@ impl Layout {
         std::fs::write(&draft, toml::to_string(config)?)?;
         let loaded = hadal_config::load(Some(draft.path()), [], &self.shape.settings)?;
         // Keep each list on one line, so that scripts can replace it.
-        write_atomically(path, &toml::to_string(&loaded.config)?)
+        let text = toml::to_string(&loaded.config)?
+            // Hadal 0.4.0 would reject this key, so leave out its default.
+            .replace("large_packets = true\n", "");
+        write_atomically(path, &text)
     }
 }
 

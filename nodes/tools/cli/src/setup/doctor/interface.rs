@@ -86,7 +86,7 @@ fn check_mtu(interface: &str, mtu: Option<u32>) -> Finding {
         Some(mtu) => Finding::new(
             check,
             Verdict::Poor,
-            format!("{mtu}; jumbo frames would save DataNodes about a third of their CPU time"),
+            format!("{mtu}; jumbo frames would save DataNodes some CPU time"),
             format!(
                 "if all switches support jumbo frames, run `ip link set {interface} mtu {JUMBO_MTU}' on every host"
             ),
