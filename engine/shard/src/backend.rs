@@ -1,6 +1,6 @@
 //! Chooses between io_uring and threads for the disk I/O of this process.
 
-use crate::ring::{self, RingError};
+use crate::disk::ring::{self, RingError};
 use std::fmt;
 use std::sync::OnceLock;
 

@@ -1,7 +1,7 @@
 //! Directory locks, and their release by a process that a hung disk keeps from exiting.
 
+use crate::disk::workers::DiskWorkers;
 use crate::panic::is_exiting;
-use crate::workers::DiskWorkers;
 use std::fs::{self, File};
 use std::io;
 use std::os::fd::{AsRawFd, RawFd};

@@ -1,7 +1,8 @@
 //! TCP on a shard. Like the QUIC sockets, these sockets are driven by the shard's epoll instance.
 
-use crate::workers::joined;
-use crate::{ShardEnv, ShardFile, page_cache};
+use crate::disk::page_cache;
+use crate::disk::workers::joined;
+use crate::{ShardEnv, ShardFile};
 use bytes::{Buf, Bytes, BytesMut};
 use hadal_env::{Net, Sockets, TcpStream};
 use rustix::net::SendFlags;

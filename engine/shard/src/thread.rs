@@ -1,8 +1,8 @@
 //! Starts and runs a shard's thread.
 
+use crate::disk::ring::{self, Ring};
 use crate::panic::ShardMark;
 use crate::passes;
-use crate::ring::{self, Ring};
 use crate::{Cores, IoBackend, Pool, Resources, ShardClock, ShardDisk, ShardEnv, StartError};
 use crate::{backend, watchdog};
 use hadal_env::{Net, when_woken};

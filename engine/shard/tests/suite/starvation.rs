@@ -1,5 +1,5 @@
 //! Checks that a shard still completes its disk operations if it is never idle, or if other
-//! operations are stuck. See `shard/src/ring.rs` for why this needs special handling.
+//! operations are stuck. See `shard/src/disk/ring.rs` for why this needs special handling.
 
 use crate::common::on_each_backend;
 use futures_util::FutureExt;

@@ -1,7 +1,7 @@
 //! Directory operations. They are rare and run on the disk's worker threads, so that a large or
 //! uncached directory does not stall the shard.
 
-use crate::workers::{DiskWorkers, reading};
+use crate::disk::workers::{DiskWorkers, reading};
 use futures_util::stream::{self, TryStreamExt};
 use hadal_env::{DirEntry, DiskError, DiskOp};
 use std::fs;

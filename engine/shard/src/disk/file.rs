@@ -1,9 +1,9 @@
 //! A shard's open files.
 
 use crate::ShardBuf;
-use crate::descriptor::Descriptor;
-use crate::page_cache;
-use crate::workers::{DiskWorkers, Workers};
+use crate::disk::descriptor::Descriptor;
+use crate::disk::page_cache;
+use crate::disk::workers::{DiskWorkers, Workers};
 use futures_util::future::{FutureExt, LocalBoxFuture, Shared};
 use hadal_env::{ALIGN, DiskError, DiskOp, File, OpenOptions, Prefetch, WriteAt, write_each};
 use nix::sys::stat::fstat;

@@ -1,11 +1,19 @@
 //! A shard's disk implementation.
 
-use crate::descriptor::Descriptor;
-use crate::directory::{create_all, list, visit_entries};
-use crate::rotational::is_rotational;
-use crate::workers::{DiskWorkers, reading, writing};
+mod descriptor;
+mod directory;
+pub(crate) mod file;
+pub(crate) mod page_cache;
+mod paths;
+pub(crate) mod ring;
+mod rotational;
+pub(crate) mod workers;
+
+use crate::disk::descriptor::Descriptor;
+use crate::disk::directory::{create_all, list, visit_entries};
+use crate::disk::rotational::is_rotational;
+use crate::disk::workers::{DiskWorkers, reading, writing};
 use crate::{DirLock, IoBackend, Pool, ShardBuf, ShardFile};
-use crate::{page_cache, paths};
 use hadal_env::{Create, DirEntry, Disk, DiskError, DiskOp, OpenOptions, Space};
 use rustix::fs::{Advice, OFlags, fadvise};
 use std::future::Future;

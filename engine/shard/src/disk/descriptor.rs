@@ -2,8 +2,9 @@
 //! owns its buffer and a reference to its descriptor until the kernel is done with them, even if the
 //! caller is canceled.
 
-use crate::workers::{DiskWorkers, Workers};
-use crate::{IoBackend, ShardBuf, paths, ring};
+use crate::disk::workers::{DiskWorkers, Workers};
+use crate::disk::{paths, ring};
+use crate::{IoBackend, ShardBuf};
 use io_uring::opcode;
 use io_uring::squeue::Entry;
 use io_uring::types::{Fd, FsyncFlags};

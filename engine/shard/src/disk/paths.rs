@@ -4,8 +4,9 @@
 //! are rare enough to afford the handoff. In return, the kernel's first attempt at a path lookup
 //! stays off the shards, and a shard's ring needs no `unsafe` code for paths and new descriptors.
 
-use crate::workers::{reading, writing};
-use crate::{Cores, IoBackend, ring};
+use crate::disk::ring;
+use crate::disk::workers::{reading, writing};
+use crate::{Cores, IoBackend};
 use futures_util::future::LocalBoxFuture;
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 use std::os::unix::fs::OpenOptionsExt;
