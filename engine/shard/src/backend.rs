@@ -7,7 +7,7 @@ use std::sync::OnceLock;
 /// How a shard performs disk I/O.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum IoBackend {
-    /// Through its own io_uring.
+    /// Through io_uring. See [`crate::Route`].
     IoUring,
     /// With ordinary system calls, on a pool of threads for each disk.
     Threads,
@@ -15,7 +15,7 @@ pub enum IoBackend {
 
 /// Fixed by its first use, so that reloading the settings cannot change it under running shards.
 static REQUIRED: OnceLock<Option<IoBackend>> = OnceLock::new();
-/// Why the first shard that wanted io_uring did not get it.
+/// Why the first shard or lane that wanted io_uring did not get it.
 static FALLBACK: OnceLock<RingError> = OnceLock::new();
 
 impl IoBackend {

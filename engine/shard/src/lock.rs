@@ -1,6 +1,6 @@
 //! Directory locks, and their release by a process that a hung disk keeps from exiting.
 
-use crate::disk::workers::DiskWorkers;
+use crate::disk::volume::Volume;
 use crate::panic::is_exiting;
 use std::fs::{self, File};
 use std::io;
@@ -41,14 +41,14 @@ impl DirLock {
 
 impl Drop for DirLock {
     fn drop(&mut self) {
-        let (file, workers) = (self.file.take(), DiskWorkers::of(&self.path));
+        let (file, volume) = (self.file.take(), Volume::of(&self.path));
         if is_exiting() && hung_dirs().iter().any(|dir| self.path.starts_with(dir)) {
             return std::mem::forget(file);
         }
         // Closing is not enough, because a child process briefly shares the descriptor.
         let release = move || drop(file.map(|it| it.unlock()));
-        if workers.is_remote() {
-            workers.writes.spawn(release);
+        if volume.is_remote() {
+            volume.writes.spawn(release);
         } else {
             release();
         }

@@ -1,7 +1,6 @@
 //! TCP on a shard. Like the QUIC sockets, these sockets are driven by the shard's epoll instance.
 
-use crate::disk::page_cache;
-use crate::disk::workers::joined;
+use crate::disk::{page_cache, threads::joined};
 use crate::{ShardEnv, ShardFile};
 use bytes::{Buf, Bytes, BytesMut};
 use hadal_env::{Net, Sockets, TcpStream};
@@ -197,7 +196,7 @@ impl<N: Net> Sockets for ShardEnv<N> {
                         && !page_cache::holds(file.fd(), cached.clone())
                     {
                         let (fd, range) = (file.fd().try_clone_to_owned()?, cached.clone());
-                        file.workers()
+                        file.volume()
                             .reads
                             .run(move || page_cache::load(fd, range))
                             .await?;

@@ -1,7 +1,7 @@
 //! Directory operations. They are rare and run on the disk's worker threads, so that a large or
 //! uncached directory does not stall the shard.
 
-use crate::disk::workers::{DiskWorkers, reading};
+use super::volume::{Volume, reading};
 use futures_util::stream::{self, TryStreamExt};
 use hadal_env::{DirEntry, DiskError, DiskOp};
 use std::fs;
@@ -69,10 +69,10 @@ pub(crate) async fn visit_entries(
     mut wanted: impl FnMut(&str) -> bool,
     mut visit: impl FnMut(DirEntry),
 ) -> io::Result<()> {
-    let workers = &DiskWorkers::of(path).reads;
+    let threads = &Volume::of(path).reads;
     let dir = reading(path, |path| fs::read_dir(path)).await?;
     let batches = stream::try_unfold(dir, |mut dir| {
-        workers.run(move || {
+        threads.run(move || {
             let batch: Vec<_> = dir.by_ref().take(BATCH_SIZE).collect();
             io::Result::Ok((!batch.is_empty()).then_some((batch, dir)))
         })
@@ -82,7 +82,7 @@ pub(crate) async fn visit_entries(
             Ok(entry) => entry.file_name().to_str().is_some_and(&mut wanted),
             Err(_) => true,
         });
-        workers.run(move || stat_entries(batch))
+        threads.run(move || stat_entries(batch))
     });
     let mut batches = pin!(batches.try_buffered(CONCURRENT_BATCHES));
     while let Some(batch) = batches.try_next().await? {

@@ -1,11 +1,12 @@
 //! A shard's open files.
 
+use super::descriptor::Descriptor;
+use super::lane::CHAIN_MAX;
+use super::page_cache;
+use super::volume::Volume;
 use crate::ShardBuf;
-use crate::disk::descriptor::Descriptor;
-use crate::disk::page_cache;
-use crate::disk::workers::{DiskWorkers, Workers};
 use futures_util::future::{FutureExt, LocalBoxFuture, Shared};
-use hadal_env::{ALIGN, DiskError, DiskOp, File, OpenOptions, Prefetch, WriteAt, write_each};
+use hadal_env::{ALIGN, DiskError, DiskOp, File, Prefetch, WriteAt, write_each};
 use nix::sys::stat::fstat;
 use std::cell::RefCell;
 use std::io;
@@ -18,41 +19,10 @@ use std::sync::Arc;
 /// An open file.
 #[derive(Debug)]
 pub struct ShardFile {
-    file: Descriptor,
+    file: Arc<Descriptor>,
     path: PathBuf,
     direct: bool,
-    is_writable: bool,
     syncs: Syncs,
-    workers: &'static DiskWorkers,
-    /// Declared last, so that it outlives the other references to the file.
-    closer: Closer,
-}
-
-/// Drops the last reference to a file on one of its disk's threads.
-#[derive(Debug)]
-struct Closer(Option<(Arc<std::fs::File>, &'static Workers)>);
-
-impl Drop for Closer {
-    fn drop(&mut self) {
-        if let Some((file, workers)) = self.0.take() {
-            workers.spawn(move || drop(file));
-        }
-    }
-}
-
-impl Drop for ShardFile {
-    fn drop(&mut self) {
-        let disk = self.workers;
-        let is_deleted = || fstat(self.fd()).is_ok_and(|it| it.st_nlink == 0);
-        let workers = if disk.is_remote() && !self.is_writable {
-            &disk.reads
-        } else if disk.is_isolated() && (self.is_writable || is_deleted()) {
-            &disk.writes
-        } else {
-            return;
-        };
-        self.closer.0 = Some((self.file.share(), workers));
-    }
 }
 
 /// A sync that outlives its caller. The error is an `errno`.
@@ -86,19 +56,11 @@ impl Syncs {
 }
 
 impl ShardFile {
-    pub(crate) fn new(
-        file: Descriptor,
-        path: PathBuf,
-        options: OpenOptions,
-        workers: &'static DiskWorkers,
-    ) -> Self {
+    pub(super) fn new(file: Arc<Descriptor>, path: PathBuf, direct: bool) -> Self {
         Self {
             file,
             path,
-            direct: options.direct,
-            is_writable: options.write,
-            workers,
-            closer: Closer(None),
+            direct,
             syncs: Syncs::default(),
         }
     }
@@ -142,11 +104,11 @@ impl ShardFile {
     }
 
     pub(crate) fn fd(&self) -> BorrowedFd<'_> {
-        self.file.fd()
+        self.file.file().as_fd()
     }
 
-    pub(crate) fn workers(&self) -> &'static DiskWorkers {
-        self.workers
+    pub(crate) fn volume(&self) -> &'static Volume {
+        self.file.volume
     }
 
     async fn read_loop(
@@ -156,7 +118,7 @@ impl ShardFile {
         offset: u64,
     ) -> (io::Result<usize>, ShardBuf) {
         let mut done = 0;
-        if !self.direct && !self.workers.is_remote() {
+        if !self.direct && !self.volume().is_remote() {
             // A task that reads only cached data must still yield to other tasks.
             tokio::task::coop::consume_budget().await;
             done = page_cache::read(self.fd(), &mut buf.as_mut()[range.clone()], offset);
@@ -190,7 +152,7 @@ impl ShardFile {
         while done < range.len() {
             let rest = range.start + done..range.end;
             let write = vec![(self.file.clone(), rest, offset + done as u64)];
-            let (result, returned) = Descriptor::write(buf, write).await;
+            let (result, returned) = self.file.write(buf, write).await;
             buf = returned;
             let before = done;
             match result {
@@ -261,6 +223,9 @@ impl File for ShardFile {
         buf: ShardBuf,
         writes: &[WriteAt<'_, Self>],
     ) -> (Result<(), DiskError>, ShardBuf) {
+        if !(1..=CHAIN_MAX).contains(&writes.len()) {
+            return Box::pin(write_each(buf, writes)).await;
+        }
         let mut chain = Vec::with_capacity(writes.len());
         for WriteAt {
             file,
@@ -274,7 +239,7 @@ impl File for ShardFile {
             chain.push((file.file.clone(), range.clone(), *offset));
         }
         let total: usize = writes.iter().map(|write| write.range.len()).sum();
-        match Descriptor::write(buf, chain).await {
+        match writes[0].file.file.write(buf, chain).await {
             (Ok(bytes), buf) if bytes == total => (Ok(()), buf),
             // A failing device must be noticed, even if a second attempt would succeed.
             (Err(source), buf) if source.raw_os_error() == Some(libc::EIO) => {
@@ -302,45 +267,45 @@ impl File for ShardFile {
     }
 
     fn prefetch(&self, range: Range<u64>, when: Prefetch) -> LocalBoxFuture<'static, ()> {
-        let disk = self.workers;
+        let disk = self.volume();
         let takes_turn = when == Prefetch::InTurn && !disk.is_turn_stuck();
-        let workers = if takes_turn { &disk.turns } else { &disk.reads };
+        let threads = if takes_turn { &disk.turns } else { &disk.reads };
         let (tx, submitted) = tokio::sync::oneshot::channel::<()>();
-        let file = self.file.share();
-        workers.spawn(move || {
+        let file = self.file.clone();
+        threads.spawn(move || {
             if tx.is_closed() || range.is_empty() {
                 return;
             }
             if !takes_turn {
-                return page_cache::prefetch(&file, range);
+                return page_cache::prefetch(file.file(), range);
             }
             disk.time_turn(|| {
-                page_cache::prefetch(&file, range.clone());
+                page_cache::prefetch(file.file(), range.clone());
                 drop(tx);
                 // The turn lasts until its last page has arrived.
-                let _ = file.read_at(&mut [0], range.end - 1);
+                let _ = file.file().read_at(&mut [0], range.end - 1);
             });
         });
         Box::pin(submitted.map(|_| ()))
     }
 
     fn is_cached(&self, range: Range<u64>) -> bool {
-        !self.workers.is_remote() && page_cache::holds(self.fd(), range)
+        !self.volume().is_remote() && page_cache::holds(self.fd(), range)
     }
 
     fn start_writeback(&self, range: Range<u64>) {
-        let fd = self.file.share();
-        self.workers()
+        let fd = self.file.clone();
+        self.volume()
             .writes
-            .spawn(move || page_cache::start_writeback(&fd, range));
+            .spawn(move || page_cache::start_writeback(fd.file(), range));
     }
 
     async fn write_back(&self, range: Range<u64>) -> Result<(), DiskError> {
-        let fd = self.file.share();
+        let fd = self.file.clone();
         let write = self
-            .workers()
+            .volume()
             .writes
-            .run(move || page_cache::write_back(&fd, range));
+            .run(move || page_cache::write_back(fd.file(), range));
         let result = self.syncs.run(write).await;
         result.map_err(|errno| self.error(DiskOp::Sync, io::Error::from_raw_os_error(errno)))
     }
@@ -348,15 +313,14 @@ impl File for ShardFile {
     async fn truncate(&self, length: u64) -> Result<(), DiskError> {
         // Use a blocking thread, because io_uring cannot truncate and freeing a large file's space
         // is slow.
-        let file = self.file.share();
-        let result = self.workers.writes.run(move || file.set_len(length)).await;
+        let threads = &self.volume().writes;
+        let result = self.file.on(threads, move |it| it.set_len(length)).await;
         result.map_err(|source| self.error(DiskOp::Truncate, source))
     }
 
     async fn length(&self) -> Result<u64, DiskError> {
-        let stat = if self.workers.is_remote() {
-            let file = self.file.share();
-            self.workers.reads.run(move || fstat(file.as_fd())).await
+        let stat = if self.volume().is_remote() {
+            self.file.on(&self.volume().reads, |it| fstat(it)).await
         } else {
             fstat(self.fd())
         };

@@ -1,30 +1,36 @@
 //! A shard's disk implementation.
+//!
+//! `route` decides whether an operation runs on the shard's `ring`, or on the `lane` or the
+//! `threads` of its `volume`.
 
 mod descriptor;
 mod directory;
 pub(crate) mod file;
+mod lane;
 pub(crate) mod page_cache;
-mod paths;
 pub(crate) mod ring;
 mod rotational;
-pub(crate) mod workers;
+pub(crate) mod route;
+pub(crate) mod threads;
+pub(crate) mod volume;
 
-use crate::disk::descriptor::Descriptor;
-use crate::disk::directory::{create_all, list, visit_entries};
-use crate::disk::rotational::is_rotational;
-use crate::disk::workers::{DiskWorkers, reading, writing};
 use crate::{DirLock, IoBackend, Pool, ShardBuf, ShardFile};
+use descriptor::Descriptor;
+use directory::{create_all, list, visit_entries};
 use hadal_env::{Create, DirEntry, Disk, DiskError, DiskOp, OpenOptions, Space};
+use rotational::is_rotational;
+use route::{Operation, Route};
 use rustix::fs::{Advice, OFlags, fadvise};
 use std::future::Future;
 use std::io;
 use std::marker::PhantomData;
 use std::path::Path;
 use std::rc::Rc;
+use volume::{Volume, reading, writing};
 
 /// Accesses local files. It can be used only on the shard's thread.
 ///
-/// Open, rename, unlink, read, write and sync operations use the shard's [`IoBackend`], unless the
+/// Open, rename, unlink, read, write and sync operations each take a [`Route`], unless the
 /// kernel can serve them from its caches. Truncation, locking, directory operations and queries for
 /// existence or free space always run on the disk's threads (see [`crate::register_disk`]). The
 /// length of an open file comes from an ordinary system call.
@@ -71,41 +77,22 @@ impl Disk for ShardDisk {
     }
 
     async fn open(&self, path: &Path, options: OpenOptions) -> Result<ShardFile, DiskError> {
-        let mut flags = 0;
-        match options.create {
-            Create::No => {}
-            // Use raw flags, because `OpenOptions` will not create a file that it opens read-only.
-            Create::IfMissing => flags |= libc::O_CREAT,
-            Create::New => flags |= libc::O_CREAT | libc::O_EXCL,
-        }
-        if options.direct {
-            flags |= libc::O_DIRECT;
-        }
-        if options.dsync {
-            flags |= libc::O_DSYNC;
-        }
-        let access = if options.write {
-            OFlags::RDWR
-        } else {
-            OFlags::RDONLY
+        let mut flags = match options.create {
+            Create::No => OFlags::empty(),
+            Create::IfMissing => OFlags::CREATE,
+            Create::New => OFlags::CREATE | OFlags::EXCL,
         };
-        let workers = DiskWorkers::of(path);
-        let backend = if workers.is_remote() || (options.write && workers.is_isolated()) {
-            IoBackend::Threads
-        } else {
-            self.backend
-        };
-        let cached = (options.create == Create::No && !workers.is_remote())
-            .then(|| page_cache::open(path, access | OFlags::from_bits_retain(flags as u32)));
-        let file = match cached.flatten() {
-            Some(fd) => Descriptor::new(backend, path, fd.into()),
-            None => Descriptor::open(backend, path, options.write, flags)
-                .await
-                .map_err(|source| {
-                    DiskError::new(DiskOp::Open, path, explain_open_error(source, options))
-                })?,
-        };
-        let file = ShardFile::new(file, path.to_owned(), options, workers);
+        flags.set(OFlags::RDWR, options.write);
+        flags.set(OFlags::DIRECT, options.direct);
+        // rustix's own constant stands for the slower `O_SYNC`.
+        flags.set(
+            OFlags::from_bits_retain(libc::O_DSYNC as u32),
+            options.dsync,
+        );
+        let file = Descriptor::open(self.backend, path, flags)
+            .await
+            .map_err(|it| DiskError::new(DiskOp::Open, path, explain_open_error(it, options)))?;
+        let file = ShardFile::new(file, path.to_owned(), options.direct);
         if options.random {
             // This is only a hint, so ignore errors.
             let _ = fadvise(file.fd(), 0, None, Advice::Random);
@@ -133,15 +120,24 @@ impl Disk for ShardDisk {
     }
 
     async fn rename(&self, from: &Path, to: &Path) -> Result<(), DiskError> {
-        paths::rename(self.backend, from, to)
-            .await
-            .map_err(|source| DiskError::new(DiskOp::Rename, from, source))
+        let volume = Volume::of(from);
+        let renamed = if volume.route(self.backend, Operation::ChangeDirectory) == Route::Lane {
+            volume.lane().rename(from, to).await
+        } else {
+            let to = to.to_owned();
+            writing(from, |from| std::fs::rename(from, to)).await
+        };
+        renamed.map_err(|source| DiskError::new(DiskOp::Rename, from, source))
     }
 
     async fn remove_file(&self, path: &Path) -> Result<(), DiskError> {
-        paths::remove_file(self.backend, path)
-            .await
-            .map_err(|source| DiskError::new(DiskOp::Remove, path, source))
+        let volume = Volume::of(path);
+        let removed = if volume.route(self.backend, Operation::ChangeDirectory) == Route::Lane {
+            volume.lane().remove_file(path).await
+        } else {
+            writing(path, |path| std::fs::remove_file(path)).await
+        };
+        removed.map_err(|source| DiskError::new(DiskOp::Remove, path, source))
     }
 
     async fn remove_dir_all(&self, path: &Path) -> Result<(), DiskError> {
@@ -150,7 +146,7 @@ impl Disk for ShardDisk {
     }
 
     async fn sync_dir(&self, path: &Path) -> Result<(), DiskError> {
-        let directory = Descriptor::open(self.backend, path, false, libc::O_DIRECTORY)
+        let directory = Descriptor::open(self.backend, path, OFlags::DIRECTORY)
             .await
             .map_err(|source| DiskError::new(DiskOp::Directory, path, source))?;
         directory

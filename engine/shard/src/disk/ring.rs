@@ -1,4 +1,4 @@
-//! A shard's io_uring, which carries the operations on open files.
+//! A shard's io_uring, which carries operations on open files.
 //!
 //! Tasks only queue operations. The ring's own task runs after the tasks that are ready, and submits
 //! all of their operations in one system call. Completions are read from shared memory. tokio-uring
@@ -258,6 +258,13 @@ pub(crate) fn reap() {
     }
 }
 
+/// Makes each entry wait for the one before it.
+pub(super) fn link(entries: &mut [Entry]) {
+    for entry in entries.iter_mut().rev().skip(1) {
+        *entry = entry.clone().flags(Flags::IO_LINK);
+    }
+}
+
 /// Runs `entries` one after another on this thread's ring, and returns the sum of their results. If
 /// one fails or is short, the rest fail.
 ///
@@ -268,9 +275,8 @@ pub(crate) async unsafe fn run<T: 'static>(
     entries: &mut [Entry],
     resources: T,
 ) -> (io::Result<usize>, T) {
-    let count = entries.len();
     let operation = Rc::new(Operation {
-        remaining: Cell::new(count),
+        remaining: Cell::new(entries.len()),
         outcome: Cell::new(Ok(0)),
         task: Cell::new(None),
         resources,
@@ -279,14 +285,10 @@ pub(crate) async unsafe fn run<T: 'static>(
         let ring = CURRENT
             .with_borrow(Weak::upgrade)
             .expect("files are used on their own shard");
-        for (index, entry) in entries.iter_mut().enumerate() {
+        link(entries);
+        for entry in &mut *entries {
             let key = ring.entries.borrow_mut().insert(operation.clone());
-            let flags = if index + 1 < count {
-                Flags::IO_LINK
-            } else {
-                Flags::empty()
-            };
-            *entry = entry.clone().user_data(key as u64).flags(flags);
+            *entry = entry.clone().user_data(key as u64);
         }
         // SAFETY: The ring holds `resources` until every entry has completed.
         unsafe { ring.push(entries) };

@@ -45,7 +45,20 @@ pub(crate) fn on_each_backend(main: impl AsyncFn(ShardHandle, &TempDir)) {
             },
             dir(),
         );
+        // Otherwise the directory could count as part of another test's disk.
+        hadal_shard::register_disk(dir.path());
         run_on_this_thread(options, |shard| main(shard, &dir)).unwrap();
+    }
+}
+
+/// Like [`on_each_backend`], but also on a disk that has siblings.
+pub(crate) fn on_each_route(main: impl AsyncFn(ShardHandle, &TempDir)) {
+    for has_siblings in [false, true] {
+        println!("has siblings: {has_siblings}");
+        on_each_backend(async |shard, dir| {
+            hadal_shard::isolate_disk(dir.path(), has_siblings).await;
+            main(shard, dir).await;
+        });
     }
 }
 

@@ -1,6 +1,6 @@
 //! Tests a shard's file I/O on a real file system.
 
-use crate::common::on_each_backend;
+use crate::common::{on_each_backend, on_each_route};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
@@ -30,7 +30,7 @@ async fn read(disk: &ShardDisk, file: &ShardFile, bytes: usize, offset: u64) -> 
 
 #[test]
 fn direct_durable_writes_can_be_read_back() {
-    on_each_backend(async |shard, dir| {
+    on_each_route(async |shard, dir| {
         let (disk, path) = (shard.disk(), dir.path().join("data"));
         let file = disk
             .open(&path, OpenOptions::create_new().direct().dsync())
@@ -58,7 +58,7 @@ fn direct_durable_writes_can_be_read_back() {
 
 #[test]
 fn prefetch_completes_before_the_next_turn_without_being_polled() {
-    on_each_backend(async |shard, dir| {
+    on_each_route(async |shard, dir| {
         let (disk, path) = (shard.disk(), dir.path().join("data"));
         let options = OpenOptions::create_new().direct().dsync();
         let direct = disk.open(&path, options).await.unwrap();
@@ -75,7 +75,7 @@ fn prefetch_completes_before_the_next_turn_without_being_polled() {
 
 #[test]
 fn a_read_is_short_only_at_the_end_of_the_file() {
-    on_each_backend(async |shard, dir| {
+    on_each_route(async |shard, dir| {
         let (disk, path) = (shard.disk(), dir.path().join("data"));
         let file = disk.open(&path, OpenOptions::create()).await.unwrap();
         write(disk, &file, 5000, 7, 0).await;
@@ -93,7 +93,7 @@ fn a_read_is_short_only_at_the_end_of_the_file() {
 
 #[test]
 fn only_the_given_buffer_range_is_transferred() {
-    on_each_backend(async |shard, dir| {
+    on_each_route(async |shard, dir| {
         let disk = shard.disk();
         let file = disk
             .open(&dir.path().join("data"), OpenOptions::create())
@@ -118,7 +118,7 @@ fn only_the_given_buffer_range_is_transferred() {
 
 #[test]
 fn misaligned_and_out_of_bounds_io_is_rejected_with_a_reason() {
-    on_each_backend(async |shard, dir| {
+    on_each_route(async |shard, dir| {
         let (disk, path) = (shard.disk(), dir.path().join("data"));
         let direct = disk
             .open(&path, OpenOptions::create().direct())
@@ -248,7 +248,7 @@ fn missing_direct_io_support_is_explained() {
 
 #[test]
 fn open_creates_file_only_when_requested() {
-    on_each_backend(async |shard, dir| {
+    on_each_route(async |shard, dir| {
         let (disk, path) = (shard.disk(), dir.path().join("data"));
         assert!(
             disk.open(&path, OpenOptions::write())
@@ -280,7 +280,7 @@ fn open_creates_file_only_when_requested() {
 
 #[test]
 fn reserved_space_reads_as_zero_and_truncate_shrinks_file() {
-    on_each_backend(async |shard, dir| {
+    on_each_route(async |shard, dir| {
         let disk = shard.disk();
         let file = disk
             .open(&dir.path().join("data"), OpenOptions::create().direct())
@@ -311,7 +311,7 @@ fn reserved_space_reads_as_zero_and_truncate_shrinks_file() {
 
 #[test]
 fn directories_are_created_listed_renamed_and_removed() {
-    on_each_backend(async |shard, dir| {
+    on_each_route(async |shard, dir| {
         let (disk, nested) = (shard.disk(), dir.path().join("a/b/c"));
         disk.create_dir_all(&nested).await.unwrap();
         disk.create_dir_all(&nested).await.unwrap();
@@ -385,7 +385,7 @@ fn directories_are_created_listed_renamed_and_removed() {
 
 #[test]
 fn locked_directory_cannot_be_locked_again() {
-    on_each_backend(async |shard, dir| {
+    on_each_route(async |shard, dir| {
         let (disk, path) = (shard.disk(), dir.path().join("in_use.lock"));
         let guard = disk.lock(&path).await.unwrap();
         assert!(disk.lock(&path).await.map(drop).unwrap_err().is_locked());
@@ -427,7 +427,7 @@ fn canceled_operation_releases_buffer_after_completion() {
             .write_at(filled_buf(disk, write_len, 3).await, 0..write_len, 0)
             .now_or_never();
         // The dropped write may or may not take effect. Its buffer must not be reused until the
-        // kernel is done with it. A thread may be done already, so `workers.rs` tests that case.
+        // kernel is done with it. A thread may be done already, so `threads.rs` tests that case.
         if disk.backend() == IoBackend::IoUring {
             assert!(
                 dropped.is_none(),
@@ -447,7 +447,7 @@ fn canceled_operation_releases_buffer_after_completion() {
 
 #[test]
 fn ordered_writes_stop_at_the_first_failure_and_name_its_file() {
-    on_each_backend(async |shard, dir| {
+    on_each_route(async |shard, dir| {
         let (disk, bad_path) = (shard.disk(), dir.path().join("read-only"));
         std::fs::write(&bad_path, "").unwrap();
         let bad = disk.open(&bad_path, OpenOptions::read()).await.unwrap();
@@ -469,10 +469,10 @@ fn ordered_writes_stop_at_the_first_failure_and_name_its_file() {
     });
 }
 
-/// The operations overflow both queues of the shard's ring, and those of the ring for paths.
+/// The operations overflow both queues of the shard's ring, and exceed what a lane runs at a time.
 #[test]
 fn thousands_of_simultaneous_operations_complete() {
-    on_each_backend(async |shard, dir| {
+    on_each_route(async |shard, dir| {
         let (disk, path) = (shard.disk(), dir.path().join("data"));
         let file = disk.open(&path, OpenOptions::create()).await.unwrap();
         let reserved = join_all((0..10_000).map(|at| file.reserve(at, 1))).await;

@@ -35,8 +35,9 @@ pub(crate) fn reply(node: impl Collector, transport: TransportMetrics) -> Respon
     local.register_collector(Box::new(node));
     local.register_collector(Box::new(transport));
     local.register_collector(Box::new(ConnectionMetrics));
+    local.register_collector(Box::new(RouteMetrics));
     local.register_collector(Box::new(LogMetrics(hadal_trace::log_status())));
-    let help = "How this node performs disk I/O: `io_uring` or `threads`. The log explains a fallback to threads";
+    let help = "How this node writes to local disks: `io_uring` or `threads`. The log explains a fallback to threads";
     let backend = hadal_shard::IoBackend::current().name();
     local.register("disk_backend", help, Info::new([("backend", backend)]));
     let mut process = Registry::with_prefix("process");
@@ -587,6 +588,27 @@ impl Collector for ConnectionMetrics {
             /// setting to raise
             Counter "connection_limit_hits" by "limit" =
                 limits.iter().map(|(name, it)| (*name, it.hits as f64));
+        }
+        Ok(())
+    }
+}
+
+#[derive(Debug)]
+struct RouteMetrics;
+
+impl Collector for RouteMetrics {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let out = &mut encoder;
+        let routes = hadal_shard::Route::ALL.map(|it| (it.name(), hadal_shard::Traffic::on(it)));
+        metrics! { out;
+            /// Bytes written to files through a shard's io_uring (`ring`), a disk's own io_uring
+            /// (`lane`), or `threads`
+            Counter "disk_route_written" in Bytes by "route" =
+                routes.map(|(name, it)| (name, it.written_bytes as f64));
+            /// Bytes read from files on each route. Excludes what shards take straight from the
+            /// page cache
+            Counter "disk_route_read" in Bytes by "route" =
+                routes.map(|(name, it)| (name, it.read_bytes as f64));
         }
         Ok(())
     }

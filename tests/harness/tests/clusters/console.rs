@@ -57,6 +57,13 @@ pub(crate) fn expect(
     })
 }
 
+/// Returns the value of a node's metric. `series` includes any labels.
+pub(crate) fn metric(cluster: &TestCluster, id: &str, series: &str) -> f64 {
+    let page = expect(cluster, id, "/metrics", 200, series);
+    let value = page.lines().find_map(|line| line.strip_prefix(series));
+    value.unwrap().trim().parse().unwrap()
+}
+
 /// Returns the last role change that node `id` has seen, if it promoted `active`.
 fn last_change(cluster: &TestCluster, id: &str, active: &str) -> Result<Value, String> {
     let (_, state) = http_request(cluster, id, "GET /api/overview", "")?;

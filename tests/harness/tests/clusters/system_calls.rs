@@ -1,7 +1,7 @@
 //! Counts the system calls of real DataNodes. Unlike times, the counts barely depend on the
 //! machine.
 
-use crate::console::expect;
+use crate::console::{expect, metric};
 use crate::kerberos::connection::Connection;
 use bytes::BytesMut;
 use hadal_client_core::CreateOptions;
@@ -181,14 +181,13 @@ impl Pipeline {
     }
 }
 
-/// A DataNode with several volumes writes on the disk's threads, even if its backend is io_uring.
-/// Per node, that adds two writes, and up to four calls to hand the work over and back.
+/// A DataNode with several volumes hands its writes to the disk's lane.
 #[test]
 fn hflush_costs_three_datanodes_at_most_42_system_calls() {
     check_hflush(2, 42.0);
 }
 
-/// Only a DataNode with a single volume writes through the ring.
+/// Only a DataNode with a single volume writes through the shard's ring.
 #[test]
 fn hflush_costs_three_single_volume_datanodes_at_most_24_system_calls() {
     check_hflush(1, 24.0);
@@ -252,6 +251,19 @@ fn check_hflush(volumes: usize, calls_max: f64) {
     let writes_on_threads = counts.iter().any(|it| it.contains_key("pwrite64"));
     let by_node = counts.map(|it| format!("{it:?}")).join("\n");
     println!("{total} system calls per hflush. By DataNode:\n{by_node}");
-    assert_eq!(writes_on_threads, volumes > 1);
+    assert!(!writes_on_threads);
     assert!(total <= calls_max, "an hflush costs {total} system calls");
+
+    // An hflush need not reach the disk, but a closed file does.
+    let written = |route: &str| -> f64 {
+        let series = format!(r#"hadal_disk_route_written_bytes_total{{route="{route}"}}"#);
+        let by_node = DATANODES.map(|id| metric(&cluster, id, &series));
+        by_node.iter().sum()
+    };
+    let route = if volumes > 1 { "lane" } else { "ring" };
+    let (content, before) = (vec![7u8; 2 << 20], written(route));
+    cluster.write_local("bulk", &content);
+    cluster.dfs(&["-put", "bulk", "/bulk"]).ok();
+    assert!(written(route) - before >= content.len() as f64);
+    assert_eq!(written("threads"), 0.0);
 }

@@ -1,0 +1,104 @@
+//! Decides how an operation reaches the kernel.
+
+use crate::IoBackend;
+
+/// A way to perform disk I/O.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Route {
+    /// The shard's own io_uring, which needs no handoff.
+    Ring,
+    /// The io_uring of a thread that serves only this disk.
+    Lane,
+    /// Ordinary system calls, on the disk's blocking threads.
+    Threads,
+}
+
+impl Route {
+    /// Every route.
+    pub const ALL: [Self; 3] = [Self::Ring, Self::Lane, Self::Threads];
+
+    /// The name used in metrics.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Ring => "ring",
+            Self::Lane => "lane",
+            Self::Threads => "threads",
+        }
+    }
+}
+
+/// What is at stake if a disk hangs.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Placement {
+    /// The shards serve no other disk.
+    Alone,
+    /// The shards must continue to serve other disks.
+    WithSiblings,
+    /// Any system call can wait for a server, even `open` of a cached path or `fstat`.
+    Remote,
+}
+
+/// The operations that io_uring offers. All others run on the disk's threads.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Operation {
+    /// Opens an existing file, even for writing.
+    Open,
+    /// Creates, renames or removes a file.
+    ChangeDirectory,
+    Read {
+        is_writable: bool,
+    },
+    Write,
+    Allocate,
+    Sync,
+}
+
+/// Returns the route of `operation`, such that a hung disk stalls only itself.
+pub(super) fn route(backend: IoBackend, placement: Placement, operation: Operation) -> Route {
+    if backend == IoBackend::Threads || placement == Placement::Remote {
+        return Route::Threads;
+    }
+    match operation {
+        // Readers must not depend on the lane. A frozen file system blocks it, but serves reads.
+        Operation::Open => Route::Threads,
+        // These are rare enough to afford the handoff.
+        Operation::ChangeDirectory => Route::Lane,
+        _ if placement == Placement::Alone => Route::Ring,
+        // The first read after a write updates the access time, which can make the submitting
+        // thread wait for the file system's journal.
+        Operation::Read { is_writable: true } => Route::Threads,
+        Operation::Read { is_writable: false } => Route::Ring,
+        // The kernel never attempts a sync on the submitting thread, and gives each its own worker.
+        Operation::Sync => Route::Ring,
+        // It does attempt a write there, which can block. Otherwise it sorts the write into one of
+        // that thread's 64 queues by a hash of the inode, behind stuck writes to other disks. Only
+        // some kernels and file systems exempt direct writes.
+        Operation::Write | Operation::Allocate => Route::Lane,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use Route::{Lane, Ring, Threads};
+
+    #[test]
+    fn route_depends_on_the_backend_the_disk_and_the_operation() {
+        for (operation, alone, with_siblings) in [
+            (Operation::Open, Threads, Threads),
+            (Operation::ChangeDirectory, Lane, Lane),
+            (Operation::Read { is_writable: false }, Ring, Ring),
+            (Operation::Read { is_writable: true }, Ring, Threads),
+            (Operation::Write, Ring, Lane),
+            (Operation::Allocate, Ring, Lane),
+            (Operation::Sync, Ring, Ring),
+        ] {
+            let placements = [Placement::Alone, Placement::WithSiblings, Placement::Remote];
+            let routes = |backend| placements.map(|it| route(backend, it, operation));
+            let expected = [alone, with_siblings, Threads];
+            assert_eq!(routes(IoBackend::IoUring), expected, "{operation:?}");
+            assert_eq!(routes(IoBackend::Threads), [Threads; 3], "{operation:?}");
+        }
+    }
+}
