@@ -1,7 +1,8 @@
 //! Tests that `hadal dfs` matches the messages and exit codes of Hadoop's FsShell on a real
 //! cluster.
 
-use harness::{Output, Rng, TestCluster, assert_contains, hadal, run, take_turn};
+use crate::console::metric;
+use harness::{Output, Rng, TestCluster, assert_contains, eventually, hadal, run, take_turn};
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::process::Command;
@@ -123,6 +124,24 @@ fn basic_file_commands_work() {
         listing(cluster.dfs(&["-ls", "/"])),
         ["Found 1 items", "drwxr-xr-x - 0 /e"]
     );
+}
+
+#[test]
+fn file_that_is_read_repeatedly_comes_from_the_page_cache() {
+    let _turn = take_turn();
+    let cluster = TestCluster::start(1);
+    let content = Rng::fresh().bytes(8 << 20);
+    cluster.write_local("hot", &content);
+    cluster.dfs(&["-put", "hot", "/hot"]).ok();
+    let from_disk = || metric(&cluster, "dn1", "process_disk_read_bytes_total");
+    eventually("a read spares the disk", || {
+        let before = from_disk();
+        assert!(cluster.dfs(&["-cat", "/hot"]).ok().bytes == content);
+        let bytes = (from_disk() - before) as usize;
+        (bytes < content.len() / 8)
+            .then_some(())
+            .ok_or(format!("{bytes} bytes came from the disk"))
+    });
 }
 
 #[test]

@@ -34,13 +34,15 @@ pub(crate) async fn serve_read<E: Env, C: Conn>(
             return;
         }
     };
-    let mut read = match open(&shard, &caller, &header, CachePolicy::ShortReads).await {
+    let mut read = match open(&shard, &caller, &header, CachePolicy::HotData).await {
         Ok(opened) => opened,
         Err(fault) => {
             stream.refuse(fault).await;
             return;
         }
     };
+    // QUIC encrypts in user space, so it needs the bytes in memory.
+    read.forgo_cached_parts();
     let mut sender = match stream.accept(&read.reply).await {
         Ok(sender) => sender,
         Err(error) => {
@@ -382,13 +384,13 @@ async fn open_stored<E: Env>(
     shard.disk_of(id).check(DiskHealth::ReadsHang)?;
     let visible = info.readable_length(header.block.length).unwrap_or(0);
     let length = length.min(visible.saturating_sub(header.offset));
+    if background_class(header.purpose).is_none() {
+        shard.common.background.handle_client(shard.env.now());
+    }
     let policy = match header.purpose {
         ReadPurpose::Check => CachePolicy::Never,
-        ReadPurpose::Rebuild => CachePolicy::ShortReads,
-        ReadPurpose::Client | ReadPurpose::Decode => {
-            shard.common.background.handle_client(shard.env.now());
-            policy
-        }
+        ReadPurpose::Rebuild | ReadPurpose::Decode => CachePolicy::ShortReads,
+        ReadPurpose::Client => policy,
     };
     let reader = store.open_located(header.block, header.offset, length, policy);
     let mut reader = guarded(shard, header.block, reader).await?;

@@ -4,7 +4,9 @@ use super::vectored::write_pieces;
 use bytes::Bytes;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use std::borrow::Cow;
-use std::io::{BufWriter, ErrorKind, IsTerminal, Stdout, Write, stderr, stdout};
+use std::fs::File;
+use std::io::{BufWriter, ErrorKind, IsTerminal, Write, stderr, stdout};
+use std::os::fd::AsFd;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
@@ -25,19 +27,24 @@ pub(crate) struct Console {
     /// Whether standard output is a terminal. If so, control characters in file names are masked so
     /// that the terminal does not interpret them.
     terminal: bool,
-    out: Mutex<BufWriter<Stdout>>,
+    out: Mutex<BufWriter<Box<dyn Write + Send>>>,
 }
 
 impl Console {
     /// Creates a console for this process's standard output and standard error.
     pub(crate) fn new(json: bool, quiet: bool, no_color: bool) -> Self {
         let terminal = stdout().is_terminal();
+        // Bypass `Stdout`, which searches everything that it writes for the last newline.
+        let out: Box<dyn Write + Send> = match stdout().as_fd().try_clone_to_owned() {
+            Ok(fd) => Box::new(File::from(fd)),
+            Err(_) => Box::new(stdout()),
+        };
         Self {
             json,
             quiet,
             color: terminal && !no_color && std::env::var_os("NO_COLOR").is_none(),
             terminal,
-            out: Mutex::new(BufWriter::with_capacity(BUFFER_BYTES, stdout())),
+            out: Mutex::new(BufWriter::with_capacity(BUFFER_BYTES, out)),
         }
     }
 

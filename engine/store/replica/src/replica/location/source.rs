@@ -29,7 +29,7 @@ pub enum CachePolicy {
     /// Cache only short reads.
     ShortReads,
     /// Use the cache for short reads, for data that is already cached, and for replicas that are
-    /// read repeatedly. Hadoop clients expect this behavior.
+    /// read repeatedly. This is for clients.
     HotData,
 }
 
