@@ -1,6 +1,7 @@
 //! Files and directories: owned buffers, positional I/O, explicit durability.
 
-use crate::DiskHealth;
+use crate::{DiskHealth, Label, WriteBuffers};
+use bytes::Bytes;
 use core::future::Future;
 use core::ops::Range;
 use futures_util::future::LocalBoxFuture;
@@ -242,7 +243,42 @@ pub struct Space {
 /// An owned I/O buffer, aligned to [`ALIGN`]. `as_ref` and `as_mut` expose its full capacity. Use
 /// `Bytes::from_owner(buf).slice(range)` to share its contents without copying. The buffer returns
 /// to its pool when the last `Bytes` is dropped.
-pub trait DiskBuf: AsRef<[u8]> + AsMut<[u8]> + Send + Sync + 'static {}
+pub trait DiskBuf: AsRef<[u8]> + AsMut<[u8]> + Send + Sync + 'static {
+    /// Returns the bytes in `range`, without a copy unless memory is scarce. The rest of the buffer
+    /// can still be filled, and all of it can be written to a file.
+    ///
+    /// This freezes everything from the first to the last byte that has been shared, for good.
+    /// `as_mut` then panics, so use [`Self::range_mut`].
+    fn share(&mut self, range: Range<usize>) -> Bytes {
+        Bytes::copy_from_slice(&self.as_ref()[range])
+    }
+
+    /// Returns a part of the buffer for writing.
+    ///
+    /// # Panics
+    /// Panics if the range is not empty, and overlaps what [`Self::share`] has frozen.
+    fn range_mut(&mut self, range: Range<usize>) -> &mut [u8] {
+        &mut self.as_mut()[range]
+    }
+
+    /// Returns whether this buffer came from [`WriteBuffers::take`].
+    fn is_write_buffer(&self) -> bool {
+        false
+    }
+
+    /// Replaces the label of a write buffer, without a system call. If the process is killed
+    /// meanwhile, the next one finds either the old label or the new one, and every byte that was
+    /// stored before that label. Dropping a published buffer makes it a [`crate::Leftover`].
+    ///
+    /// # Panics
+    /// Panics unless this is a write buffer.
+    fn publish(&mut self, _label: &Label) {
+        panic!("only a write buffer can be published");
+    }
+
+    /// Removes the label, if there is one.
+    fn retract(&mut self) {}
+}
 
 /// Access to files and directories by path.
 pub trait Disk: Clone + 'static {
@@ -263,6 +299,11 @@ pub trait Disk: Clone + 'static {
     #[must_use]
     fn with_reserve(&self, _bytes: usize) -> Self {
         self.clone()
+    }
+
+    /// Returns the memory that outlives this process, if any is known to exist.
+    fn write_buffers(&self) -> Option<&dyn WriteBuffers<Self::Buf>> {
+        None
     }
 
     /// Opens a file. A newly created file is durable only after [`Disk::sync_dir`] is called on its

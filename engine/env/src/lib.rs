@@ -22,6 +22,7 @@ mod sockets;
 mod uptime;
 mod waiting;
 mod watched_disk;
+mod write_buffers;
 
 pub use address::{Address, InvalidAddress};
 pub use compute::Compute;
@@ -39,6 +40,7 @@ pub use sockets::{ACCEPT_PAUSE_MS, Sockets, TcpStream, linger, next_connection, 
 pub use uptime::uptime;
 pub use waiting::{next_turn, pause, until, when_woken, within};
 pub use watched_disk::{WatchedDisk, WatchedFile};
+pub use write_buffers::{LABEL_BYTES, Label, Leftover, WriteBuffers};
 
 use bytes::Bytes;
 use core::future::{Future, poll_fn, ready};

@@ -101,6 +101,10 @@ impl<D: Disk> Disk for WatchedDisk<D> {
         self.disk.buf(capacity)
     }
 
+    fn write_buffers(&self) -> Option<&dyn crate::WriteBuffers<D::Buf>> {
+        self.disk.write_buffers()
+    }
+
     async fn open(&self, path: &Path, options: OpenOptions) -> Result<Self::File, DiskError> {
         let class = match options.create {
             Create::No => IoClass::Read,

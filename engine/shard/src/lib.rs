@@ -6,7 +6,7 @@
 //! [`ShardHandle`], and [`ShardHandle::env`] combines that with a network to form the [`ShardEnv`]
 //! that a node's drivers run on. [`ShardDisk`] provides file access, with buffers from a bounded
 //! [`Pool`] of huge pages. [`Cores`] runs long computations on other threads. [`Resources`] sizes
-//! shards and pools to fit the machine or container.
+//! shards and pools to fit the machine or container. [`TmpfsBuffers`] outlive the process.
 //!
 //! A panic in any of a shard's tasks terminates the process with [`PANIC_EXIT_CODE`], so that a
 //! half-working node never keeps serving. A stuck shard is reported in the log, and if it stays
@@ -17,6 +17,7 @@
 
 mod allocator;
 mod backend;
+mod buf;
 mod cgroup;
 mod clock;
 mod cores;
@@ -37,8 +38,10 @@ mod thread;
 pub mod udp;
 mod watch;
 mod watchdog;
+mod write_buffers;
 
 pub use backend::IoBackend;
+pub use buf::ShardBuf;
 pub use clock::ShardClock;
 pub use cores::Cores;
 pub use disk::ShardDisk;
@@ -49,10 +52,11 @@ pub use disk::volume::{Traffic, isolate_disk, reading, register_disk};
 pub use env::ShardEnv;
 pub use lock::{DirLock, release_at_exit};
 pub use panic::{PANIC_EXIT_CODE, exit_within};
-pub use pool::{Pool, ShardBuf};
+pub use pool::Pool;
 pub use resources::{POOL_BYTES_MIN, Resources};
 pub use shared_words::SharedWords;
 pub use start::StartError;
 pub use tcp::{DetachedStream, ShardListener, ShardStream};
 pub use thread::{Shard, ShardHandle, ShardOptions, run_on_this_thread};
 pub use watch::Watch;
+pub use write_buffers::{TmpfsBuffers, WriteBufferError};

@@ -78,6 +78,9 @@ extern "C" fn release() {
     }
     // If this fails, the successor reports that its port is in use.
     drop(release_sockets());
+    if let Some(buffers) = crate::TmpfsBuffers::installed() {
+        buffers.unlock();
+    }
     for (path, file) in HELD.lock().unwrap_or_else(PoisonError::into_inner).iter() {
         if !hung.iter().any(|dir| path.starts_with(dir)) {
             drop(file.upgrade().map(|it| it.unlock()));

@@ -4,14 +4,14 @@
 //! class. Once all its buffers are free, a slab can be reassigned to another class. If the mapped
 //! memory exceeds the bound, the slab can be returned to the kernel instead.
 
+use crate::buf::{Lease, ShardBuf};
 use crate::region::{HUGE_BYTES, Region};
 use futures_util::future::{Either, select};
-use hadal_env::{ALIGN, DiskBuf};
+use hadal_env::ALIGN;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::pin::pin;
 use std::ptr::NonNull;
-use std::slice;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::Semaphore;
 
@@ -22,7 +22,7 @@ use tokio::sync::Semaphore;
 const RESERVED_PAGES: usize = 64;
 
 /// Size classes, in bytes. Larger buffers get a dedicated memory mapping.
-const CLASSES: [usize; 5] = [ALIGN, 64 << 10, 256 << 10, 1 << 20, HUGE_BYTES];
+pub(crate) const CLASSES: [usize; 5] = [ALIGN, 64 << 10, 256 << 10, 1 << 20, HUGE_BYTES];
 
 /// A pool of I/O buffers. Each shard has one, and clones share it.
 ///
@@ -98,7 +98,7 @@ impl Slab {
 }
 
 #[derive(Default)]
-struct Slabs {
+pub(crate) struct Slabs {
     /// All slabs, by index. An entry is `None` if its slab was returned to the kernel.
     slabs: Vec<Option<Slab>>,
     /// Indexes of the `None` entries, which new slabs reuse.
@@ -112,6 +112,26 @@ struct Slabs {
 }
 
 impl Slabs {
+    /// Creates an allocator for [`Self::take_mapped`]. Slab `i` is `regions[i]`.
+    pub(crate) fn fixed(regions: Vec<Region>) -> Self {
+        let class = CLASSES.len() - 1;
+        let mut fixed = Self::default();
+        for (index, region) in regions.into_iter().enumerate() {
+            fixed.slabs.push(Some(Slab::new(region, class)));
+            fixed.available_slabs[class].insert(index);
+            fixed.unused.insert(index);
+            fixed.mapped_bytes += HUGE_BYTES;
+        }
+        fixed
+    }
+
+    /// Like [`Self::take`], but never maps more memory.
+    pub(crate) fn take_mapped(&mut self, class: usize) -> Option<(usize, usize, NonNull<u8>)> {
+        let has_room = !self.available_slabs[class].is_empty() || !self.unused.is_empty();
+        has_room.then(|| self.take(class, self.mapped_bytes))
+    }
+
+    /// Reserves a buffer, and returns its slab, its slot in that slab, and its address.
     fn take(&mut self, class: usize, bound_bytes: usize) -> (usize, usize, NonNull<u8>) {
         let index = match self.available_slabs[class].first() {
             Some(index) => *index,
@@ -155,7 +175,7 @@ impl Slabs {
         index
     }
 
-    fn release(&mut self, index: usize, slot: usize, bound_bytes: usize) {
+    pub(crate) fn release(&mut self, index: usize, slot: usize, bound_bytes: usize) {
         let slab = self.slabs[index]
             .as_mut()
             .expect("a slab outlives its buffers");
@@ -242,15 +262,16 @@ impl Pool {
                 (region.at(0), Backing::Dedicated(region))
             }
         };
-        ShardBuf {
-            start,
-            bytes,
+        let lease = PoolLease {
             charged,
             reserved,
             budget,
             backing,
             pool: Arc::clone(&self.shared),
-        }
+        };
+        // SAFETY: The kernel zeroed the memory when it was mapped. The lease keeps it mapped, and
+        // the pool does not hand it out again until the lease is dropped.
+        unsafe { ShardBuf::new(start, bytes, Lease::Pool(lease)) }
     }
 
     /// The maximum number of bytes that can be in use at once.
@@ -297,10 +318,8 @@ enum Backing {
     Released,
 }
 
-/// A buffer from a [`Pool`], suitable for direct I/O. It can be dropped on any thread.
-pub struct ShardBuf {
-    start: NonNull<u8>,
-    bytes: usize,
+/// Reserves one buffer of a [`Pool`].
+pub(crate) struct PoolLease {
     /// The bytes charged against the bound, which is the size of the buffer's class.
     charged: usize,
     /// Whether this buffer uses one of the reserved pages.
@@ -310,34 +329,16 @@ pub struct ShardBuf {
     pool: Arc<PoolInner>,
 }
 
-// SAFETY: A buffer has exclusive ownership of its bytes, because the pool does not hand out a slot
-// again until it has been returned. Returning a slot modifies only state that is protected by a
-// mutex.
-unsafe impl Send for ShardBuf {}
-// SAFETY: A shared reference allows only reading the bytes; writing requires an exclusive
-// reference.
-unsafe impl Sync for ShardBuf {}
-
-impl AsRef<[u8]> for ShardBuf {
-    fn as_ref(&self) -> &[u8] {
-        // SAFETY: The region is still mapped, because we hold a reference to the pool. The bytes
-        // are initialized, because the kernel zeroed them when they were mapped. This buffer owns
-        // them exclusively.
-        unsafe { slice::from_raw_parts(self.start.as_ptr(), self.bytes) }
+impl PoolLease {
+    /// Returns whether half of the pool is in use, or this buffer comes from a reserve.
+    pub(crate) fn is_scarce(&self) -> bool {
+        self.reserved
+            || !Arc::ptr_eq(&self.budget, &self.pool.budget)
+            || self.budget.pages.available_permits() * ALIGN <= self.pool.bound_bytes / 2
     }
 }
 
-impl AsMut<[u8]> for ShardBuf {
-    fn as_mut(&mut self) -> &mut [u8] {
-        // SAFETY: The same reasoning applies as in `as_ref`. In addition, the exclusive reference
-        // rules out other readers.
-        unsafe { slice::from_raw_parts_mut(self.start.as_ptr(), self.bytes) }
-    }
-}
-
-impl DiskBuf for ShardBuf {}
-
-impl Drop for ShardBuf {
+impl Drop for PoolLease {
     fn drop(&mut self) {
         // Return the memory before releasing the permits. A task that acquires the permits will try
         // to take the memory immediately.
@@ -356,18 +357,11 @@ impl Drop for ShardBuf {
     }
 }
 
-impl fmt::Debug for ShardBuf {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ShardBuf")
-            .field("bytes", &self.bytes)
-            .finish_non_exhaustive()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use futures_util::FutureExt;
+    use hadal_env::DiskBuf;
 
     fn buf_now(pool: &Pool, bytes: usize) -> ShardBuf {
         pool.buf(bytes).now_or_never().expect("the pool has room")
@@ -430,6 +424,39 @@ mod tests {
                 (2, RESERVED_PAGES)
             );
         }
+    }
+
+    #[test]
+    fn shared_bytes_hold_their_buffer() {
+        let pool = Pool::new(4 << 20);
+        let mut buf = buf_now(&pool, 65536);
+        buf.as_mut().fill(1);
+        let shared = buf.share(10..20);
+        assert_eq!(shared.as_ptr(), buf.as_ref()[10..].as_ptr());
+        for range in [0..10, 15..15, 20..65536] {
+            buf.range_mut(range).fill(2);
+        }
+        drop(buf);
+        assert_eq!((&shared[..], pool.used_bytes()), (&[1; 10][..], 65536));
+        drop(shared);
+        assert_eq!(pool.used_bytes(), 0);
+    }
+
+    #[test]
+    fn scarce_buffers_are_copied_instead_of_shared() {
+        let pool = Pool::new(2 << 20).with_reserve(8 << 20);
+        let is_copied = |mut buf: ShardBuf| buf.share(0..1).as_ptr() != buf.as_ref().as_ptr();
+        let (whole_pool, from_reserve) = (buf_now(&pool, 2 << 20), buf_now(&pool, 65536));
+        assert!(is_copied(whole_pool));
+        assert!(is_copied(from_reserve));
+    }
+
+    #[test]
+    #[should_panic(expected = "overlaps the shared bytes 0..30")]
+    fn bytes_between_shared_ranges_are_frozen() {
+        let mut buf = buf_now(&Pool::new(4 << 20), 1);
+        drop((buf.share(20..30), buf.share(0..10)));
+        buf.range_mut(12..13);
     }
 
     #[test]

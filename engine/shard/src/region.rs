@@ -1,14 +1,15 @@
-//! Anonymous memory mappings aligned for huge pages.
+//! Memory mappings for I/O buffers.
 
-use nix::sys::mman::{MapFlags, MmapAdvise, ProtFlags, madvise, mmap_anonymous, munmap};
+use nix::sys::mman::{MapFlags, MmapAdvise, ProtFlags, madvise, mmap, mmap_anonymous, munmap};
+use std::fs::File;
+use std::io;
 use std::num::NonZeroUsize;
 use std::ptr::NonNull;
 
 /// The size and alignment of a huge page, in bytes.
 pub(crate) const HUGE_BYTES: usize = 2 << 20;
 
-/// A private, anonymous, zero-initialized mapping that is aligned to [`HUGE_BYTES`]. Its size is a
-/// multiple of the page size. Unmapped on drop.
+/// A readable and writable mapping. Unmapped on drop.
 #[derive(Debug)]
 pub(crate) struct Region {
     base: NonNull<u8>,
@@ -21,7 +22,8 @@ unsafe impl Send for Region {}
 unsafe impl Sync for Region {}
 
 impl Region {
-    /// Maps `bytes` bytes, which must be a multiple of the page size.
+    /// Maps private, zeroed memory that is aligned to [`HUGE_BYTES`]. `bytes` must be a multiple of
+    /// the page size.
     ///
     /// # Panics
     /// Panics if the kernel is out of memory. Like any failed allocation, this terminates the
@@ -57,6 +59,17 @@ impl Region {
         // without huge pages reject it, which affects only performance.
         let _ = unsafe { madvise(base.cast(), bytes, MmapAdvise::MADV_HUGEPAGE) };
         Self { base, bytes }
+    }
+
+    /// Maps a part of `file`, so that stores change the file. `offset` must be page-aligned.
+    pub(crate) fn map_file(file: &File, offset: usize, bytes: usize) -> io::Result<Self> {
+        let length = NonZeroUsize::new(bytes).expect("a region is not empty");
+        let protection = ProtFlags::PROT_READ | ProtFlags::PROT_WRITE;
+        let offset = offset.try_into().map_err(io::Error::other)?;
+        // SAFETY: A mapping at an address chosen by the kernel cannot overlap memory in use.
+        let mapped = unsafe { mmap(None, length, protection, MapFlags::MAP_SHARED, file, offset) };
+        let base = mapped?.cast();
+        Ok(Self { base, bytes })
     }
 
     /// Returns the address of the byte at `offset`, which must be within the region.

@@ -7,6 +7,7 @@ use super::threads::Threads;
 use super::volume::Volume;
 use super::{page_cache, ring};
 use crate::{IoBackend, ShardBuf};
+use hadal_env::DiskBuf;
 use io_uring::opcode;
 use io_uring::squeue::Entry;
 use io_uring::types::{Fd, FsyncFlags};
@@ -137,10 +138,10 @@ impl Descriptor {
         let is_writable = self.is_writable;
         let route = self.route(Operation::Read { is_writable });
         let (result, buf) = if route == Route::Threads {
-            let read = move |file: &fs::File| (file.read_at(&mut buf.as_mut()[range], offset), buf);
+            let read = move |file: &fs::File| (file.read_at(buf.range_mut(range), offset), buf);
             self.on(&self.volume.reads, read).await
         } else {
-            let target = &mut buf.as_mut()[range];
+            let target = buf.range_mut(range);
             let length = entry_length(target);
             let read = opcode::Read::new(self.ring_fd(), target.as_mut_ptr(), length);
             // SAFETY: The entry refers to the file and to the buffer's mapped memory.

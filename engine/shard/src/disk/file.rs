@@ -6,7 +6,7 @@ use super::page_cache;
 use super::volume::Volume;
 use crate::ShardBuf;
 use futures_util::future::{FutureExt, LocalBoxFuture, Shared};
-use hadal_env::{ALIGN, DiskError, DiskOp, File, Prefetch, WriteAt, write_each};
+use hadal_env::{ALIGN, DiskBuf, DiskError, DiskOp, File, Prefetch, WriteAt, write_each};
 use nix::sys::stat::fstat;
 use std::cell::RefCell;
 use std::io;
@@ -121,7 +121,7 @@ impl ShardFile {
         if !self.direct && !self.volume().is_remote() {
             // A task that reads only cached data must still yield to other tasks.
             tokio::task::coop::consume_budget().await;
-            done = page_cache::read(self.fd(), &mut buf.as_mut()[range.clone()], offset);
+            done = page_cache::read(self.fd(), buf.range_mut(range.clone()), offset);
         }
         while done < range.len() {
             let rest = range.start + done..range.end;

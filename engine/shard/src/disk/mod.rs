@@ -76,6 +76,10 @@ impl Disk for ShardDisk {
         Self::new(self.backend, self.pool.with_reserve(bytes))
     }
 
+    fn write_buffers(&self) -> Option<&dyn hadal_env::WriteBuffers<ShardBuf>> {
+        Some(crate::TmpfsBuffers::installed()?)
+    }
+
     async fn open(&self, path: &Path, options: OpenOptions) -> Result<ShardFile, DiskError> {
         let mut flags = match options.create {
             Create::No => OFlags::empty(),

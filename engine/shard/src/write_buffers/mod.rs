@@ -1,0 +1,378 @@
+//! Write buffers in shared mappings of files on tmpfs, which outlive the process.
+//!
+//! Each process creates a file of its own (`arena`), named `NODE.TIME.buffers`, and looks for
+//! leftovers in the files of dead processes (`orphan`). Nodes can share a directory.
+
+mod arena;
+mod format;
+mod orphan;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use arena::ArenaLease;
+
+use crate::ShardBuf;
+use crate::panic::stop_process;
+use crate::region::HUGE_BYTES;
+use arena::Arena;
+use hadal_env::{Leftover, WriteBuffers};
+use nix::sys::statfs::{TMPFS_MAGIC, statfs};
+use orphan::Orphan;
+use std::collections::BTreeSet;
+use std::fs::{self, DirBuilder, Metadata};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::{Duration, UNIX_EPOCH};
+
+const EXTENSION: &str = "buffers";
+/// How many files with leftovers a node keeps for volumes that have not come back.
+const ORPHANS_MAX: usize = 4;
+/// How often a failed search is repeated. The process may be out of descriptors for a moment.
+const RETRIES: usize = 5;
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+
+static INSTALLED: OnceLock<TmpfsBuffers> = OnceLock::new();
+
+/// The reason why write buffers cannot be created or read.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs)]
+pub enum WriteBufferError {
+    #[error("cannot use {path} for write buffers: {error}")]
+    Io { path: PathBuf, error: io::Error },
+    #[error(
+        "cannot read the write buffers in {path}: {error}. Fix that, or remove them and lose their unsynced bytes as in a power failure"
+    )]
+    Unreadable { path: PathBuf, error: io::Error },
+    #[error(
+        "the write buffers in {dir} belong to another user: run this command with `sudo -u '#{uid}'`"
+    )]
+    OtherUser { dir: PathBuf, uid: u32 },
+    #[error("{0} is not on tmpfs: choose a directory in /run or /dev/shm")]
+    NotTmpfs(PathBuf),
+    #[error("{0} must be a directory of this user with mode 0700, and not a symbolic link")]
+    NotPrivate(PathBuf),
+    #[error(
+        "write buffers in {dir} would get only {bytes} bytes: enlarge that file system, or the buffer pool"
+    )]
+    TooSmall { dir: PathBuf, bytes: usize },
+}
+
+fn io_error<E: Into<io::Error>>(path: &Path) -> impl FnOnce(E) -> WriteBufferError {
+    move |error| WriteBufferError::Io {
+        path: path.into(),
+        error: error.into(),
+    }
+}
+
+/// A process's write buffers, and its access to the leftovers of earlier processes.
+pub struct TmpfsBuffers {
+    dirs: Vec<PathBuf>,
+    /// See [`Self::skip_unreadable`].
+    skipped: Vec<PathBuf>,
+    arena: Option<Arc<Arena>>,
+    /// The orphans in which leftovers were found. The upper half of a key is a position in this
+    /// list plus one, or zero for the arena. The lower half is the buffer's unit.
+    orphans: Mutex<Vec<PathBuf>>,
+}
+
+impl TmpfsBuffers {
+    /// Gives access to the leftovers in `dirs`, which need not exist. There are no buffers to take
+    /// until [`Self::allocate`] succeeds.
+    #[must_use]
+    pub fn new(dirs: Vec<PathBuf>) -> Self {
+        Self {
+            dirs,
+            skipped: Vec::new(),
+            arena: None,
+            orphans: Mutex::default(),
+        }
+    }
+
+    /// Allocates up to `bytes` of buffers for `node` in `dir`, which is created if its parent
+    /// exists. Takes at most 256 MiB, and a quarter of the file system's free space.
+    ///
+    /// # Errors
+    /// Fails unless `dir` is a private directory on tmpfs, and at least 2 MiB can be taken.
+    pub fn allocate(
+        &mut self,
+        dir: &Path,
+        node: &str,
+        bytes: usize,
+    ) -> Result<(), WriteBufferError> {
+        assert!(self.arena.is_none(), "buffers are allocated only once");
+        match DirBuilder::new().mode(0o700).create(dir) {
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
+            other => other.map_err(io_error(dir))?,
+        }
+        let metadata = link_metadata(dir).map_err(io_error(dir))?;
+        if !metadata.is_dir() || !is_private(&metadata) {
+            return Err(WriteBufferError::NotPrivate(dir.into()));
+        }
+        limit_orphans(dir, node).map_err(io_error(dir))?;
+        let stat = statfs(dir).map_err(io_error(dir))?;
+        // On any other file system, a store to the mapping can wait for a disk.
+        if stat.filesystem_type() != TMPFS_MAGIC {
+            return Err(WriteBufferError::NotTmpfs(dir.into()));
+        }
+        let bytes = match stat.blocks() {
+            // The file system has no limit.
+            0 => bytes,
+            // A full /run would break the host's other services.
+            _ => bytes.min(stat.blocks_available() as usize / 4 * stat.block_size() as usize),
+        };
+        let slabs = (bytes / HUGE_BYTES).min(format::SLABS_MAX);
+        if slabs == 0 {
+            return Err(WriteBufferError::TooSmall {
+                dir: dir.into(),
+                bytes,
+            });
+        }
+        let time = UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos();
+        let path = dir.join(format!("{node}.{time:020}.{EXTENSION}"));
+        self.arena = Some(Arc::new(
+            Arena::create(&path, slabs).map_err(io_error(&path))?,
+        ));
+        Ok(())
+    }
+
+    /// Makes these the write buffers of every [`crate::ShardDisk`] in this process. Their file is
+    /// removed at exit, unless a buffer is still in use.
+    ///
+    /// # Panics
+    /// Panics if called twice.
+    pub fn install(self) {
+        extern "C" fn close() {
+            INSTALLED.get().into_iter().for_each(TmpfsBuffers::close);
+        }
+        assert!(
+            INSTALLED.set(self).is_ok(),
+            "write buffers are installed only once"
+        );
+        // SAFETY: The handler uses only a static, which is never dropped.
+        unsafe { libc::atexit(close) };
+    }
+
+    /// Returns the buffers on which [`Self::install`] was called.
+    #[must_use]
+    pub fn installed() -> Option<&'static Self> {
+        INSTALLED.get()
+    }
+
+    /// Returns the bytes that [`Self::allocate`] took, or 0.
+    #[must_use]
+    pub fn capacity_bytes(&self) -> usize {
+        self.arena.as_ref().map_or(0, |arena| arena.bytes)
+    }
+
+    /// Returns how many of [`Self::capacity_bytes`] are in use.
+    #[must_use]
+    pub fn used_bytes(&self) -> usize {
+        self.arena.as_ref().map_or(0, |arena| arena.used_bytes())
+    }
+
+    /// Returns the owners of the leftovers of dead processes, and frees their other buffers.
+    ///
+    /// # Errors
+    /// Fails if a file is unreadable or has an unknown format, so that leftovers could be missed.
+    pub fn owners(&self) -> Result<BTreeSet<u128>, WriteBufferError> {
+        let published = self.search(|_, orphan| orphan.trim())?;
+        Ok(published.iter().map(|it| it.label.owner).collect())
+    }
+
+    /// Excludes what is unreadable now from all later searches, and returns the errors. Afterwards,
+    /// open only the volumes of [`Self::owners`], because the others may have hidden leftovers.
+    pub fn skip_unreadable(&mut self) -> Vec<WriteBufferError> {
+        let mut errors = Vec::new();
+        while let Err(WriteBufferError::Unreadable { path, error }) = self.owners() {
+            self.skipped.push(path.clone());
+            errors.push(WriteBufferError::Unreadable { path, error });
+        }
+        errors
+    }
+
+    /// Returns an error for each directory of another user in which this user can see write
+    /// buffers. Searches ignore such directories.
+    #[must_use]
+    pub fn of_other_users(&self) -> Vec<WriteBufferError> {
+        let check = |dir: &PathBuf| {
+            let metadata = link_metadata(dir)
+                .ok()
+                .filter(|it| it.is_dir() && !is_ours(it))?;
+            let has_files = !files(dir).ok()?.is_empty();
+            has_files.then(|| WriteBufferError::OtherUser {
+                dir: dir.clone(),
+                uid: metadata.uid(),
+            })
+        };
+        self.dirs.iter().filter_map(check).collect()
+    }
+
+    /// Returns whether a running process has write buffers in `dir`.
+    ///
+    /// # Errors
+    /// Fails if this user cannot look into the directory.
+    pub fn is_in_use(dir: &Path) -> io::Result<bool> {
+        let is_locked = |path: &PathBuf| matches!(orphan::open_unless_in_use(path), Ok(None));
+        Ok(files(dir)?.iter().any(is_locked))
+    }
+
+    /// Stops handing out buffers, and removes this process's file unless a buffer is in use.
+    fn close(&self) {
+        if let Some(arena) = &self.arena {
+            arena.close();
+        }
+    }
+
+    /// Leaves this process's file to its successor. Must be followed by an exit.
+    pub(crate) fn unlock(&self) {
+        if let Some(arena) = &self.arena {
+            drop(arena.file.unlock());
+        }
+    }
+
+    /// Collects what `visit` returns for each orphan. Blocks briefly and starts over after an error.
+    fn search<T>(
+        &self,
+        visit: impl Fn(&Path, Orphan) -> io::Result<Vec<T>>,
+    ) -> Result<Vec<T>, WriteBufferError> {
+        let unreadable = |path: &Path, error| WriteBufferError::Unreadable {
+            path: path.into(),
+            error,
+        };
+        let attempt = || -> Result<Vec<T>, WriteBufferError> {
+            let (mut paths, mut found) = (BTreeSet::<PathBuf>::new(), Vec::new());
+            for dir in self.dirs.iter().filter(|it| !self.skipped.contains(it)) {
+                paths.extend(own_files(dir).map_err(|error| unreadable(dir, error))?);
+            }
+            for path in paths.iter().filter(|it| !self.skipped.contains(it)) {
+                let visited = Orphan::open(path)
+                    .and_then(|it| it.map_or(Ok(Vec::new()), |it| visit(path, it)));
+                found.extend(visited.map_err(|error| unreadable(path, error))?);
+            }
+            Ok(found)
+        };
+        for _ in 0..RETRIES {
+            if let Ok(found) = attempt() {
+                return Ok(found);
+            }
+            std::thread::sleep(RETRY_DELAY);
+        }
+        attempt()
+    }
+
+    fn key(&self, path: &Path, unit: usize) -> u64 {
+        let mut orphans = lock(&self.orphans);
+        let position = orphans.iter().position(|it| it == path).unwrap_or_else(|| {
+            orphans.push(path.into());
+            orphans.len() - 1
+        });
+        (position as u64 + 1) << 32 | unit as u64
+    }
+}
+
+impl WriteBuffers<ShardBuf> for TmpfsBuffers {
+    fn take(&self, capacity: usize) -> Option<ShardBuf> {
+        self.arena.as_ref()?.take(capacity)
+    }
+
+    fn leftovers(&self, owner: u128) -> Vec<Leftover> {
+        // Search on every call, because the previous process may still have been exiting when this
+        // one started.
+        let searched = self.search(|path, orphan| {
+            let mut found = Vec::new();
+            for buffer in orphan.trim()?.iter().filter(|it| it.label.owner == owner) {
+                found.push(Leftover {
+                    key: self.key(path, buffer.unit),
+                    label: buffer.label,
+                    bytes: orphan.read(buffer)?,
+                });
+            }
+            Ok(found)
+        });
+        // Given a partial list, the store would invalidate the rest and serve short replicas.
+        let mut found = searched.unwrap_or_else(|error| stop_process(1, &error.to_string()));
+        found.extend(self.arena.iter().flat_map(|it| it.leftovers(owner)));
+        found
+    }
+
+    fn discard(&self, key: u64) {
+        let unit = key as u32 as usize;
+        let Some(position) = (key >> 32).checked_sub(1) else {
+            return self.arena.iter().for_each(|arena| arena.discard(unit));
+        };
+        let path = lock(&self.orphans)[position as usize].clone();
+        if let Err(error) =
+            Orphan::open(&path).and_then(|it| it.map_or(Ok(()), |it| it.discard(unit)))
+        {
+            tracing::warn!("cannot free a write buffer in {}: {error}", path.display());
+        }
+    }
+
+    fn nonce(&self) -> u64 {
+        rand::random()
+    }
+}
+
+/// Lists the files of write buffers in `dir`, each node's from oldest to newest.
+fn files(dir: &Path) -> io::Result<Vec<PathBuf>> {
+    let entries = match fs::read_dir(dir) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
+        other => other?,
+    };
+    let mut paths = entries
+        .map(|it| Ok(it?.path()))
+        .collect::<io::Result<Vec<_>>>()?;
+    paths.retain(|path| path.extension().is_some_and(|it| it == EXTENSION));
+    paths.sort();
+    Ok(paths)
+}
+
+/// Like [`files`], but with canonical paths. Finds nothing where this user cannot have allocated
+/// buffers: behind a symbolic link, or in or below a directory that is private to another user.
+fn own_files(dir: &Path) -> io::Result<Vec<PathBuf>> {
+    use ErrorKind::{NotADirectory, NotFound, PermissionDenied};
+    match link_metadata(dir) {
+        Ok(metadata) if metadata.is_dir() && is_ours(&metadata) => files(&dir.canonicalize()?),
+        Err(error) if ![NotFound, NotADirectory, PermissionDenied].contains(&error.kind()) => {
+            Err(error)
+        }
+        _ => Ok(Vec::new()),
+    }
+}
+
+fn link_metadata(path: &Path) -> io::Result<Metadata> {
+    // A trailing slash would make the kernel follow a link.
+    path.components().as_path().symlink_metadata()
+}
+
+/// Trims the orphans of `node`, and removes all but the newest [`ORPHANS_MAX`].
+fn limit_orphans(dir: &Path, node: &str) -> io::Result<()> {
+    let mut paths = files(dir)?;
+    paths.retain(|path| {
+        path.with_extension("").file_stem().is_some_and(|it| it == node)
+            && matches!(Orphan::open(path), Ok(Some(it)) if it.trim().is_ok_and(|it| !it.is_empty()))
+    });
+    for path in paths.iter().rev().skip(ORPHANS_MAX) {
+        tracing::warn!(
+            "removing {}: its volumes have not come back, and lose their unsynced bytes as in a power failure",
+            path.display()
+        );
+        fs::remove_file(path)?;
+    }
+    Ok(())
+}
+
+fn is_ours(metadata: &Metadata) -> bool {
+    // SAFETY: `geteuid` has no preconditions.
+    metadata.uid() == unsafe { libc::geteuid() }
+}
+
+fn is_private(metadata: &Metadata) -> bool {
+    is_ours(metadata) && metadata.mode() & 0o077 == 0
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
