@@ -18,6 +18,8 @@
 //!   new bytes being written, in which case they read as zero. An older write never overwrites a
 //!   newer write to the same sector. Once a file has more than 512 unsynced changes or 4 MiB of
 //!   unsynced data, the kernel writes back the oldest changes on its own.
+//! * **Write buffers** ([`SimDisk::write_memory`]): Published buffers survive a process crash with
+//!   the contents that they had at that instant. A power failure erases them.
 //! * **Faults at rest**: Bits can flip ([`SimDisk::flip_bit`], [`SimDisk::rot`]), and the disk can
 //!   be wiped ([`SimDisk::wipe`]) or restored from an old image ([`SimDisk::put_back`]).
 //! * **Per-operation faults**, either planned ([`SimDisk::fail_op`]) or random
@@ -62,7 +64,9 @@ use crate::world::{Fire, Handle, WorldState};
 use buf::Pool;
 use content::WriteOp;
 use futures_util::future::select;
-use hadal_env::{ALIGN, DirEntry, Disk, DiskError, File, OpenOptions, Space};
+use hadal_env::{
+    ALIGN, DirEntry, Disk, DiskError, File, Leftover, OpenOptions, Space, WriteBuffers,
+};
 use op::{Reply, Request};
 use state::DiskState;
 use std::cell::{Cell, RefCell};
@@ -74,6 +78,7 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use test_support::WriteMemory;
 
 /// A simulated disk, shared by all the nodes that use it.
 #[derive(Debug)]
@@ -142,6 +147,7 @@ pub struct SimDisk {
     incarnation: u32,
     pool: Arc<Pool>,
     reserve: Option<Arc<Pool>>,
+    memory: WriteMemory,
 }
 
 /// The result of an operation, and the buffer that was lent to it.
@@ -155,6 +161,7 @@ impl SimDisk {
         incarnation: u32,
     ) -> Self {
         let pool = cell.state.borrow_mut().pool(node, incarnation);
+        let memory = cell.state.borrow_mut().memory(node).clone();
         Self {
             shared,
             cell,
@@ -162,6 +169,7 @@ impl SimDisk {
             incarnation,
             pool,
             reserve: None,
+            memory,
         }
     }
 
@@ -247,6 +255,26 @@ fn mismatch(reply: &Reply) -> ! {
     panic!("the simulated disk returned the wrong kind of reply: {reply:?}")
 }
 
+impl WriteBuffers<SimBuf> for SimDisk {
+    fn take(&self, capacity: usize) -> Option<SimBuf> {
+        let size = capacity.next_multiple_of(ALIGN);
+        let tracker = self.memory.take(size)?;
+        Some(SimBuf::new(size, None, tracker))
+    }
+
+    fn leftovers(&self, owner: u128) -> Vec<Leftover> {
+        self.memory.leftovers(owner)
+    }
+
+    fn discard(&self, key: u64) {
+        self.memory.discard(key);
+    }
+
+    fn nonce(&self) -> u64 {
+        u64::from(self.node.0) << 48 | self.memory.nonce()
+    }
+}
+
 impl Disk for SimDisk {
     type File = SimFile;
     type Buf = SimBuf;
@@ -271,6 +299,10 @@ impl Disk for SimDisk {
             reserve: (bytes > 0).then(|| Pool::new(bytes)),
             ..self.clone()
         }
+    }
+
+    fn write_buffers(&self) -> Option<&dyn WriteBuffers<SimBuf>> {
+        self.memory.is_offered().then_some(self)
     }
 
     async fn open(&self, path: &Path, options: OpenOptions) -> Result<SimFile, DiskError> {

@@ -6,7 +6,9 @@ mod disk;
 pub mod effort;
 mod executor;
 mod rng;
+mod write_memory;
 
 pub use disk::{Fault, Keep, MemDisk};
 pub use executor::{block_on, poll_and_drop};
 pub use rng::Rng;
+pub use write_memory::{BufTracker, GARBAGE, WriteMemory};

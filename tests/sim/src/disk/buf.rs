@@ -1,6 +1,7 @@
 //! Aligned I/O buffers, with a limit on their total size.
 
-use hadal_env::{ALIGN, DiskBuf};
+use bytes::Bytes;
+use hadal_env::{ALIGN, DiskBuf, Label};
 use std::cell::RefCell;
 use std::fmt;
 use std::future::poll_fn;
@@ -8,6 +9,7 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Poll, Waker};
+use test_support::{BufTracker, GARBAGE};
 
 /// Limits the total size of the buffers that one process holds. It is shared through an `Arc`
 /// because buffers can be dropped on any thread.
@@ -42,7 +44,7 @@ impl Pool {
             Poll::Pending
         })
         .await;
-        SimBuf::new(size, Arc::clone(self))
+        SimBuf::new(size, Some(Arc::clone(self)), BufTracker::default())
     }
 
     fn release(&self, size: usize) {
@@ -56,12 +58,11 @@ impl Pool {
 }
 
 thread_local! {
-    /// Memory from dropped buffers. It is refilled with `PATTERN` and reused to avoid allocations.
+    /// Memory from dropped buffers. It is refilled with `GARBAGE` and reused to avoid allocations.
     static SPARE: RefCell<Vec<Vec<u8>>> = const { RefCell::new(Vec::new()) };
 }
 
 const SPARE_MAX: usize = 64;
-const PATTERN: u8 = 0xa5;
 
 /// A buffer aligned to [`ALIGN`]. New buffers are filled with a fixed pattern, so code that relies
 /// on their initial contents fails deterministically.
@@ -69,13 +70,15 @@ pub struct SimBuf {
     memory: Vec<u8>,
     start: usize,
     size: usize,
-    /// The byte range that may no longer contain `PATTERN`.
+    /// The byte range that may no longer contain `GARBAGE`.
     dirty: Range<usize>,
-    pool: Arc<Pool>,
+    /// `None` for a write buffer, since those have their own limit.
+    pool: Option<Arc<Pool>>,
+    tracker: BufTracker,
 }
 
 impl SimBuf {
-    fn new(size: usize, pool: Arc<Pool>) -> Self {
+    pub(super) fn new(size: usize, pool: Option<Arc<Pool>>, tracker: BufTracker) -> Self {
         let required = size + ALIGN;
         let spare = SPARE.with_borrow_mut(|spare| {
             let index = spare
@@ -83,7 +86,7 @@ impl SimBuf {
                 .position(|memory| memory.len() >= required && memory.len() <= required * 2)?;
             Some(spare.swap_remove(index))
         });
-        let memory = spare.unwrap_or_else(|| vec![PATTERN; required]);
+        let memory = spare.unwrap_or_else(|| vec![GARBAGE; required]);
         let start = memory.as_ptr().align_offset(ALIGN);
         Self {
             memory,
@@ -91,6 +94,7 @@ impl SimBuf {
             size,
             dirty: 0..0,
             pool,
+            tracker,
         }
     }
 
@@ -103,6 +107,7 @@ impl SimBuf {
     ) -> Result<usize, E> {
         let (start, size) = (self.start, self.size);
         let from = range.start;
+        self.tracker.lend(&self.memory[start..], range.clone());
         let count = read(&mut self.memory[start..start + size][range])?;
         self.mark_dirty(from..from + count);
         Ok(count)
@@ -119,8 +124,9 @@ impl SimBuf {
 
 impl Drop for SimBuf {
     fn drop(&mut self) {
+        self.tracker.release(&self.memory[self.start..]);
         let mut memory = std::mem::take(&mut self.memory);
-        memory[self.start..][self.dirty.clone()].fill(PATTERN);
+        memory[self.start..][self.dirty.clone()].fill(GARBAGE);
         // Thread-local storage may already be destroyed during thread exit, in which case the
         // memory is simply freed.
         let _ = SPARE.try_with(|spare| {
@@ -135,7 +141,9 @@ impl Drop for SimBuf {
                 spare.push(memory);
             }
         });
-        self.pool.release(self.size);
+        if let Some(pool) = &self.pool {
+            pool.release(self.size);
+        }
     }
 }
 
@@ -153,9 +161,34 @@ impl AsRef<[u8]> for SimBuf {
 
 impl AsMut<[u8]> for SimBuf {
     fn as_mut(&mut self) -> &mut [u8] {
-        self.mark_dirty(0..self.size);
-        &mut self.memory[self.start..self.start + self.size]
+        self.range_mut(0..self.size)
     }
 }
 
-impl DiskBuf for SimBuf {}
+impl DiskBuf for SimBuf {
+    fn share(&mut self, range: Range<usize>) -> Bytes {
+        self.tracker
+            .share(&self.memory[self.start..][..self.size], range)
+    }
+
+    fn range_mut(&mut self, range: Range<usize>) -> &mut [u8] {
+        self.tracker
+            .lend(&self.memory[self.start..][..self.size], range.clone());
+        self.mark_dirty(range.clone());
+        &mut self.memory[self.start..][range]
+    }
+
+    fn is_write_buffer(&self) -> bool {
+        self.tracker.is_write_buffer()
+    }
+
+    fn publish(&mut self, label: &Label) {
+        self.tracker
+            .set_label(&self.memory[self.start..][..self.size], Some(*label));
+    }
+
+    fn retract(&mut self) {
+        self.tracker
+            .set_label(&self.memory[self.start..][..self.size], None);
+    }
+}

@@ -9,6 +9,7 @@ use crate::world::Fire;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
+use test_support::WriteMemory;
 
 /// A snapshot of a disk's durable contents.
 #[derive(Clone, Debug)]
@@ -23,6 +24,12 @@ impl SimDisk {
     #[must_use]
     pub fn operations(&self) -> u64 {
         self.cell.state.borrow().counters.operations
+    }
+
+    /// Returns the memory behind the node's write buffers.
+    #[must_use]
+    pub fn write_memory(&self) -> &WriteMemory {
+        &self.memory
     }
 
     /// Returns a counter that increases whenever the medium's contents may have changed. Intended

@@ -10,6 +10,8 @@ pub struct DiskConfig {
     pub capacity: u64,
     /// Limit on the total size of one process's I/O buffers, in bytes.
     pub pool_bytes: usize,
+    /// Limit on the total size of one node's write buffers, in bytes, or `None` if it has none.
+    pub write_buffer_bytes: Option<usize>,
     /// Latency of a read.
     pub read_us: (u64, u64),
     /// Latency of a write to the page cache, or of an `O_DIRECT` write to the device's cache.
@@ -34,6 +36,7 @@ impl Default for DiskConfig {
         Self {
             capacity: 64 << 30,
             pool_bytes: 64 << 20,
+            write_buffer_bytes: Some(64 << 20),
             read_us: (40, 120),
             write_us: (5, 120),
             dsync_us: (80, 200),
@@ -52,8 +55,11 @@ pub enum DiskFault {
     /// The operation fails with an I/O error. After a failed sync, the pages are marked clean even
     /// though some of their bytes are lost.
     Eio,
-    /// The operation fails because the disk is full. A write may be partially applied.
+    /// The operation fails because the disk is full. A write may be partially applied. A write to
+    /// reserved space is not affected.
     Full,
+    /// Like [`Self::Full`], but even a write to reserved space fails, as on ZFS or Btrfs.
+    FullEvenIfReserved,
     /// A write is partially applied and then fails with an I/O error. Other operations simply fail.
     Short,
     /// A write reaches the page cache, but writeback fails. The error is only reported by the

@@ -103,6 +103,8 @@ pub(crate) struct Inode {
     written: BTreeMap<u64, bool>,
     /// Whether writeback of a page has failed. The next sync reports the error.
     pub(crate) writeback_failed: bool,
+    /// The offset up to which space has been reserved.
+    pub(crate) reserved: u64,
     /// The number of open handles.
     pub(crate) opens: u32,
     /// Whether the file has a name that is visible to programs.
@@ -196,6 +198,7 @@ impl Inode {
     }
 
     pub(crate) fn set_length(&mut self, length: u64) {
+        self.reserved = self.reserved.min(length);
         self.live.set_length(length);
         self.unsynced.push_back(Unsynced::Length(length));
     }
@@ -271,6 +274,7 @@ impl Inode {
             self.live = self.durable.clone();
             self.diverged = false;
         }
+        self.reserved = self.reserved.min(self.live.length());
         self.opens = 0;
         self.written.clear();
         self.writeback_failed = false;

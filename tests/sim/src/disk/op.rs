@@ -386,6 +386,8 @@ impl DiskState {
     /// of its in-flight operations is applied, partially applied or dropped. Returns the buffers
     /// for the caller to drop.
     pub(super) fn process_ended(&mut self, node: NodeId, incarnation: u32) -> Vec<SimBuf> {
+        let memory = self.memory(node);
+        *memory = memory.next_process();
         self.locks
             .retain(|_, holder| *holder != (node, incarnation));
         let mut bufs = Vec::new();

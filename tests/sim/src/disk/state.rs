@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use test_support::WriteMemory;
 
 /// The state of one simulated disk.
 #[derive(Debug)]
@@ -44,6 +45,7 @@ pub(super) struct DiskState {
     pub(super) used: u64,
     pub(super) removals: u32,
     pools: BTreeMap<NodeId, (u32, Arc<Pool>)>,
+    memories: BTreeMap<NodeId, WriteMemory>,
 }
 
 pub(super) fn fail(kind: io::ErrorKind, message: &str) -> io::Error {
@@ -85,6 +87,7 @@ impl DiskState {
             used: 0,
             removals: 0,
             pools: BTreeMap::new(),
+            memories: BTreeMap::new(),
         }
     }
 
@@ -100,6 +103,15 @@ impl DiskState {
         Arc::clone(&entry.1)
     }
 
+    /// Returns the write buffers of a node's process, or of its next one if the node is down.
+    pub(super) fn memory(&mut self, node: NodeId) -> &mut WriteMemory {
+        self.memories.entry(node).or_insert_with(|| {
+            let memory = WriteMemory::default();
+            memory.set_limit(self.config.write_buffer_bytes);
+            memory
+        })
+    }
+
     pub(super) fn perform(
         &mut self,
         request: Request,
@@ -107,6 +119,15 @@ impl DiskState {
         fault: Option<DiskFault>,
         owner: (NodeId, u32),
     ) -> io::Result<Reply> {
+        let fault = match (fault, &request) {
+            (Some(DiskFault::FullEvenIfReserved), _) => Some(DiskFault::Full),
+            (Some(DiskFault::Full), Request::Write { inode, write, .. })
+                if write.end() <= self.inode(*inode)?.reserved =>
+            {
+                None
+            }
+            _ => fault,
+        };
         match request {
             Request::Read {
                 inode,
@@ -182,6 +203,8 @@ impl DiskState {
                     self.charge(inode, end)?;
                     self.inode(inode)?.set_length(end);
                 }
+                let entry = self.inode(inode)?;
+                entry.reserved = entry.reserved.max(end);
                 Ok(Reply::Done)
             }
             Request::Truncate { inode, length } => {
@@ -382,6 +405,7 @@ impl DiskState {
         let mut decision = Decision::new(loss, &mut rng);
         let mut tally = LossTally::default();
         self.counters.power_failures += 1;
+        self.memories.values().for_each(WriteMemory::erase);
         self.names.power_failure(&mut decision);
         for entry in self.inodes.values_mut() {
             entry.power_failure(&mut decision, &mut tally);

@@ -466,7 +466,7 @@ fn transfer_that_cannot_be_finalized_leaves_no_replica() {
             let scene = Scene::ready(&Plan::new(2));
             scene.put(block(1, 5, 0), &data, &[0]);
             let disk = scene.world.disk_of(scene.nodes[1]);
-            disk.fail_op(disk.operations() + step, DiskFault::Full);
+            disk.fail_op(disk.operations() + step, DiskFault::FullEvenIfReserved);
             let work = vec![TransferWork {
                 block: full_block,
                 targets: scene.targets(&[1]),

@@ -1,16 +1,19 @@
 //! What is on the disk, and which of it survives a crash.
 
 use crate::Rng;
+use hadal_env::ALIGN;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::mem::take;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 /// The unit of atomic writes, in bytes.
 const SECTOR: usize = 512;
 
 /// Selects which unsynced changes survive a crash. Directory changes are journaled in order, so
-/// they survive only up to the first one that is lost.
+/// they survive only up to the first one that is lost. Write buffers survive only with
+/// [`Self::All`] and [`Self::Cached`].
 #[derive(Clone, Copy, Debug)]
 pub enum Keep {
     /// Keep the nth change if bit n (modulo 64) is set.
@@ -68,11 +71,39 @@ pub(super) struct Inode {
     pending: Vec<(Change, bool)>,
     /// The pages written since the last sync, and whether each was written with direct I/O.
     pub(super) written: BTreeMap<usize, bool>,
+    /// The pages within the file's length that were neither written nor reserved.
+    holes: BTreeSet<usize>,
+}
+
+fn pages(bytes: Range<usize>) -> Range<usize> {
+    bytes.start / ALIGN..bytes.end.div_ceil(ALIGN)
 }
 
 impl Inode {
+    pub(super) fn reserve(&mut self, bytes: Range<usize>) {
+        self.change(Change::Extend(bytes.end), false);
+        self.fill_holes(bytes);
+    }
+
+    fn fill_holes(&mut self, bytes: Range<usize>) {
+        for page in pages(bytes) {
+            self.holes.remove(&page);
+        }
+    }
+
+    /// Returns whether `bytes` can be written although the disk is full.
+    pub(super) fn has_space_for(&self, bytes: Range<usize>) -> bool {
+        bytes.end <= self.visible.len() && self.holes.range(pages(bytes)).next().is_none()
+    }
+
     pub(super) fn change(&mut self, change: Change, is_durable: bool) {
+        let old_pages = self.visible.len().div_ceil(ALIGN);
         change.apply(&mut self.visible);
+        self.holes
+            .extend(old_pages..self.visible.len().div_ceil(ALIGN));
+        if let Change::Write(offset, data) = &change {
+            self.fill_holes(*offset..offset + data.len());
+        }
         if is_durable && self.pending.is_empty() {
             change.apply(&mut self.durable);
         } else {

@@ -6,7 +6,7 @@ mod operations;
 
 pub use file_system::Keep;
 
-use crate::{Rng, block_on};
+use crate::{Rng, WriteMemory, block_on};
 use file_system::{FileSystem, Inode};
 use hadal_env::DiskOp;
 use std::cell::{RefCell, RefMut};
@@ -26,11 +26,14 @@ pub enum Fault {
     Error(ErrorKind),
     /// If this operation needs space, it fails with a disk-full error. Later operations succeed.
     Full,
+    /// Like [`Self::Full`], but even a write to reserved space fails, as on ZFS or Btrfs.
+    FullEvenIfReserved,
     /// From this operation on, nothing can be allocated, created, renamed or extended.
     Exhausted,
     /// If this operation is a sync, it fails with a disk-full error. Later operations succeed.
     FullFlush,
-    /// This and all later operations fail, so the code under test runs its error paths.
+    /// This and all later operations fail, so the code under test runs its error paths. Those no
+    /// longer affect the write buffers.
     Crash,
     /// This operation takes effect without being synced, and no operation returns from then on.
     /// See [`MemDisk::run`].
@@ -40,6 +43,7 @@ pub enum Fault {
 #[derive(Default)]
 struct DiskState {
     fs: FileSystem,
+    memory: WriteMemory,
     locks: BTreeSet<PathBuf>,
     jitter: Option<Rng>,
     capacity: Option<u64>,
@@ -94,6 +98,11 @@ impl MemDisk {
             Poll::Pending if self.state().is_halted => Poll::Ready(None),
             poll => poll.map(Some),
         }))
+    }
+
+    /// Returns the memory behind this disk's write buffers. There are none until it has a limit.
+    pub fn write_memory(&self) -> WriteMemory {
+        self.state().memory.clone()
     }
 
     /// The number of operations so far.
@@ -174,12 +183,14 @@ impl MemDisk {
         self.state().fs.unsynced()
     }
 
-    /// Returns an independent copy of the disk, without its locks, faults and counters.
+    /// Returns an independent copy of the disk, without its locks, faults and counters. Published
+    /// write buffers are leftovers in the copy.
     #[must_use]
     pub fn fork(&self) -> Self {
         let state = self.state();
         Self(Rc::new(RefCell::new(DiskState {
             fs: state.fs.clone(),
+            memory: state.memory.fork(),
             jitter: state.jitter.clone(),
             is_rotational: state.is_rotational,
             ..DiskState::default()
@@ -191,6 +202,9 @@ impl MemDisk {
     pub fn after_crash(&self, keep: Keep) -> Self {
         let disk = self.fork();
         disk.state().fs.crash(keep);
+        if !matches!(keep, Keep::All | Keep::Cached) {
+            disk.write_memory().erase();
+        }
         disk
     }
 

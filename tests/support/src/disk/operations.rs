@@ -2,9 +2,11 @@
 
 use super::file_system::{Change, Inode, NameChange};
 use super::{DiskState, Fault, MemDisk, name_in};
-use crate::Rng;
+use crate::{BufTracker, GARBAGE, Rng};
+use bytes::Bytes;
 use hadal_env::{
-    ALIGN, Create, DirEntry, Disk, DiskBuf, DiskError, DiskOp, File, OpenOptions, Prefetch, Space,
+    ALIGN, Create, DirEntry, Disk, DiskBuf, DiskError, DiskOp, File, Label, Leftover, OpenOptions,
+    Prefetch, Space, WriteBuffers,
 };
 use std::future::{pending, poll_fn};
 use std::io::{self, ErrorKind};
@@ -18,7 +20,7 @@ type Result<T> = std::result::Result<T, DiskError>;
 const EIO: i32 = 5;
 
 /// A buffer that initially contains garbage.
-pub struct MemBuf(Vec<u8>);
+pub struct MemBuf(Vec<u8>, BufTracker);
 
 impl AsRef<[u8]> for MemBuf {
     fn as_ref(&self) -> &[u8] {
@@ -28,11 +30,38 @@ impl AsRef<[u8]> for MemBuf {
 
 impl AsMut<[u8]> for MemBuf {
     fn as_mut(&mut self) -> &mut [u8] {
-        &mut self.0
+        self.range_mut(0..self.0.len())
     }
 }
 
-impl DiskBuf for MemBuf {}
+impl DiskBuf for MemBuf {
+    fn share(&mut self, range: Range<usize>) -> Bytes {
+        self.1.share(&self.0, range)
+    }
+
+    fn range_mut(&mut self, range: Range<usize>) -> &mut [u8] {
+        self.1.lend(&self.0, range.clone());
+        &mut self.0[range]
+    }
+
+    fn is_write_buffer(&self) -> bool {
+        self.1.is_write_buffer()
+    }
+
+    fn publish(&mut self, label: &Label) {
+        self.1.set_label(&self.0, Some(*label));
+    }
+
+    fn retract(&mut self) {
+        self.1.set_label(&self.0, None);
+    }
+}
+
+impl Drop for MemBuf {
+    fn drop(&mut self) {
+        self.1.release(&self.0);
+    }
+}
 
 pub struct MemLock(MemDisk, PathBuf);
 
@@ -50,13 +79,17 @@ impl DiskState {
         let is_due = |&(at, fault): &(u64, Fault)| at == now || (at < now && fault == Fault::Crash);
         let fault = self.fault.filter(is_due).map(|(_, fault)| fault);
         self.is_halted = fault == Some(Fault::Halt);
+        if matches!(fault, Some(Fault::Crash | Fault::Halt)) {
+            self.memory.end_process();
+        }
         let kind = match (fault, op) {
             _ if self.bad_paths.iter().any(|bad| path.starts_with(bad)) => ErrorKind::Other,
             (Some(Fault::Error(kind)), _) => kind,
             (
-                Some(Fault::Full),
-                DiskOp::Write | DiskOp::Allocate | DiskOp::Open | DiskOp::Rename,
+                Some(Fault::Full | Fault::FullEvenIfReserved),
+                DiskOp::Allocate | DiskOp::Open | DiskOp::Rename,
             )
+            | (Some(Fault::FullEvenIfReserved), DiskOp::Write)
             | (Some(Fault::FullFlush), DiskOp::Sync) => ErrorKind::StorageFull,
             (_, DiskOp::Rename) if self.is_exhausted() => ErrorKind::StorageFull,
             (Some(Fault::Crash), _) => ErrorKind::Other,
@@ -124,13 +157,38 @@ impl MemDisk {
     }
 }
 
+impl WriteBuffers<MemBuf> for MemDisk {
+    fn take(&self, capacity: usize) -> Option<MemBuf> {
+        let size = capacity.next_multiple_of(ALIGN);
+        let tracker = self.write_memory().take(size)?;
+        Some(MemBuf(vec![GARBAGE; size], tracker))
+    }
+
+    fn leftovers(&self, owner: u128) -> Vec<Leftover> {
+        self.write_memory().leftovers(owner)
+    }
+
+    fn discard(&self, key: u64) {
+        self.write_memory().discard(key);
+    }
+
+    fn nonce(&self) -> u64 {
+        self.write_memory().nonce()
+    }
+}
+
 impl Disk for MemDisk {
     type File = MemFile;
     type Buf = MemBuf;
     type Lock = MemLock;
 
     async fn buf(&self, capacity: usize) -> MemBuf {
-        MemBuf(vec![0xa5; capacity.next_multiple_of(ALIGN)])
+        let size = capacity.next_multiple_of(ALIGN);
+        MemBuf(vec![GARBAGE; size], BufTracker::default())
+    }
+
+    fn write_buffers(&self) -> Option<&dyn WriteBuffers<MemBuf>> {
+        self.write_memory().is_offered().then_some(self)
     }
 
     async fn open(&self, path: &Path, options: OpenOptions) -> Result<MemFile> {
@@ -290,7 +348,7 @@ impl File for MemFile {
             let content = &state.fs.inodes[self.inode].visible;
             let rest = content.get(offset as usize..).unwrap_or_default();
             let count = range.len().min(rest.len());
-            buf.0[range.start..][..count].copy_from_slice(&rest[..count]);
+            buf.range_mut(range.clone())[..count].copy_from_slice(&rest[..count]);
             state.bytes_read += count as u64;
             if let Some(cold) = &mut state.cold {
                 cold.read(
@@ -329,11 +387,13 @@ impl File for MemFile {
         let write = self
             .disk
             .operate(DiskOp::Write, &self.path, |state: &mut DiskState| {
-                let length = state.fs.inodes[self.inode].visible.len() as u64;
-                let growth = (at + range.len() as u64).saturating_sub(length);
-                if (state.capacity.is_some() || state.is_exhausted())
-                    && growth > state.space().available
-                {
+                let (inode, end) = (&state.fs.inodes[self.inode], at as usize + range.len());
+                let growth = end.saturating_sub(inode.visible.len()) as u64;
+                let is_full = state.is_exhausted()
+                    || state.fault == Some((state.operations - 1, Fault::Full))
+                    || (state.capacity.is_some() && growth > state.space().available);
+                if is_full && !inode.has_space_for(at as usize..end) {
+                    state.failed = Some(DiskOp::Write);
                     return Err(ErrorKind::StorageFull.into());
                 }
                 state.fs.inodes[self.inode]
@@ -353,7 +413,7 @@ impl File for MemFile {
             if length > state.space().available {
                 return Err(ErrorKind::StorageFull.into());
             }
-            state.fs.inodes[self.inode].change(Change::Extend((offset + length) as usize), false);
+            state.fs.inodes[self.inode].reserve(offset as usize..(offset + length) as usize);
             Ok(())
         };
         self.disk

@@ -104,7 +104,7 @@ fn full_disk_during_the_move_to_own_files_leaves_nothing_behind() {
                 .await
                 .unwrap();
             writer.flush().await.unwrap();
-            disk.inject(k, Fault::Full);
+            disk.inject(k, Fault::FullEvenIfReserved);
             let sent = send(&mut writer, &content(1, 100_000), 1_000, 100_000).await;
             if sent.is_ok() && writer.flush().await.is_ok() {
                 continue;

@@ -223,7 +223,12 @@ fn lone_close_does_not_wait_and_an_idle_writer_delays_only_one() {
 #[test]
 fn concurrent_closes_survive_a_fault_at_any_operation() {
     let lengths = [MEDIUM, 900, MEDIUM, 800, 700, 100_000, 600, MEDIUM];
-    for fault in [Fault::Crash, IO_ERROR, Fault::Full, Fault::FullFlush] {
+    for fault in [
+        Fault::Crash,
+        IO_ERROR,
+        Fault::FullEvenIfReserved,
+        Fault::FullFlush,
+    ] {
         for k in 0.. {
             let rig = Rig {
                 flushes: true,
@@ -234,7 +239,7 @@ fn concurrent_closes_survive_a_fault_at_any_operation() {
             let puts = (1..).zip(lengths).map(|(n, length)| rig.put(n, length));
             let closed = Vec::from_iter(rig.run(join_all(puts)).into_iter().flatten());
             let is_unreported = rig.disk.failed().is_some() && closed.len() == lengths.len();
-            assert!(!is_unreported || fault == Fault::Full, "{k}");
+            assert!(!is_unreported || fault == Fault::FullEvenIfReserved, "{k}");
             rig.check_durable(&closed, k);
             if rig.disk.operations() - start <= k {
                 break;

@@ -278,7 +278,7 @@ fn acked_edits_survive_a_failure_of_any_disk_operation() {
     let mut stopped = 0;
     let faults = [
         DiskFault::Eio,
-        DiskFault::Full,
+        DiskFault::FullEvenIfReserved,
         DiskFault::CrashDuring(Crash::Power),
     ];
     for k in 0..count {
