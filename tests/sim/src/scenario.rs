@@ -2,6 +2,7 @@
 
 use crate::disk::Omissions;
 use crate::report::{Counters, Invariant, Violation, catch};
+use crate::rng::Stream;
 use crate::world::{Handle, World, WorldConfig};
 use std::io::Write;
 use std::time::Duration;
@@ -63,6 +64,12 @@ impl<'a> Run<'a> {
         config.repeat.clone_from(&self.repeat);
         // Hashed, so that the choice is independent of others that scenarios derive from the seed.
         config.disk.rotational = self.seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 63 == 1;
+        match Stream::Disk.rng(self.seed, u64::MAX).below(6) {
+            0 => config.disk.write_buffer_bytes = None,
+            // Too few for all writers, so that each uses both kinds of buffers.
+            1 => config.disk.write_buffer_bytes = Some(128 << 10),
+            _ => {}
+        }
         tune(&mut config);
         let world = World::with_config(config);
         if let Some(log) = self.log.take() {

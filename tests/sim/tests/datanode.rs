@@ -15,3 +15,4 @@ mod striped;
 mod tokens;
 mod trash;
 mod volumes;
+mod write_buffers;

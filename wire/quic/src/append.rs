@@ -309,10 +309,6 @@ pub struct Frame {
 
 impl Frame {
     /// Merges a payload that arrived in many datagrams into one piece, by copying it.
-    ///
-    /// Call this before forwarding a frame, because quinn scans all unacknowledged pieces for each
-    /// datagram that it sends. With thousands of pieces, the scan costs ten times as much as the
-    /// copy.
     pub fn join_small_pieces(&mut self) {
         let (pieces, length) = (self.payload.len(), self.head.payload_length as usize);
         if pieces > 2 && length / pieces < SMALL_PIECE {

@@ -239,8 +239,14 @@ faults! {
     SkipHflush,
     /// Packets from Hadoop clients are acknowledged while their data is still only in memory.
     AckUnflushedPackets,
-    /// A DataNode acknowledges frames that are still queued for its disk.
+    /// A DataNode acknowledges frames before it has flushed or synced them.
     AckQueuedFrames,
+    /// Startup discards leftover write buffers instead of writing them out.
+    ForgetWriteBuffers,
+    /// Startup writes out leftover write buffers although the volume has been used without them.
+    ReplayStaleBuffers,
+    /// Bytes are acknowledged from a write buffer although no disk space is reserved for them.
+    SkipReservation,
     /// Readers of an open replica do not see the final partial chunk.
     HideTail,
     /// Readers of an open replica see all received data, even if downstream nodes have not

@@ -22,8 +22,8 @@ pub struct ReplicaInfo {
     /// Distinguishes successive replicas of the same block. A block that is deleted and later
     /// copied back to this DataNode gets a new instance number.
     pub instance: u64,
-    /// Bytes that the kernel has finished writing (hflushed).
-    pub bytes_on_disk: u64,
+    /// Bytes that survive a crash of the process (hflushed).
+    pub bytes_flushed: u64,
     /// Bytes acknowledged by all downstream nodes ([`crate::ReplicaWriter::set_visible_length`]).
     pub bytes_acked: u64,
     /// Bytes visible to readers.
@@ -44,7 +44,7 @@ impl ReplicaInfo {
             ReplicaState::Temporary => None,
             // The replica no longer knows how much was acknowledged, but the reader does. This
             // keeps a snapshot readable after an append to the live file was interrupted.
-            ReplicaState::Rwr => (1..=self.bytes_on_disk)
+            ReplicaState::Rwr => (1..=self.bytes_flushed)
                 .contains(&known_length)
                 .then_some(known_length),
             _ => Some(self.visible_length),
@@ -142,6 +142,11 @@ pub struct StartupReport {
     /// Replicas that could not be recovered, or copied from HDFS's files, usually for lack of space.
     /// They are not in the map, and the next startup tries again.
     pub postponed: Vec<(BlockId, StoreError)>,
+    /// The number of replicas that got bytes from leftover write buffers.
+    pub replayed: usize,
+    /// The number of leftover write buffers that were discarded because they were damaged, or because
+    /// the volume has been used without them.
+    pub unusable_buffers: usize,
     /// Number of corrupt tombstones. The adopted replicas that they hid are in the map again.
     pub damaged_tombstones: usize,
 }
@@ -240,6 +245,10 @@ pub struct StoreCounters {
     pub files_created: u64,
     /// Replicas finalized into slots.
     pub slots_finalized: u64,
+    /// Calls to [`crate::ReplicaWriter::flush`] that left their bytes in a write buffer.
+    pub flushes_buffered: u64,
+    /// Calls to [`crate::ReplicaWriter::flush`] that waited for a disk write.
+    pub flushes_written: u64,
 }
 
 /// The file of a finalized replica, returned by [`crate::ReplicaStore::local_file`] for readers on

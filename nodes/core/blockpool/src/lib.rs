@@ -13,7 +13,7 @@ mod crc_math;
 pub mod drain;
 mod error_reports;
 pub mod fingerprints;
-mod frame_queue;
+pub mod flushes;
 pub mod group;
 pub mod isolation;
 pub mod offer_service;
@@ -28,7 +28,6 @@ pub mod schedule;
 
 pub use actor::{Actor, ActorConfig, ActorOutput, Failure};
 pub use background::{DiskTime, WorkClass};
-pub use frame_queue::FrameQueue;
 pub use isolation::Isolation;
 pub use offer_service::{Admission, ClaimOutcome, IdentityError, OfferService};
 pub use opened::OpenedBlocks;

@@ -78,7 +78,7 @@ pub enum Downstream {
 pub enum Durability {
     /// The data has been verified but may still be in process memory.
     Received,
-    /// The data has been written to the kernel (`hflush`).
+    /// The data survives a crash of the process (`hflush`).
     Flushed,
     /// The data has been synced to the device (`hsync`).
     Synced,
@@ -87,9 +87,7 @@ pub enum Durability {
 /// What to do with a frame after forwarding it to the next node.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Work {
-    /// Verify and write the frame's data, then bring all data so far to the given durability.
-    Write(Durability),
-    /// The frame has no data. Bring all data so far to the given durability.
+    /// Bring all data so far to the given durability.
     Flush(Durability),
     /// This was the last frame. Finalize the replica once [`BlockReceiver::may_finalize`] returns
     /// true.
@@ -134,8 +132,6 @@ pub struct BlockReceiver {
     is_slow: bool,
     /// Whether the replica must be synced to the device before the last frame is acknowledged.
     sync_at_end: bool,
-    /// Whether the writer has paused and the replica's buffers have been freed.
-    is_paused: bool,
 }
 
 impl BlockReceiver {
@@ -161,15 +157,14 @@ impl BlockReceiver {
             slow_downstream: 0,
             is_slow: false,
             sync_at_end,
-            is_paused: false,
         }
     }
 
     // ---- frames from the writer
 
-    /// Handles an incoming frame. `length` is the number of block bytes received before it. The
-    /// caller must forward the frame to the next node before doing the returned work, so that all
-    /// nodes write at the same time.
+    /// Handles a frame whose data, if any, has been verified and stored. `length` is the replica's
+    /// length. The caller must forward the frame to the next node before doing the returned work, so
+    /// that all nodes flush at the same time.
     ///
     /// # Errors
     /// Fails if the frame is invalid and must not be forwarded.
@@ -179,7 +174,6 @@ impl BlockReceiver {
         head: &AppendFrame,
         length: u64,
     ) -> Result<Work, PipelineError> {
-        self.is_paused = false;
         let bad_request =
             |message| PipelineError::here(Fault::new(FaultClass::BadRequest, message));
         let end = match head.kind {
@@ -196,14 +190,10 @@ impl BlockReceiver {
         if !self.acks.downstream_is_complete() {
             self.ack_timer = self.ack_timer.sent(now);
         }
+        if let Some(durability) = durability_of(head) {
+            return Ok(Work::Flush(durability));
+        }
         Ok(match head.kind {
-            FrameKind::Data => Work::Write(durability(head.flags)),
-            FrameKind::Flush => Work::Flush(durability(head.flags | FLAG_HFLUSH)),
-            FrameKind::Sync => Work::Flush(durability(head.flags | FLAG_HSYNC)),
-            FrameKind::KeepAlive => Work::Flush(durability(head.flags)),
-            FrameKind::Abort => {
-                Work::Fail(PipelineError::upstream("the writer abandoned the block"))
-            }
             FrameKind::Finish if length != head.offset => Work::Fail(bad_request(format!(
                 "{} ends at byte {}, but {length} bytes were received",
                 self.block, head.offset
@@ -213,6 +203,7 @@ impl BlockReceiver {
                 self.phase = Phase::Ending(head.sequence);
                 Work::End
             }
+            _ => Work::Fail(PipelineError::upstream("the writer abandoned the block")),
         })
     }
 
@@ -221,14 +212,6 @@ impl BlockReceiver {
     pub fn handle_done(&mut self, sequence: u64, elapsed_ms: u64) {
         self.is_slow = self.slow_ms > 0 && elapsed_ms >= self.slow_ms;
         self.acks.handle_local(sequence);
-    }
-
-    /// Handles a period with no incoming frames. This is not a failure, because a writer can pause
-    /// indefinitely and a dead writer is detected through its connection. Returns whether the
-    /// caller should free the replica's buffers for other streams. New buffers are allocated when
-    /// the next frame arrives.
-    pub fn handle_silence(&mut self) -> bool {
-        !core::mem::replace(&mut self.is_paused, true)
     }
 
     // ---- acknowledgments from the next node
@@ -324,16 +307,23 @@ impl BlockReceiver {
     }
 }
 
-/// Returns the durability that a frame's flags request.
-fn durability(flags: u8) -> Durability {
+/// Returns the durability that a frame requests, or `None` if it ends the stream.
+#[must_use]
+pub fn durability_of(head: &AppendFrame) -> Option<Durability> {
+    let flags = match head.kind {
+        FrameKind::Data | FrameKind::KeepAlive => head.flags,
+        FrameKind::Flush => head.flags | FLAG_HFLUSH,
+        FrameKind::Sync => head.flags | FLAG_HSYNC,
+        FrameKind::Finish | FrameKind::Abort => return None,
+    };
     let syncs = !Planted::SkipSync.is_on() && !Planted::SkipHsync.is_on();
-    if flags & FLAG_HSYNC != 0 && syncs {
+    Some(if flags & FLAG_HSYNC != 0 && syncs {
         Durability::Synced
     } else if flags & (FLAG_HFLUSH | FLAG_HSYNC) != 0 && !Planted::SkipHflush.is_on() {
         Durability::Flushed
     } else {
         Durability::Received
-    }
+    })
 }
 
 #[cfg(test)]

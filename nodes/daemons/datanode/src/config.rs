@@ -143,6 +143,6 @@ impl DatanodeConfig {
 }
 
 /// Returns the replica store's directory inside a data directory.
-pub(crate) fn volume_dir(dir: &Path) -> PathBuf {
+pub fn volume_dir(dir: &Path) -> PathBuf {
     dir.join("current")
 }

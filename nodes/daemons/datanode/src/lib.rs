@@ -32,11 +32,15 @@ mod start;
 mod transfer;
 mod volumes;
 
-pub use config::{Admission, DatanodeConfig, DiskConfig, DiskHost, NamenodeList, NamenodePeer};
+pub use common::activity::FlushCounts;
+pub use config::{
+    Admission, DatanodeConfig, DiskConfig, DiskHost, NamenodeList, NamenodePeer, volume_dir,
+};
 pub use error::{EXIT_EPOCH_RECORD, EXIT_REFUSED, EXIT_VOLUMES_FAILED, RunError};
 pub use frontends::local::LocalShard;
 pub use hadal_blockpool::PipelineError;
 pub use hadal_token::Access;
+pub use service::opening::log_startup;
 pub use shard::short_circuit::LocalReads;
 pub use start::{FirstShard, OtherShard, federated_shards, run, shards};
 pub use transfer::read::BlockRead;

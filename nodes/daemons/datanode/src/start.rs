@@ -1,6 +1,7 @@
 //! Starts a DataNode, which runs one thread per shard.
 
 use crate::common::Common;
+use crate::common::activity::FlushCounts;
 use crate::config::{DatanodeConfig, DiskHost, NamenodeList};
 use crate::error::RunError;
 use crate::frontends::local::LocalShard;
@@ -157,6 +158,22 @@ impl<E: Env> FirstShard<E> {
             if let Some(service) = service.get().and_then(Weak::upgrade) {
                 service.stop().await;
             }
+        }
+    }
+
+    /// Returns a function that sums up the flushes of all nameservices. Any thread can call it.
+    pub fn flushes(&self) -> impl Fn() -> FlushCounts + Send + Sync + use<E> {
+        let parts = self.parts.iter();
+        let all: Vec<Arc<Common>> = parts.map(|part| Arc::clone(&part.common)).collect();
+        move || {
+            let mut total = FlushCounts::default();
+            for common in &all {
+                let flushes = *common.activity.flushes();
+                total.buffered += flushes.buffered;
+                total.written += flushes.written;
+                total.format = total.format.into_iter().chain(flushes.format).min();
+            }
+            total
         }
     }
 

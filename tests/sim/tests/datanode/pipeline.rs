@@ -398,9 +398,10 @@ fn frame_with_overflowing_offset_is_rejected() {
         .open(block(1, 1, 0), WriteStage::Create, &[0])
         .expect("pipeline setup should succeed");
     let result = scene.send_at(writer, u64::MAX - 3, &content(1, 100));
+    // The store rejects it like any other frame that would leave a gap.
     assert_eq!(
         result.err().map(|fault| fault.class),
-        Some(FaultClass::BadRequest)
+        Some(FaultClass::StaleReplica)
     );
     scene.put(block(2, 1, 0), &content(2, 100), &[0]);
 }

@@ -1,6 +1,6 @@
 //! Tests for block recovery with real DataNodes.
 
-use super::scene::{Namenode, Plan, Scene, block, claim, content};
+use super::scene::{Namenode, Plan, Scene, Writer, block, claim, content};
 use hadal_proto::FaultClass;
 use hadal_proto::client::ReplicaTarget;
 use hadal_proto::datanode::{Action, ChangeKind, RecoveryWork, Request};
@@ -359,21 +359,8 @@ fn truncation_does_not_rewrite_settled_data() {
     assert!(has_read_old_version);
 }
 
-/// A node keeps forwarding while its disk is busy, so the next node shows bytes that this one has only
-/// queued. They must not vanish if the block is then recovered.
-#[test]
-fn recovery_keeps_bytes_that_were_forwarded_during_a_slow_sync() {
-    let scene = Scene::ready(&Plan::new(2));
-    let data = content(5, 20_000);
-    let writer = scene.begin(block(ID, 1, 0), &[0, 1], &data[..100], FrameKind::Sync);
-    scene.world.disk_of(scene.nodes[0]).set_slow(200);
-    let (writer, _) = scene
-        .push(writer, &data[..200], 100, FrameKind::Sync)
-        .unwrap();
-    let _writer = scene.push(writer, &data, 200, FrameKind::Flush).unwrap();
-    assert!((0..100).any(|_| scene.read(1, ID).is_ok_and(|read| read == data)));
-    let length = || scene.replica(0, ID).unwrap().block.length;
-    assert!(length() <= 200, "the first node should still be syncing");
+/// Starts the recovery of a node's replica of block 1. Returns its length, or 0 if there is none.
+pub(super) fn frozen_length(scene: &Scene, node: usize) -> usize {
     let freeze = transfer::Request::InitReplicaRecovery {
         pool: BlockPoolId("BP-test".into()),
         block: block(ID, 1, 0),
@@ -381,31 +368,51 @@ fn recovery_keeps_bytes_that_were_forwarded_during_a_slow_sync() {
         source: None,
         accepts_damage: true,
     };
-    scene.call_as_datanode(0, freeze).unwrap();
-    assert_eq!(length(), data.len() as u64);
+    match scene.call_as_datanode(node, freeze) {
+        Ok(transfer::Response::ReplicaInfo { info }) => {
+            info.map_or(0, |it| it.block.length as usize)
+        }
+        other => panic!("{other:?}"),
+    }
 }
 
-/// The first node gives up on its queue, and ends up shorter than what the second has shown.
-#[test]
-fn recovery_keeps_bytes_that_a_stalled_node_forwarded_but_dropped() {
-    let scene = Scene::ready(&Plan::new(2));
-    let data = content(5, 20_000);
+/// Writes `data` to two nodes, of which the first is stuck in a sync. Returns the writer, and the
+/// number of bytes that the second node shows to readers meanwhile.
+fn write_during_slow_sync(scene: &Scene, data: &[u8], slowdown: u64) -> (Writer, usize) {
     let writer = scene.begin(block(ID, 1, 0), &[0, 1], &data[..100], FrameKind::Sync);
-    let disk = scene.world.disk_of(scene.nodes[0]);
-    disk.set_slow(10_000);
+    scene.world.disk_of(scene.nodes[0]).set_slow(slowdown);
     let (writer, _) = scene
         .push(writer, &data[..200], 100, FrameKind::Sync)
         .unwrap();
-    let writer = scene.push(writer, &data, 200, FrameKind::Flush).unwrap();
-    assert!((0..100).any(|_| scene.read(1, ID).is_ok_and(|read| read == data)));
-    drop(writer);
+    assert!((0..100).any(|_| scene.read(1, ID).is_ok_and(|read| read == data[..200])));
+    let (writer, _) = scene.push(writer, data, 200, FrameKind::Flush).unwrap();
+    scene.world.run_for(Duration::from_millis(20));
+    let shown = scene.read(1, ID).unwrap().len();
+    assert_eq!(shown, 200, "bytes were forwarded before they were stored");
+    (writer, shown)
+}
+
+/// What the next node has shown must not vanish if the block is then recovered.
+#[test]
+fn recovery_keeps_bytes_that_were_forwarded_during_a_slow_sync() {
+    let scene = Scene::ready(&Plan::new(2));
+    let (_writer, shown) = write_during_slow_sync(&scene, &content(5, 20_000), 1_000);
+    let [first, second] = [0, 1].map(|node| frozen_length(&scene, node));
+    assert!(first >= second && second >= shown);
+}
+
+#[test]
+fn recovery_keeps_bytes_that_a_stalled_node_forwarded() {
+    let (scene, data) = (Scene::ready(&Plan::new(2)), content(5, 20_000));
+    drop(write_during_slow_sync(&scene, &data, 10_000));
     scene.world.run_for(Duration::from_secs(5));
-    disk.set_slow(1);
+    scene.world.disk_of(scene.nodes[0]).set_slow(1);
     scene.world.run_for(Duration::from_secs(60));
-    assert!(scene.replica(0, ID).unwrap().block.length <= 200);
+    let shown = scene.read(1, ID).unwrap().len();
     recover(&scene, 0, 1, 9, None);
-    assert_eq!(committed(&scene, 0).length, data.len() as u64);
-    assert_recovered(&scene, &[1], 9, &data);
+    let length = committed(&scene, 0).length as usize;
+    assert!(length >= shown.max(200), "{length} of {shown} bytes");
+    assert_recovered(&scene, &[0], 9, &data[..length]);
 }
 
 /// Syncs `data` to three nodes, flips a bit at each node's offset, and recovers the block.

@@ -273,6 +273,48 @@ fn acknowledged_packets_survive_process_crash() {
 }
 
 #[test]
+fn hflush_of_either_client_survives_killing_every_datanode() {
+    run(3, async |scene| {
+        let (world, mut java) = (scene.env.world(), scene.java("ann"));
+        let options = CreateOptions {
+            replication: Some(3),
+            block_size: Some(BLOCK),
+            ..CreateOptions::default()
+        };
+        let (mut writers, lengths) = (Vec::new(), [700, 100_001]);
+        for length in lengths {
+            let mut file = scene
+                .dfs
+                .create(&format!("/native{length}"), &options)
+                .await
+                .unwrap();
+            file.write_all(&bytes(0..length)).await.unwrap();
+            file.hflush().await.unwrap();
+            let block = scene.new_block(&format!("/java{length}"), 3).await;
+            let mut pipeline = scene.create(&block, JAVA).await;
+            pipeline.packet(0..length).await;
+            writers.push((file, pipeline));
+        }
+        let nodes = [0, 1, 2].map(|index| world.node(&datanode_name(index)).unwrap());
+        for node in nodes {
+            world.crash(node, Crash::Process);
+            assert!(!world.disk_of(node).write_memory().published().is_empty());
+        }
+        drop(writers);
+        nodes.into_iter().for_each(|node| world.restart(node));
+        for length in lengths {
+            for path in [format!("/native{length}"), format!("/java{length}")] {
+                while !scene.dfs.recover_lease(&path).await.unwrap() {
+                    world.sleep(Duration::from_secs(5)).await;
+                }
+                let found = java.read(&path, 0..BLOCK).await.unwrap();
+                assert!(found == bytes(0..length), "{path} lost flushed bytes");
+            }
+        }
+    });
+}
+
+#[test]
 fn java_appends_to_a_block_with_larger_chunks() {
     run(2, async |scene| {
         let options = CreateOptions {

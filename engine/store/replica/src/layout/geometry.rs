@@ -191,15 +191,15 @@ impl SlotClass {
             .find(|class| class.fits(length, bytes_per_checksum))
     }
 
-    /// Returns the number of bytes to reserve at the front of a gather buffer. The group head or
-    /// slot header is built in this space, so that it does not need a second buffer.
+    /// Returns the number of bytes to reserve at the front of a gather buffer. A slot header, or a
+    /// tail record and a group's head, are built in this space, so they need no second buffer.
     pub(crate) fn front(geometry: &Geometry, small_bytes: usize) -> usize {
         let header = Self::all()
             .filter(|class| class.data() <= small_bytes)
             .map(Self::header)
             .max()
             .unwrap_or(PAGE);
-        header.max(geometry.head).max(PAGE)
+        header.max(PAGE + geometry.unit + geometry.head)
     }
 }
 
@@ -258,11 +258,12 @@ mod tests {
     #[test]
     fn default_buffers_fit_in_1_mib_size_class() {
         let options = crate::StoreOptions::default();
-        for chunk in [512, 4096, 65536] {
+        // The front holds a whole unit, so unusually large chunks need the next size class.
+        for (chunk, mib) in [(512, 1), (4096, 1), (8192, 1), (65536, 2)] {
             let geometry = Geometry::new(chunk, options.group_bytes).unwrap();
             let front = SlotClass::front(&geometry, options.small_bytes as usize);
             assert!(
-                front + geometry.group <= 1 << 20,
+                front + geometry.group <= mib << 20,
                 "{chunk}: {front} + {}",
                 geometry.group
             );

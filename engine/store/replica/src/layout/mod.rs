@@ -4,6 +4,7 @@ pub(crate) mod damage;
 pub(crate) mod format;
 pub(crate) mod geometry;
 pub(crate) mod identity;
+pub(crate) mod label;
 pub(crate) mod packed;
 
 use hadal_types::BlockId;

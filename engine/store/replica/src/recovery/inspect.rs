@@ -84,6 +84,8 @@ impl InspectedFile {
         let snapshot = self.snapshot(&geometry, length);
         let file = ReplicaFile::new(volume, self.id, self.path, geometry);
         file.restore_snapshot(snapshot);
+        file.tail_floor
+            .set(self.header.map_or(0, |it| it.tail_floor));
         volume.shared.use_bytes(file.bytes());
         file
     }
@@ -390,7 +392,6 @@ async fn verify_units<D: Disk>(
     for group in 0.. {
         let remaining = found.data_length.min(limit) - done;
         let bytes = geometry.whole(remaining.min(geometry.group as u64)) as usize;
-        // Preallocated space has no checksums.
         if bytes == 0 || geometry.head_offset(group) >= found.meta_length {
             break;
         }
@@ -401,6 +402,11 @@ async fn verify_units<D: Disk>(
             .read_at(buf, 0..head, geometry.head_offset(group))
             .await;
         volume.check(result)?;
+        // Preallocated space has no checksums.
+        if buf.as_ref()[..head].iter().all(|byte| *byte == 0) {
+            done += bytes as u64;
+            continue;
+        }
         let (result, buf) = data.read_at(buf, head..end, done).await;
         volume.check(result)?;
         let first = done / geometry.bytes_per_checksum as u64;

@@ -1,22 +1,21 @@
-//! The buffers and pending writes of an open replica. `gather` fills them, and `placement` writes
-//! them to disk.
+//! The buffers and pending writes of an open replica. `buffer` provides the buffers, `gather` fills
+//! them, `write_behind` makes them survive a crash, and `placement` writes them to disk.
 
 use super::file::{Access, Handles, ReplicaFile, TailRef};
 use super::writeback::Writeback;
 use crate::layout::geometry::Geometry;
-use crate::volume::slot_lease::SlotLease;
+use crate::volume::slot_lease::{ReservedSlot, SlotLease};
 use futures_util::future::LocalBoxFuture;
-use futures_util::stream::FuturesUnordered;
+use futures_util::stream::FuturesOrdered;
 use hadal_env::{Disk, DiskError};
-use std::collections::BTreeSet;
 use std::rc::Rc;
 
 /// The kind of data being written.
 pub(crate) enum WriteKind<D: Disk> {
-    /// Complete units, starting at byte `from`. If `keep` is set, the buffer is returned so that
+    /// Complete units, up to byte `end`. If `keep` is set, the buffer is returned so that
     /// more of the same group can be gathered in it. `tail` is a tail record written with them.
     Units {
-        from: u64,
+        end: u64,
         keep: bool,
         tail: Option<TailRef>,
     },
@@ -41,6 +40,24 @@ pub(crate) struct CompletedWrite<D: Disk> {
     pub(crate) kind: WriteKind<D>,
 }
 
+/// Whether flushes may leave their bytes in write buffers.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum WriteBehind {
+    Off,
+    /// Bytes are gathered in write buffers, but the writer has yet to flush.
+    Allowed,
+    /// Disk space is reserved for every packet before it is gathered.
+    Active,
+}
+
+/// The disk space that is set aside for the gathered bytes.
+pub(crate) enum Reserved<D: Disk> {
+    /// The slot for the next version of a small replica.
+    Slot(ReservedSlot<D>),
+    /// The replica's files have room for this length.
+    Files(u64),
+}
+
 /// The write state of an open replica: the bytes being gathered and the writes in flight.
 pub(crate) struct Body<D: Disk> {
     pub(crate) geometry: Geometry,
@@ -49,11 +66,17 @@ pub(crate) struct Body<D: Disk> {
     /// The gather buffer, which holds the bytes of the current group that are not yet in their
     /// final location on disk. `None` while the buffer is being written to disk.
     pub(crate) gather: Option<D::Buf>,
-    /// The data capacity of the first gather buffer. This is less than a full group if the replica
-    /// is expected to be small.
-    pub(crate) gather_bytes: usize,
-    /// A buffer returned by a completed write, kept for reuse.
-    pub(crate) spare: Option<D::Buf>,
+    /// The offset in the current group of the byte that follows the buffer's `front`. This is a whole
+    /// number of units.
+    pub(crate) base: usize,
+    /// The length that the replica is expected to reach, but at most one group.
+    pub(crate) expected: usize,
+    /// Roughly how many bytes have arrived in the last second.
+    pub(crate) recent: usize,
+    pub(crate) write_behind: WriteBehind,
+    pub(crate) reserved: Option<Reserved<D>>,
+    /// The end of the last group that was submitted without being published.
+    pub(crate) unpublished_end: u64,
     /// Index of the current group.
     pub(crate) group: u64,
     /// The number of bytes received for the current group.
@@ -68,11 +91,11 @@ pub(crate) struct Body<D: Disk> {
     pub(crate) access: Access,
     /// Present if the writer will sync on close.
     pub(crate) writeback: Option<Writeback>,
-    /// The number of flushes into slots so far.
+    /// The number of slots that flushes have used or reserved so far.
     pub(crate) flushes: u32,
-    /// The start offsets of the unit writes that are still in flight.
-    pub(crate) units_in_flight: BTreeSet<u64>,
-    pub(crate) in_flight: FuturesUnordered<LocalBoxFuture<'static, CompletedWrite<D>>>,
+    /// Completions are handled in order, so a buffer stays published until all bytes before it have
+    /// been written too.
+    pub(crate) in_flight: FuturesOrdered<LocalBoxFuture<'static, CompletedWrite<D>>>,
     /// Set if a write failed, meaning that the disk no longer matches this body's state.
     pub(crate) broken: bool,
     /// Set if the replica was truncated after the last tail record was written. The record is then

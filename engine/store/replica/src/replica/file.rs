@@ -342,6 +342,34 @@ impl<D: Disk> ReplicaFile<D> {
         Ok(())
     }
 
+    /// Returns the length to give the data file so that it has room for `end` bytes.
+    pub(crate) fn next_allocation(&self, end: u64) -> u64 {
+        let current_len = self.data_length.get();
+        if end <= current_len {
+            return current_len;
+        }
+        // The step grows with the replica, so that a small one wastes little space, and a bulk
+        // writer still reaches the full step with its third allocation.
+        let step = (4 * end).min(self.volume.options.allocate_step);
+        end.max(current_len + step).next_multiple_of(PAGE as u64)
+    }
+
+    /// Allocates all the space that writing `range` of the block takes, including its checksums.
+    /// Returns the number of bytes by which the data file grew.
+    pub(crate) async fn reserve(&self, range: Range<u64>) -> Result<u64, StoreError> {
+        let (Handles { meta, data, .. }, volume) = (self.open().await?, &self.volume);
+        let meta_end = self.geometry.meta_end(range.end);
+        volume.check(meta.allocate(0, meta_end).await)?;
+        self.grow(&self.meta_length, meta_end);
+        if let Err(error) = volume.check(data.allocate(range.start, range.end - range.start).await)
+        {
+            // A failed allocation keeps what it got, and closing the replica must free that.
+            self.grow(&self.data_length, volume.check(data.length().await)?);
+            return Err(error);
+        }
+        Ok(self.grow(&self.data_length, range.end))
+    }
+
     /// Preallocates space for data up to `end` and beyond. Returns the number of newly allocated
     /// bytes.
     pub(crate) async fn allocate_data(&self, access: Access, end: u64) -> Result<u64, StoreError> {
@@ -355,10 +383,7 @@ impl<D: Disk> ReplicaFile<D> {
         if access == Access::Cached && !self.name_durable.get() {
             return Ok(self.grow(&self.data_length, end));
         }
-        // The step grows with the replica, so that a small one wastes little space, and a bulk
-        // writer still reaches the full step with its third allocation.
-        let step = (4 * end).min(self.volume.options.allocate_step);
-        let target = end.max(current_len + step).next_multiple_of(PAGE as u64);
+        let target = self.next_allocation(end);
         let file = self.open_data(Access::Cached).await?;
         let result = match file.allocate(current_len, target - current_len).await {
             // A nearly full disk may have room for this write but not for a whole step.

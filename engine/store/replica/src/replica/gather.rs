@@ -3,29 +3,39 @@
 //! In-flight disk writes are owned by the [`Body`], not by the call that started them. If that call
 //! is canceled, the next call still waits for those writes.
 
-use super::body::{Body, CompletedWrite, WriteKind};
+use super::body::{Body, CompletedWrite, WriteBehind, WriteKind};
 use super::file::{Access, ReplicaFile};
 use super::{Location, Replica};
 use crate::StoreError;
 use crate::layout::format::extend;
 use crate::layout::geometry::{Geometry, SlotClass};
 use bytes::Bytes;
-use futures_util::future::{Either, select};
-use futures_util::stream::{FuturesUnordered, StreamExt};
-use hadal_env::{Disk, DiskError};
-use std::collections::BTreeSet;
-use std::pin::pin;
+use futures_util::stream::{FuturesOrdered, StreamExt};
+use hadal_env::{Disk, DiskBuf, DiskError};
+use std::ops::Range;
 use std::rc::Rc;
+use std::task::Poll;
 use store_record::checksum::{crc32c, crc32c_append};
+
+/// A shorter packet is not worth keeping a whole gather buffer from being reused.
+const SHARED_BYTES_MIN: u64 = 8 << 10;
 
 /// A read cursor over a packet's slices.
 struct PacketCursor<'a> {
     data: &'a [Bytes],
     index: usize,
     at: usize,
+    /// The bytes so far, in a few large slices, if the caller wants to forward them.
+    shared: Option<Vec<Bytes>>,
 }
 
 impl<'a> PacketCursor<'a> {
+    fn share(&mut self, buf: &mut impl DiskBuf, range: Range<usize>) {
+        if let Some(shared) = &mut self.shared {
+            shared.push(buf.share(range));
+        }
+    }
+
     fn copy_to(&mut self, target: &mut [u8]) {
         let mut at = 0;
         self.for_each_slice(target.len(), |slice| {
@@ -50,20 +60,31 @@ impl<'a> PacketCursor<'a> {
     }
 }
 
+/// Copies the first `length` bytes of a packet into one slice, or none.
+fn copy_prefix(data: &[Bytes], length: usize) -> Vec<Bytes> {
+    let mut prefix = Vec::with_capacity(length);
+    for slice in data {
+        prefix.extend_from_slice(&slice[..slice.len().min(length - prefix.len())]);
+    }
+    Vec::from_iter((length > 0).then(|| prefix.into()))
+}
+
 impl<D: Disk> Body<D> {
     pub(crate) fn new(geometry: Geometry, small_bytes: usize, expected_length: u64) -> Self {
-        let hint = if expected_length == 0 {
-            u64::MAX
-        } else {
-            expected_length
+        let expected = match expected_length {
+            0 => geometry.group,
+            length => length.min(geometry.group as u64) as usize,
         };
-        let class = SlotClass::for_length(hint, geometry.bytes_per_checksum, small_bytes);
         Self {
             geometry,
             front: SlotClass::front(&geometry, small_bytes),
             gather: None,
-            gather_bytes: class.map_or(geometry.group, |class| class.data().min(geometry.group)),
-            spare: None,
+            base: 0,
+            expected,
+            recent: 0,
+            write_behind: WriteBehind::Off,
+            reserved: None,
+            unpublished_end: 0,
             group: 0,
             fill: 0,
             checksums: Vec::new(),
@@ -73,8 +94,7 @@ impl<D: Disk> Body<D> {
             access: Access::Direct,
             writeback: None,
             flushes: 0,
-            units_in_flight: BTreeSet::new(),
-            in_flight: FuturesUnordered::new(),
+            in_flight: FuturesOrdered::new(),
             broken: false,
             cut: false,
             cut_inside_unit: None,
@@ -109,37 +129,35 @@ impl<D: Disk> Body<D> {
         replica: &Replica<D>,
         done: CompletedWrite<D>,
     ) -> Result<(), StoreError> {
-        let CompletedWrite { result, buf, kind } = done;
-        match &kind {
-            WriteKind::Units { keep: true, .. }
-            | WriteKind::Tail(_)
-            | WriteKind::TailCopy
-            | WriteKind::Slot { .. } => self.gather = Some(buf),
-            WriteKind::Units { keep: false, .. } => self.spare = Some(buf),
-            WriteKind::Page => drop(buf),
-        }
-        // Ignore the error, because closing a replica must succeed on a full disk. The tail is
+        let CompletedWrite {
+            result,
+            mut buf,
+            kind,
+        } = done;
+        // Ignore a full disk here, because closing a replica must succeed on one. The tail is
         // copied to the data file later, when a reader needs it.
-        if matches!((&kind, &result), (WriteKind::TailCopy, Err(error)) if error.is_full()) {
-            return Ok(());
-        }
+        let result = match (result, &kind) {
+            (Err(error), WriteKind::TailCopy) if error.is_full() => Ok(()),
+            (result, _) => replica.volume.check(result),
+        };
         if result.is_err() {
-            self.broken = true;
+            self.mark_broken(replica);
         }
-        replica.volume.check(result)?;
+        match &kind {
+            WriteKind::Units { keep: false, .. } if !(self.broken && replica.is_buffered()) => {
+                buf.retract();
+            }
+            WriteKind::Units { keep: false, .. } | WriteKind::Page => {}
+            _ => self.gather = Some(buf),
+        }
+        result?;
         match kind {
-            WriteKind::Units { from, tail, .. } => {
-                self.units_in_flight.remove(&from);
+            // An earlier write has left a gap.
+            WriteKind::Units { .. } if self.broken => {}
+            WriteKind::Units { end, tail, .. } => {
                 let file = self.file.clone().expect("units are written to a file");
                 file.tail.set(tail.or(file.tail.get()));
-                // Writes can complete in any order, so only the bytes before the first in-flight
-                // write are known to be in the data file.
-                file.in_place.set(
-                    self.units_in_flight
-                        .first()
-                        .copied()
-                        .unwrap_or(self.submitted),
-                );
+                file.in_place.set(end);
                 if file.in_place.get() >= replica.meta.borrow().on_disk {
                     self.moved_to_file(replica, &file, file.in_place.get());
                 }
@@ -157,11 +175,25 @@ impl<D: Disk> Body<D> {
                 length,
             } => {
                 lease.extent.wrote(sequence);
-                let mut meta = replica.meta.borrow_mut();
-                meta.move_to(Location::Slot(lease), length);
+                replica
+                    .meta
+                    .borrow_mut()
+                    .move_to(Location::Slot(lease), length);
             }
         }
+        self.retract_if_written(replica);
         Ok(())
+    }
+
+    /// Records that the gathered bytes will never be written. Space was reserved for any flushed
+    /// ones, so the volume is then at fault. Their buffers stay published until it is opened again.
+    pub(crate) fn mark_broken(&mut self, replica: &Replica<D>) {
+        self.broken = true;
+        replica.meta.borrow_mut().published.clear();
+        if replica.is_buffered() {
+            let reason = || format!("cannot write acknowledged bytes of {}", replica.id);
+            replica.volume.shared.fail(reason);
+        }
     }
 
     /// Records that the replica's data now lives in its own file, which holds `on_disk` bytes. The
@@ -194,124 +226,18 @@ impl<D: Disk> Body<D> {
         write: impl Future<Output = (Result<(), DiskError>, D::Buf)> + 'static,
         kind: WriteKind<D>,
     ) -> Result<(), StoreError> {
-        self.in_flight.push(Box::pin(async move {
+        self.in_flight.push_back(Box::pin(async move {
             let (result, buf) = write.await;
             CompletedWrite { result, buf, kind }
         }));
-        if let std::task::Poll::Ready(Some(done)) = futures_util::poll!(self.in_flight.next()) {
+        self.reap(replica).await
+    }
+
+    /// Handles the writes that have completed, without waiting for the others.
+    pub(super) async fn reap(&mut self, replica: &Replica<D>) -> Result<(), StoreError> {
+        while let Poll::Ready(Some(done)) = futures_util::poll!(self.in_flight.next()) {
             self.completed(replica, done)?;
         }
-        Ok(())
-    }
-
-    // ---- buffers
-
-    /// Returns a buffer from the pool or from a completed write, whichever is available first.
-    /// Waiting only on the pool could deadlock, because this body may be holding the very buffers
-    /// that the pool needs.
-    pub(crate) async fn acquire(
-        &mut self,
-        replica: &Replica<D>,
-        bytes: usize,
-    ) -> Result<D::Buf, StoreError> {
-        loop {
-            if let Some(spare) = self.spare.take_if(|spare| spare.as_ref().len() >= bytes) {
-                return Ok(spare);
-            }
-            if self.in_flight.is_empty() {
-                return Ok(replica.volume.disk.buf(bytes).await);
-            }
-            let done =
-                match select(pin!(replica.volume.disk.buf(bytes)), self.in_flight.next()).await {
-                    Either::Left((buf, _)) => return Ok(buf),
-                    Either::Right((done, _)) => done,
-                };
-            if let Some(done) = done {
-                self.completed(replica, done)?;
-            }
-        }
-    }
-
-    /// Ensures that the gather buffer is available and can hold `min_capacity` bytes of the current
-    /// group.
-    pub(crate) async fn ensure_gather(
-        &mut self,
-        replica: &Replica<D>,
-        min_capacity: usize,
-    ) -> Result<(), StoreError> {
-        if self.gather.is_none() && self.fill > 0 {
-            self.drain(replica).await?;
-        }
-        if self.gather.is_none() && self.submitted < self.received() {
-            self.reload_buffer(replica).await?;
-        }
-        if self.gather.is_none() {
-            // If there is still no buffer, every received byte must already have been submitted to
-            // the data file. This happens after loading a replica that ends on a unit boundary.
-            assert!(
-                self.submitted == self.received(),
-                "gathered bytes went missing"
-            );
-            let wide = min_capacity > self.gather_bytes || self.group > 0;
-            let bytes = if wide {
-                self.geometry.group
-            } else {
-                self.gather_bytes
-            };
-            self.gather = Some(self.acquire(replica, self.front + bytes).await?);
-        }
-        let capacity = self
-            .gather
-            .as_ref()
-            .expect("the gather buffer was just allocated")
-            .as_ref()
-            .len()
-            - self.front;
-        if capacity < min_capacity {
-            let mut wide = self
-                .acquire(replica, self.front + self.geometry.group)
-                .await?;
-            let old = self
-                .gather
-                .take()
-                .expect("the gather buffer was just allocated");
-            let range = self.front..self.front + self.fill;
-            wide.as_mut()[range.clone()].copy_from_slice(&old.as_ref()[range]);
-            replica
-                .volume
-                .counters
-                .update(|c| c.bytes_copied += self.fill as u64);
-            self.gather = Some(wide);
-        }
-        Ok(())
-    }
-
-    /// Flushes and frees an idle writer's buffers. [`Self::reload_buffer`] reads the data back when
-    /// the writer resumes. A small TEMPORARY replica keeps its buffer, because its data is not
-    /// stored anywhere else.
-    pub(crate) async fn rest(&mut self, replica: &Replica<D>) -> Result<(), StoreError> {
-        if self.gather.is_some() || !self.in_flight.is_empty() {
-            self.flush(replica).await?;
-        }
-        self.record_sync(replica).await?;
-        self.spare = None;
-        replica.trim_reservation();
-        if replica.meta.borrow().on_disk == self.received() {
-            self.gather = None;
-        }
-        Ok(())
-    }
-
-    /// Reads the gathered bytes back after [`Self::rest`] has freed their buffer.
-    async fn reload_buffer(&mut self, replica: &Replica<D>) -> Result<(), StoreError> {
-        let loaded = Self::load(replica, self.received()).await?;
-        if loaded.checksums != self.checksums {
-            return Err(StoreError::corrupt(
-                replica.id,
-                "data read back differs from what was written",
-            ));
-        }
-        self.gather = loaded.gather;
         Ok(())
     }
 
@@ -358,7 +284,8 @@ impl<D: Disk> Body<D> {
         Ok(end)
     }
 
-    /// Appends a packet; see [`crate::ReplicaWriter::write`].
+    /// Appends a packet; see [`crate::ReplicaWriter::write`]. With `shares`, returns its bytes from
+    /// the gather buffer, unless it is short.
     pub(crate) async fn write(
         &mut self,
         replica: &Replica<D>,
@@ -366,10 +293,16 @@ impl<D: Disk> Body<D> {
         offset: u64,
         data: &[Bytes],
         checksums: &[u8],
-    ) -> Result<(), StoreError> {
+        shares: bool,
+    ) -> Result<Option<Vec<Bytes>>, StoreError> {
         self.check_usable(replica)?;
         let total = data.iter().map(|slice| slice.len() as u64).sum();
         let end = self.check_packet(replica, offset, total, checksums.len())?;
+        let resent = self.received().min(end) - offset;
+        self.recent = (self.recent + total as usize).min(self.geometry.group);
+        if self.write_behind == WriteBehind::Active && resent < total && !self.is_reserved(end) {
+            Box::pin(self.reserve(replica, end)).await?;
+        }
         let id = replica.id;
         let chunk = self.geometry.bytes_per_checksum as u64;
         let first = offset / chunk;
@@ -377,6 +310,9 @@ impl<D: Disk> Body<D> {
             data,
             index: 0,
             at: 0,
+            // Resent bytes are not gathered, and may differ from the replica's.
+            shared: (shares && total >= SHARED_BYTES_MIN)
+                .then(|| copy_prefix(data, resent as usize)),
         };
         let mut position = offset;
         let (checksums, _) = checksums.as_chunks();
@@ -419,9 +355,25 @@ impl<D: Disk> Body<D> {
             }
             position = piece_end;
             index += 1;
-            replica.meta.borrow_mut().received = self.received();
         }
-        Ok(())
+        Ok(cursor.shared)
+    }
+
+    /// Returns where in the gather buffer the next bytes go: `bytes` of them, or as many as fit in
+    /// one group.
+    async fn next_range(
+        &mut self,
+        replica: &Replica<D>,
+        bytes: usize,
+    ) -> Result<Range<usize>, StoreError> {
+        if self.fill == self.geometry.group {
+            Box::pin(self.close_group(replica)).await?;
+        }
+        let bytes = bytes.min(self.geometry.group - self.fill);
+        if !self.has_room(bytes) {
+            Box::pin(self.make_room(replica, bytes)).await?;
+        }
+        Ok(self.index(self.fill)..self.index(self.fill + bytes))
     }
 
     /// Verifies and appends as many whole chunks as fit in the current group, and returns the
@@ -433,18 +385,11 @@ impl<D: Disk> Body<D> {
         cursor: &mut PacketCursor<'_>,
         expected: &[[u8; 4]],
     ) -> Result<usize, StoreError> {
-        if self.fill == self.geometry.group {
-            self.close_group(replica).await?;
-        }
         let chunk = self.geometry.bytes_per_checksum;
-        let bytes = (expected.len() * chunk).min(self.geometry.group - self.fill);
-        self.ensure_gather(replica, self.fill + bytes).await?;
-        let (start, before) = (self.front + self.fill, self.checksums.len());
-        let target = &mut self
-            .gather
-            .as_mut()
-            .expect("ensure_gather provided a buffer")
-            .as_mut()[start..start + bytes];
+        let range = self.next_range(replica, expected.len() * chunk).await?;
+        let before = self.checksums.len();
+        let buf = self.gather.as_mut().expect("there is room");
+        let target = buf.range_mut(range.clone());
         cursor.copy_to(target);
         let mut mismatch = None;
         for (data, expected) in target.chunks(chunk).zip(expected) {
@@ -454,6 +399,9 @@ impl<D: Disk> Body<D> {
                 break;
             }
             self.checksums.push(computed);
+        }
+        if mismatch.is_none() {
+            cursor.share(buf, range);
         }
         let count = self.checksums.len() - before;
         self.record_received(replica, count * chunk);
@@ -489,10 +437,7 @@ impl<D: Disk> Body<D> {
         prefix_crc: Option<u32>,
         expected: u32,
     ) -> Result<u32, StoreError> {
-        if self.fill == self.geometry.group {
-            self.close_group(replica).await?;
-        }
-        self.ensure_gather(replica, self.fill + bytes).await?;
+        let range = self.next_range(replica, bytes).await?;
         let chunk = self.geometry.bytes_per_checksum;
         let chunk_offset = self.fill % chunk;
         let before = if chunk_offset == 0 {
@@ -503,12 +448,8 @@ impl<D: Disk> Body<D> {
                 .last()
                 .expect("a partial chunk has a checksum")
         };
-        let start = self.front + self.fill;
-        let target = &mut self
-            .gather
-            .as_mut()
-            .expect("ensure_gather provided a buffer")
-            .as_mut()[start..start + bytes];
+        let buf = self.gather.as_mut().expect("there is room");
+        let target = buf.range_mut(range.clone());
         cursor.copy_to(target);
         let crc = crc32c_append(prefix_crc.unwrap_or(before), target);
         if crc != expected {
@@ -520,6 +461,7 @@ impl<D: Disk> Body<D> {
         } else {
             crc
         };
+        cursor.share(buf, range);
         if chunk_offset == 0 {
             self.checksums.push(whole);
         } else {

@@ -63,21 +63,16 @@ impl<D: Disk> Body<D> {
         let Some(buf) = &self.gather else {
             return true;
         };
-        let (chunk, data) = (
-            self.geometry.bytes_per_checksum,
-            &buf.as_ref()[self.front..],
-        );
-        let intact = verified(
-            chunk,
-            &data[read.clone()],
-            &self.checksums[read.start / chunk..],
-        );
+        let chunk = self.geometry.bytes_per_checksum;
+        assert_eq!(read.start, self.base);
+        let data = &buf.as_ref()[self.front..self.index(read.end)];
+        let intact = verified(chunk, data, &self.checksums[read.start / chunk..]);
         self.checksums.truncate(self.geometry.chunks(self.fill));
         let start = self.fill / chunk * chunk;
         if let Some(partial) = self.checksums.get_mut(start / chunk) {
             // If the stored checksum does not match the whole chunk, the new one must not match either.
-            *partial ^=
-                crc32c(&data[start..read.end.min(start + chunk)]) ^ crc32c(&data[start..self.fill]);
+            let last = &data[start - self.base..];
+            *partial ^= crc32c(&last[..last.len().min(chunk)]) ^ crc32c(&last[..self.fill - start]);
         }
         read.start + intact >= self.fill
     }
@@ -94,7 +89,7 @@ impl<D: Disk> Body<D> {
         let buf = replica
             .volume
             .disk
-            .buf(self.front + self.geometry.group)
+            .buf(self.buffer_size(on_disk as usize))
             .await;
         let end = self.front + (on_disk as usize).next_multiple_of(PAGE);
         let buf = replica
@@ -131,13 +126,18 @@ impl<D: Disk> Body<D> {
         let whole = geometry.whole(length);
         let (group_offset, partial) = ((whole - start) as usize, (length - whole) as usize);
         self.submitted = whole;
+        self.base = group_offset;
         self.fill = group_offset + partial;
         let mut read = group_offset..group_offset;
         if partial == 0 {
             self.checksums = file.read_checksums(start..whole).await?;
         } else {
-            let at = self.front + group_offset;
-            let buf = replica.volume.disk.buf(self.front + geometry.group).await;
+            let at = self.front;
+            let buf = replica
+                .volume
+                .disk
+                .buf(self.buffer_size(geometry.unit))
+                .await;
             let (buf, unit) = if whole + geometry.unit as u64 <= geometry.whole(on_disk) {
                 let end = whole + geometry.unit as u64;
                 self.checksums = file.read_checksums(start..end).await?;

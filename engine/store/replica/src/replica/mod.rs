@@ -2,6 +2,7 @@
 
 pub(crate) mod adopted;
 pub(crate) mod body;
+mod buffer;
 pub(crate) mod file;
 pub(crate) mod gather;
 pub(crate) mod history;
@@ -12,6 +13,7 @@ pub(crate) mod location;
 pub(crate) mod map;
 pub(crate) mod names;
 pub(crate) mod placement;
+mod write_behind;
 pub(crate) mod writeback;
 
 use crate::layout::geometry::Geometry;
@@ -24,7 +26,7 @@ use futures_util::lock::Mutex;
 use hadal_env::Disk;
 use hadal_types::{Block, BlockId, GenerationStamp, ReplicaState};
 use history::History;
-use location::Location;
+use location::{Location, Published};
 use std::cell::{Cell, Ref, RefCell, RefMut};
 use std::ops::{Deref, DerefMut};
 use std::rc::Rc;
@@ -43,6 +45,11 @@ pub(crate) struct Meta<D: Disk> {
     pub(crate) received: u64,
     /// Bytes that the kernel has finished writing.
     pub(crate) on_disk: u64,
+    /// The length at the last flush, if some of those bytes are only in write buffers. It is then
+    /// greater than `on_disk`.
+    pub(crate) buffered: Option<u64>,
+    /// The published buffers that reach beyond `on_disk`, in order.
+    pub(crate) published: Vec<Rc<Published>>,
     /// Bytes acknowledged by all downstream nodes.
     pub(crate) acked: u64,
     /// Bytes known to be on the device.
@@ -79,6 +86,8 @@ impl<D: Disk> Meta<D> {
             recovery: None,
             received: block.length,
             on_disk: block.length,
+            buffered: None,
+            published: Vec::new(),
             acked: block.length,
             durable,
             location,
@@ -100,6 +109,13 @@ impl<D: Disk> Meta<D> {
             self.stale.push(old);
         }
         self.on_disk = on_disk;
+        self.buffered.take_if(|length| *length <= on_disk);
+        self.published.retain(|it| it.end() > on_disk);
+    }
+
+    /// The number of bytes that survive a crash of this process.
+    pub(crate) fn flushed(&self) -> u64 {
+        self.buffered.unwrap_or(self.on_disk)
     }
 }
 
@@ -240,15 +256,20 @@ impl<D: Disk> Replica<D> {
     }
 
     /// Returns the number of bytes visible to readers. A FINALIZED replica is fully visible. An RBW
-    /// replica exposes the bytes that are both on disk and acknowledged downstream. Other states
+    /// replica exposes the bytes that are both flushed and acknowledged downstream. Other states
     /// expose nothing.
     pub(crate) fn visible(&self) -> u64 {
         let meta = self.meta.borrow();
         match meta.state {
             ReplicaState::Finalized => meta.on_disk,
-            ReplicaState::Rbw => meta.acked.min(meta.on_disk),
+            ReplicaState::Rbw => meta.acked.min(meta.flushed()),
             ReplicaState::Rwr | ReplicaState::Temporary | ReplicaState::Rur => 0,
         }
+    }
+
+    /// Returns whether some flushed bytes are only in write buffers.
+    pub(crate) fn is_buffered(&self) -> bool {
+        self.meta.borrow().buffered.is_some()
     }
 
     pub(crate) fn info(&self) -> ReplicaInfo {
@@ -259,7 +280,7 @@ impl<D: Disk> Replica<D> {
             original_state: meta.state,
             storage: self.volume.storage,
             instance: self.instance,
-            bytes_on_disk: meta.on_disk,
+            bytes_flushed: meta.flushed(),
             bytes_acked: meta.acked,
             visible_length: self.visible(),
             bytes_per_checksum: self.geometry.bytes_per_checksum as u32,

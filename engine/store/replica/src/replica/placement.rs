@@ -1,6 +1,6 @@
 //! Writes gathered data to a slot or to the replica's own files, and makes it durable.
 
-use super::body::{Body, WriteKind};
+use super::body::{Body, Reserved, WriteKind};
 use super::file::{Access, ReplicaFile, TailRef};
 use super::history::History;
 use super::{Location, Replica, names};
@@ -9,21 +9,20 @@ use crate::layout::format::{FileHeader, SlotHeader, StoredState, TailRecord, enc
 use crate::layout::geometry::{PAGE, SlotClass};
 use crate::volume::slot_lease::{SlotLease, take_slot};
 use futures_util::stream::StreamExt;
-use hadal_env::{Disk, File, WriteAt};
+use hadal_env::{Disk, DiskBuf, File, WriteAt};
 use hadal_types::{GenerationStamp, ReplicaState};
 use std::ops::Range;
 use std::rc::Rc;
-use store_record::checksum::crc32c;
 
 /// On a rotational volume, a longer flush goes to the replica's own files. It most likely comes from
 /// a Hadoop client's first packets, and each slot that the replica then outgrew would cost seeks.
-const BULK_FLUSH_BYTES: u64 = 192 << 10;
+pub(super) const BULK_FLUSH_BYTES: u64 = 192 << 10;
 
 impl<D: Disk> Body<D> {
     // ---- dedicated files
 
     /// Returns the replica's own file, creating an empty one if necessary.
-    async fn ensure_file(
+    pub(super) async fn ensure_file(
         &mut self,
         replica: &Replica<D>,
     ) -> Result<Rc<ReplicaFile<D>>, StoreError> {
@@ -63,15 +62,22 @@ impl<D: Disk> Body<D> {
         Ok(file)
     }
 
-    /// Cleans up after a failed write, whose error the caller reports. If the data never reached the
-    /// replica's new files, nothing else refers to them, so they are removed.
+    /// Cleans up after a failed write, whose error the caller reports.
     pub(crate) async fn abandon(&mut self, replica: &Replica<D>) {
         // In-flight writes own buffers, so wait for them to finish.
-        let _ = self.drain(replica).await;
+        let _ = self.write_out(replica).await;
+        self.mark_broken(replica);
+        self.retract_if_written(replica);
+        self.remove_unused_files(replica).await;
+    }
+
+    /// Removes the replica's new files if the data never reached them, since nothing else refers to
+    /// them.
+    async fn remove_unused_files(&mut self, replica: &Replica<D>) {
         let volume = &replica.volume;
         let has_moved = matches!(replica.meta.borrow().location, Location::File(_));
         if let Some(file) = self.file.take_if(|_| !has_moved && volume.alive().is_ok()) {
-            self.broken = true;
+            self.handles = None;
             if names::remove(volume, &file.path).await.is_ok() {
                 volume.shared.free_bytes(file.bytes());
                 let _ = volume.sync_replicas_dir().await;
@@ -106,20 +112,20 @@ impl<D: Disk> Body<D> {
                 self.completed(replica, done)?;
             }
         }
-        self.ensure_gather(replica, self.fill).await?;
+        self.ensure_gather(replica).await?;
         if self.submitted < self.received() {
             self.write_units(replica, &file, self.fill, false).await?;
         } else {
-            self.spare = self.gather.take();
+            self.gather = None;
         }
         self.group += 1;
         self.fill = 0;
         self.checksums.clear();
-        self.write_behind(replica, &file).await
+        self.advance_writeback(replica, &file).await
     }
 
     /// Lets writeback follow the cached writes that have completed.
-    async fn write_behind(
+    async fn advance_writeback(
         &mut self,
         replica: &Replica<D>,
         file: &ReplicaFile<D>,
@@ -132,7 +138,6 @@ impl<D: Disk> Body<D> {
         if self.writeback.as_ref().is_some_and(|it| it.is_behind()) {
             // The wait can take seconds, and the shard's other disks need the buffers.
             self.drain(replica).await?;
-            self.spare = None;
             if let Some(writeback) = &self.writeback {
                 writeback.wait_for_run().await;
             }
@@ -166,29 +171,26 @@ impl<D: Disk> Body<D> {
             );
             handles.direct = Some(data.clone());
         }
+        if !keep {
+            self.publish_group(replica);
+        }
         let mut buf = self.gather.take().expect("gather buffer is present");
-        self.fill_head(replica, buf.as_mut(), end);
+        self.fill_head(replica, &mut buf, end);
+        let units = self.index(self.unwritten_from())..self.index(end);
         self.submitted = stop;
-        self.units_in_flight.insert(from);
         let head_offset = geometry.head_offset(self.group);
         file.begin_data_write(self.access, stop);
         file.begin_meta_write(head_offset + geometry.head as u64);
-        // A flush also writes the tail, from a copy that follows the gathered data if there is room.
-        let (tail_data, at) = (front + end..front + self.fill, front + end + geometry.unit);
-        let has_room = at + PAGE + geometry.unit <= buf.as_ref().len();
-        let tail = (!tail_data.is_empty() && has_room).then(|| {
-            buf.as_mut().copy_within(tail_data, at + PAGE);
-            self.fill_tail(replica, file, buf.as_mut(), at)
-        });
+        let tail = (end < self.fill).then(|| self.fill_tail(replica, file, &mut buf));
         let kind = WriteKind::Units {
-            from,
+            end: stop,
             keep,
             tail: tail.as_ref().map(|(tail, _)| *tail),
         };
         let write = async move {
             // Write the data first. The new units are not valid until the head contains their
             // checksums.
-            let units = (&data, front + (from - start) as usize..front + end, from);
+            let units = (&data, units, from);
             let head = (&meta, front - geometry.head..front, head_offset);
             let tail = tail.map(|(tail, range)| (&meta, range, geometry.tail_offset(tail.slot)));
             let writes = [units, head].into_iter().chain(tail);
@@ -204,14 +206,13 @@ impl<D: Disk> Body<D> {
         self.submit(replica, write, kind).await
     }
 
-    /// Builds a record for the incomplete last unit at `buf[at..]`, where its data already follows the
-    /// header page. Returns the record and the range to write.
+    /// Builds a record for the incomplete last unit at the front of the gather buffer.
+    /// Returns the record and the range to write.
     fn fill_tail(
         &mut self,
         replica: &Replica<D>,
         file: &ReplicaFile<D>,
-        buf: &mut [u8],
-        at: usize,
+        buf: &mut D::Buf,
     ) -> (TailRef, Range<usize>) {
         let bytes = self.fill % self.geometry.unit;
         let tail = TailRef {
@@ -228,19 +229,22 @@ impl<D: Disk> Body<D> {
             synced_length: replica.meta.borrow().durable.min(self.received()),
             checksums: self.checksums[self.geometry.chunks(self.fill - bytes)..].to_vec(),
         };
-        let end = at + PAGE + bytes.next_multiple_of(PAGE);
-        record.encode(&self.geometry, &mut buf[at..at + PAGE]);
-        buf[at + PAGE + bytes..end].fill(0);
+        let data = buf.as_ref()[self.index(self.fill - bytes)..self.index(self.fill)].to_vec();
+        let range = 0..PAGE + bytes.next_multiple_of(PAGE);
+        let (header, rest) = buf.range_mut(range.clone()).split_at_mut(PAGE);
+        record.encode(&self.geometry, header);
+        rest[..bytes].copy_from_slice(&data);
+        rest[bytes..].fill(0);
         self.cut = false;
-        (tail, at..end)
+        (tail, range)
     }
 
     /// Encodes the checksums of the group's first `end` bytes into the buffer, immediately before
     /// the data.
-    fn fill_head(&self, replica: &Replica<D>, buf: &mut [u8], end: usize) {
+    fn fill_head(&self, replica: &Replica<D>, buf: &mut D::Buf, end: usize) {
         let chunks = self.geometry.chunks(end);
         let first = self.group_start() / self.geometry.bytes_per_checksum as u64;
-        let head = &mut buf[self.front - self.geometry.head..self.front];
+        let head = buf.range_mut(self.front - self.geometry.head..self.front);
         head.fill(0);
         encode_checksums(replica.id, first, &self.checksums[..chunks], head);
     }
@@ -259,6 +263,7 @@ impl<D: Disk> Body<D> {
         let (unit, fill) = (self.geometry.unit, self.fill);
         let full = fill / unit * unit;
         if self.group_start() + full as u64 > self.submitted {
+            self.ensure_gather(replica).await?;
             self.write_units(replica, file, full, true).await?;
             self.drain(replica).await?;
         }
@@ -269,14 +274,10 @@ impl<D: Disk> Body<D> {
             (tail.unit, tail.bytes) == (index, bytes) && tail.sequence >= floor && !self.cut
         });
         if bytes > 0 && !written {
-            self.ensure_gather(replica, fill).await?;
+            self.ensure_gather(replica).await?;
             let handle = file.open_meta().await?;
             let mut buf = self.gather.take().expect("gather buffer is present");
-            // It is safe to overwrite the preceding page of the buffer with the tail's header. That
-            // page holds either units that are already in the data file, or the group head, which
-            // is rebuilt before every write.
-            let (tail, range) =
-                self.fill_tail(replica, file, buf.as_mut(), self.front + full - PAGE);
+            let (tail, range) = self.fill_tail(replica, file, &mut buf);
             let offset = self.geometry.tail_offset(tail.slot);
             let write = async move { handle.write_at(buf, range, offset).await };
             self.submit(replica, write, WriteKind::Tail(tail)).await?;
@@ -284,18 +285,27 @@ impl<D: Disk> Body<D> {
         }
         file.in_place.set(self.submitted);
         self.moved_to_file(replica, file, self.received());
+        self.retract_if_written(replica);
         Ok(())
     }
 
     // ---- slots
 
-    /// Returns the slot class for this replica, or `None` if the replica has or needs its own file.
-    fn slot_class(&self, replica: &Replica<D>) -> Option<SlotClass> {
-        if self.file.is_some() || self.group > 0 {
+    /// Returns the slot class for this replica at `length` bytes, or `None` if it has or needs its own
+    /// file.
+    fn slot_class(&self, replica: &Replica<D>, length: u64) -> Option<SlotClass> {
+        if self.file.is_some() || length > self.geometry.group as u64 {
             return None;
         }
         let small = replica.volume.options.small_bytes as usize;
-        SlotClass::for_length(self.received(), self.geometry.bytes_per_checksum, small)
+        SlotClass::for_length(length, self.geometry.bytes_per_checksum, small)
+    }
+
+    /// Like [`Self::slot_class`], but also returns `None` if the replica is likely to keep growing.
+    pub(super) fn class_for_flush(&self, replica: &Replica<D>, length: u64) -> Option<SlotClass> {
+        let is_bulk = replica.volume.shared.is_rotational() && length > BULK_FLUSH_BYTES;
+        self.slot_class(replica, length)
+            .filter(|_| !is_bulk && self.flushes < replica.volume.options.slot_flushes)
     }
 
     /// Returns the replica's slot if finalizing it takes only a new header. This is the usual case
@@ -322,7 +332,7 @@ impl<D: Disk> Body<D> {
         stamp: GenerationStamp,
     ) -> Result<(), StoreError> {
         self.drain(replica).await?;
-        self.ensure_gather(replica, self.fill).await?;
+        self.ensure_gather(replica).await?;
         let current = self
             .slot_to_finalize(replica)
             .filter(|it| state == StoredState::Finalized && it.extent.class == class);
@@ -331,8 +341,16 @@ impl<D: Disk> Body<D> {
                 lease.rewrites.update(|it| it | 1);
                 (lease, 0)
             }
-            None => (Rc::new(take_slot(&replica.volume, class).await?), self.fill),
+            None => {
+                let lease = match self.reserved.take() {
+                    Some(Reserved::Slot(slot)) => slot.occupy(),
+                    _ => take_slot(&replica.volume, class).await?,
+                };
+                (Rc::new(lease), self.fill)
+            }
         };
+        let class = lease.extent.class;
+        assert!(self.base == 0 && class.fits(self.received(), self.geometry.bytes_per_checksum));
         let (sequence, synced_sequence) = replica.volume.shared.begin_slot_write();
         let header = SlotHeader {
             state,
@@ -351,8 +369,8 @@ impl<D: Disk> Body<D> {
         let mut buf = self.gather.take().expect("ensure_gather provided a buffer");
         let (start, stop) = (self.front - class.header(), self.front + self.fill);
         let padded = self.front + self.fill.next_multiple_of(PAGE);
-        header.encode(&mut buf.as_mut()[start..self.front]);
-        buf.as_mut()[stop..padded].fill(0);
+        header.encode(buf.range_mut(start..self.front));
+        buf.range_mut(stop..padded).fill(0);
         let end = self.front + data_bytes.next_multiple_of(PAGE);
         let (owner, offset) = (lease.clone(), lease.offset());
         let write = async move {
@@ -388,20 +406,27 @@ impl<D: Disk> Body<D> {
         if state == ReplicaState::Temporary && self.file.is_none() {
             return Ok(());
         }
+        let reserved = match &self.reserved {
+            Some(Reserved::Slot(slot)) => Some(slot.class()),
+            _ => None,
+        };
+        if reserved.is_some() && self.file.is_some() {
+            // The replica was about to outgrow the slot, but its files got no space.
+            Box::pin(self.remove_unused_files(replica)).await;
+        }
         if matches!(location, Location::Slot(_))
             && on_disk == self.received()
             && self.file.is_none()
         {
             return Ok(());
         }
-        let is_bulk = replica.volume.shared.is_rotational() && self.received() > BULK_FLUSH_BYTES;
-        match self.slot_class(replica) {
-            Some(class) if !is_bulk && self.flushes < replica.volume.options.slot_flushes => {
-                self.flushes += 1;
+        match reserved.or_else(|| self.class_for_flush(replica, self.received())) {
+            Some(class) => {
+                self.flushes += u32::from(reserved.is_none());
                 self.write_slot(replica, class, StoredState::Rbw, stamp)
                     .await
             }
-            _ => {
+            None => {
                 let file = self.ensure_file(replica).await?;
                 self.flush_file(replica, &file).await
             }
@@ -491,7 +516,11 @@ impl<D: Disk> Body<D> {
     ) -> Result<(), StoreError> {
         self.check_usable(replica)?;
         self.drain(replica).await?;
-        if let Some(class) = self.slot_class(replica) {
+        if stamp != replica.stamp() {
+            // A buffer could not be replayed into a torn version that has the new stamp.
+            self.write_out(replica).await?;
+        }
+        if let Some(class) = self.slot_class(replica, self.received()) {
             self.write_slot(replica, class, StoredState::Finalized, stamp)
                 .await?;
             if durable {
@@ -538,9 +567,9 @@ impl<D: Disk> Body<D> {
         if from == length || is_in_place {
             return Ok(());
         }
-        self.ensure_gather(replica, self.fill).await?;
+        self.ensure_gather(replica).await?;
         let data = file.open_data(Access::Cached).await?;
-        let range = self.front + (from - self.group_start()) as usize..self.front + self.fill;
+        let range = self.index(self.unwritten_from())..self.index(self.fill);
         let buf = self.gather.take().expect("gather buffer is present");
         file.begin_data_write(Access::Cached, length);
         let write = async move { data.write_at(buf, range, from).await };
@@ -614,7 +643,9 @@ impl<D: Disk> Body<D> {
         stamp: GenerationStamp,
     ) -> Result<(), StoreError> {
         self.check_usable(replica)?;
-        self.drain(replica).await?;
+        self.write_out(replica).await?;
+        // Scrubbing frees preallocated space.
+        self.reserved = None;
         if let Some(file) = self.file.clone() {
             let stale = file.has_stale_trailing_data.get();
             let was_open = replica.meta.borrow().state != ReplicaState::Finalized;
@@ -655,7 +686,7 @@ impl<D: Disk> Body<D> {
                 self.scrub(replica, &file).await?;
             }
         } else if matches!(replica.meta.borrow().location, Location::Slot(_)) {
-            match self.slot_class(replica) {
+            match self.slot_class(replica, self.received()) {
                 Some(class) => {
                     self.write_slot(replica, class, StoredState::Rbw, stamp)
                         .await?
@@ -687,10 +718,10 @@ impl<D: Disk> Body<D> {
         file: &Rc<ReplicaFile<D>>,
     ) -> Result<(), StoreError> {
         file.truncate_to(self.received()).await?;
-        let end = (self.submitted - self.group_start()) as usize;
+        let end = self.unwritten_from();
         if end > 0 {
             let mut buf = self.acquire(replica, self.front).await?;
-            self.fill_head(replica, buf.as_mut(), end);
+            self.fill_head(replica, &mut buf, end);
             let (handle, range) = (
                 file.open_meta().await?,
                 self.front - self.geometry.head..self.front,
@@ -703,42 +734,5 @@ impl<D: Disk> Body<D> {
         file.sync().await?;
         file.has_stale_trailing_data.set(false);
         Ok(())
-    }
-
-    /// Truncates the replica to `length` in memory, without touching the disk. Returns false if the
-    /// truncation needs data that is no longer in the gather buffer.
-    pub(crate) fn truncate_in_memory(&mut self, replica: &Replica<D>, length: u64) -> bool {
-        let start = self.group_start();
-        if length < start
-            || length < self.submitted
-            || length > self.received()
-            || (self.gather.is_none() && length > start)
-        {
-            return false;
-        }
-        self.cut |= length < self.received();
-        self.fill = (length - start) as usize;
-        self.truncate_checksums();
-        replica.meta.borrow_mut().received = length;
-        true
-    }
-
-    /// Drops the checksums past `fill`. If the last chunk is now partial, recomputes its checksum
-    /// from the gathered data.
-    fn truncate_checksums(&mut self) {
-        let chunk = self.geometry.bytes_per_checksum;
-        self.checksums.truncate(self.geometry.chunks(self.fill));
-        if !self.fill.is_multiple_of(chunk) {
-            let range: Range<usize> =
-                self.front + self.fill / chunk * chunk..self.front + self.fill;
-            let buf = self
-                .gather
-                .as_ref()
-                .expect("a partial chunk is in the gather buffer");
-            *self
-                .checksums
-                .last_mut()
-                .expect("a partial chunk has a checksum") = crc32c(&buf.as_ref()[range]);
-        }
     }
 }

@@ -112,6 +112,8 @@ impl<D: Disk> ReplicaStore<D> {
             recovery: None,
             received: 0,
             on_disk: 0,
+            buffered: None,
+            published: Vec::new(),
             acked: 0,
             durable: 0,
             location: Location::Memory,

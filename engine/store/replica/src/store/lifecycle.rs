@@ -6,6 +6,7 @@
 //! Each volume is recovered in a store of its own and then merged into the shard's store. No volume
 //! has to wait for another, and one can join while the others are serving.
 
+use super::replay::replay;
 use super::startup::{Loader, rank};
 use super::survey::survey;
 use super::upkeep::Upkeep;
@@ -13,7 +14,6 @@ use crate::replica::Replica;
 use crate::replica::file::Access;
 use crate::replica::location::Location;
 use crate::replica::map::{MapPart, ReplicaMap};
-use crate::volume::counters::Counters;
 use crate::volume::{Volume, VolumeParts};
 use crate::{ReplicaStore, StartupReport, StoreError, StoreIdentity, StoreOptions, VolumeSpec};
 use futures_util::future::join_all;
@@ -68,7 +68,8 @@ impl<D: Disk> ReplicaStore<D> {
     /// Opens the volumes, formats the empty ones, and recovers replicas according to the table in
     /// `recovery::table`. FINALIZED replicas are loaded from their metadata, and their data is read
     /// only if a crash may have torn it. RBW replicas become RWR and keep their longest verified
-    /// prefix. TEMPORARY replicas and leftovers are removed. An unusable volume is reported and
+    /// prefix, and the bytes that were left in write buffers. TEMPORARY replicas and unused files are
+    /// removed. An unusable volume is reported and
     /// skipped.
     /// Returns [`StoreError::NoVolume`] if no usable volume remains.
     pub async fn open(
@@ -80,8 +81,7 @@ impl<D: Disk> ReplicaStore<D> {
         let store = Self::empty(0, options);
         let report = RefCell::new(StartupReport::default());
         for spec in &volumes {
-            let counters = store.inner.counters.clone();
-            match Volume::open(&disk, spec, &identity, options, counters).await {
+            match Volume::open(&disk, spec, &identity, options, Rc::default()).await {
                 Ok(volume) => {
                     let merged = store.merge(Self::recover(volume, &report).await).await;
                     report.borrow_mut().removed += merged.duplicates;
@@ -104,16 +104,11 @@ impl<D: Disk> ReplicaStore<D> {
     /// Creates a store without volumes. Add them with [`Self::merge`].
     #[must_use]
     pub fn empty(shard: u16, options: StoreOptions) -> Self {
-        Self::new(shard, Vec::new(), options, Rc::default())
+        Self::new(shard, Vec::new(), options)
     }
 
     async fn recover(volume: Rc<Volume<D>>, report: &RefCell<StartupReport>) -> Self {
-        let store = Self::new(
-            0,
-            vec![volume.clone()],
-            volume.options,
-            volume.counters.clone(),
-        );
+        let store = Self::new(0, vec![volume.clone()], volume.options);
         let found = survey(&volume, 0, report).await;
         let mut updated = report.take();
         let mut loader = Loader::new(&store, &volume, &mut updated);
@@ -121,8 +116,11 @@ impl<D: Disk> ReplicaStore<D> {
             loader.recover(found?).await?;
             loader.adopt_volume().await
         };
-        let recovered = recovered.await;
-        loader.finish(recovered);
+        let mut recovered = recovered.await;
+        if recovered.is_ok() {
+            recovered = Box::pin(replay(&store, &volume, &mut updated)).await;
+        }
+        Loader::new(&store, &volume, &mut updated).finish(recovered);
         report.replace(updated);
         store
     }
@@ -290,11 +288,10 @@ impl<D: Disk> ReplicaStore<D> {
     /// Opens the store for a shard other than the first, using its part from
     /// [`ReplicaStore::split`]. If this shard cannot use a volume, the volume fails for all shards.
     pub async fn open_part(disk: &D, part: StorePart) -> Self {
-        let counters = Rc::new(Counters::default());
         let (shard, options) = (part.shard, part.options);
-        let open = |parts| Volume::new(disk, parts, shard, options, counters.clone(), None);
+        let open = |parts| Volume::new(disk, parts, shard, options, Rc::default(), None);
         let volumes: Vec<Rc<Volume<D>>> = part.volumes.into_iter().map(open).collect();
-        let store = Self::new(shard, volumes, options, counters);
+        let store = Self::new(shard, volumes, options);
         store.inner.next_instance.set(part.next_instance);
         store.inner.map.borrow_mut().load(part.replicas);
         store.forget_failed();

@@ -8,6 +8,7 @@ pub(crate) mod operations;
 pub(crate) mod reader;
 pub(crate) mod relocate;
 pub(crate) mod repair;
+mod replay;
 pub(crate) mod salvage;
 pub(crate) mod scanner;
 pub(crate) mod startup;
@@ -21,7 +22,6 @@ use crate::replica::body::Body;
 use crate::replica::map::ReplicaMap;
 use crate::replica::{Meta, MetaCell, Replica, names};
 use crate::volume::Volume;
-use crate::volume::counters::Counters;
 use crate::{Deleted, ReplicaInfo, StoreCounters, StoreError, StoreOptions, VolumeStatus};
 use futures_util::future::join_all;
 use futures_util::lock::Mutex;
@@ -58,7 +58,6 @@ pub(crate) struct Inner<D: Disk> {
     volumes: RefCell<Vec<Rc<Volume<D>>>>,
     pub(crate) map: RefCell<ReplicaMap<D>>,
     pub(crate) options: StoreOptions,
-    pub(crate) counters: Rc<Counters>,
     next_instance: Cell<u64>,
     pub(crate) next_volume: Cell<usize>,
     /// Number of failed volumes whose replicas have been removed from the map.
@@ -82,12 +81,7 @@ impl<D: Disk> Inner<D> {
 }
 
 impl<D: Disk> ReplicaStore<D> {
-    pub(crate) fn new(
-        shard: u16,
-        volumes: Vec<Rc<Volume<D>>>,
-        options: StoreOptions,
-        counters: Rc<Counters>,
-    ) -> Self {
+    pub(crate) fn new(shard: u16, volumes: Vec<Rc<Volume<D>>>, options: StoreOptions) -> Self {
         Self {
             inner: Rc::new(Inner {
                 map: RefCell::new(ReplicaMap::new(volumes.clone(), options.cached_replicas)),
@@ -95,7 +89,6 @@ impl<D: Disk> ReplicaStore<D> {
                 duplicates: RefCell::default(),
                 abandoned: RefCell::default(),
                 options,
-                counters,
                 next_instance: Cell::new(1),
                 next_volume: Cell::new(shard.into()),
                 purged_volumes: Cell::new(0),
@@ -220,7 +213,8 @@ impl<D: Disk> ReplicaStore<D> {
     }
 
     /// Records the namespace's format version on every volume. From then on, a release that cannot
-    /// read this version rejects the volumes.
+    /// read this version rejects the volumes. Write buffers are used only after a call with format 8
+    /// or later.
     ///
     /// # Errors
     /// Returns an error if a disk fails.
@@ -263,7 +257,10 @@ impl<D: Disk> ReplicaStore<D> {
     /// Returns the cumulative counters since startup.
     #[must_use]
     pub fn counters(&self) -> StoreCounters {
-        self.inner.counters.get()
+        let volumes = self.inner.volumes.borrow();
+        volumes
+            .iter()
+            .fold(StoreCounters::default(), |sum, it| it.counters.add_to(sum))
     }
 
     /// Adds a replica to the map.
@@ -343,9 +340,10 @@ impl<D: Disk> ReplicaStore<D> {
         replica.check_present()?;
         let state = replica.state();
         if let Some(body) = guard.as_mut() {
-            // In-flight writes must finish before the slot or file is removed. It no longer matters
-            // whether they ran out of space.
-            let _ = body.drain(replica).await;
+            // Neither a write in flight nor a published buffer may outlive the replica. It no longer
+            // matters whether the writes ran out of space.
+            let _ = body.write_out(replica).await;
+            body.mark_broken(replica);
             replica.volume.alive()?;
         }
         let file = guard.as_ref().and_then(|body| body.file.clone());

@@ -187,8 +187,10 @@ impl<D: Disk> ReplicaStore<D> {
     ) -> Result<&'a mut Body<D>, StoreError> {
         let body = self.open_body(replica, guard).await?;
         body.drain(replica).await?;
-        if length < body.received() && !body.truncate_in_memory(replica, length) {
+        if length < body.received() {
             body.flush(replica).await?;
+            // Free the old buffer before waiting for a new one.
+            **guard = None;
             **guard = Some(Box::new(Body::load(replica, length).await?));
         }
         let mut meta = replica.meta.borrow_mut();
@@ -540,7 +542,7 @@ impl<D: Disk> ReplicaStore<D> {
     }
 
     /// Returns the number of bytes currently visible to readers. For an RBW replica, these are the
-    /// bytes that are on disk and acknowledged downstream. Rejects a replica whose generation stamp
+    /// bytes that are flushed and acknowledged downstream. Rejects a replica whose generation stamp
     /// is below `stamp`, because it missed a pipeline recovery.
     pub fn visible_length(&self, id: BlockId, stamp: GenerationStamp) -> Result<u64, StoreError> {
         let replica = self.find(id)?;

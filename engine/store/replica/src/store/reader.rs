@@ -5,7 +5,8 @@ use crate::layout::geometry::{Geometry, round_up};
 use crate::replica::Replica;
 use crate::replica::file::Access;
 use crate::replica::location::{
-    CHECKSUM_GROUPS, CachePolicy, CachedPart, Source, TURN_GROUPS, Turns, truncated_error,
+    CHECKSUM_GROUPS, CachePolicy, CachedPart, Published, Source, TURN_GROUPS, Turns,
+    truncated_error,
 };
 use crate::volume::lent_checksums::{LentChecksums, Usage};
 use crate::{Borrower, Loan, LocalReplicaFile, ReadPart, ReplicaStore, StoreError};
@@ -24,6 +25,8 @@ use std::task::Poll;
 pub struct ReplicaReader<D: Disk> {
     replica: Rc<Replica<D>>,
     source: Source<D>,
+    /// The end of the range, if `source` does not have it yet.
+    published: Vec<Rc<Published>>,
     geometry: Geometry,
     policy: CachePolicy,
     /// The preferred access mode for the data file. It is overridden if the file has unsynced
@@ -40,7 +43,7 @@ pub struct ReplicaReader<D: Disk> {
 
 impl<D: Disk> ReplicaStore<D> {
     /// Opens a reader for `offset..offset + length`, widened to whole chunks. The replica's
-    /// generation stamp must be at least `stamp`. For an RBW replica, only bytes that are on disk
+    /// generation stamp must be at least `stamp`. For an RBW replica, only bytes that are flushed
     /// and acknowledged downstream are readable. TEMPORARY and RWR replicas cannot be read. The
     /// replica's slot is not reused while the reader is open.
     pub async fn open_reader(
@@ -162,7 +165,12 @@ impl<D: Disk> ReplicaReader<D> {
         policy: CachePolicy,
     ) -> Result<Self, StoreError> {
         let end = offset + length;
-        let (source, access) = Source::open(&replica, offset, length, policy).await?;
+        let mut published = replica.meta.borrow().published.clone();
+        published.retain(|it| it.offset < end && it.end() > offset);
+        let stored = published
+            .first()
+            .map_or(length, |it| it.offset.saturating_sub(offset));
+        let (source, access) = Source::open(&replica, offset, stored, policy).await?;
         let geometry = source.own_geometry().unwrap_or(replica.geometry);
         let chunk = geometry.bytes_per_checksum as u64;
         let (position, end) = if length == 0 {
@@ -177,6 +185,7 @@ impl<D: Disk> ReplicaReader<D> {
         Ok(Self {
             replica,
             source,
+            published,
             geometry,
             policy,
             access,
@@ -250,7 +259,7 @@ impl<D: Disk> ReplicaReader<D> {
         self.await_turn().await;
         let read = match self.prefetch.take() {
             Some(read) => read,
-            None if self.position < self.end => self.read(),
+            None if self.position < self.end => self.read(self.range()),
             None => return Ok(None),
         };
         let part = match read.await {
@@ -268,7 +277,7 @@ impl<D: Disk> ReplicaReader<D> {
             && self.position < self.end
             && self.cached_range().is_none()
         {
-            let mut read = self.read();
+            let mut read = self.read(self.range());
             self.prefetch = Some(match futures_util::poll!(&mut read) {
                 Poll::Ready(result) => Box::pin(ready(result)),
                 Poll::Pending => read,
@@ -314,11 +323,7 @@ impl<D: Disk> ReplicaReader<D> {
         while chunks > 1 {
             chunks /= 2;
             let range = self.position..self.position + chunks * chunk;
-            match self
-                .source
-                .read(self.replica.clone(), range, self.access)
-                .await
-            {
+            match self.read(range).await {
                 Err(StoreError::Corrupt { .. }) => {}
                 part => return part.ok(),
             }
@@ -362,7 +367,8 @@ impl<D: Disk> ReplicaReader<D> {
         mut inspect: impl FnMut(&ReadPart),
     ) -> Result<(), StoreError> {
         let (volume, group) = (&self.replica.volume, self.geometry.group as u64);
-        if !volume.shared.is_rotational() || self.end - self.position <= group {
+        let is_short = self.end - self.position <= group;
+        if !volume.shared.is_rotational() || is_short || !self.published.is_empty() {
             self.next_verified().await?.inspect(inspect);
             return Ok(());
         }
@@ -379,9 +385,7 @@ impl<D: Disk> ReplicaReader<D> {
             .step_by(group as usize)
             .take(TURN_GROUPS as usize);
         let mut reads = FuturesOrdered::from_iter(starts.map(|start| {
-            let read = self
-                .source
-                .read(self.replica.clone(), start..self.end, self.access);
+            let read = self.read(start..self.end);
             // A part that arrives early gives up its buffer, which an earlier one may be waiting for.
             async {
                 read.await.map(|part| ReadPart {
@@ -413,8 +417,14 @@ impl<D: Disk> ReplicaReader<D> {
         Ok(())
     }
 
-    fn read(&self) -> LocalBoxFuture<'static, Result<ReadPart, StoreError>> {
-        self.source
-            .read(self.replica.clone(), self.range(), self.access)
+    /// Reads the first part of `range`.
+    fn read(&self, mut range: Range<u64>) -> LocalBoxFuture<'static, Result<ReadPart, StoreError>> {
+        if let Some(buffer) = self.published.iter().find(|it| it.end() > range.start) {
+            if buffer.offset <= range.start {
+                return Box::pin(ready(buffer.read(&self.replica, range)));
+            }
+            range.end = range.end.min(buffer.offset);
+        }
+        self.source.read(self.replica.clone(), range, self.access)
     }
 }

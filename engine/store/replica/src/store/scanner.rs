@@ -63,7 +63,7 @@ impl<D: Disk> ReplicaStore<D> {
             return Ok(VerifyOutcome::Gone);
         };
         let before = replica.info();
-        let Some(length) = before.readable_length(before.bytes_on_disk) else {
+        let Some(length) = before.readable_length(before.bytes_flushed) else {
             return Ok(VerifyOutcome::Gone);
         };
         let is_open = before.state != ReplicaState::Finalized;

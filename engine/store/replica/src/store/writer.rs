@@ -24,6 +24,7 @@ pub struct ReplicaWriter<D: Disk> {
     token: u64,
     /// The number of bytes that the replica had when this writer took over.
     inherited: u64,
+    writes_behind: bool,
 }
 
 impl<D: Disk> ReplicaWriter<D> {
@@ -34,6 +35,7 @@ impl<D: Disk> ReplicaWriter<D> {
             replica,
             token,
             inherited,
+            writes_behind: false,
         }
     }
 
@@ -46,6 +48,16 @@ impl<D: Disk> ReplicaWriter<D> {
             });
         }
         Ok(guard)
+    }
+
+    fn body<'a>(&self, guard: &'a mut BodyGuard<'_, D>) -> &'a mut Body<D> {
+        let body = guard
+            .as_mut()
+            .expect("hold() checked that the replica has a body");
+        if self.writes_behind {
+            body.allow_write_behind(&self.replica);
+        }
+        body
     }
 
     /// Returns whether this is still the replica's writer, meaning that no recovery, takeover or
@@ -101,33 +113,77 @@ impl<D: Disk> ReplicaWriter<D> {
         data: &[Bytes],
         checksums: &[u8],
     ) -> Result<(), StoreError> {
+        self.gather(offset, data, checksums, false).await.map(drop)
+    }
+
+    /// Like [`Self::write`], but also returns the packet for forwarding. Its bytes then come from the
+    /// buffer that the disk writes from, unless the packet is short.
+    pub async fn write_and_share(
+        &mut self,
+        offset: u64,
+        data: &[Bytes],
+        checksums: &[u8],
+    ) -> Result<Vec<Bytes>, StoreError> {
+        let shared = self.gather(offset, data, checksums, true).await?;
+        Ok(shared.unwrap_or_else(|| data.to_vec()))
+    }
+
+    async fn gather(
+        &self,
+        offset: u64,
+        data: &[Bytes],
+        checksums: &[u8],
+        shares: bool,
+    ) -> Result<Option<Vec<Bytes>>, StoreError> {
         let mut guard = self.hold().await?;
-        guard
-            .as_mut()
-            .expect("hold() checked that the replica has a body")
-            .write(&self.replica, self.inherited, offset, data, checksums)
+        self.body(&mut guard)
+            .write(
+                &self.replica,
+                self.inherited,
+                offset,
+                data,
+                checksums,
+                shares,
+            )
             .await
     }
 
-    /// Implements hflush. Waits until the kernel has written every byte received, so that the data
-    /// survives a crash of this process, and returns the number of bytes. A small TEMPORARY replica
-    /// offers no such guarantee and stays in memory.
+    /// Lets [`Self::flush`] leave bytes in write buffers, if the process has any and
+    /// [`ReplicaStore::set_format`] permits it. In return, call [`Self::write_behind`] within a second
+    /// of each flush.
+    pub fn allow_write_behind(&mut self) {
+        self.writes_behind = true;
+    }
+
+    /// Implements hflush. Makes every byte received survive a crash of this process, and returns the
+    /// number of bytes. Unless they can stay in write buffers, this waits until the kernel has written
+    /// them. A small TEMPORARY replica offers no such guarantee and stays in memory.
     pub async fn flush(&mut self) -> Result<u64, StoreError> {
         let mut guard = self.hold().await?;
-        let body = guard
-            .as_mut()
-            .expect("hold() checked that the replica has a body");
-        body.flush(&self.replica).await?;
+        let (body, counters) = (self.body(&mut guard), &self.replica.volume.counters);
+        if body.buffer(&self.replica).await? {
+            counters.update(|c| c.flushes_buffered += 1);
+        } else {
+            body.flush(&self.replica).await?;
+            counters.update(|c| c.flushes_written += 1);
+        }
         Ok(body.received())
     }
 
-    /// Implements hsync. Like [`ReplicaWriter::flush`], but also waits until the data is on the
-    /// device.
+    /// Writes out what flushes have left in write buffers, and adapts the size of the gather buffer to
+    /// the bytes received since the last call.
+    pub async fn write_behind(&mut self) -> Result<(), StoreError> {
+        let mut guard = self.hold().await?;
+        let body = self.body(&mut guard);
+        body.write_out(&self.replica).await?;
+        body.shrink(&self.replica);
+        Ok(())
+    }
+
+    /// Implements hsync. Waits until every byte received is on the device.
     pub async fn sync(&mut self) -> Result<u64, StoreError> {
         let mut guard = self.hold().await?;
-        let body = guard
-            .as_mut()
-            .expect("hold() checked that the replica has a body");
+        let body = self.body(&mut guard);
         body.sync(&self.replica).await?;
         Ok(body.received())
     }
@@ -136,16 +192,12 @@ impl<D: Disk> ReplicaWriter<D> {
     /// new buffers.
     pub async fn rest(&mut self) -> Result<(), StoreError> {
         let mut guard = self.hold().await?;
-        guard
-            .as_mut()
-            .expect("hold() checked that the replica has a body")
-            .rest(&self.replica)
-            .await
+        self.body(&mut guard).rest(&self.replica).await
     }
 
     /// Records that every downstream node has acknowledged `length` bytes. The last node of a
     /// pipeline passes the number of bytes it has received. These bytes become visible to readers
-    /// once they are on disk, and pipeline recovery preserves them. The value never decreases.
+    /// once they are flushed, and pipeline recovery preserves them. The value never decreases.
     pub fn set_visible_length(&self, length: u64) {
         self.visibility().extend_to(length);
     }
@@ -165,9 +217,7 @@ impl<D: Disk> ReplicaWriter<D> {
     pub async fn finish(self, durable: bool) -> Result<Block, StoreError> {
         let mut guard = self.hold().await?;
         let stamp = self.replica.stamp();
-        let body = guard
-            .as_mut()
-            .expect("hold() checked that the replica has a body");
+        let body = self.body(&mut guard);
         if let Err(error) = body.finish(&self.replica, stamp, durable).await {
             abandon_writer(&self.replica, &mut guard).await;
             self.replica.take_over();
@@ -187,9 +237,7 @@ impl<D: Disk> ReplicaWriter<D> {
             drop(guard);
             return self.store.purge_replica(&self.replica).await;
         }
-        let body = guard
-            .as_mut()
-            .expect("hold() checked that the replica has a body");
+        let body = self.body(&mut guard);
         let flushed = match body.flush(&self.replica).await {
             Ok(()) => body.record_sync(&self.replica).await,
             failed => failed,

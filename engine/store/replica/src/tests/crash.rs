@@ -27,10 +27,22 @@ struct Guarantee {
     deleted: bool,
 }
 
-type Ledger = RefCell<BTreeMap<u64, Guarantee>>;
+struct Ledger {
+    blocks: RefCell<BTreeMap<u64, Guarantee>>,
+    disk: MemDisk,
+}
+
+impl Ledger {
+    fn new(disk: &MemDisk) -> Self {
+        Self {
+            blocks: RefCell::default(),
+            disk: disk.clone(),
+        }
+    }
+}
 
 fn record(ledger: &Ledger, n: u64, change: impl FnOnce(&mut Guarantee)) {
-    change(ledger.borrow_mut().entry(n).or_default());
+    change(ledger.blocks.borrow_mut().entry(n).or_default());
 }
 
 /// Writes block `n` up to offset `to`, flushes or syncs it as requested, and records the resulting
@@ -43,17 +55,24 @@ async fn write_tracked(
     flush_mode: &str,
 ) -> Result<(), StoreError> {
     let (data, from) = {
-        let guarantee = &ledger.borrow()[&n];
+        let guarantee = &ledger.blocks.borrow()[&n];
         (
             guarantee.content.clone(),
             writer.info().block.length as usize,
         )
     };
+    writer.allow_write_behind();
     send(writer, &data, from, to).await?;
     match flush_mode {
-        "flush" => {
+        "flush" | "write behind" => {
             writer.flush().await?;
-            record(ledger, n, |g| g.flushed = to);
+            // A flush that needs no disk may not notice the crash, but a dead process sends no ack.
+            if ledger.disk.write_memory().is_alive() {
+                record(ledger, n, |g| g.flushed = to);
+            }
+            if flush_mode == "write behind" {
+                writer.write_behind().await?;
+            }
         }
         "sync" => {
             writer.sync().await?;
@@ -113,7 +132,9 @@ async fn scenario(store: &Store, ledger: &Ledger) -> Result<(), StoreError> {
         (10_000, "flush"),
         (20_123, "sync"),
         (20_124, "flush"),
-        (30_000, "flush"),
+        (30_000, "write behind"),
+        (32_768, "flush"),
+        (49_500, "flush"),
         (50_000, ""),
     ] {
         write_tracked(ledger, &mut two, 2, to, flush_mode).await?;
@@ -135,7 +156,7 @@ async fn scenario(store: &Store, ledger: &Ledger) -> Result<(), StoreError> {
 
     // Append to one replica in a slot and one in a file.
     for (n, length, to) in [(1, 9000, 14_000), (2, 50_000, 60_001)] {
-        let mut grown = ledger.borrow()[&n].content.clone();
+        let mut grown = ledger.blocks.borrow()[&n].content.clone();
         let before = grown.clone();
         grown.extend(content(n + 100, to - length));
         record(ledger, n, |g| {
@@ -151,7 +172,7 @@ async fn scenario(store: &Store, ledger: &Ledger) -> Result<(), StoreError> {
 
     // Truncate through block recovery, then append different data.
     for (n, length, cut) in [(1, 14_000, 8192 + 77), (2, 60_001, 33_333)] {
-        let before = ledger.borrow()[&n].content.clone();
+        let before = ledger.blocks.borrow()[&n].content.clone();
         record(ledger, n, |g| {
             (g.content, g.before, g.in_progress) =
                 (before[..cut].to_vec(), Some(before.clone()), true);
@@ -258,9 +279,22 @@ async fn pipelines(store: &Store, ledger: &Ledger) -> Result<(), StoreError> {
 enum Workload {
     Everything,
     Pipelines,
+    EverythingBuffered,
+    PipelinesBuffered,
 }
 
-const WORKLOADS: [Workload; 2] = [Workload::Everything, Workload::Pipelines];
+const WORKLOADS: [Workload; 4] = [
+    Workload::Everything,
+    Workload::Pipelines,
+    Workload::EverythingBuffered,
+    Workload::PipelinesBuffered,
+];
+
+impl Workload {
+    fn is_buffered(self) -> bool {
+        matches!(self, Self::EverythingBuffered | Self::PipelinesBuffered)
+    }
+}
 
 /// Opens the store after a crash. Checks that no guaranteed data was lost and that the surviving
 /// data is correct. If `process_crash_only` is set, only the process died, so hflushed data must
@@ -275,6 +309,10 @@ async fn check(
     let (store, report) = open(disk, options).await;
     assert!(
         report.corrupt.is_empty() && report.damaged_slots == 0,
+        "{case}: {report:?}"
+    );
+    assert!(
+        disk.write_memory().published().is_empty(),
         "{case}: {report:?}"
     );
     for (&n, g) in guarantees {
@@ -370,19 +408,23 @@ fn run(
 ) -> (MemDisk, BTreeMap<u64, Guarantee>, bool, u64) {
     let disk = MemDisk::reordering();
     block_on(async {
-        let (store, _) = open(&disk, options).await;
+        let store = open_buffered(&disk, options, PLENTY.filter(|_| workload.is_buffered())).await;
         let start = disk.operations();
         if let Some((after, fault)) = fault {
             disk.inject(after, fault);
         }
-        let ledger = Ledger::default();
+        let ledger = Ledger::new(&disk);
         let completed = match workload {
-            Workload::Everything => scenario(&store, &ledger).await.is_ok(),
-            Workload::Pipelines => pipelines(&store, &ledger).await.is_ok(),
+            Workload::Everything | Workload::EverythingBuffered => {
+                scenario(&store, &ledger).await.is_ok()
+            }
+            Workload::Pipelines | Workload::PipelinesBuffered => {
+                pipelines(&store, &ledger).await.is_ok()
+            }
         };
         let operations = disk.operations() - start;
         drop(store);
-        (disk, ledger.into_inner(), completed, operations)
+        (disk, ledger.blocks.into_inner(), completed, operations)
     })
 }
 
@@ -465,6 +507,50 @@ fn flushed_bytes_survive_process_crash() {
     }
 }
 
+#[test]
+#[cfg(planted_faults)]
+#[should_panic(expected = "EverythingBuffered, small")]
+fn planted_loss_of_write_buffers_is_detected() {
+    let _planted = hadal_types::plant(&[hadal_types::Planted::ForgetWriteBuffers]);
+    flushed_bytes_survive_process_crash();
+}
+
+/// Kills the process wherever that leaves write buffers behind. Its successor is then killed, or
+/// loses power, at each operation of its startup.
+#[test]
+fn guarantees_hold_after_crash_during_replay() {
+    for (workload, options) in workloads(4).filter(|it| it.0.is_buffered()) {
+        let (_, _, _, operations) = run(workload, options, None);
+        let mut replayed = 0;
+        for k in 0..operations {
+            let (disk, guarantees, ..) = run(workload, options, Some((k, Fault::Crash)));
+            if disk.write_memory().published().is_empty() {
+                continue;
+            }
+            let undisturbed = disk.fork();
+            replayed += block_on(open(&undisturbed, options)).1.replayed;
+            for j in effort::sample(6, k, 0..undisturbed.operations()) {
+                let disk = disk.fork();
+                disk.inject(j, Fault::Halt);
+                assert!(disk.run(open(&disk, options)).is_none());
+                for keep in [Keep::Cached, Keep::Torn(100 * k + j)] {
+                    let case =
+                        format!("{workload:?}, {options:?}, operations {k} and {j}, {keep:?}");
+                    let is_kill = matches!(keep, Keep::Cached);
+                    block_on(check(
+                        &disk.after_crash(keep),
+                        options,
+                        &guarantees,
+                        is_kill,
+                        &case,
+                    ));
+                }
+            }
+        }
+        assert!(replayed > 0, "{workload:?}");
+    }
+}
+
 /// Tests two crashes in a row. The first process is killed or loses power at each operation in
 /// turn. A second process then writes and closes a block, and also crashes. Before the second
 /// process relies on anything that the first left in the page cache, it must sync that state. This
@@ -497,7 +583,8 @@ fn guarantees_hold_after_second_crash() {
                             read.unwrap_or_else(|error| panic!("{case}: {error}, {report:?}"));
                         assert!(read == second_block, "{case}: wrong contents");
                     });
-                    block_on(check(&found, options, &guarantees, false, &case));
+                    let are_kills = matches!((first, second), (Keep::Cached, Keep::Cached));
+                    block_on(check(&found, options, &guarantees, are_kills, &case));
                 }
             }
         }
@@ -563,10 +650,10 @@ fn disk_errors_are_reported_and_guarantees_hold() {
     for (workload, options) in workloads(3) {
         let (_, _, _, operations) = run(workload, options, None);
         for k in 0..operations {
-            for fault in [IO_ERROR, Fault::Full] {
+            for fault in [IO_ERROR, Fault::FullEvenIfReserved] {
                 let (disk, guarantees, completed, _) = run(workload, options, Some((k, fault)));
                 assert!(
-                    !completed || fault == Fault::Full,
+                    !completed || fault == Fault::FullEvenIfReserved,
                     "operation {k} failed, but the failure was not reported"
                 );
                 let keeps = [
@@ -647,7 +734,11 @@ async fn step(
     phase: BlockPhase,
     rng: &mut Rng,
 ) -> Result<BlockPhase, StoreError> {
-    let length = ledger.borrow().get(&n).map_or(0, |g| g.content.len());
+    let length = ledger
+        .blocks
+        .borrow()
+        .get(&n)
+        .map_or(0, |g| g.content.len());
     match phase {
         BlockPhase::Absent => {
             let data = content(rng.next_u64(), rng.below(40_000) as usize);
@@ -659,7 +750,8 @@ async fn step(
             match rng.below(8) {
                 0..4 => {
                     let to = known + rng.below((length - known) as u64 + 1) as usize;
-                    let flush_mode = ["", "flush", "sync", "rest"][rng.below(4) as usize];
+                    let flush_mode =
+                        *rng.one_of(&["", "flush", "flush", "write behind", "sync", "rest"]);
                     write_tracked(ledger, &mut writer, n, to, flush_mode).await?;
                     Ok(BlockPhase::Open(writer, stamp))
                 }
@@ -692,7 +784,7 @@ async fn step(
         }
         BlockPhase::Closed(stamp) => match rng.below(5) {
             0 | 1 => {
-                let before = ledger.borrow()[&n].content.clone();
+                let before = ledger.blocks.borrow()[&n].content.clone();
                 let mut grown = before.clone();
                 grown.extend(content(rng.next_u64(), rng.below(20_000) as usize));
                 record(ledger, n, |g| {
@@ -741,7 +833,7 @@ async fn cut(
         .expect("the replica should exist");
     let length = info.block.length;
     let to = rng.below(length + 1);
-    let before = ledger.borrow()[&n].content.clone();
+    let before = ledger.blocks.borrow()[&n].content.clone();
     record(ledger, n, |g| {
         (g.content, g.before) = (before[..to as usize].to_vec(), Some(before.clone()));
         (g.flushed, g.synced) = (g.flushed.min(to as usize), g.synced.min(to as usize));
@@ -760,13 +852,14 @@ async fn cut(
 #[test]
 fn guarantees_hold_after_crash_in_random_workload() {
     let mut crashes = 0;
-    for seed in 0..effort::count(100, 3000) {
+    for seed in 0..effort::count(200, 6000) {
         let mut rng = Rng::new(seed);
         let options = store_configs()[(seed % 5) as usize];
         let disk = MemDisk::reordering();
-        let ledger = Ledger::default();
+        let ledger = Ledger::new(&disk);
         block_on(async {
-            let (store, _) = open(&disk, options).await;
+            let limit = [None, PLENTY, None, Some(32 << 10)][(seed % 4) as usize];
+            let store = open_buffered(&disk, options, limit).await;
             disk.inject(rng.below(150), Fault::Crash);
             let mut blocks = [BlockPhase::Absent, BlockPhase::Absent, BlockPhase::Absent];
             for _ in 0..40 {
@@ -788,7 +881,7 @@ fn guarantees_hold_after_crash_in_random_workload() {
                 }
             }
         });
-        let guarantees = ledger.into_inner();
+        let guarantees = ledger.blocks.into_inner();
         for keep in [
             Keep::All,
             Keep::Mask(0),
@@ -806,5 +899,5 @@ fn guarantees_hold_after_crash_in_random_workload() {
             ));
         }
     }
-    assert!(crashes > effort::floor(1400), "{crashes}");
+    assert!(crashes > effort::floor(2800), "{crashes}");
 }

@@ -138,7 +138,13 @@ fn a_large_replica_is_copied_once_and_flushed_once() {
             expected_length: 128 << 20,
             ..CreateSpec::default()
         };
-        put(&store, 1, 1, &data, spec).await;
+        let mut writer = store.create_rbw(id(1), gs(1), spec).await.unwrap();
+        // A stream of short packets would start in a small buffer, and move out of it.
+        for (offset, packet) in (0..).step_by(64 << 10).zip(data.chunks(64 << 10)) {
+            let (slices, checksums) = (slices(packet), checksums(packet, offset, 4096));
+            writer.write(offset, &slices, &checksums).await.unwrap();
+        }
+        writer.finish(true).await.unwrap();
         let after = store.counters();
         assert_eq!(after.bytes_stored, data.len() as u64);
         assert_eq!(after.bytes_copied, after.bytes_stored);
@@ -262,7 +268,7 @@ fn open_replica_is_readable_up_to_acked_length() {
                     Ok(&data[..acked as usize])
                 );
             }
-            assert_eq!(writer.info().bytes_on_disk, 45_000);
+            assert_eq!(writer.info().bytes_flushed, 45_000);
             let mut reader = store.open_reader(id(1), gs(1), 0, 33_333).await.unwrap();
             let mut copy = store
                 .create_temporary(id(2), gs(1), chunk(512))
@@ -517,7 +523,7 @@ fn failed_writer_frees_its_buffers() {
             );
             assert!(replica.body.lock().await.is_none());
             let info = store.get(id(n)).unwrap();
-            assert_eq!(info.block.length, info.bytes_on_disk);
+            assert_eq!(info.block.length, info.bytes_flushed);
         }
     });
 }
@@ -559,7 +565,7 @@ fn idle_writer_frees_its_buffers_and_can_resume() {
                     {
                         let held = replica.body.lock().await;
                         let body = held.as_ref().expect("the writer is still open");
-                        assert!(body.gather.is_none() && body.spare.is_none());
+                        assert!(body.gather.is_none());
                     }
                     assert_eq!(
                         read_all(&store, 1).await.as_deref(),

@@ -20,6 +20,7 @@ mod shards;
 mod space;
 mod trash;
 mod unreadable;
+mod write_buffers;
 mod writeback;
 
 use crate::{
@@ -28,8 +29,8 @@ use crate::{
 };
 use bytes::Bytes;
 use hadal_types::{
-    Block, BlockId, ClusterId, DatanodeUuid, FormatRange, GenerationStamp, NamespaceInfo,
-    ReplicaState, StorageUuid,
+    Block, BlockId, ClusterId, DatanodeUuid, FormatRange, FormatVersion, GenerationStamp,
+    NamespaceInfo, ReplicaState, StorageUuid,
 };
 use store_record::checksum::crc32c;
 use test_support::{Fault, Keep, MemDisk, Rng, block_on, effort, poll_and_drop};
@@ -38,6 +39,9 @@ type Store = ReplicaStore<MemDisk>;
 type Writer = ReplicaWriter<MemDisk>;
 
 const IO_ERROR: Fault = Fault::Error(std::io::ErrorKind::Other);
+
+/// More memory for write buffers than any test needs.
+const PLENTY: Option<usize> = Some(64 << 20);
 
 /// Options with small sizes, so that a little data is enough to reach every code path.
 fn small() -> StoreOptions {
@@ -96,6 +100,14 @@ async fn open(disk: &MemDisk, options: StoreOptions) -> (Store, StartupReport) {
     ReplicaStore::open(disk.clone(), vec![volume(1)], identity(), options)
         .await
         .expect("the store should open")
+}
+
+/// Opens a store with `limit` bytes of write buffers, or with none.
+async fn open_buffered(disk: &MemDisk, options: StoreOptions, limit: Option<usize>) -> Store {
+    disk.write_memory().set_limit(limit);
+    let (store, _) = open(disk, options).await;
+    store.set_format(FormatVersion::V8).await.unwrap();
+    store
 }
 
 fn id(n: u64) -> BlockId {

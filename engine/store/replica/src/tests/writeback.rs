@@ -140,6 +140,8 @@ fn only_a_replica_that_will_be_synced_is_written_back_early() {
                     .await
                     .unwrap();
                 assert_eq!(rig.disk.direct_io(), direct);
+                // The writer may hardly have yielded to the task that does the writeback.
+                polls(100).await;
             });
             let end = rig.disk.writebacks().last().map_or(0, |(_, run)| run.end);
             assert!(

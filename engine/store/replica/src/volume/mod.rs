@@ -8,6 +8,7 @@ pub(crate) mod index;
 pub(crate) mod lent_checksums;
 pub(crate) mod loans;
 pub(crate) mod lower;
+pub(crate) mod markers;
 pub(crate) mod shared;
 pub(crate) mod slot_lease;
 pub(crate) mod trashed;
@@ -26,6 +27,7 @@ use hadal_types::{BlockId, DigestKey, DigestTree, FormatVersion, StorageUuid, Tx
 use index::IndexHandle;
 use loans::Loans;
 use lower::TombstoneLog;
+use markers::Markers;
 use shared::SharedVolumeState;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -188,6 +190,10 @@ impl<D: Disk> Volume<D> {
         if let Some(found) = found.filter(|found| found.format < format) {
             let identity = VolumeIdentity { format, ..found };
             identity::write(&self.disk, &self.dir, &identity).await?;
+        }
+        // Releases that know nothing of write buffers now reject the volume.
+        if format >= FormatVersion::V8 {
+            Markers(self).create().await?;
         }
         Ok(())
     }

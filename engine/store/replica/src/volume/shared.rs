@@ -39,6 +39,8 @@ pub(crate) struct SharedVolumeState {
     trash: Mutex<BTreeMap<TxId, Vec<Trashed>>>,
     /// Set at startup if the volume was imported from HDFS.
     pub(crate) lower: OnceLock<LowerLayer>,
+    /// Set once write buffers may be used. See [`super::markers`].
+    pub(crate) nonce: OnceLock<u64>,
     /// Counts the readers that are waiting for a turn on a spinning disk. Each holds a clone.
     pub(crate) turn_waiters: Arc<()>,
 }
@@ -90,6 +92,7 @@ impl SharedVolumeState {
     pub(crate) fn new(space: DiskSpace, is_rotational: bool) -> Self {
         Self {
             failed: OnceLock::new(),
+            nonce: OnceLock::new(),
             is_rotational,
             sequence: AtomicU64::new(0),
             space,

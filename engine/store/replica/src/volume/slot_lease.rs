@@ -261,11 +261,35 @@ impl<D: Disk> SlotLease<D> {
     }
 }
 
-/// Allocates a free slot, creating a new extent if this shard has none available.
+/// A slot that is set aside for one replica, but is still free on disk. Dropping it gives it back.
+pub(crate) struct ReservedSlot<D: Disk>(SlotLease<D>);
+
+impl<D: Disk> ReservedSlot<D> {
+    pub(crate) fn class(&self) -> SlotClass {
+        self.0.extent.class
+    }
+
+    /// Call this just before writing to the slot.
+    pub(crate) fn occupy(self) -> SlotLease<D> {
+        self.0.detached.set(false);
+        self.0.volume.shared.use_bytes(self.class().slot());
+        self.0
+    }
+}
+
+/// Allocates a free slot for an immediate write.
 pub(crate) async fn take_slot<D: Disk>(
     volume: &Rc<Volume<D>>,
     class: SlotClass,
 ) -> Result<SlotLease<D>, StoreError> {
+    Ok(reserve_slot(volume, class).await?.occupy())
+}
+
+/// Reserves a free slot, creating a new extent if this shard has none available.
+pub(crate) async fn reserve_slot<D: Disk>(
+    volume: &Rc<Volume<D>>,
+    class: SlotClass,
+) -> Result<ReservedSlot<D>, StoreError> {
     volume.alive()?;
     let shard = volume.shared.allocator(volume.shard);
     loop {
@@ -289,9 +313,7 @@ pub(crate) async fn take_slot<D: Disk>(
             if volume.shared.is_rotational() && class.data() <= ZERO_SLOT_MAX {
                 Box::pin(lease.extent.zero_ahead(volume, slot)).await?;
             }
-            lease.detached.set(false);
-            volume.shared.use_bytes(class.slot());
-            return Ok(lease);
+            return Ok(ReservedSlot(lease));
         }
     }
 }

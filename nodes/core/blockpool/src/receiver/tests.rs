@@ -190,10 +190,10 @@ fn every_event_ordering_is_safe_and_completes() {
 fn frame_kind_and_flags_determine_durability() {
     use Durability::{Flushed, Received, Synced};
     for (kind, flags, work) in [
-        (Data, 0, Work::Write(Received)),
-        (Data, FLAG_HFLUSH, Work::Write(Flushed)),
-        (Data, FLAG_HSYNC, Work::Write(Synced)),
-        (Data, FLAG_HFLUSH | FLAG_HSYNC, Work::Write(Synced)),
+        (Data, 0, Work::Flush(Received)),
+        (Data, FLAG_HFLUSH, Work::Flush(Flushed)),
+        (Data, FLAG_HSYNC, Work::Flush(Synced)),
+        (Data, FLAG_HFLUSH | FLAG_HSYNC, Work::Flush(Synced)),
         (Flush, 0, Work::Flush(Flushed)),
         (Sync, 0, Work::Flush(Synced)),
         (KeepAlive, 0, Work::Flush(Received)),
@@ -297,17 +297,6 @@ fn slow_node_bits_are_relative_to_the_acknowledging_node() {
         reported.extend(node.poll_ack().map(|ack| ack.slow_nodes));
     }
     assert_eq!(reported, vec![0, 0b1, 0b10, 0b101]);
-}
-
-#[test]
-fn idle_writer_buffers_are_freed_once() {
-    let mut node = receiver(Downstream::None);
-    assert!(node.handle_silence());
-    assert!(!node.handle_silence());
-    node.handle_frame(NOW, &frame(KeepAlive, 0, 0), 0)
-        .expect("the frame is valid");
-    assert!(!node.is_paused);
-    assert!(node.handle_silence());
 }
 
 #[test]

@@ -14,7 +14,7 @@ pub(crate) mod hung_volumes;
 mod import;
 pub(crate) mod info;
 pub(crate) mod notices;
-mod opening;
+pub(crate) mod opening;
 pub(crate) mod peer_probes;
 mod reconfiguration;
 pub(crate) mod reports;

@@ -264,11 +264,36 @@ fn note_findings<E: Env>(
     store: &ReplicaStore<VolumeDisk<E>>,
     report: &StartupReport,
 ) {
+    log_startup(dir, report);
+    store.with_finalized(0, |replicas| {
+        replicas.for_each(|(_, block)| service.note_replica(&block));
+    });
+    for storage in alive_storages(store) {
+        let open = store.open_replicas(storage);
+        open.iter()
+            .for_each(|open| service.note_replica(&open.block));
+    }
+}
+
+/// Logs what opening the volume in `dir` has found.
+pub fn log_startup(dir: &Path, report: &StartupReport) {
     for corrupt in &report.corrupt {
         tracing::warn!("{} is corrupt: {}", corrupt.id, corrupt.what);
     }
     for (block, error) in &report.postponed {
         tracing::warn!("the replica of {block} is unavailable until the next restart: {error}");
+    }
+    if report.replayed > 0 {
+        tracing::info!(
+            "wrote out the leftover write buffers of {} replicas",
+            report.replayed
+        );
+    }
+    if report.unusable_buffers > 0 {
+        tracing::warn!(
+            "discarded {} leftover write buffers that were damaged or outdated",
+            report.unusable_buffers
+        );
     }
     if report.damaged_tombstones > 0 {
         tracing::warn!(
@@ -290,12 +315,4 @@ fn note_findings<E: Env>(
         report.indexed,
         dir.display()
     );
-    store.with_finalized(0, |replicas| {
-        replicas.for_each(|(_, block)| service.note_replica(&block));
-    });
-    for storage in alive_storages(store) {
-        let open = store.open_replicas(storage);
-        open.iter()
-            .for_each(|open| service.note_replica(&open.block));
-    }
 }

@@ -90,6 +90,12 @@ async fn record_format<E: Env>(service: &Rc<BlockPoolService<E>>, format: Format
     // Update the field before writing the file. Other NameNodes report the same version at about
     // the same time, and two tasks must not write the file concurrently.
     let before = service.format.replace(Some(format));
+    let known = service.common.activity.flushes().format.replace(format);
+    if known.is_none() && format < FormatVersion::V8 {
+        tracing::info!(
+            "write buffers are off until format 8 is finalized, so hflush waits for a disk write"
+        );
+    }
     let owner = Rc::clone(service);
     let write = async move {
         if let Err(error) = store.set_format(format).await {

@@ -175,7 +175,7 @@ async fn is_needed<E: Env>(service: &BlockPoolService<E>) -> bool {
             let here = shard.store().ok().and_then(|store| store.get(block.id));
             here.is_some_and(|it| it.block.generation_stamp == block.generation_stamp)
         };
-        shard.backlogs.has_internal_block() || awaited.iter().any(is_waiting)
+        shard.striped_writers.get() > 0 || awaited.iter().any(is_waiting)
     };
     service.query_each_shard(on_shard).await.contains(&true)
 }

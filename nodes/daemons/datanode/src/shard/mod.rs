@@ -3,7 +3,6 @@
 //! A shard handles its blocks all the way from the network to the disk. Only [`Common`] is shared
 //! with other threads. With multiple nameservices, [`pools`] selects the right shard.
 
-pub(crate) mod backlogs;
 pub(crate) mod copy_up;
 pub(crate) mod damage;
 pub(crate) mod deletions;
@@ -20,7 +19,7 @@ pub(crate) mod upkeep;
 use crate::common::activity::ShardActivity;
 use crate::common::background::BackgroundTask;
 use crate::common::eviction::Eviction;
-use crate::common::{Common, CounterGuard};
+use crate::common::{Common, Counter, CounterGuard};
 use crate::config::{DatanodeConfig, volume_dir};
 use crate::volumes::dir::Device;
 use deletions::Deletions;
@@ -92,7 +91,8 @@ pub(crate) struct Shard<E: Env> {
     /// Whether the scanners have been started.
     is_scanning: Cell<bool>,
     pub(crate) eviction: Eviction,
-    pub(crate) backlogs: backlogs::Backlogs,
+    /// The streams that are writing an internal block of a group.
+    pub(crate) striped_writers: Counter,
     /// The running block scanner for each volume.
     pub(crate) scanners: RefCell<BTreeMap<StorageUuid, BlockScanner>>,
     /// Notified when a suspect replica is queued for a scanner.
@@ -127,7 +127,7 @@ impl<E: Env> Shard<E> {
             index,
             store: ReplicaStore::empty(index, config.store),
             activity: common.activity.add_shard(),
-            backlogs: backlogs::Backlogs::default(),
+            striped_writers: Counter::default(),
             eviction: Eviction::new(Arc::clone(&common)),
             common,
             notices,

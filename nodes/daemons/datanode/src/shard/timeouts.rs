@@ -7,10 +7,6 @@ use hadal_proto::{Fault, FaultClass};
 use std::fmt;
 use std::future::Future;
 
-/// If no frame arrives for this long, the replica's buffers are freed for other streams. The next
-/// frame acquires new ones.
-pub(crate) const IDLE_MS: u64 = 1_000;
-
 /// How long to wait for an error ack from a node that has stopped accepting frames. A short wait is
 /// enough, because any error ack would already be in flight.
 pub(crate) const ERROR_ACK_WAIT_MS: u64 = 500;
@@ -23,8 +19,8 @@ impl<E: Env> Shard<E> {
         (self.config.stream_timeout_ms / 2).max(1)
     }
 
-    /// Returns how long a failed stream may take to store its backlog. This is less than the difference
-    /// between the ack timeouts of neighboring nodes, so that the right node gets the blame.
+    /// Returns how long a failed stream may take to finish its disk work. This is less than the
+    /// difference between the ack timeouts of neighboring nodes, so the right node gets the blame.
     pub(crate) fn drain_timeout_ms(&self) -> u64 {
         self.config.stream_timeout_ms / 24
     }

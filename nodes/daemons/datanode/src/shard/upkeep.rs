@@ -4,7 +4,7 @@ use super::Shard;
 use hadal_env::{DiskHealth, Env};
 use hadal_types::StorageUuid;
 use std::rc::Rc;
-use store_replica::{StoreError, UPKEEP_INTERVAL_MS};
+use store_replica::{StoreCounters, StoreError, UPKEEP_INTERVAL_MS};
 
 /// How long to pause between batches of replicas.
 const PAUSE_MS: u64 = 1;
@@ -16,7 +16,9 @@ pub(crate) fn start<E: Env>(shard: &Rc<Shard<E>>) {
 
 async fn run<E: Env>(shard: Rc<Shard<E>>) {
     let env = &shard.env;
+    let mut counted = StoreCounters::default();
     while let Ok(store) = shard.store() {
+        count_flushes(&shard, &mut counted, store.counters());
         for volume in store.volumes() {
             // Each volume gets its own task, so that a hung disk does not hold up the others.
             if volume.failed.is_none() && volume.health == DiskHealth::Responsive {
@@ -29,6 +31,16 @@ async fn run<E: Env>(shard: Rc<Shard<E>>) {
         env.sleep_until(env.now().after_ms(UPKEEP_INTERVAL_MS))
             .await;
     }
+}
+
+/// Adds the flushes since `counted` to the totals that other threads can read.
+fn count_flushes<E: Env>(shard: &Shard<E>, counted: &mut StoreCounters, now: StoreCounters) {
+    let mut flushes = shard.common.activity.flushes();
+    flushes.buffered += now
+        .flushes_buffered
+        .saturating_sub(counted.flushes_buffered);
+    flushes.written += now.flushes_written.saturating_sub(counted.flushes_written);
+    *counted = now;
 }
 
 async fn round<E: Env>(shard: Rc<Shard<E>>, storage: StorageUuid) {

@@ -95,7 +95,7 @@ pub(crate) async fn check_short_circuit<E: Env>(
 ) -> Result<(), Fault> {
     check(shard, caller, pool, block, token, Access::Read).await?;
     match shard.store()?.get(block.id) {
-        Some(replica) => check_read_limit(token, block.id, replica.bytes_on_disk),
+        Some(replica) => check_read_limit(token, block.id, replica.bytes_flushed),
         None => Ok(()),
     }
 }

@@ -1,4 +1,4 @@
-//! Receives a block. Each frame is forwarded to the next node in the pipeline, verified, written,
+//! Receives a block. Each frame is verified, stored, forwarded to the next node in the pipeline,
 //! and then acknowledged once this node and all downstream nodes have it. [`BlockReceiver`] makes
 //! the decisions, and [`Stages`] moves the data.
 
@@ -152,6 +152,7 @@ async fn receive_block<E: Env>(
     };
     let (syncs, slow_ms) = (header.sync_on_close, shard.config.slow_write_ms);
     let receiver = BlockReceiver::new(header.block, next_node, syncs, slow_ms);
+    let _striped = (header.block.id.is_grouped()).then(|| shard.striped_writers.count());
     let stages = Stages::new(shard, header, receiver, &writer);
     let (mut sender, mut next_acks) = downstream
         .map(|next| (next.sender, (next.acks, next.address)))

@@ -301,9 +301,6 @@ pub(crate) async fn freeze_replica<E: Env>(
     let owner = Rc::clone(shard);
     let init = async move {
         copy_up(&owner, block.id).await?;
-        let _paused = owner
-            .within(owner.work_timeout_ms(), owner.backlogs.drain(block.id))
-            .await;
         let is_loading = owner.common.loading_volumes.get() > 0;
         let (id, stamp) = (block.id, block.generation_stamp);
         let found = if accepts_damage {

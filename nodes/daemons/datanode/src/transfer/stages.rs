@@ -1,40 +1,63 @@
 //! The stages that a block's frames pass through on one DataNode.
 //!
 //! ```text
-//! upstream --> forward --> queue --> store --> relay_acks --> upstream
-//!                 |                                ^
-//!                 +--------> next node ------------+
+//! upstream --> store --> forward --> flush --> relay_acks --> upstream
+//!                           |                      ^
+//!                           +-----> next node -----+
 //! ```
 //!
-//! The stages overlap, so frames and acks keep moving while the disk works. They share one task, which
-//! polls them from left to right. A stage therefore sees the work of earlier stages without being
-//! woken, and one event costs one poll. Timers are not reset for each frame. They check their
-//! deadline when they fire.
+//! A frame is verified and stored before it is forwarded, so no node is ever ahead of the one before
+//! it. Acks keep moving while the disk works. The stages share one task, which polls them from left
+//! to right. A stage therefore sees the work of earlier stages without being woken, and one event
+//! costs one poll. Timers are not reset for each frame. They check their deadline when they fire.
 
 use super::downstream::unless_isolated;
 use super::incoming::is_copy;
 use super::upstream::{AckSink, FrameSource};
 use crate::error::fault_of;
-use crate::shard::backlogs::Backlog;
-use crate::shard::timeouts::{ERROR_ACK_WAIT_MS, IDLE_MS};
+use crate::shard::timeouts::ERROR_ACK_WAIT_MS;
 use crate::shard::{NetConn, Shard, VolumeDisk, fingerprints};
 use futures_util::FutureExt;
-use futures_util::future::{FusedFuture, select};
+use futures_util::future::{Either, FusedFuture, LocalBoxFuture, poll_immediate, select};
 use hadal_blockpool::fingerprints::RunningCrc;
-use hadal_blockpool::receiver::{Durability, Work};
-use hadal_blockpool::{BlockReceiver, FrameQueue, PipelineError};
+use hadal_blockpool::flushes::{Flushes, Upkeep};
+use hadal_blockpool::receiver::{Durability, Work, durability_of};
+use hadal_blockpool::{BlockReceiver, PipelineError};
 use hadal_env::{Env, when_woken};
 use hadal_proto::frame::FrameKind;
 use hadal_proto::transfer::{WriteBlock, WriteStage, ack_timeout_ms};
 use hadal_quic::{AckReceiver, AppendSender, Frame};
-use hadal_types::Planted;
+use hadal_types::{Planted, Tick};
 use std::cell::{Cell, RefCell};
-use std::future::{pending, poll_fn};
+use std::future::{pending, poll_fn, ready};
 use std::net::SocketAddr;
-use std::pin::pin;
-use std::rc::Rc;
+use std::pin::{Pin, pin};
 use std::task::Poll;
 use store_replica::{ReplicaWriter, StoreError, Visibility};
+
+/// A stream that never has to wait yields after this many bytes, so that its frames and acks are sent.
+const YIELD_BYTES: u32 = 512 << 10;
+
+/// Why a stream receives no more frames.
+enum Stop {
+    Failed(PipelineError),
+    /// Another stage has failed.
+    Interrupted,
+}
+
+impl From<PipelineError> for Stop {
+    fn from(failure: PipelineError) -> Self {
+        Self::Failed(failure)
+    }
+}
+
+/// The replica that a stream writes, and the schedule for it.
+struct Destination<'a, E: Env> {
+    writer: &'a mut ReplicaWriter<VolumeDisk<E>>,
+    flushes: Flushes,
+    /// A timer that fires no later than the schedule's deadline.
+    alarm: Option<(Tick, LocalBoxFuture<'a, ()>)>,
+}
 
 /// The acks of the next node, and its address.
 type NextAcks<E> = Option<(AckReceiver<NetConn<E>>, SocketAddr)>;
@@ -46,7 +69,7 @@ pub(super) struct Stages<'a, E: Env> {
     pub(super) receiver: RefCell<BlockReceiver>,
     /// The CRC of the data so far, if this is an internal block.
     pub(super) running: RefCell<Option<Box<RunningCrc>>>,
-    backlog: Rc<Backlog>,
+    is_interrupted: Cell<bool>,
     has_forwarded_all: Cell<bool>,
     visibility: Visibility<VolumeDisk<E>>,
 }
@@ -64,7 +87,7 @@ impl<'a, E: Env> Stages<'a, E> {
             header,
             receiver: RefCell::new(receiver),
             running: RefCell::new(fingerprints::begin(&info)),
-            backlog: shard.backlogs.open(header.block.id, info.block.length),
+            is_interrupted: Cell::new(false),
             has_forwarded_all: Cell::new(false),
             visibility: writer.visibility(),
         }
@@ -80,12 +103,17 @@ impl<'a, E: Env> Stages<'a, E> {
         acks: &mut impl AckSink,
         evicted: impl Future<Output = PipelineError>,
     ) -> Result<(), PipelineError> {
-        let mut store = pin!(self.store(writer).fuse());
+        let receive = self
+            .receive_frames(frames, next, writer)
+            .map(|stop| match stop {
+                Err(Stop::Failed(failure)) => Err(failure),
+                Err(Stop::Interrupted) | Ok(()) => Ok(()),
+            });
+        let mut receive = pin!(receive.fuse());
         let outcome = {
-            let forward = pin!(self.forward(frames, next));
             let relay = pin!(self.relay_acks(next_acks, acks, BlockReceiver::may_finalize));
             first(
-                first(forward, store.as_mut()),
+                receive.as_mut(),
                 first(relay, when_woken(pin!(evicted.map(Err)))),
             )
             .await
@@ -93,16 +121,14 @@ impl<'a, E: Env> Stages<'a, E> {
         let Err(mut failure) = outcome else {
             return Ok(());
         };
+        self.is_interrupted.set(true);
         let wind_down = Box::pin(async {
-            // Store what was forwarded, because the next node may already show it to readers. And if
-            // that node rejected data that arrived here corrupt, it must not get the blame.
-            let drained = pin!(self.backlog.until(FrameQueue::is_idle).map(Ok));
-            if !store.is_terminated()
-                && let Err(local) = first(drained, store).await
+            // Let the disk finish, so that the frames so far need not be sent again.
+            if !receive.is_terminated()
+                && let Err(local) = receive.await
             {
                 failure = local;
             }
-            // The earlier frames need not be sent again.
             self.send_acks(acks, |_| true).await
         });
         self.shard
@@ -111,170 +137,217 @@ impl<'a, E: Env> Stages<'a, E> {
         Err(failure)
     }
 
-    /// Receives frames, forwards them and queues them for the disk. Returns only on failure.
-    async fn forward(
+    /// Stores, forwards and flushes frames. Returns only on failure.
+    async fn receive_frames(
         &self,
         frames: &mut impl FrameSource,
         next: &mut Option<AppendSender<NetConn<E>>>,
-    ) -> Result<(), PipelineError> {
-        let env = &self.shard.env;
+        writer: &mut ReplicaWriter<VolumeDisk<E>>,
+    ) -> Result<(), Stop> {
+        let (shard, env) = (self.shard, &self.shard.env);
+        let mut to = Destination {
+            writer,
+            flushes: Flushes::new(env.now(), shard.config.stream_timeout_ms),
+            alarm: None,
+        };
         // A writer begins by resending what the previous pipeline did not acknowledge, but does not
         // say where that ends. It is a few MiB at most.
-        let caught_up_at = env.now().after_ms(self.shard.work_timeout_ms());
+        let caught_up_at = env.now().after_ms(shard.work_timeout_ms());
+        let (mut following, mut unyielded) = (None, 0);
         loop {
-            self.backlog.until(FrameQueue::has_room).await;
-            let mut frame = frames.next_frame().await?;
-            let head = frame.head;
-            self.backlog
-                .until(|queue| queue.may_forward(head.kind))
-                .await;
-            if !self.visibility.is_current() {
-                return Err(failed_here(StoreError::Fenced {
-                    id: self.header.block.id,
-                }));
+            let mut frame = match following.take() {
+                Some(frame) => self.wait(&mut to, pin!(ready(frame))).await??,
+                None => self.wait(&mut to, pin!(frames.next_frame())).await??,
+            };
+            let (head, arrived) = (frame.head, env.now());
+            if !is_copy(self.header) {
+                shard.common.background.handle_client(arrived);
             }
-            let (arrived, length) = (env.now(), self.backlog.queue().length());
+            self.store(to.writer, &mut frame, next.is_some()).await?;
+            let (stored, length) = (env.now(), to.writer.info().block.length);
+            self.visibility.accept(length, arrived >= caught_up_at);
             let work = self
                 .receiver
                 .borrow_mut()
-                .handle_frame(arrived, &head, length)?;
-            if !is_copy(self.header) {
-                self.shard.common.background.handle_client(arrived);
+                .handle_frame(stored, &head, length)?;
+            if let Some(next) = next {
+                self.wait(&mut to, pin!(self.forward(next, frame)))
+                    .await??;
             }
-            let outgoing = next.as_mut().map(|next| {
-                frame.join_small_pieces();
-                (next, frame.aux.clone(), frame.payload.clone())
-            });
-            if let Work::Write(durability) | Work::Flush(durability) = work {
-                self.backlog
-                    .update(|queue| queue.push(&head, durability, frame));
-                self.visibility
-                    .accept(self.backlog.queue().length(), arrived >= caught_up_at);
-                if Planted::AckQueuedFrames.is_on() {
-                    self.receiver.borrow_mut().handle_done(head.sequence, 0);
-                }
-            }
-            // The frame is not verified yet. The next node does its own verification.
-            if let Some((next, aux, mut payload)) = outgoing
-                && let Err(error) = next
-                    .send(head.kind, head.flags, head.offset, aux, &mut payload)
-                    .await
-            {
-                // When a node stops accepting frames, it sends an error ack that gives the reason
-                // and identifies the failed node. Allow time for that ack, which cancels this stage.
-                env.sleep_until(env.now().after_ms(ERROR_ACK_WAIT_MS)).await;
-                return Err(PipelineError::next(error.to_string()));
-            }
-            match work {
-                Work::Write(_) | Work::Flush(_) => {}
-                Work::Fail(failure) => return Err(failure),
+            let wanted = match work {
+                Work::Flush(wanted) => wanted,
+                Work::Fail(failure) => return Err(failure.into()),
                 Work::End => break,
+            };
+            if Planted::AckQueuedFrames.is_on() {
+                self.receiver.borrow_mut().handle_done(head.sequence, 0);
+            }
+            if wanted != Durability::Received {
+                following = poll_immediate(frames.next_frame()).await;
+            }
+            let following = following.iter().flatten().next().map(|it: &Frame| &it.head);
+            if let Some(durability) = to.flushes.handle_stored(stored, wanted, following) {
+                let busy_ms = stored.ms_since(arrived) + self.flush(to.writer, durability).await?;
+                self.receiver
+                    .borrow_mut()
+                    .handle_done(head.sequence, busy_ms);
+            }
+            to.flushes.handle_ready(env.now());
+            if Planted::ShowUnacked.is_on() {
+                self.visibility.extend_to(u64::MAX);
+            }
+            unyielded += head.payload_length;
+            if unyielded >= YIELD_BYTES {
+                unyielded = 0;
+                env.yield_now().await;
             }
         }
         if let Some(next) = next {
             next.finish();
         }
         self.has_forwarded_all.set(true);
-        pending().await
+        self.wait(&mut to, pin!(pending())).await
     }
 
-    /// Verifies, writes and flushes the queued frames. Returns only on failure.
-    async fn store(&self, writer: &mut ReplicaWriter<VolumeDisk<E>>) -> Result<(), PipelineError> {
-        let (env, timeout_ms) = (&self.shard.env, self.shard.config.stream_timeout_ms);
-        let idle_ms = IDLE_MS.min(timeout_ms);
-        let mut idle_at = env.now().after_ms(idle_ms);
-        let mut alarm_at = idle_at;
-        let mut alarm = pin!(env.sleep_until(alarm_at));
+    /// Waits for a peer, and meanwhile does the work on the replica that falls due.
+    async fn wait<'s, T>(
+        &'s self,
+        to: &mut Destination<'s, E>,
+        mut event: Pin<&mut dyn Future<Output = T>>,
+    ) -> Result<T, Stop> {
+        let env = &self.shard.env;
         loop {
-            let next = poll_fn(|cx| {
-                if !self.backlog.queue().is_idle() {
-                    Poll::Ready(self.backlog.update(FrameQueue::pop))
-                } else if self.receiver.borrow().has_all_frames() {
-                    Poll::Pending
+            let deadline = to.flushes.deadline();
+            to.alarm.take_if(|(at, _)| *at > deadline);
+            let set_alarm = || (deadline, env.sleep_until(deadline).boxed_local());
+            let (_, alarm) = to.alarm.get_or_insert_with(set_alarm);
+            // The alarm comes before the event, so that a busy stream cannot starve it.
+            let woken = poll_fn(|cx| {
+                if self.is_interrupted.get() {
+                    Poll::Ready(Some(Err(Stop::Interrupted)))
+                } else if alarm.poll_unpin(cx).is_ready() {
+                    Poll::Ready(None)
                 } else {
-                    alarm.as_mut().poll(cx).map(|()| None)
+                    event.as_mut().poll(cx).map(|output| Some(Ok(output)))
                 }
             });
-            let next = next.await;
-            let (started, has_fired) = (env.now(), next.is_none());
-            if let Some((frame, durability)) = next {
-                self.write(writer, &frame).await?;
-                match durability {
-                    None | Some(Durability::Received) => {}
-                    Some(Durability::Flushed) => _ = writer.flush().await.map_err(failed_here)?,
-                    Some(Durability::Synced) => _ = writer.sync().await.map_err(failed_here)?,
-                }
-                if Planted::ShowUnacked.is_on() {
-                    self.visibility.extend_to(u64::MAX);
-                }
-                let now = env.now();
-                self.shard.activity.update(|it| {
-                    if frame.head.kind == FrameKind::Data {
-                        it.bytes_written += u64::from(frame.head.payload_length);
-                    }
-                    match durability {
-                        None | Some(Durability::Received) => {}
-                        Some(Durability::Flushed) => it.flushes.record(now.since(started)),
-                        Some(Durability::Synced) => it.syncs.record(now.since(started)),
-                    }
-                });
-                if durability.is_some() {
-                    self.receiver
-                        .borrow_mut()
-                        .handle_done(frame.head.sequence, now.ms_since(started));
-                }
-                idle_at = now.after_ms(idle_ms);
-            } else if started >= idle_at {
-                self.backlog.update(FrameQueue::handle_busy);
-                self.rest(writer).await?;
-                idle_at = env.now().after_ms(timeout_ms);
+            if let Some(outcome) = woken.await {
+                return outcome;
             }
-            self.backlog.update(FrameQueue::handle_done);
-            if has_fired || idle_at < alarm_at {
-                alarm_at = idle_at;
-                alarm.set(env.sleep_until(alarm_at));
+            to.alarm = None;
+            if let Some(work) = to.flushes.poll_upkeep(env.now()) {
+                // A frame that is being forwarded must not wait for this disk, or the next node would
+                // get the blame for the missing ack.
+                match select(event.as_mut(), Box::pin(self.upkeep(to.writer, work))).await {
+                    Either::Left((output, upkeep)) => return Ok(upkeep.await.map(|()| output)?),
+                    Either::Right((outcome, _)) => outcome?,
+                }
             }
         }
     }
 
     /// Hands a frame's data to the replica store, which verifies it against the checksums in `aux`.
-    async fn write(
+    /// If the frame `is_forwarded`, it gets the stored bytes as its payload.
+    async fn store(
         &self,
         writer: &mut ReplicaWriter<VolumeDisk<E>>,
-        frame: &Frame,
+        Frame { head, aux, payload }: &mut Frame,
+        is_forwarded: bool,
     ) -> Result<(), PipelineError> {
-        let (shard, head) = (self.shard, frame.head);
+        let (shard, block) = (self.shard, self.header.block);
+        if !writer.is_current() {
+            return Err(failed_here(StoreError::Fenced { id: block.id }));
+        }
+        // Writers that never flush leave the write buffers to others. Hadoop's clients always flush.
+        if self.header.tolerates_pauses || durability_of(head) == Some(Durability::Flushed) {
+            writer.allow_write_behind();
+        }
         if head.kind != FrameKind::Data {
             return Ok(());
         }
-        let write = pin!(writer.write(head.offset, &frame.payload, &frame.aux));
-        let written = shard.within(shard.work_timeout_ms(), write).await;
+        let write = async {
+            if !is_forwarded {
+                return writer.write(head.offset, payload, aux).await;
+            }
+            *payload = writer.write_and_share(head.offset, payload, aux).await?;
+            Ok(())
+        };
+        let written = shard.within(shard.work_timeout_ms(), pin!(write)).await;
         written
-            .ok_or_else(|| PipelineError::here(shard.busy(self.header.block)))?
+            .ok_or_else(|| PipelineError::here(shard.busy(block)))?
             .map_err(failed_here)?;
+        let bytes = u64::from(head.payload_length);
+        shard.activity.update(|it| it.bytes_written += bytes);
         if let Some(running) = self.running.borrow_mut().as_mut() {
-            running.add(head.offset, head.payload_length.into(), &frame.aux);
+            running.add(head.offset, bytes, aux);
         }
         if matches!(self.header.stage, WriteStage::Replace { .. }) {
-            shard.throttle_move(u64::from(head.payload_length)).await;
+            shard.throttle_move(bytes).await;
         }
         Ok(())
     }
 
-    /// Frees the replica's buffers for other streams after the writer has been idle for a while.
-    async fn rest(&self, writer: &mut ReplicaWriter<VolumeDisk<E>>) -> Result<(), PipelineError> {
+    async fn forward(
+        &self,
+        next: &mut AppendSender<NetConn<E>>,
+        Frame {
+            head,
+            aux,
+            mut payload,
+        }: Frame,
+    ) -> Result<(), PipelineError> {
+        let sent = next.send(head.kind, head.flags, head.offset, aux, &mut payload);
+        let Err(error) = sent.await else {
+            return Ok(());
+        };
+        // When a node stops accepting frames, it sends an error ack that gives the reason and
+        // identifies the failed node. Allow time for that ack, which interrupts this stage.
+        let env = &self.shard.env;
+        env.sleep_until(env.now().after_ms(ERROR_ACK_WAIT_MS)).await;
+        Err(PipelineError::next(error.to_string()))
+    }
+
+    /// Gives the replica `durability`, and returns how many milliseconds that took.
+    async fn flush(
+        &self,
+        writer: &mut ReplicaWriter<VolumeDisk<E>>,
+        durability: Durability,
+    ) -> Result<u64, PipelineError> {
+        let started = self.shard.env.now();
+        match durability {
+            Durability::Received => return Ok(0),
+            Durability::Flushed => writer.flush().await.map_err(failed_here)?,
+            Durability::Synced => writer.sync().await.map_err(failed_here)?,
+        };
+        let now = self.shard.env.now();
+        self.shard.activity.update(|it| match durability {
+            Durability::Synced => it.syncs.record(now.since(started)),
+            _ => it.flushes.record(now.since(started)),
+        });
+        Ok(now.ms_since(started))
+    }
+
+    async fn upkeep(
+        &self,
+        writer: &mut ReplicaWriter<VolumeDisk<E>>,
+        work: Upkeep,
+    ) -> Result<(), PipelineError> {
         if !writer.is_current() {
             let reason = "the replica was taken over by a recovery or another writer";
             return Err(PipelineError::upstream(reason));
         }
-        let frees_buffers = self.receiver.borrow_mut().handle_silence();
-        if frees_buffers && !Planted::SkipHflush.is_on() {
-            let flushed = self
-                .shard
-                .within(self.shard.work_timeout_ms(), writer.rest());
-            flushed.await.unwrap_or(Ok(())).map_err(failed_here)?;
-        }
-        Ok(())
+        let outcome = match work {
+            // Like a flush, this ends when the disk is declared hung, or when a peer gives up.
+            Upkeep::WriteBehind => writer.write_behind().await,
+            Upkeep::Rest if !Planted::SkipHflush.is_on() && !self.has_forwarded_all.get() => {
+                let rested = self
+                    .shard
+                    .within(self.shard.work_timeout_ms(), writer.rest());
+                rested.await.unwrap_or(Ok(()))
+            }
+            Upkeep::Rest | Upkeep::Check => Ok(()),
+        };
+        outcome.map_err(failed_here)
     }
 
     /// Receives acks from the next node and sends acks upstream, until `is_done`.
@@ -356,14 +429,6 @@ impl<'a, E: Env> Stages<'a, E> {
             acks.send_ack(&ack).await?;
         }
         Ok(())
-    }
-}
-
-impl<E: Env> Drop for Stages<'_, E> {
-    fn drop(&mut self) {
-        self.shard
-            .backlogs
-            .close(self.header.block.id, &self.backlog);
     }
 }
 

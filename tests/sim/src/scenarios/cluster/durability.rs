@@ -4,9 +4,9 @@
 //! * **hsync**: the bytes are guaranteed as long as the disk of at least one pipeline node
 //!   survives.
 //! * **hflush**: the bytes are guaranteed as long as at least one pipeline node has kept its page
-//!   cache.
+//!   cache and its write buffers.
 //! * Unacknowledged bytes that a reader has **seen** are guaranteed as long as the last pipeline
-//!   node has kept running and could store them. The others may only have forwarded them.
+//!   node has kept running and could store them. The others may not have flushed them.
 
 use crate::node::NodeId;
 use crate::world::Handle;

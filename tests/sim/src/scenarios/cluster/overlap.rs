@@ -70,7 +70,7 @@ impl Scenario for Overlap {
     }
 
     fn planted(&self) -> &'static [&'static str] {
-        crate::planted::built_in(&["recover-to-shortest"])
+        crate::planted::built_in(&["recover-to-shortest", "forget-write-buffers"])
     }
 
     fn floors(&self) -> &'static [&'static str] {

@@ -33,6 +33,7 @@ pub(crate) struct Namenode {
     /// The block token keys to send to DataNodes.
     pub(crate) keys: Rc<RefCell<Vec<BlockKey>>>,
     pub(crate) rolled_back: Rc<Cell<Option<RolledBack>>>,
+    pub(crate) format: Rc<Cell<FormatVersion>>,
 }
 
 impl Namenode {
@@ -47,6 +48,7 @@ impl Namenode {
             registered_as: Rc::default(),
             keys: Rc::default(),
             rolled_back: Rc::default(),
+            format: Rc::default(),
         }
     }
 
@@ -136,7 +138,7 @@ impl Namenode {
                 Response::Registered {
                     info: other.unwrap_or_else(|| self.info.borrow().clone()),
                     keys: self.keys.borrow().clone(),
-                    format: FormatVersion::OLDEST,
+                    format: self.format.get(),
                 }
             }
             Request::Heartbeat { heartbeat } => {
@@ -147,7 +149,7 @@ impl Namenode {
                     commands: pending.map(|(_, command)| command).collect(),
                     report_slot: heartbeat.wants_report.first().copied(),
                     keys: self.keys.borrow().clone(),
-                    format: FormatVersion::OLDEST,
+                    format: self.format.get(),
                     peers: Vec::new(),
                     early_gap_ms: 0,
                     awaited: Vec::new(),

@@ -10,7 +10,7 @@ mod slot;
 mod source;
 mod turns;
 
-pub(crate) use part::truncated_error;
+pub(crate) use part::{Published, truncated_error};
 pub(crate) use source::Source;
 pub use source::{CachePolicy, CachedPart};
 pub(crate) use turns::{CHECKSUM_GROUPS, TURN_GROUPS, Turns};

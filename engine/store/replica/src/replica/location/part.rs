@@ -1,10 +1,45 @@
-//! Turns the bytes that were read from a slot or a file into a [`ReadPart`].
+//! Turns the bytes that were read from a slot, a file or a write buffer into a [`ReadPart`].
 
+use crate::layout::geometry::round_up;
 use crate::replica::Replica;
 use crate::{ReadPart, StoreError};
 use bytes::Bytes;
 use hadal_env::Disk;
+use std::ops::Range;
 use store_record::checksum::crc32c;
+
+/// The contents of a published write buffer. Readers use them, so that they never wait for a write.
+pub(crate) struct Published {
+    /// The offset in the block, which is a whole number of units.
+    pub(crate) offset: u64,
+    pub(crate) data: Bytes,
+    pub(crate) checksums: Vec<u32>,
+}
+
+impl Published {
+    pub(crate) fn end(&self) -> u64 {
+        self.offset + self.data.len() as u64
+    }
+
+    /// Returns the first part of a range that starts on a chunk boundary in this buffer.
+    pub(crate) fn read<D: Disk>(
+        &self,
+        replica: &Replica<D>,
+        Range { start, end }: Range<u64>,
+    ) -> Result<ReadPart, StoreError> {
+        let geometry = &replica.geometry;
+        let stop = round_up(end, geometry.bytes_per_checksum as u64).min(self.end());
+        let [from, to] = [start, stop].map(|it| (it - self.offset) as usize);
+        let checksums = self.checksums[geometry.chunks(from)..geometry.chunks(to)].to_vec();
+        part(
+            replica,
+            self.data.clone(),
+            from,
+            (start, stop, end),
+            checksums,
+        )
+    }
+}
 
 /// Builds the error for a replica that no longer contains the requested range.
 pub(crate) fn truncated_error<D: Disk>(
@@ -24,7 +59,7 @@ pub(crate) fn truncated_error<D: Disk>(
 /// only the bytes before `end` are visible to readers.
 pub(super) fn part<D: Disk>(
     replica: &Replica<D>,
-    buf: D::Buf,
+    buf: impl AsRef<[u8]> + Send + 'static,
     at: usize,
     (position, stop, end): (u64, u64, u64),
     mut checksums: Vec<u32>,

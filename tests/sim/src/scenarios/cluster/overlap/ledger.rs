@@ -87,9 +87,10 @@ impl File {
     fn intact_end(&self, index: usize, replicas: &[Replica]) -> u64 {
         let mut length = 0;
         loop {
-            let copies = replicas.iter().filter_map(|it| it.pages.get(length / PAGE));
-            let intact = copies.filter(|it| it.is_intact);
-            let longest = intact.map(|it| it.data.range.len()).max().unwrap_or(0);
+            let copies = replicas
+                .iter()
+                .map(|it| it.intact_page(length / PAGE).len());
+            let longest = copies.max().unwrap_or(0);
             length += longest;
             if longest < PAGE {
                 return self.range_of(index).start + length as u64;
@@ -162,7 +163,10 @@ impl Ledger {
         let nodes = self.datanodes.iter();
         let replicas: Vec<_> = nodes.flat_map(|it| scan(&self.world, *it)).collect();
         self.positions.extend(replicas.iter().filter_map(|replica| {
-            let word = replica.pages.first()?.data.bytes().get(..WORD as usize)?;
+            let on_disk = replica.pages.first().map(|it| it.data.bytes());
+            let word = on_disk
+                .unwrap_or(replica.intact_page(0))
+                .get(..WORD as usize)?;
             Some((replica.id, *self.first_words.get(word)?))
         }));
         let positions = self.first_words.values();
@@ -183,6 +187,10 @@ impl Ledger {
             let old_stamp = block.stamp;
             block.stamp = replicas.iter().map(|it| it.stamp).fold(old_stamp, u64::max);
             replicas.retain(|it| it.stamp == block.stamp);
+            if block.has_damaged_header {
+                // These only look as if they had never been written.
+                replicas.retain(|it| !(it.headers.is_empty() && block.damaged.contains(&it.node)));
+            }
             // A writer cannot know that the nodes that it keeps have damaged replicas.
             let kept_damage = replicas.iter().any(|it| block.damaged.contains(&it.node));
             if file.writer.is_some() && block.stamp > old_stamp && kept_damage {

@@ -1,10 +1,12 @@
-//! Finds the replicas on a DataNode's disk, and verifies them without the help of the store.
+//! Finds the replicas on a DataNode's disk and in its write buffers, and verifies them without the
+//! help of the store.
 //!
 //! See `engine/store/replica` for the format.
 
 use super::super::audit::{u32_at, u64_at};
 use crate::node::NodeId;
 use crate::world::Handle;
+use bytes::Bytes;
 use hadal_types::{BlockId, chunk_salt};
 use std::ops::Range;
 use std::path::Path;
@@ -55,7 +57,7 @@ pub(super) struct Page {
     pub(super) is_intact: bool,
 }
 
-/// A replica that has a valid header.
+/// A replica that has a valid header, or that is entirely in write buffers.
 pub(super) struct Replica {
     pub(super) node: NodeId,
     pub(super) id: BlockId,
@@ -63,7 +65,10 @@ pub(super) struct Replica {
     pub(super) is_finalized: bool,
     /// The newest header, and that of the tail record if there is one.
     pub(super) headers: Vec<Span>,
+    /// What is on the disk.
     pub(super) pages: Vec<Page>,
+    /// The published write buffers that continue or replace those pages, with their offsets.
+    buffers: Vec<(usize, Bytes)>,
     chunk_bytes: usize,
 }
 
@@ -78,6 +83,7 @@ impl Replica {
             is_finalized: bytes[12] == FINALIZED,
             headers: vec![header.clone()],
             pages: Vec::new(),
+            buffers: Vec::new(),
             chunk_bytes: u32_at(bytes, 64) as usize,
         })
     }
@@ -99,10 +105,23 @@ impl Replica {
     }
 
     pub(super) fn length(&self) -> u64 {
-        self.pages.iter().map(|it| it.data.range.len() as u64).sum()
+        let on_disk = self.pages.iter().map(|it| it.data.range.len()).sum();
+        let ends = self.buffers.iter().map(|(at, bytes)| at + bytes.len());
+        ends.fold(on_disk, usize::max) as u64
     }
 
-    /// Returns the number of bytes before the first damaged page.
+    /// Returns the longest intact copy of a page, which may be empty.
+    pub(super) fn intact_page(&self, index: usize) -> &[u8] {
+        let on_disk = self.pages.get(index).filter(|it| it.is_intact);
+        let buffered = self
+            .buffers
+            .iter()
+            .filter_map(|(at, bytes)| bytes.chunks(PAGE).nth(index.checked_sub(at / PAGE)?));
+        let copies = buffered.chain(on_disk.map(|it| it.data.bytes()));
+        copies.max_by_key(|it| it.len()).unwrap_or_default()
+    }
+
+    /// Returns the number of bytes on the disk before the first damaged page.
     pub(super) fn intact_length(&self) -> u64 {
         let intact = self.pages.iter().take_while(|it| it.is_intact);
         intact.map(|it| it.data.range.len() as u64).sum()
@@ -172,7 +191,42 @@ fn parse_files(node: NodeId, data: &Span, meta: &Span) -> Option<Replica> {
     Some(replica)
 }
 
-/// Returns the newest version of each replica on a node, including what is only in the page cache.
+/// Adds the published write buffers of a node to its `replicas`.
+fn add_buffers(world: &Handle, node: NodeId, replicas: &mut Vec<Replica>) {
+    let disk = world.disk_of(node);
+    let (files, mut buffers) = (disk.files(), disk.write_memory().published());
+    buffers.sort_by_key(|it| u64_at(&it.label.content, 32));
+    for buffer in buffers {
+        let label = &buffer.label.content;
+        let [nonce, id, stamp, offset] = [8, 16, 24, 32].map(|at| u64_at(label, at));
+        let [at, length, chunk_bytes] = [40, 44, 48].map(|at| u32_at(label, at) as usize);
+        // Without its marker, the buffer belongs to a disk that was replaced.
+        if !files
+            .iter()
+            .any(|(path, _)| path.ends_with(format!("buffered.{nonce}")))
+        {
+            continue;
+        }
+        let piece = (offset as usize, buffer.bytes.slice(at..at + length));
+        match replicas.iter_mut().find(|it| it.id.0 == id) {
+            Some(it) if it.stamp == stamp && offset <= it.length() => it.buffers.push(piece),
+            None if offset == 0 => replicas.push(Replica {
+                node,
+                id: BlockId(id),
+                stamp,
+                is_finalized: false,
+                headers: Vec::new(),
+                pages: Vec::new(),
+                buffers: vec![piece],
+                chunk_bytes,
+            }),
+            _ => {}
+        }
+    }
+}
+
+/// Returns the newest version of each replica on a node, including what is only in the page cache
+/// or in write buffers.
 pub(super) fn scan(world: &Handle, node: NodeId) -> Vec<Replica> {
     let disk = world.disk_of(node);
     let read = |path: &Path| {
@@ -202,5 +256,6 @@ pub(super) fn scan(world: &Handle, node: NodeId) -> Vec<Replica> {
     }
     replicas.sort_by_key(|it| std::cmp::Reverse((it.id, it.stamp, it.is_finalized, it.length())));
     replicas.dedup_by_key(|it| it.id);
+    add_buffers(world, node, &mut replicas);
     replicas
 }
