@@ -3,6 +3,7 @@
 
 use crate::hosts::{Host, Hosts, Process, all_datanodes, finish, retry};
 use anyhow::Result;
+use harness::Reaper;
 use std::fs::File;
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -22,6 +23,9 @@ pub(crate) struct HostedCluster<'a> {
     dir: PathBuf,
     overrides: &'a [(&'a str, &'a str)],
     pub(crate) servers: Vec<Process>,
+    /// Stands in for the runtime directory of the systemd unit.
+    write_buffers: PathBuf,
+    _reaper: Reaper,
 }
 
 impl<'a> HostedCluster<'a> {
@@ -64,7 +68,10 @@ impl<'a> HostedCluster<'a> {
         overrides: &'a [(&'a str, &'a str)],
         extra: impl Fn(Host) -> String,
     ) -> Result<Self> {
+        let scratch = tempfile::TempDir::with_prefix_in("hadal-bench-", "/dev/shm")?.keep();
         let cluster = Self {
+            write_buffers: scratch.join("write-buffers"),
+            _reaper: Reaper::start(&scratch, Some(&scratch))?,
             hosts,
             binary: binary.into(),
             dir: dir.into(),
@@ -108,6 +115,10 @@ impl<'a> HostedCluster<'a> {
     pub(crate) fn hadal(&self, host: Host) -> Command {
         let mut command = self.hosts.command(host, &self.binary);
         command.env("HADAL_CONFIG", self.config(host));
+        command.env(
+            hadal_launcher::write_buffers::DIR_VARIABLE,
+            &self.write_buffers,
+        );
         command.envs(self.overrides.iter().copied());
         command
     }

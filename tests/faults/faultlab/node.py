@@ -8,6 +8,7 @@ import os
 import random
 import re
 import select
+import shutil
 import signal
 import subprocess
 import threading
@@ -53,6 +54,8 @@ class Daemon(abc.ABC):
         self._restart_at: float | None = None
         self._lock = threading.RLock()
         self._env = {"NO_COLOR": "1"}
+        #: Only a DataNode of Hadal creates this directory.
+        self._write_buffers = Path("/run", f"{name}.write-buffers")
 
     def start(self) -> None:
         # A real node would not compete for CPU time with the clients and the harness. Some kernels
@@ -95,6 +98,16 @@ class Daemon(abc.ABC):
     def administer(self, *options: object) -> None:
         """Runs a one-time command of the daemon, such as `-format`."""
         run(*self._command(*options))
+
+    def drain_write_buffers(self) -> None:
+        """Does what the systemd unit does after an exit, and likewise ignores a failure."""
+        if self._write_buffers.exists():
+            with contextlib.suppress(HarnessError):
+                self.administer("-drain")
+
+    def lose_write_buffers(self) -> None:
+        if self._write_buffers.exists():
+            shutil.rmtree(self._write_buffers)
 
     def get(self, path: str) -> tuple[int, str]:
         """Returns the HTTP status and body, or 0 and the error if there is no response."""
@@ -191,7 +204,8 @@ class Node(Daemon):
         if self.audit_disk:
             words += ["-D", f"audit.dir={self.audit_disk.directory}"]
         words += [word for setting in self.settings for word in ("-D", setting)]
-        return self.host.command(HADAL, *words, self.role.name, "--id", self.name, *options)
+        program = ["env", f"HADAL_WRITE_BUFFER_DIR={self._write_buffers}", HADAL]
+        return self.host.command(*program, *words, self.role.name, "--id", self.name, *options)
 
 
 class Log:

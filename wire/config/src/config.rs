@@ -504,6 +504,11 @@ section! {
         /// hung one cannot take it all. Each volume gets at least 4 MiB per shard, even beyond the
         /// limit.
         pub buffer_pool: Size = Size(0),
+        /// Where to keep write buffers, which let `hflush` return without a disk write. This must
+        /// be a private directory on tmpfs that outlives the process. `auto` uses the directory
+        /// that the systemd unit or `hadal dev` provides, and otherwise means `off`. The buffers
+        /// take a quarter of `buffer_pool` at startup, up to 256 MiB.
+        pub write_buffer_dir: String = "auto".into(),
         /// If a DataNode restarts within this time after SIGTERM or a shutdown for an upgrade,
         /// clients can resume the writes that were in progress (HDFS
         /// `dfs.datanode.restart.replica.expiration`).

@@ -40,11 +40,16 @@ fn is_ours(_: &Path) -> bool {
     false
 }
 
+/// Returns the directory of the development cluster that `config` belongs to, if any.
+pub fn of(config: &Config) -> Option<&Path> {
+    let dir = config.tls.dir.parent();
+    dir.filter(|dir| dir.join("cluster.json").is_file())
+}
+
 /// Fails if `config` belongs to a stopped development cluster, so that a client does not wait for a
 /// failover that cannot happen.
 pub fn require_running(config: &Config) -> Result<(), ConfigError> {
-    let dir = config.tls.dir.parent();
-    let Some(dir) = dir.filter(|dir| dir.join("cluster.json").is_file()) else {
+    let Some(dir) = of(config) else {
         return Ok(());
     };
     // NameNodes that were started by hand have no PID file, so also try their HTTP ports.

@@ -7,6 +7,7 @@ use crate::process::{
 };
 use crate::rack::datanode_rack;
 use crate::security::NodeSecurity;
+use crate::write_buffers::{self, Directories};
 use crate::{NodeArgs, bind, domain_socket, groups, hadoop, host_names, http, service_acls};
 use anyhow::{Context, Result, bail};
 use hadal_admission::ServiceAcls;
@@ -15,7 +16,7 @@ use hadal_config::config::{Config, Datanode, DiskKind, Member};
 use hadal_datanode::{DatanodeConfig, NamenodeList, NamenodePeer, RunError};
 use hadal_proto::transfer::pause_timeout_ms;
 use hadal_quic::TransportOptions;
-use hadal_shard::{Cores, POOL_BYTES_MIN, Resources, ShardOptions};
+use hadal_shard::{Cores, POOL_BYTES_MIN, Resources, ShardOptions, TmpfsBuffers};
 use hadal_types::{PARTITION_COUNT, Role};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -113,13 +114,19 @@ fn pins(section: &Datanode, shards: u16) -> Result<Vec<usize>> {
 /// The smallest useful reserve of buffers for a volume: what one writer can have in flight.
 const RESERVE_BYTES_MIN: usize = 4 << 20;
 
+/// Returns `datanode.buffer_pool`, which includes the write buffers.
+fn pool_bytes(section: &Datanode) -> usize {
+    match section.buffer_pool.0 {
+        0 => Resources::available().pool_bytes(section.streams_max as usize),
+        bytes => usize::try_from(bytes).unwrap_or(usize::MAX),
+    }
+}
+
 /// Divides a shard's part of `datanode.buffer_pool`. Returns the bytes that all disks share, and
 /// those reserved for each disk.
 fn buffer_bytes(section: &Datanode, shards: u16) -> (usize, usize) {
-    let total = match section.buffer_pool.0 {
-        0 => Resources::available().pool_bytes(section.streams_max as usize),
-        bytes => usize::try_from(bytes).unwrap_or(usize::MAX),
-    };
+    let write_buffers = TmpfsBuffers::installed().map_or(0, TmpfsBuffers::capacity_bytes);
+    let total = pool_bytes(section) - write_buffers;
     let total = (total / usize::from(shards)).max(total.min(POOL_BYTES_MIN));
     // Keep the reserves small even with few disks, because each added disk gets one on top.
     let reserve = total / 2 / section.dirs.len().max(8);
@@ -135,6 +142,23 @@ fn actor_config(section: &Datanode) -> ActorConfig {
         handshake_retry_ms: section.handshake_retry.0.max(1),
         digest_reports: section.digest_reports,
         ..ActorConfig::default()
+    }
+}
+
+pub(crate) fn store_options(section: &Datanode) -> StoreOptions {
+    StoreOptions {
+        reserved_bytes: section.reserved.0,
+        capacity_bytes: match section.volume_capacity.0 {
+            0 => u64::MAX,
+            bytes => bytes,
+        },
+        small_bytes: u32::try_from(section.small_replica.0).unwrap_or(u32::MAX),
+        rotational: match section.disk_kind {
+            DiskKind::Auto => None,
+            DiskKind::Rotational => Some(true),
+            DiskKind::SolidState => Some(false),
+        },
+        ..StoreOptions::default()
     }
 }
 
@@ -228,20 +252,7 @@ fn settings(
         rack: datanode_rack(config)?,
         namenodes: peers(view),
         actor: actor_config(section),
-        store: StoreOptions {
-            reserved_bytes: section.reserved.0,
-            capacity_bytes: match section.volume_capacity.0 {
-                0 => u64::MAX,
-                bytes => bytes,
-            },
-            small_bytes: u32::try_from(section.small_replica.0).unwrap_or(u32::MAX),
-            rotational: match section.disk_kind {
-                DiskKind::Auto => None,
-                DiskKind::Rotational => Some(true),
-                DiskKind::SolidState => Some(false),
-            },
-            ..StoreOptions::default()
-        },
+        store: store_options(section),
         scanner: ScannerConfig {
             bytes_per_second: scanner.bytes_per_second.div_ceil(nameservices),
             ..scanner
@@ -266,6 +277,7 @@ fn settings(
 pub(crate) fn check_settings(config: &Config, id: &str) -> Result<()> {
     let shards = datanode_shards(&config.datanode)?;
     pins(&config.datanode, shards)?;
+    Directories::of(config)?;
     settings(config, config, id, shards, &ServiceAcls::default()).map(drop)
 }
 
@@ -291,6 +303,7 @@ pub fn datanode(args: &NodeArgs) -> Result<i32> {
     {
         hadal_shard::register_disk(dir);
     }
+    write_buffers::set_up(&config, &id, pool_bytes(section) / 4)?;
     let cluster = config.cluster.clone();
     let acls = service_acls::start(&config, move |user| groups::read_now(&cluster, user))?;
     let settings: Result<Vec<DatanodeConfig>> = config
@@ -321,6 +334,15 @@ pub fn datanode(args: &NodeArgs) -> Result<i32> {
     let (first, others) = hadal_datanode::federated_shards(settings);
     let first = first.with_host(ProcessHost::new(args, &config)?);
     let activity = Arc::new(first.activity());
+    let flushes = first.flushes();
+    let flushes: hadal_console::FlushSource = Arc::new(move || {
+        let it = flushes();
+        hadal_console::FlushCounts {
+            buffered: it.buffered,
+            written: it.written,
+            format: it.format,
+        }
+    });
     let security = NodeSecurity {
         service_acls: acls,
         ..NodeSecurity::for_datanode(&config)
@@ -345,7 +367,14 @@ pub fn datanode(args: &NodeArgs) -> Result<i32> {
         first.before_exit(),
         |env| async {
             service_acls::handle_hangups(&env, &security.service_acls)?;
-            http::start_for_datanode(&config, &id, &endpoints.identity, activity, &security)?;
+            http::start_for_datanode(
+                &config,
+                &id,
+                &endpoints.identity,
+                activity,
+                flushes,
+                &security,
+            )?;
             let local = if local_reads {
                 domain_socket::open(&env)
             } else {

@@ -92,6 +92,7 @@ pub(crate) fn start_for_datanode(
     id: &str,
     identity: &Identity,
     activity: hadal_console::ActivitySource,
+    flushes: hadal_console::FlushSource,
     security: &NodeSecurity,
 ) -> Result<()> {
     let (hadoop, console) = (config.hadoop.enabled, config.console.enabled);
@@ -131,7 +132,7 @@ pub(crate) fn start_for_datanode(
     if console {
         let host_name = host_names::for_datanode(section)?;
         server.control_routes(|| {
-            hadal_console::datanode(ui, local_member, host_name, namenodes, activity)
+            hadal_console::datanode(ui, local_member, host_name, namenodes, activity, flushes)
         });
     }
     server.start(id).map(drop).context(CANNOT_SERVE)

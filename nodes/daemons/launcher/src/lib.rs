@@ -33,6 +33,7 @@ mod ranger;
 mod security;
 mod service_acls;
 mod startup_options;
+pub mod write_buffers;
 
 pub use audit::AuditLines;
 pub use bind::{bind_address, datanode_bind_address};

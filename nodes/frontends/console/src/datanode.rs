@@ -1,7 +1,7 @@
 //! The DataNode console.
 
 use crate::json::Json;
-use crate::metrics::{self, DatanodeMetrics};
+use crate::metrics::{self, DatanodeMetrics, FlushCounts};
 use crate::node::{Node, build_router};
 use crate::options::{Member, Options};
 use crate::process::uptime_ms;
@@ -22,6 +22,9 @@ use std::sync::Arc;
 pub type ActivitySource =
     Arc<dyn Fn() -> (DatanodeActivity, Vec<(String, ReportTimes)>) + Send + Sync>;
 
+/// Returns how the DataNode has acknowledged `hflush`.
+pub type FlushSource = Arc<dyn Fn() -> FlushCounts + Send + Sync>;
+
 async fn fetch_info(node: &Node) -> Result<DatanodeInfo, ClientError> {
     let Member { name, address, .. } = &node.member;
     node.dfs.datanode_info(address, Some(name)).await
@@ -38,10 +41,11 @@ pub fn datanode(
     host_name: String,
     namenodes: Vec<Member>,
     activity: ActivitySource,
+    flushes: FlushSource,
 ) -> Result<Router, ClientError> {
     let node = Node::new(&options, local, namenodes)?;
     let counters = Extension((host_name, Arc::clone(&activity)));
-    let metrics = move |node: State<Arc<Node>>| serve_metrics(node, activity().1);
+    let metrics = move |node: State<Arc<Node>>| serve_metrics(node, activity().1, flushes());
     let routes = Router::new()
         .route("/", get(assets::DATANODE))
         .route("/api/datanode", get(overview))
@@ -115,9 +119,10 @@ fn of(name: &str, info: &DatanodeInfo, pages: Value) -> Value {
 async fn serve_metrics(
     State(node): State<Arc<Node>>,
     times: Vec<(String, ReportTimes)>,
+    flushes: FlushCounts,
 ) -> Response {
     metrics::reply(
-        DatanodeMetrics(fetch_info(&node).await.ok(), times),
+        DatanodeMetrics(fetch_info(&node).await.ok(), times, flushes),
         metrics::TransportMetrics::of(&node.identity),
     )
 }

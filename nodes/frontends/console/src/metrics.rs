@@ -13,7 +13,8 @@ use hadal_proto::import::{ImportPhase, ImportSummary};
 use hadal_proto::qjournal::{JournalState, Standing};
 use hadal_proto::transfer::{DatanodeInfo, PoolInfo};
 use hadal_quic::{Identity, Limit, PathStats};
-use hadal_types::{HaState, Role};
+use hadal_shard::TmpfsBuffers;
+use hadal_types::{FormatVersion, HaState, Role};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::text::{encode_eof, encode_registry};
 use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet};
@@ -417,11 +418,50 @@ fn reports(out: &mut DescriptorEncoder<'_>, times: &[(String, ReportTimes)]) -> 
     Ok(())
 }
 
+/// How a DataNode has acknowledged `hflush`.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct FlushCounts {
+    /// Acknowledgments that did not wait for a disk write.
+    pub buffered: u64,
+    /// Acknowledgments that did.
+    pub written: u64,
+    /// The oldest format among the nameservices, once a NameNode has reported one.
+    pub format: Option<FormatVersion>,
+}
+
+fn write_buffers(out: &mut DescriptorEncoder<'_>, flushes: FlushCounts) -> fmt::Result {
+    let buffers = TmpfsBuffers::installed();
+    let (capacity, used) = buffers.map_or((0, 0), |it| (it.capacity_bytes(), it.used_bytes()));
+    let counts = [
+        ("buffered", flushes.buffered as f64),
+        ("written", flushes.written as f64),
+    ];
+    metrics! { out;
+        /// Flushes that were acknowledged from memory (`buffered`) or after a disk write
+        /// (`written`). Updated every few seconds
+        Counter "datanode_flushes" by "path" = counts;
+        /// Memory allocated for write buffers
+        Gauge "datanode_write_buffers_capacity" in Bytes = capacity;
+        /// Write buffers in use
+        Gauge "datanode_write_buffers_used" in Bytes = used;
+    }
+    if let Some(format) = flushes.format {
+        let is_active = capacity > 0 && format >= FormatVersion::V8;
+        metrics! { out;
+            /// 1 if `hflush` uses write buffers. 0 if there are none, or until format 8 is
+            /// finalized in every nameservice
+            Gauge "datanode_write_buffers_active" = flag(is_active);
+        }
+    }
+    Ok(())
+}
+
 /// DataNode metrics.
 #[derive(Debug)]
 pub(crate) struct DatanodeMetrics(
     pub(crate) Option<DatanodeInfo>,
     pub(crate) Vec<(String, ReportTimes)>,
+    pub(crate) FlushCounts,
 );
 
 impl Collector for DatanodeMetrics {
@@ -440,6 +480,7 @@ impl Collector for DatanodeMetrics {
         };
         build(out, &info.software)?;
         reports(out, &self.1)?;
+        write_buffers(out, self.2)?;
         let count = |is_kind: fn(&&Impairment) -> bool| {
             info.impairments.iter().filter(is_kind).count() as u64
         };

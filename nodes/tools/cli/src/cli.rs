@@ -288,6 +288,9 @@ pub(crate) struct DatanodeArgs {
     /// the DataNode will use it as a new volume. Exits without starting the DataNode
     #[arg(long = "acceptVolume", alias = "accept-volume", value_name = "DIR")]
     accept_volume: Vec<PathBuf>,
+    /// Write to disk what a killed DataNode has left in its write buffers, and exit
+    #[arg(long, conflicts_with = "accept_volume")]
+    drain: bool,
     #[command(flatten)]
     node: NodeOptions,
 }
@@ -467,6 +470,9 @@ pub(crate) fn run(cli: Cli) -> Result<i32> {
             Some(code) => Ok(code),
             None if !args.accept_volume.is_empty() => {
                 hadal_launcher::accept_volumes(&global.daemon(args.node.id)?, &args.accept_volume)
+            }
+            None if args.drain => {
+                hadal_launcher::write_buffers::drain(&global.daemon(args.node.id)?)
             }
             None => hadal_launcher::datanode(&global.daemon(args.node.id)?),
         },

@@ -2,6 +2,7 @@
 //! `tests/programs/hosts`.
 
 use crate::handbook::read;
+use hadal_launcher::write_buffers::{DIR_VARIABLE, PACKAGED_DIR};
 use std::ffi::OsString;
 use std::path::Path;
 
@@ -34,6 +35,7 @@ fn systemd_units_are_valid_and_do_not_restart_rejected_nodes() {
     let template = read("../../packaging/hadal-ROLE@.service");
     for role in ["namenode", "journalnode", "datanode"] {
         let unit = template.replace("ROLE", role).replace("%i", "node1");
+        let unit = unit.replace(&format!("#{role}: "), "");
         let value = |key: &str| {
             let mut lines = unit.lines();
             let value = lines.find_map(|line| line.strip_prefix(key)?.strip_prefix('='));
@@ -42,6 +44,11 @@ fn systemd_units_are_valid_and_do_not_restart_rejected_nodes() {
         let command = value("ExecStart").split(' ').map(OsString::from);
         let parsed = crate::parse(command);
         assert!(parsed.is_ok_and(|cli| cli.is_supported()), "{role}");
+        if role == "datanode" {
+            assert!(unit.contains(&format!("\nEnvironment={DIR_VARIABLE}={PACKAGED_DIR}\n")));
+            let drain = crate::parse(value("ExecStopPost").split(' ').map(OsString::from));
+            assert!(drain.is_ok_and(|cli| cli.is_supported()));
+        }
         assert_eq!(
             value("RestartPreventExitStatus"),
             hadal_namenode::EXIT_REFUSED.to_string()

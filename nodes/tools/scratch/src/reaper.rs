@@ -12,6 +12,8 @@ use std::process::{Child, Command, Stdio};
 ///
 /// A daemon in the middle of `exec` has no command line yet, so the cleanup runs twice. A daemon
 /// that escapes both rounds exits by itself if its configuration was removed in the first.
+///
+/// The script also removes the write buffers of development clusters whose `conf` is within `$DIR`.
 const SCRIPT: &str = r#"
 trap '' HUP INT TERM
 clean() {
@@ -25,6 +27,11 @@ clean() {
       kill -9 "${path#/proc/}" 2>/dev/null
     done
     sleep 0.1
+  done
+  for link in /dev/shm/hadal-dev-*.cluster; do
+    case $(readlink "$link")/conf/ in
+      "$DIR"/*) rm -rf -- "${link%.cluster}" "$link" ;;
+    esac
   done
   [ -z "$REMOVE" ] || rm -rf -- "$REMOVE"
 }

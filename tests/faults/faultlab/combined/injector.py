@@ -86,12 +86,14 @@ class Injector:
         with self._hosts_down(nodes, rng):
             for node in nodes:
                 if node in written_back:
+                    node.drain_write_buffers()
                     for disk in node.disks:
                         disk.sync()
                 elif node in datanodes:
                     for file in self._load.files:
                         file.lose_unsynced(node.name)
             for node in nodes:
+                node.lose_write_buffers()
                 for disk in node.disks:
                     disk.lose_power()
             yield
@@ -137,6 +139,8 @@ class Injector:
             yield
 
     def _wipe(self, node: Daemon, disks: list[Disk]) -> None:
+        # The search below would miss a replica that is only in memory.
+        node.drain_write_buffers()
         first_sectors = {
             file.content(block.start, KEY_BYTES): (file, block)
             for file in self._load.files

@@ -67,3 +67,4 @@ mod terminal;
 mod three;
 mod traces;
 mod users;
+mod write_buffers;

@@ -436,7 +436,17 @@ async fn the_handbook_lists_every_metric() {
     };
     let journalnode = JournalnodeMetrics(Some(journalnode::tests::state()));
     for reply in [
-        metrics::reply(DatanodeMetrics(Some(datanode), Vec::new()), transport()),
+        metrics::reply(
+            DatanodeMetrics(
+                Some(datanode),
+                Vec::new(),
+                metrics::FlushCounts {
+                    format: Some(hadal_types::FormatVersion::CURRENT),
+                    ..Default::default()
+                },
+            ),
+            transport(),
+        ),
         metrics::reply(journalnode, transport()),
     ] {
         let bytes = to_bytes(reply.into_body(), usize::MAX).await.unwrap();

@@ -69,6 +69,7 @@ impl Isolation {
         config.journalnode.dir.clone_from(&unused);
         config.datanode.dirs = vec![unused];
         config.datanode.state_dir = self.dir.join("state");
+        config.datanode.write_buffer_dir = "off".into();
         for (name, path) in host_lists(&mut config) {
             *path = self.dir.join(name);
         }

@@ -10,6 +10,7 @@ use crate::common::console::Console;
 use crate::common::paths::home_of;
 use crate::common::session;
 use anyhow::{Context, Result, anyhow, bail};
+use hadal_launcher::write_buffers::DevBuffers;
 use hadal_types::Role;
 use nix::sys::signal::Signal;
 use std::io::{BufRead, BufReader};
@@ -272,6 +273,43 @@ pub(super) fn stop_all(layout: &Layout, signal: Signal) -> Result<()> {
             .with_context(|| format!("cannot stop {}", node.id))?;
     }
     signal_and_wait(layout, KDC_ID, signal).context("cannot stop the KDC")?;
+    // SIGKILL stands for a crash, which the next start has to recover from.
+    if signal != Signal::SIGKILL {
+        release_write_buffers(layout)?;
+    }
+    Ok(())
+}
+
+/// Writes out what killed DataNodes have left in their write buffers, and frees the memory.
+fn release_write_buffers(layout: &Layout) -> Result<()> {
+    // The cluster may have been deleted while it was running.
+    let Ok(buffers) = DevBuffers::of(&layout.dir) else {
+        return Ok(());
+    };
+    for node in layout.nodes() {
+        if node.role == Role::Datanode && buffers.has_leftovers() {
+            let (id, path) = (&node.id, layout.log(&node.id));
+            let log = std::fs::File::options()
+                .create(true)
+                .append(true)
+                .open(&path)
+                .with_context(|| format!("cannot write {}", path.display()))?;
+            let status = Command::new(std::env::current_exe()?)
+                .args(["datanode", "-drain", "--config"])
+                .arg(layout.config(id))
+                .stdout(log.try_clone()?)
+                .stderr(log)
+                .status()?;
+            if !status.success() {
+                eprintln!("warning: cannot drain {id}:\n{}", log_tail(layout, id));
+            }
+        }
+    }
+    if buffers.has_leftovers() {
+        eprintln!("warning: some write buffers stay in /dev/shm until their volumes are back");
+    } else {
+        buffers.remove();
+    }
     Ok(())
 }
 

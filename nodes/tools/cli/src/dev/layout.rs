@@ -8,6 +8,7 @@ use hadal_config::config::{Config, Member, Nameservice};
 use hadal_config::{Duration, Size};
 use hadal_env::Address;
 use hadal_import::privilege;
+use hadal_launcher::write_buffers::DevBuffers;
 use hadal_quic::pki::KeyType;
 use hadal_quic::{ClusterCa, Validity};
 use hadal_types::Role;
@@ -522,7 +523,8 @@ impl Layout {
         let loaded = hadal_config::load(Some(draft.path()), [], &self.shape.settings)?;
         // Keep each list on one line, so that scripts can replace it.
         let text = toml::to_string(&loaded.config)?
-            // Hadal 0.4.0 would reject this key, so leave out its default.
+            // Hadal 0.4.0 would reject these keys, so leave out their defaults.
+            .replace("write_buffer_dir = \"auto\"\n", "")
             .replace("large_packets = true\n", "");
         write_atomically(path, &text)
     }
@@ -570,6 +572,7 @@ fn remove(dir: &Path) -> Result<()> {
             dir.display()
         );
     }
+    DevBuffers::of(dir)?.remove();
     std::fs::remove_dir_all(dir).with_context(|| format!("cannot remove {}", dir.display()))
 }
 

@@ -167,6 +167,8 @@ pub(super) fn export(
         "the plan is for Hadoop {}: omit --hadoop, or undo the export and start over",
         plans.release
     );
+    let configs: Vec<_> = machine.locals.iter().map(|it| &it.node.config).collect();
+    hadal_launcher::write_buffers::find_leftovers(&configs)?;
     let mut outcome = machine
         .host(Some(dir))?
         .export(&plans, skips_failed_disks)?;

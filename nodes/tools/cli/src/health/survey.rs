@@ -149,7 +149,7 @@ impl Node {
         !matches!(self.reply, Err(Failure::Unreachable(_)))
     }
 
-    pub(super) fn stats(&self) -> Option<&NamenodeStats> {
+    pub(crate) fn stats(&self) -> Option<&NamenodeStats> {
         self.reply.as_ref().ok()?.stats.as_deref()
     }
 

@@ -13,6 +13,7 @@ use hadal_env::Address;
 use hadal_failover::{LeaseFit, LeaseTiming};
 use hadal_proto::admin::Request;
 use hadal_proto::transfer::DatanodeInfo;
+use hadal_types::FormatVersion;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Instant;
 
@@ -23,6 +24,8 @@ const ROUND_TRIP_SAMPLES: usize = 3;
 pub(super) struct Cluster {
     /// The addresses that were queried, and whether a node responded there.
     queried: Vec<(Address, bool)>,
+    /// The oldest format that a NameNode has reported.
+    pub(super) format: Option<FormatVersion>,
     pub(super) findings: Vec<Finding>,
 }
 
@@ -41,6 +44,7 @@ impl Cluster {
     pub(super) fn query(config: &Config) -> Result<Self> {
         let not_queried = |problem: Finding| Self {
             queried: Vec::new(),
+            format: None,
             findings: vec![problem],
         };
         let skipped = |reason: &str| not_queried(Finding::skipped("cluster", reason));
@@ -76,7 +80,15 @@ impl Cluster {
                 .map(|node| (node.address.clone(), node.responds()))
                 .chain([(config.datanode.address.clone(), has_datanode)])
                 .collect();
-            Ok(Self { queried, findings })
+            let format = survey
+                .nodes()
+                .filter_map(|node| Some(node.stats()?.format))
+                .min();
+            Ok(Self {
+                queried,
+                format,
+                findings,
+            })
         })
     }
 
