@@ -40,7 +40,11 @@ fn child() {
 }
 
 fn outcome(role: &str) -> (Option<i32>, String) {
-    let output = child_process(role).output().unwrap();
+    // On a busy machine, a backtrace can use up the time that a dying process has for logging.
+    let output = child_process(role)
+        .env("RUST_BACKTRACE", "0")
+        .output()
+        .unwrap();
     (
         output.status.code(),
         String::from_utf8_lossy(&output.stderr).into_owned(),
