@@ -3,7 +3,7 @@
 
 use super::table::Cost::{Listing, LongResponse, Small, Walk};
 use super::table::Kind::{ActiveOnly, Read};
-use super::table::{Audit, Cost, Kind, Paths, Retry, calls};
+use super::table::{Audit, Cost, Kind, Paths, Retry, calls, mutation};
 use super::{AclEntry, BadReplica, ListingCursor, QuotaChange, ReplicaTarget, XAttr};
 use crate::access_key::AccessKeyId;
 use crate::admin;
@@ -23,10 +23,6 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use core::net::{IpAddr, SocketAddr};
 use hadal_types::{Block, BlockId, DatanodeUuid, InodeId, TxId};
-
-const fn mutation(refusal: &'static str, retry: Retry) -> Kind {
-    Kind::Mutation { refusal, retry }
-}
 
 calls! {
     // Reading the namespace.
@@ -885,18 +881,4 @@ calls! {
     where kind = Read, paths = [],
         audit = request.as_ref().map_or(Audit::denials("checkSuperuser"), |inner| inner.audit()),
         cost = Small;
-}
-
-impl Request {
-    /// Whether the call may change the namespace.
-    #[must_use]
-    pub fn is_mutation(&self) -> bool {
-        matches!(self.kind(), Kind::Mutation { .. })
-    }
-
-    /// Whether a standby or observer may serve the call.
-    #[must_use]
-    pub fn is_standby_read(&self) -> bool {
-        self.kind() == Read
-    }
 }

@@ -1,8 +1,8 @@
-//! The columns of the call table, and the macro that generates [`Request`](super::Request) from it.
+//! The columns of the call table, and the macro that generates [`Request`] from it.
 //!
 //! Every row must fill in every column, so a new call cannot silently pick up a default.
 
-use super::{Reply, Response};
+use super::{Reply, Request, Response};
 use crate::{Fault, FaultClass};
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -24,6 +24,24 @@ pub enum Kind {
         /// How to respond to a retry.
         retry: Retry,
     },
+}
+
+pub(super) const fn mutation(refusal: &'static str, retry: Retry) -> Kind {
+    Kind::Mutation { refusal, retry }
+}
+
+impl Request {
+    /// Whether the call may change the namespace.
+    #[must_use]
+    pub fn is_mutation(&self) -> bool {
+        matches!(self.kind(), Kind::Mutation { .. })
+    }
+
+    /// Whether a standby or observer may serve the call.
+    #[must_use]
+    pub fn is_standby_read(&self) -> bool {
+        self.kind() == Kind::Read
+    }
 }
 
 /// How a NameNode responds when a client retries a mutation whose edit is in the retry cache.
@@ -267,7 +285,6 @@ pub(super) use calls;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::Request;
     use hadal_types::{InodeId, TxId};
 
     #[test]
