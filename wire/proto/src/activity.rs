@@ -4,6 +4,18 @@ use crate::admin::Histogram;
 use crate::wire_struct;
 use core::ops::AddAssign;
 use core::time::Duration;
+use hadal_types::FormatVersion;
+
+/// How a DataNode has acknowledged `hflush`. The counts are updated every few seconds.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct FlushCounts {
+    /// Acknowledgments that did not wait for a disk write.
+    pub buffered: u64,
+    /// Acknowledgments that did.
+    pub written: u64,
+    /// The oldest format that a nameservice is known to have. Write buffers need format 8.
+    pub format: Option<FormatVersion>,
+}
 
 wire_struct! {
     /// How often an operation has run, and for how long.

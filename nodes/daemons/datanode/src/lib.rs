@@ -32,7 +32,6 @@ mod start;
 mod transfer;
 mod volumes;
 
-pub use common::activity::FlushCounts;
 pub use config::{
     Admission, DatanodeConfig, DiskConfig, DiskHost, NamenodeList, NamenodePeer, volume_dir,
 };

@@ -1,7 +1,6 @@
 //! Starts a DataNode, which runs one thread per shard.
 
 use crate::common::Common;
-use crate::common::activity::FlushCounts;
 use crate::config::{DatanodeConfig, DiskHost, NamenodeList};
 use crate::error::RunError;
 use crate::frontends::local::LocalShard;
@@ -14,7 +13,7 @@ use crate::shard::short_circuit::LocalReads;
 use crate::shard::{Shard, scanner};
 use crate::volumes::{Disks, startup};
 use hadal_env::Env;
-use hadal_proto::activity::DatanodeActivity;
+use hadal_proto::activity::{DatanodeActivity, FlushCounts};
 use hadal_proto::admin::ReportTimes;
 use std::cell::OnceCell;
 use std::rc::{Rc, Weak};

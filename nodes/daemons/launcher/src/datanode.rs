@@ -334,15 +334,7 @@ pub fn datanode(args: &NodeArgs) -> Result<i32> {
     let (first, others) = hadal_datanode::federated_shards(settings);
     let first = first.with_host(ProcessHost::new(args, &config)?);
     let activity = Arc::new(first.activity());
-    let flushes = first.flushes();
-    let flushes: hadal_console::FlushSource = Arc::new(move || {
-        let it = flushes();
-        hadal_console::FlushCounts {
-            buffered: it.buffered,
-            written: it.written,
-            format: it.format,
-        }
-    });
+    let flushes: hadal_console::FlushSource = Arc::new(first.flushes());
     let security = NodeSecurity {
         service_acls: acls,
         ..NodeSecurity::for_datanode(&config)

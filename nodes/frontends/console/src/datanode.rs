@@ -1,7 +1,7 @@
 //! The DataNode console.
 
 use crate::json::Json;
-use crate::metrics::{self, DatanodeMetrics, FlushCounts};
+use crate::metrics::{self, DatanodeMetrics};
 use crate::node::{Node, build_router};
 use crate::options::{Member, Options};
 use crate::process::uptime_ms;
@@ -12,7 +12,7 @@ use axum::routing::get;
 use axum::{Extension, Router};
 use hadal_client_core::{ClientError, FaultClass};
 use hadal_http::KerberosEnabled;
-use hadal_proto::activity::DatanodeActivity;
+use hadal_proto::activity::{DatanodeActivity, FlushCounts};
 use hadal_proto::admin::ReportTimes;
 use hadal_proto::transfer::DatanodeInfo;
 use serde_json::{Value, json};

@@ -43,7 +43,6 @@ mod watch;
 
 pub use datanode::{ActivitySource, FlushSource, datanode};
 pub use journalnode::{DiskProblemSource, journalnode};
-pub use metrics::FlushCounts;
 pub use namenode::namenode;
 pub use options::{Cluster, Member, Options, Profile, Setting, SuperuserCheck};
 pub use servlets::image_transfer::{BorrowedNamespace, NamespaceSource, image_transfer};

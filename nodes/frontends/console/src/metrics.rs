@@ -4,6 +4,7 @@ use crate::process::{Threads, Usage};
 use crate::snapshot::{Snapshot, count_dead, count_in};
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
+use hadal_proto::activity::FlushCounts;
 use hadal_proto::admin::{
     CALL_TIME_BUCKETS, CallTimes, DatanodeState, NamenodeStats, Pauses, ReportTimes,
 };
@@ -416,17 +417,6 @@ fn reports(out: &mut DescriptorEncoder<'_>, times: &[(String, ReportTimes)]) -> 
         }
     }
     Ok(())
-}
-
-/// How a DataNode has acknowledged `hflush`.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct FlushCounts {
-    /// Acknowledgments that did not wait for a disk write.
-    pub buffered: u64,
-    /// Acknowledgments that did.
-    pub written: u64,
-    /// The oldest format among the nameservices, once a NameNode has reported one.
-    pub format: Option<FormatVersion>,
 }
 
 fn write_buffers(out: &mut DescriptorEncoder<'_>, flushes: FlushCounts) -> fmt::Result {

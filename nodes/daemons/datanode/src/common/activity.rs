@@ -1,7 +1,6 @@
 //! Counts a DataNode's work for monitoring.
 
-use hadal_proto::activity::DatanodeActivity;
-use hadal_types::FormatVersion;
+use hadal_proto::activity::{DatanodeActivity, FlushCounts};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// One shard's counters. Only [`Activity::total`] competes with the shard for the lock.
@@ -12,17 +11,6 @@ impl ShardActivity {
     pub(crate) fn update(&self, change: impl FnOnce(&mut DatanodeActivity)) {
         change(&mut lock(&self.0));
     }
-}
-
-/// How `hflush` has been acknowledged. The counts are updated every few seconds.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct FlushCounts {
-    /// Acknowledgments that did not wait for a disk write.
-    pub buffered: u64,
-    /// Acknowledgments that did.
-    pub written: u64,
-    /// The oldest format that a nameservice is known to have. Write buffers need format 8.
-    pub format: Option<FormatVersion>,
 }
 
 /// The counters of all of a nameservice's shards.

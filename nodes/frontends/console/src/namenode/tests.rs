@@ -440,7 +440,7 @@ async fn the_handbook_lists_every_metric() {
             DatanodeMetrics(
                 Some(datanode),
                 Vec::new(),
-                metrics::FlushCounts {
+                hadal_proto::activity::FlushCounts {
                     format: Some(hadal_types::FormatVersion::CURRENT),
                     ..Default::default()
                 },
@@ -452,27 +452,18 @@ async fn the_handbook_lists_every_metric() {
         let bytes = to_bytes(reply.into_body(), usize::MAX).await.unwrap();
         text += std::str::from_utf8(&bytes).unwrap();
     }
-    let (kinds, descriptions) = (comments(&text, "TYPE"), comments(&text, "HELP"));
+    let (kinds, mut descriptions) = (comments(&text, "TYPE"), comments(&text, "HELP"));
     let mut page = LIST_OF_METRICS.to_owned();
-    let common_prefixes = [
-        "hadal_build",
-        "hadal_certificate_",
-        "hadal_disk_",
-        "hadal_log_",
-        "hadal_peer_",
-        "process_",
-    ];
-    for (title, prefixes) in [
-        ("NameNodes", &["hadal_namenode_"][..]),
-        ("JournalNodes", &["hadal_journalnode_"]),
-        ("DataNodes", &["hadal_datanode_"]),
-        ("All nodes", &common_prefixes),
+    for (title, prefix) in [
+        ("NameNodes", "hadal_namenode_"),
+        ("JournalNodes", "hadal_journalnode_"),
+        ("DataNodes", "hadal_datanode_"),
+        // Takes all that remain, so that a new family cannot be left out.
+        ("All nodes", ""),
     ] {
         page += &format!("\n## {title}\n\n| Name | Type | Meaning |\n|---|---|---|\n");
-        for (name, meaning) in &descriptions {
-            if prefixes.iter().any(|start| name.starts_with(start)) {
-                page += &format!("| `{name}` | {} | {meaning} |\n", kinds[name]);
-            }
+        for (name, meaning) in descriptions.extract_if(.., |name, _| name.starts_with(prefix)) {
+            page += &format!("| `{name}` | {} | {meaning} |\n", kinds[&name]);
         }
     }
     expect_file!["../../../../docs/handbook/reference/metrics.md"].assert_eq(&page);
