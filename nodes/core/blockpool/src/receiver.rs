@@ -165,24 +165,12 @@ impl BlockReceiver {
     /// Handles a frame whose data, if any, has been verified and stored. `length` is the replica's
     /// length. The caller must forward the frame to the next node before doing the returned work, so
     /// that all nodes flush at the same time.
-    ///
-    /// # Errors
-    /// Fails if the frame is invalid and must not be forwarded.
-    pub fn handle_frame(
-        &mut self,
-        now: Tick,
-        head: &AppendFrame,
-        length: u64,
-    ) -> Result<Work, PipelineError> {
+    pub fn handle_frame(&mut self, now: Tick, head: &AppendFrame, length: u64) -> Work {
         let bad_request =
             |message| PipelineError::here(Fault::new(FaultClass::BadRequest, message));
         let end = match head.kind {
-            FrameKind::Data => {
-                let end = head.offset.checked_add(u64::from(head.payload_length));
-                let message =
-                    || format!("invalid frame at offset {} of {}", head.offset, self.block);
-                end.ok_or_else(|| bad_request(message()))?
-            }
+            // Cannot overflow, because the store rejects an offset beyond the replica's end.
+            FrameKind::Data => head.offset + u64::from(head.payload_length),
             FrameKind::Finish => head.offset,
             FrameKind::Flush | FrameKind::Sync | FrameKind::KeepAlive | FrameKind::Abort => length,
         };
@@ -191,9 +179,9 @@ impl BlockReceiver {
             self.ack_timer = self.ack_timer.sent(now);
         }
         if let Some(durability) = durability_of(head) {
-            return Ok(Work::Flush(durability));
+            return Work::Flush(durability);
         }
-        Ok(match head.kind {
+        match head.kind {
             FrameKind::Finish if length != head.offset => Work::Fail(bad_request(format!(
                 "{} ends at byte {}, but {length} bytes were received",
                 self.block, head.offset
@@ -204,7 +192,7 @@ impl BlockReceiver {
                 Work::End
             }
             _ => Work::Fail(PipelineError::upstream("the writer abandoned the block")),
-        })
+        }
     }
 
     /// Records that this node finished the work for frame `sequence`, which took `elapsed_ms`

@@ -99,9 +99,7 @@ impl Pipeline {
         match event {
             Event::FrameArrives => {
                 let (frame, length) = (self.frames[self.arrived], self.length());
-                self.receiver
-                    .handle_frame(NOW, &frame, length)
-                    .expect("the frame is valid");
+                self.receiver.handle_frame(NOW, &frame, length);
                 self.arrived += 1;
             }
             Event::FrameIsDone => {
@@ -204,7 +202,7 @@ fn frame_kind_and_flags_determine_durability() {
             flags,
             ..frame(kind, 0, 0)
         };
-        assert_eq!(receiver.handle_frame(NOW, &head, 0), Ok(work), "{head:?}");
+        assert_eq!(receiver.handle_frame(NOW, &head, 0), work, "{head:?}");
     }
 }
 
@@ -221,7 +219,7 @@ fn replica_is_synced_if_header_or_last_frame_requests_it() {
             flags,
             ..frame(Finish, 0, 0)
         };
-        assert_eq!(receiver.handle_frame(NOW, &head, 0), Ok(Work::End));
+        assert_eq!(receiver.handle_frame(NOW, &head, 0), Work::End);
         assert_eq!(receiver.syncs_at_end(), syncs);
     }
 }
@@ -229,16 +227,11 @@ fn replica_is_synced_if_header_or_last_frame_requests_it() {
 /// The blamed node's position is relative to this node.
 #[test]
 fn the_node_that_broke_the_pipeline_is_blamed() {
-    let blamed = |outcome: Result<Work, PipelineError>| match outcome {
-        Ok(Work::Fail(error)) | Err(error) => (error.bad_node, error.fault.class),
+    let blamed = |outcome: Work| match outcome {
+        Work::Fail(error) => (error.bad_node, error.fault.class),
         other => panic!("{other:?}"),
     };
     let mut node = receiver(Downstream::Ready);
-    let overflowing = frame(Data, 0, u64::MAX - 3);
-    assert_eq!(
-        blamed(node.handle_frame(NOW, &overflowing, 0)),
-        (Some(0), FaultClass::BadRequest)
-    );
     let short = frame(Finish, 0, 99);
     assert_eq!(
         blamed(node.handle_frame(NOW, &short, 100)),
@@ -285,8 +278,7 @@ fn slow_node_bits_are_relative_to_the_acknowledging_node() {
     let mut reported = Vec::new();
     for (sequence, elapsed_ms, slow_nodes) in [(0, 0, 0), (1, 20, 0), (2, 19, 0b1), (3, 500, 0b10)]
     {
-        node.handle_frame(NOW, &frame(KeepAlive, sequence, 0), 0)
-            .expect("the frame is valid");
+        node.handle_frame(NOW, &frame(KeepAlive, sequence, 0), 0);
         node.handle_done(sequence, elapsed_ms);
         let ack = Ack {
             slow_nodes,

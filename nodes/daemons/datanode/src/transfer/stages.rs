@@ -169,7 +169,7 @@ impl<'a, E: Env> Stages<'a, E> {
             let work = self
                 .receiver
                 .borrow_mut()
-                .handle_frame(stored, &head, length)?;
+                .handle_frame(stored, &head, length);
             if let Some(next) = next {
                 self.wait(&mut to, pin!(self.forward(next, frame)))
                     .await??;
