@@ -47,6 +47,7 @@ pub use info::{
 pub use layout::geometry::Geometry;
 pub use layout::identity::VolumeIdentity;
 pub use layout::identity::read as read_identity;
+pub use layout::label::BufferLabel;
 pub use offline::{StoredReplica, compute_checksums, verify_file};
 pub use options::{CreateSpec, StoreIdentity, StoreOptions, VolumeSpec};
 pub use replica::location::{CachePolicy, CachedPart};

@@ -32,16 +32,21 @@ struct LabelLayout {
 
 /// Says that `length` bytes, from index `at` of a buffer, belong at `offset` of an open replica.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct BufferLabel {
+pub struct BufferLabel {
     /// Names the volume's marker file. See `volume::markers`.
-    pub(crate) nonce: u64,
-    pub(crate) id: BlockId,
-    pub(crate) stamp: GenerationStamp,
-    pub(crate) geometry: Geometry,
+    pub nonce: u64,
+    /// The block that the bytes belong to.
+    pub id: BlockId,
+    /// The replica's generation stamp when the buffer was published.
+    pub stamp: GenerationStamp,
+    /// The replica's layout, whose header may not be on the disk yet.
+    pub geometry: Geometry,
     /// A whole number of units.
-    pub(crate) offset: u64,
-    pub(crate) at: u32,
-    pub(crate) length: u32,
+    pub offset: u64,
+    /// The index of the first byte in the buffer.
+    pub at: u32,
+    /// In bytes. The last unit may be partial.
+    pub length: u32,
     /// The [`digest`] of the bytes' checksums.
     pub(crate) digest: u32,
 }
@@ -73,7 +78,9 @@ impl BufferLabel {
         })
     }
 
-    pub(crate) fn decode(content: [u8; LABEL_BYTES]) -> Option<Self> {
+    /// Returns `None` if the label is invalid or has an unknown version.
+    #[must_use]
+    pub fn decode(content: [u8; LABEL_BYTES]) -> Option<Self> {
         let it: LabelLayout = zerocopy::transmute!(content);
         let geometry = Geometry::new(it.bytes_per_checksum.get(), it.group_bytes.get())
             .ok()?

@@ -12,7 +12,7 @@ use std::ops::Range;
 use std::path::Path;
 use std::rc::Rc;
 use store_record::checksum::crc32c;
-use store_replica::{Geometry, meta_path};
+use store_replica::{BufferLabel, Geometry, meta_path};
 
 /// The granularity of damage, in bytes.
 pub(super) const PAGE: usize = 4096;
@@ -195,11 +195,12 @@ fn parse_files(node: NodeId, data: &Span, meta: &Span) -> Option<Replica> {
 fn add_buffers(world: &Handle, node: NodeId, replicas: &mut Vec<Replica>) {
     let disk = world.disk_of(node);
     let (files, mut buffers) = (disk.files(), disk.write_memory().published());
-    buffers.sort_by_key(|it| u64_at(&it.label.content, 32));
+    let decode = |content| BufferLabel::decode(content).expect("a published label is valid");
+    buffers.sort_by_key(|it| decode(it.label.content).offset);
     for buffer in buffers {
-        let label = &buffer.label.content;
-        let [nonce, id, stamp, offset] = [8, 16, 24, 32].map(|at| u64_at(label, at));
-        let [at, length, chunk_bytes] = [40, 44, 48].map(|at| u32_at(label, at) as usize);
+        let label = decode(buffer.label.content);
+        let (nonce, id, stamp, offset) = (label.nonce, label.id, label.stamp.0, label.offset);
+        let (at, length) = (label.at as usize, label.length as usize);
         // Without its marker, the buffer belongs to a disk that was replaced.
         if !files
             .iter()
@@ -208,17 +209,17 @@ fn add_buffers(world: &Handle, node: NodeId, replicas: &mut Vec<Replica>) {
             continue;
         }
         let piece = (offset as usize, buffer.bytes.slice(at..at + length));
-        match replicas.iter_mut().find(|it| it.id.0 == id) {
+        match replicas.iter_mut().find(|it| it.id == id) {
             Some(it) if it.stamp == stamp && offset <= it.length() => it.buffers.push(piece),
             None if offset == 0 => replicas.push(Replica {
                 node,
-                id: BlockId(id),
+                id,
                 stamp,
                 is_finalized: false,
                 headers: Vec::new(),
                 pages: Vec::new(),
                 buffers: vec![piece],
-                chunk_bytes,
+                chunk_bytes: label.geometry.bytes_per_checksum,
             }),
             _ => {}
         }
