@@ -182,7 +182,7 @@ impl TmpfsBuffers {
     }
 
     /// Excludes what is unreadable now from all later searches, and returns the errors. Afterwards,
-    /// open only the volumes of [`Self::owners`], because the others may have hidden leftovers.
+    /// open volumes only to drain them, because any of them may have hidden leftovers.
     pub fn skip_unreadable(&mut self) -> Vec<WriteBufferError> {
         let mut errors = Vec::new();
         while let Err(WriteBufferError::Unreadable { path, error }) = self.owners() {

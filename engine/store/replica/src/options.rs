@@ -38,6 +38,9 @@ pub struct StoreOptions {
     pub index_replicas_min: usize,
     /// Whether to treat the volumes as spinning disks. Defaults to `None`, which asks each disk.
     pub rotational: Option<bool>,
+    /// Whether the store is opened only to write out leftover write buffers. Any that it cannot see
+    /// then stay valid, so the caller must not change a replica. Defaults to `false`.
+    pub drains_only: bool,
 }
 
 impl Default for StoreOptions {
@@ -55,6 +58,7 @@ impl Default for StoreOptions {
             cached_replicas: 64,
             index_replicas_min: 1_000,
             rotational: None,
+            drains_only: false,
         }
     }
 }

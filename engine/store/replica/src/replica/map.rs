@@ -27,6 +27,8 @@ pub(crate) struct ReplicaMap<D: Disk> {
     /// The replicas that were removed because their volume failed, and those in
     /// [`crate::StartupReport::postponed`].
     pub(crate) on_failed_volumes: BTreeSet<BlockId>,
+    /// The replicas of failed volumes that may hold write buffers, until those volumes are closed.
+    pub(crate) unreleased: Vec<Rc<Replica<D>>>,
 }
 
 impl<D: Disk> ReplicaMap<D> {
@@ -38,6 +40,7 @@ impl<D: Disk> ReplicaMap<D> {
             cached,
             deflate_at: cached,
             on_failed_volumes: BTreeSet::new(),
+            unreleased: Vec::new(),
         }
     }
 
@@ -127,6 +130,11 @@ impl<D: Disk> ReplicaMap<D> {
                 self.on_failed_volumes.insert(replica.id);
                 replica.meta.borrow_mut().gone = true;
                 replica.meta.set_listed(false);
+                if replica.state() == ReplicaState::Rbw
+                    && replica.volume.shared.nonce.get().is_some()
+                {
+                    self.unreleased.push(replica.clone());
+                }
             }
             keep
         });

@@ -20,6 +20,7 @@ use crate::volume::slot_lease::reserve_slot;
 use hadal_env::{Disk, DiskBuf, Label};
 use hadal_types::{Planted, ReplicaState};
 use std::rc::Rc;
+use std::sync::atomic::Ordering::Relaxed;
 
 impl<D: Disk> Body<D> {
     pub(crate) fn allow_write_behind(&mut self, replica: &Replica<D>) {
@@ -35,7 +36,8 @@ impl<D: Disk> Body<D> {
     /// [`Self::flush`].
     pub(crate) async fn buffer(&mut self, replica: &Replica<D>) -> Result<bool, StoreError> {
         self.check_usable(replica)?;
-        if self.write_behind == WriteBehind::Off {
+        if self.write_behind == WriteBehind::Off || replica.volume.shared.is_draining.load(Relaxed)
+        {
             return Ok(false);
         }
         self.reap(replica).await?;

@@ -96,6 +96,7 @@ impl<D: Disk> ReplicaStore<D> {
         let geometry = Geometry::new(spec.bytes_per_checksum, self.inner.options.group_bytes)?
             .with_writer_crc(spec.writer_crc);
         let volume = self.choose_volume(spec)?;
+        volume.check_replayed(id)?;
         if self
             .inner
             .duplicates

@@ -16,12 +16,14 @@ use crate::replica::location::Location;
 use crate::replica::map::{MapPart, ReplicaMap};
 use crate::volume::{Volume, VolumeParts};
 use crate::{ReplicaStore, StartupReport, StoreError, StoreIdentity, StoreOptions, VolumeSpec};
+use futures_util::StreamExt;
 use futures_util::future::join_all;
 use hadal_env::Disk;
 use hadal_types::{BlockId, GenerationStamp, ReplicaState, StorageUuid, shard_of, unmix};
 use std::cell::RefCell;
 use std::ops::RangeInclusive;
 use std::rc::Rc;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// One shard's part of a store, as plain data that can be sent between threads.
 /// [`ReplicaStore::open_part`] opens it on the shard's own thread.
@@ -62,6 +64,15 @@ fn is_better<D: Disk>(one: &Replica<D>, other: &Replica<D>) -> bool {
         )
     };
     rank(one) > rank(other)
+}
+
+/// Drops a replica's write buffers, because replay cannot see those that are still held.
+async fn release_buffers<D: Disk>(replica: Rc<Replica<D>>) {
+    let body = replica.body.lock().await.take();
+    if let Some(mut body) = body {
+        // The kernel would keep the buffer of a canceled write for an unknown time.
+        while body.in_flight.next().await.is_some() {}
+    }
 }
 
 impl<D: Disk> ReplicaStore<D> {
@@ -229,23 +240,61 @@ impl<D: Disk> ReplicaStore<D> {
         is_reinstated
     }
 
+    /// Writes out this shard's write buffers for a volume, and makes later flushes wait for its disk.
+    /// The disk can then move to another host.
+    ///
+    /// # Errors
+    /// Fails if the volume is not in service, or if a write fails.
+    pub async fn drain_volume(&self, storage: StorageUuid) -> Result<(), StoreError> {
+        let volume = self.volume(storage)?;
+        volume.shared.is_draining.store(true, Relaxed);
+        let mut open: Vec<_> = self.inner.map.borrow().unfinalized().cloned().collect();
+        open.retain(|it| Rc::ptr_eq(&it.volume, &volume) && it.state() == ReplicaState::Rbw);
+        let drain = async |replica: Rc<Replica<D>>| {
+            let mut guard = replica.body.lock().await;
+            match guard.as_mut() {
+                Some(body) => body.write_out(&replica).await,
+                None => Ok(()),
+            }
+        };
+        let outcomes = join_all(open.into_iter().map(drain)).await;
+        outcomes.into_iter().collect()
+    }
+
     /// Takes a volume out of service and closes this shard's files on it, so that its disk can be
     /// unmounted. Readers and writers keep their files until they are dropped. With `is_removed`,
     /// [`Self::volumes`] no longer lists the volume as failed.
-    pub fn close_volume(&self, storage: StorageUuid, is_removed: bool) {
+    ///
+    /// The future hands the volume's write buffers over to replay, and then unlocks the volume. It can
+    /// wait for the disk, and must complete on every shard before the volume is opened again.
+    pub fn close_volume(
+        &self,
+        storage: StorageUuid,
+        is_removed: bool,
+    ) -> impl Future<Output = ()> + use<D> {
+        let lock = self.replace_with_closed(storage, is_removed);
+        let mut map = self.inner.map.borrow_mut();
+        let replicas: Vec<_> = map
+            .unreleased
+            .extract_if(.., |it| it.volume.storage == storage)
+            .collect();
+        async move {
+            join_all(replicas.into_iter().map(release_buffers)).await;
+            drop(lock);
+        }
+    }
+
+    /// Returns the volume's lock, if this shard holds it.
+    fn replace_with_closed(&self, storage: StorageUuid, is_removed: bool) -> Option<D::Lock> {
         let volumes = &self.inner.volumes;
-        let Some(position) = volumes
+        let position = volumes
             .borrow()
             .iter()
-            .rposition(|it| it.storage == storage)
-        else {
-            return;
-        };
+            .rposition(|it| it.storage == storage)?;
         let old = volumes.borrow()[position].clone();
         old.shared
             .fail(|| "its disk was taken out of service".into());
         self.forget_failed();
-        drop(old.lock.take());
         let closed = Volume::new(
             &old.disk,
             old.parts(),
@@ -257,6 +306,7 @@ impl<D: Disk> ReplicaStore<D> {
         closed.is_removed.set(is_removed);
         self.inner.map.borrow_mut().replace_volume(closed.clone());
         volumes.borrow_mut()[position] = closed;
+        old.lock.take()
     }
 
     /// Splits the store among `shards` shards. This store keeps the blocks that [`shard_of`]

@@ -52,7 +52,7 @@ pub(super) async fn replay<D: Disk>(
     report: &mut StartupReport,
 ) -> Result<(), StoreError> {
     let markers = Markers(volume).list().await?;
-    let mut needed = BTreeSet::new();
+    let (mut needed, mut unreplayed) = (BTreeSet::new(), BTreeSet::new());
     if let Some(buffers) = volume.disk.write_buffers() {
         let is_current = |it: &Piece| {
             (markers.contains(&it.label.nonce) || Planted::ReplayStaleBuffers.is_on())
@@ -84,14 +84,18 @@ pub(super) async fn replay<D: Disk>(
                 }
             }
             if is_postponed(report, id) {
+                unreplayed.insert(id);
                 needed.extend(pieces.iter().map(|it| it.label.nonce));
             } else {
                 pieces.iter().for_each(|it| buffers.discard(it.key));
             }
         }
     }
-    for nonce in markers.difference(&needed) {
-        Markers(volume).remove(*nonce).await?;
+    volume.shared.unreplayed.get_or_init(|| unreplayed);
+    if !volume.options.drains_only {
+        for nonce in markers.difference(&needed) {
+            Markers(volume).remove(*nonce).await?;
+        }
     }
     Ok(())
 }

@@ -274,8 +274,9 @@ impl<D: Disk> ReplicaStore<D> {
         versions.sort_by_key(|(_, found)| found.as_ref().map(|it| it.block.generation_stamp));
         for (trashed, found) in versions {
             let key = (trashed.id, volume.storage);
-            if self.inner.duplicates.borrow().contains(&key) {
-                // The duplicate owns the block's file names until it has been removed.
+            // A duplicate owns the block's file names until it has been removed.
+            let has_duplicate = self.inner.duplicates.borrow().contains(&key);
+            if has_duplicate || volume.check_replayed(trashed.id).is_err() {
                 volume.shared.add_trash(trashed);
                 continue;
             }

@@ -250,7 +250,7 @@ fn duplicate_survives_the_failure_of_the_winner_but_not_its_deletion() {
 
             let removal = store.merge(late);
             if has_failed {
-                store.close_volume(store.volumes()[0].storage, false);
+                drop(store.close_volume(store.volumes()[0].storage, false));
             } else {
                 let deleted = store.delete(id(1), gs(stamp)).await.unwrap();
                 store.collect(deleted).await.unwrap();

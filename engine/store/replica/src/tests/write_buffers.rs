@@ -205,6 +205,96 @@ fn failed_write_of_acknowledged_bytes_fails_the_volume_and_keeps_the_buffer() {
     }
 }
 
+#[test]
+fn volume_that_returns_gets_the_buffers_of_replicas_that_are_still_in_use() {
+    for polls in 0..4 {
+        for data in LENGTHS.map(|length| content(1, length)) {
+            block_on(async {
+                let (disk, store, mut writer) = start_with(&data).await;
+                // A canceled call leaves its writes in flight, and a busy writer holds the lock.
+                drop(poll_and_drop(writer.write_behind(), polls));
+                let replica = store.find(id(1)).unwrap();
+                let guard = replica.body.lock().await;
+                let mut closed = Box::pin(store.close_volume(StorageUuid(1), true));
+                assert!(poll_and_drop(&mut closed, 10).is_none());
+                let early = Store::open(disk.clone(), vec![volume(1)], identity(), small());
+                assert!(early.await.is_err());
+                drop(guard);
+                closed.await;
+                let (store, report) = open(&disk, small()).await;
+                assert_eq!((report.unusable_buffers, published(&disk).len()), (0, 0));
+                assert!(read_recovered(&store, 1).await.unwrap() == data);
+            });
+        }
+    }
+}
+
+#[test]
+fn drained_volume_takes_all_flushed_bytes_to_another_host() {
+    for data in LENGTHS.map(|length| content(1, length)) {
+        block_on(async {
+            let first = &data[..data.len() - 600];
+            let (disk, store, mut writer) = start_with(first).await;
+            let on_another_host = async || {
+                let moved = disk.after_crash(Keep::Cached);
+                moved.write_memory().erase();
+                after_kill(&moved, small(), 1).await
+            };
+            store.drain_volume(StorageUuid(1)).await.unwrap();
+            assert!(on_another_host().await == first);
+            hflush(&mut writer, &data).await.unwrap();
+            assert!(on_another_host().await == data);
+        });
+    }
+}
+
+#[test]
+fn block_cannot_be_created_again_while_its_replay_is_postponed() {
+    block_on(async {
+        let (data, (disk, store)) = (content(1, 5_000), start(files_only()).await);
+        hflush(&mut create(&store, 1).await, &data).await.unwrap();
+        let disk = disk.after_crash(Keep::Cached);
+        // Find a step at which a full disk interrupts the replay.
+        for step in 0..200 {
+            let disk = disk.fork();
+            disk.inject(step, Fault::FullEvenIfReserved);
+            let opened = Store::open(disk.clone(), vec![volume(1)], identity(), files_only()).await;
+            let Some((store, _)) = opened.ok().filter(|it| !it.1.postponed.is_empty()) else {
+                continue;
+            };
+            disk.heal();
+            for created in [
+                store.create_rbw(id(1), gs(10), chunk(512)).await,
+                store.create_temporary(id(1), gs(11), chunk(512)).await,
+            ] {
+                assert!(matches!(created, Err(StoreError::OnFailedVolume { .. })));
+            }
+            drop(create(&store, 2).await);
+            assert!(after_kill(&disk, files_only(), 1).await == data);
+            return;
+        }
+        panic!("no replay was postponed");
+    });
+}
+
+#[test]
+fn leftovers_that_a_drain_cannot_see_stay_valid() {
+    for data in LENGTHS.map(|length| content(1, length)) {
+        block_on(async {
+            let (disk, _store, _writer) = start_with(&data).await;
+            let disk = disk.after_crash(Keep::Cached);
+            let options = StoreOptions {
+                drains_only: true,
+                ..small()
+            };
+            disk.write_memory().set_limit(None);
+            drop(open(&disk, options).await);
+            disk.write_memory().set_limit(PLENTY);
+            assert!(after_kill(&disk, small(), 1).await == data);
+        });
+    }
+}
+
 /// A process that cannot see the buffers changes the replica. The next one sees them again.
 #[test]
 fn stale_leftovers_change_nothing() {

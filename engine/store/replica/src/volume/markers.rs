@@ -1,9 +1,9 @@
 //! Ties write buffers to one use of a volume.
 //!
 //! Before a process publishes any buffer, it creates the empty file `buffered.NONCE` in the volume's
-//! directory, and every label repeats the nonce. Opening the volume removes the file, even in a
-//! process that cannot see the buffers. A leftover buffer whose marker still exists therefore
-//! belongs to a replica that has not been deleted or changed since.
+//! directory, and every label repeats the nonce. Opening the volume for anything but a drain
+//! removes the file, even in a process that cannot see the buffers. A leftover buffer whose marker
+//! still exists therefore belongs to a replica that has not been deleted or changed since.
 //!
 //! Markers need no sync, because a power failure erases the buffers too.
 

@@ -282,6 +282,20 @@ impl<D: Disk> Volume<D> {
         self.disk.health(&self.dir)
     }
 
+    /// Refuses a new replica of a block whose replay was postponed by a full disk. The leftovers are
+    /// still valid, so they would overwrite that replica, or revive it after its deletion.
+    pub(crate) fn check_replayed(&self, id: BlockId) -> Result<(), StoreError> {
+        if self
+            .shared
+            .unreplayed
+            .get()
+            .is_some_and(|it| it.contains(&id))
+        {
+            return Err(StoreError::OnFailedVolume { id });
+        }
+        Ok(())
+    }
+
     /// Returns an error if the volume has failed.
     pub(crate) fn alive(&self) -> Result<(), StoreError> {
         match self.shared.failure() {

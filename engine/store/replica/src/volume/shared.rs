@@ -12,7 +12,7 @@ use hadal_types::{BlockId, TxId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicU16, AtomicU64, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 /// The shared state of one volume. The mutex is locked only when a small replica acquires or
@@ -41,6 +41,10 @@ pub(crate) struct SharedVolumeState {
     pub(crate) lower: OnceLock<LowerLayer>,
     /// Set once write buffers may be used. See [`super::markers`].
     pub(crate) nonce: OnceLock<u64>,
+    /// Set once flushes must wait for the disk, because it is about to be removed.
+    pub(crate) is_draining: AtomicBool,
+    /// The blocks whose leftover write buffers must wait until the volume is opened again.
+    pub(crate) unreplayed: OnceLock<BTreeSet<BlockId>>,
     /// Counts the readers that are waiting for a turn on a spinning disk. Each holds a clone.
     pub(crate) turn_waiters: Arc<()>,
 }
@@ -93,6 +97,8 @@ impl SharedVolumeState {
         Self {
             failed: OnceLock::new(),
             nonce: OnceLock::new(),
+            is_draining: AtomicBool::new(false),
+            unreplayed: OnceLock::new(),
             is_rotational,
             sequence: AtomicU64::new(0),
             space,

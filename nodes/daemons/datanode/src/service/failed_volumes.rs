@@ -8,6 +8,7 @@ use futures_util::future::{join_all, select};
 use hadal_env::{Env, until};
 use std::pin::pin;
 use std::rc::Rc;
+use std::sync::Arc;
 
 /// How long a stopping DataNode waits for the NameNodes to acknowledge its final reports.
 const LAST_REPORT_MS: u64 = 1_000;
@@ -83,7 +84,8 @@ pub(super) fn close_disk<E: Env>(
     let number = disk.device.number;
     for (service, dir) in service.all().iter().zip(&disk.dirs) {
         dir.advance(Stage::Closed);
-        service.on_each(move |shard| shard.close_volume(number, is_removed));
+        let closing = Arc::clone(&disk.device.closing);
+        service.on_each(move |shard| shard.close_volume(number, is_removed, &closing));
     }
 }
 

@@ -5,12 +5,13 @@ use super::failed_volumes::close_disk;
 use crate::config::DiskConfig;
 use crate::volumes::DataDisk;
 use crate::volumes::dir::Stage;
-use futures_util::future::join_all;
+use futures_util::future::{join_all, select};
 use hadal_env::{DiskHealth, Env};
 use hadal_proto::admin::{DATA_DIRS_SETTING, Reconfiguration, SettingChange};
 use hadal_proto::storage::StorageType;
 use hadal_proto::{Fault, FaultClass};
 use std::path::Path;
+use std::pin::pin;
 use std::rc::Rc;
 
 /// Reloads the configuration, and applies it in the background.
@@ -146,12 +147,39 @@ fn is_dependable<E: Env>(service: &BlockPoolService<E>, disk: &DataDisk<E>) -> b
 type Outcome = Result<bool, String>;
 
 async fn remove<E: Env>(service: &BlockPoolService<E>, disk: Rc<DataDisk<E>>) -> Outcome {
+    drain(service, &disk).await;
     withdraw(service, &disk);
     service.disks.remove(&disk);
     if !service.disks.await_release(disk.path()).await {
         tracing::warn!("{}", service.disks.describe_hang(&disk));
     }
     Ok(true)
+}
+
+/// Writes out a disk's write buffers, which cannot follow it to another host. Gives up if it hangs.
+async fn drain<E: Env>(service: &BlockPoolService<E>, disk: &DataDisk<E>) {
+    // Nothing is ever sent. `recv` returns when the last sender is dropped.
+    let (draining, drained) = async_channel::bounded::<()>(1);
+    for (service, dir) in service.all().iter().zip(&disk.dirs) {
+        let Some(storage) = dir.storage.get().filter(|_| dir.stage() != Stage::Closed) else {
+            continue;
+        };
+        let (draining, path) = (draining.clone(), dir.path.clone());
+        service.on_each(move |shard| {
+            let Ok(store) = shard.store() else { return };
+            let (draining, path) = (draining.clone(), path.clone());
+            shard.env.spawn("datanode drain volume", async move {
+                if let Err(error) = store.drain_volume(storage).await {
+                    let path = path.display();
+                    tracing::warn!("cannot write out the write buffers of {path}: {error}");
+                }
+                drop(draining);
+            });
+        });
+    }
+    drop(draining);
+    let hang = disk.device.watch.reaches(DiskHealth::WritesHang);
+    select(pin!(drained.recv()), pin!(hang)).await;
 }
 
 fn withdraw<E: Env>(service: &BlockPoolService<E>, disk: &DataDisk<E>) {

@@ -207,12 +207,18 @@ impl<E: Env> Shard<E> {
     }
 
     /// Stops using the volume on a closed disk. Unless `is_removed`, it remains listed as failed.
-    pub(crate) fn close_volume(&self, disk_number: usize, is_removed: bool) {
+    /// Holds a clone of `closing` until the volume's write buffers have been released.
+    pub(crate) fn close_volume(&self, disk_number: usize, is_removed: bool, closing: &Arc<()>) {
         self.volumes.borrow_mut().retain(|storage, volume| {
             if volume.device.number != disk_number {
                 return true;
             }
-            self.store.close_volume(*storage, is_removed);
+            let released = self.store.close_volume(*storage, is_removed);
+            let closing = Arc::clone(closing);
+            self.env.spawn("datanode close volume", async move {
+                released.await;
+                drop(closing);
+            });
             self.scanners.borrow_mut().remove(storage);
             self.syncs.borrow_mut().remove(storage);
             !is_removed

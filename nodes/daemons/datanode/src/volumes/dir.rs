@@ -22,6 +22,8 @@ pub(crate) struct Device {
     /// Never reused, even if another disk takes this one's path.
     pub(crate) number: usize,
     pub(crate) watch: IoWatch,
+    /// Each shard holds a clone until it has released the write buffers of the closed disk.
+    pub(crate) closing: Arc<()>,
     pub(crate) space: DiskSpace,
     pub(super) storage_type: std::sync::Mutex<StorageType>,
 }

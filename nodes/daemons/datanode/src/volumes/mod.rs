@@ -212,7 +212,8 @@ impl<E: Env> Disks<E> {
         let mut idle_checks = 0;
         while idle_checks < 2 {
             self.env.sleep_until(self.env.now().after_ms(POLL_MS)).await;
-            idle_checks = if watch.is_idle() { idle_checks + 1 } else { 0 };
+            let is_idle = watch.is_idle() && Arc::strong_count(&disk.device.closing) == 1;
+            idle_checks = if is_idle { idle_checks + 1 } else { 0 };
         }
         watch.tick();
         disk.dirs.iter().for_each(|dir| dir.unlock());

@@ -155,8 +155,11 @@ pub fn drain(args: &NodeArgs) -> Result<i32> {
             ));
         }
     }
-    let (options, owners) = (store_options(&config.datanode), &owners);
-    let timeout_ms = config.datanode.disk_timeout.0;
+    let options = StoreOptions {
+        drains_only: true,
+        ..store_options(&config.datanode)
+    };
+    let (owners, timeout_ms) = (&owners, config.datanode.disk_timeout.0);
     let is_drained = run_on_this_thread(ShardOptions::new("drain"), |shard| async move {
         let shard = &shard;
         // All at once, so that a hung disk does not keep the others from being drained.
