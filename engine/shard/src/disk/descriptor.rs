@@ -158,7 +158,8 @@ impl Descriptor {
         buf: ShardBuf,
         writes: Vec<(Arc<Self>, Range<usize>, u64)>,
     ) -> (io::Result<usize>, ShardBuf) {
-        let route = self.route(Operation::Write);
+        let bytes = writes.iter().map(|(_, range, _)| range.len()).sum();
+        let route = self.route(Operation::Write(bytes));
         let (result, buf) = if route == Route::Threads {
             let write = move |data: &[u8]| {
                 let mut total = 0;

@@ -2,6 +2,9 @@
 
 use crate::IoBackend;
 
+/// The largest write that counts as short. This fits a log record with its checksums and tail record.
+const SHORT_WRITE_BYTES: usize = 32 << 10;
+
 /// A way to perform disk I/O.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Route {
@@ -49,7 +52,8 @@ pub(super) enum Operation {
     Read {
         is_writable: bool,
     },
-    Write,
+    /// One or more ordered writes, with this many bytes in all.
+    Write(usize),
     Allocate,
     Sync,
 }
@@ -71,10 +75,13 @@ pub(super) fn route(backend: IoBackend, placement: Placement, operation: Operati
         Operation::Read { is_writable: false } => Route::Ring,
         // The kernel never attempts a sync on the submitting thread, and gives each its own worker.
         Operation::Sync => Route::Ring,
-        // It does attempt a write there, which can block. Otherwise it sorts the write into one of
-        // that thread's 64 queues by a hash of the inode, behind stuck writes to other disks. Only
-        // some kernels and file systems exempt direct writes.
-        Operation::Write | Operation::Allocate => Route::Lane,
+        // A client is usually waiting for these. The lane would hand them to a kernel worker, and
+        // that second handoff makes an unbuffered `hflush` cost a quarter more.
+        Operation::Write(..=SHORT_WRITE_BYTES) => Route::Threads,
+        // The kernel attempts a write on the submitting thread, which can block. Otherwise it sorts
+        // the write into one of that thread's 64 queues by a hash of the inode, behind stuck writes
+        // to other disks. Only some kernels and file systems exempt direct writes.
+        Operation::Write(_) | Operation::Allocate => Route::Lane,
     }
 }
 
@@ -90,7 +97,8 @@ mod tests {
             (Operation::ChangeDirectory, Lane, Lane),
             (Operation::Read { is_writable: false }, Ring, Ring),
             (Operation::Read { is_writable: true }, Ring, Threads),
-            (Operation::Write, Ring, Lane),
+            (Operation::Write(SHORT_WRITE_BYTES), Ring, Threads),
+            (Operation::Write(SHORT_WRITE_BYTES + 1), Ring, Lane),
             (Operation::Allocate, Ring, Lane),
             (Operation::Sync, Ring, Ring),
         ] {

@@ -51,9 +51,9 @@ pub async fn isolate_disk(dir: &Path, has_siblings: bool) {
     let (is_remote, volume) = (is_remote.await, Volume::of(dir));
     volume.is_remote.store(is_remote, Relaxed);
     volume.has_siblings.store(has_siblings, Relaxed);
-    let means = match volume.route(IoBackend::current(), Operation::Write) {
+    let means = match volume.route(IoBackend::current(), Operation::Write(usize::MAX)) {
         Route::Ring => "the io_uring of each shard",
-        Route::Lane => "an io_uring of its own",
+        Route::Lane => "an io_uring of its own, or threads for short writes",
         Route::Threads if is_remote => "threads, because it is a network or FUSE file system",
         Route::Threads => "threads",
     };

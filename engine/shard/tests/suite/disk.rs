@@ -28,6 +28,9 @@ async fn read(disk: &ShardDisk, file: &ShardFile, bytes: usize, offset: u64) -> 
     buf.as_ref()[..count.unwrap()].to_vec()
 }
 
+/// A write of this length goes through a lane, unlike a short one.
+const LONG: usize = 64 << 10;
+
 #[test]
 fn direct_durable_writes_can_be_read_back() {
     on_each_route(async |shard, dir| {
@@ -37,19 +40,19 @@ fn direct_durable_writes_can_be_read_back() {
             .await
             .unwrap();
         let writes =
-            (0..64u8).map(|unit| write(disk, &file, ALIGN, unit, u64::from(unit) * ALIGN as u64));
+            (0..16u8).map(|unit| write(disk, &file, LONG, unit, u64::from(unit) * LONG as u64));
         join_all(writes).await;
         file.sync_data().await.unwrap();
         disk.sync_dir(dir.path()).await.unwrap();
-        assert_eq!(file.length().await.unwrap(), 64 * ALIGN as u64);
+        assert_eq!(file.length().await.unwrap(), 16 * LONG as u64);
 
         let second = disk
             .open(&path, OpenOptions::read().direct())
             .await
             .unwrap();
-        let all = read(disk, &second, 64 * ALIGN, 0).await;
+        let all = read(disk, &second, 16 * LONG, 0).await;
         assert!(
-            all.chunks(ALIGN)
+            all.chunks(LONG)
                 .zip(0u8..)
                 .all(|(unit, byte)| unit.iter().all(|actual| *actual == byte))
         );
@@ -454,17 +457,18 @@ fn ordered_writes_stop_at_the_first_failure_and_name_its_file() {
         for failing in 0..=3 {
             let path = dir.path().join(failing.to_string());
             let good = disk.open(&path, OpenOptions::create()).await.unwrap();
-            let mut buf = disk.buf(ALIGN).await;
-            buf.as_mut()[..3].copy_from_slice(b"abc");
+            let mut buf = disk.buf(3 * LONG).await;
+            let data = b"abc".repeat(LONG);
+            buf.as_mut()[..data.len()].copy_from_slice(&data);
             let writes = [0, 1, 2].map(|at| WriteAt {
                 file: if at == failing { &bad } else { &good },
-                range: at..at + 1,
-                offset: at as u64,
+                range: at * LONG..(at + 1) * LONG,
+                offset: (at * LONG) as u64,
             });
             let error = ShardFile::write_in_order(buf, &writes).await.0.err();
             let names_file = error.map(|it| it.to_string().contains("read-only"));
             assert_eq!(names_file, (failing < 3).then_some(true));
-            assert_eq!(std::fs::read(&path).unwrap(), b"abc"[..failing]);
+            assert!(std::fs::read(&path).unwrap() == data[..failing * LONG]);
         }
     });
 }

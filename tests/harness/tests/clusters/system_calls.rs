@@ -261,9 +261,11 @@ fn check_hflush(volumes: usize, calls_max: f64) {
         by_node.iter().sum()
     };
     let route = if volumes > 1 { "lane" } else { "ring" };
-    let (content, before) = (vec![7u8; 2 << 20], written(route));
+    let (content, before) = (vec![7u8; 8 << 20], [route, "threads"].map(written));
     cluster.write_local("bulk", &content);
     cluster.dfs(&["-put", "bulk", "/bulk"]).ok();
-    assert!(written(route) - before >= content.len() as f64);
-    assert_eq!(written("threads"), 0.0);
+    assert!(written(route) - before[0] >= content.len() as f64);
+    // With several volumes, short writes such as headers use threads.
+    let short_bytes_max = if volumes > 1 { content.len() / 8 } else { 0 };
+    assert!(written("threads") - before[1] <= short_bytes_max as f64);
 }
