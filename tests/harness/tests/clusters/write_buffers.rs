@@ -106,12 +106,15 @@ fn flushed_bytes_survive_killing_every_datanode() {
     let dir = buffer_dir(&cluster).expect("the cluster has write buffers");
 
     let (seed, flushed) = crash_with_leftovers(&cluster, 1..20);
+    assert_contains(&cluster.hadal("doctor").stdout, &["left flushed bytes"]);
     // Recovery takes the shortest replica, so it would notice if this node ignored its leftovers.
     set_buffer_dir(&cluster, "dn3", "off");
     for id in DATANODES {
         cluster.start_datanode(id);
     }
     expect(&cluster, "dn3", "/metrics", 200, "write_buffers_active 0");
+    let doctor = cluster.hadal("doctor -D datanode.write_buffer_dir=off");
+    assert_contains(&doctor.stdout, &["write buffers: none"]);
     assert_recovered(&cluster, seed, &flushed);
     drop(cluster);
     assert!(!dir.exists());

@@ -15,8 +15,22 @@ pub(super) fn check(config: &Config, cluster: &Cluster) -> Finding {
         Ok(dirs) => dirs,
         Err(error) => return Finding::new(CHECK, Verdict::Bad, error.to_string(), ""),
     };
-    // Look at the files, because this command does not have the DataNode's environment.
-    for dir in &dirs.searched {
+    let buffers = TmpfsBuffers::new(dirs.searched.clone());
+    if buffers.owners().is_ok_and(|it| !it.is_empty()) {
+        return Finding::new(
+            CHECK,
+            Verdict::Poor,
+            "a DataNode died and left flushed bytes that a reboot would lose",
+            "start that DataNode with all its disks, or run `hadal datanode -drain'",
+        );
+    }
+    // Look at the files, because this command does not have the DataNode's environment. A DataNode
+    // creates the directory that it is offered even if the buffers do not fit.
+    let mut candidates = Vec::from_iter(dirs.chosen);
+    if config.datanode.write_buffer_dir == "auto" {
+        candidates.extend(dirs.searched.into_iter().filter(|it| it.exists()));
+    }
+    for dir in &candidates {
         let shown = dir.display();
         return match (TmpfsBuffers::is_in_use(dir), cluster.format) {
             (Ok(false), _) => continue,
@@ -38,7 +52,7 @@ pub(super) fn check(config: &Config, cluster: &Cluster) -> Finding {
             "none are in use, and no DataNode answered at datanode.address",
         );
     }
-    match dirs.chosen {
+    match candidates.first() {
         Some(dir) => Finding::new(
             CHECK,
             Verdict::Poor,
