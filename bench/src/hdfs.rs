@@ -232,6 +232,7 @@ impl Clusters<'_> {
             hadal
                 .servers
                 .push(self.hadal.restart_datanode(old, host, &overrides)?);
+            self.hadal.ensure_write_buffers(host)?;
         }
         Ok(())
     }

@@ -2,7 +2,7 @@
 //! audit log is disabled to match HDFS.
 
 use crate::hosts::{Host, Hosts, Process, all_datanodes, finish, retry};
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use harness::Reaper;
 use std::fs::File;
 use std::io::Write;
@@ -152,6 +152,20 @@ impl<'a> HostedCluster<'a> {
         // `dfsadmin -report` would not do, because the NameNode never considered the node dead.
         retry(Command::new("cat").arg(log), "registered with NameNode")?;
         Ok(process)
+    }
+
+    /// Fails if a DataNode that has registered does not use write buffers.
+    pub(crate) fn ensure_write_buffers(&self, host: Host) -> Result<()> {
+        // An older release or the fallback may be measured on purpose.
+        let is_exempt = std::env::var_os("HADAL_BIN").is_some()
+            || std::env::var("HADAL_DATANODE__WRITE_BUFFER_DIR").is_ok_and(|it| it == "off");
+        let id = node_id("datanode", host);
+        let log = std::fs::read_to_string(self.dir.join(format!("{id}.log")))?;
+        ensure!(
+            is_exempt || (log.contains("hflush uses ") && !log.contains("hflush waits ")),
+            "{id} does not use write buffers: search {id}.log for `hflush' to see why"
+        );
+        Ok(())
     }
 
     pub(crate) fn start_node(&self, role: &str, host: Host) -> Result<Process> {

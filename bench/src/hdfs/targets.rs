@@ -3,13 +3,12 @@
 use super::disks::BYTES_PER_SECOND;
 use super::plan::TableId::{self, Hbase, Spinning, Synced, Unsynced};
 use super::results::{Comparison, Measurement};
-use Figure::{CpuPerGib, CpuRatio, Seeks, SpeedRatio, TransferShare};
+use Figure::{CpuRatio, Seeks, SpeedRatio, TransferShare};
 
 #[derive(Clone, Copy, Debug)]
 enum Figure {
     SpeedRatio,
     CpuRatio,
-    CpuPerGib,
     /// `replicas` is the number that each operation reads or writes.
     TransferShare {
         replicas: f64,
@@ -20,29 +19,30 @@ enum Figure {
 }
 
 /// A table, a workload, one of its figures, and the worst value that meets the target.
-const TARGETS: [(TableId, &str, Figure, f64); 22] = [
-    (Synced, "write", SpeedRatio, 1.3),
-    (Synced, "write", CpuRatio, 1.0),
-    (Synced, "write-8", SpeedRatio, 1.3),
-    (Synced, "write-8", CpuRatio, 1.0),
+const TARGETS: [(TableId, &str, Figure, f64); 23] = [
+    (Synced, "write", SpeedRatio, 1.4),
+    (Synced, "write", CpuRatio, 1.2),
+    (Synced, "write-8", SpeedRatio, 1.4),
+    (Synced, "write-8", CpuRatio, 1.2),
     (Synced, "hflush", SpeedRatio, 1.0),
     (Synced, "hflush", CpuRatio, 1.0),
-    (Synced, "hflush-16", SpeedRatio, 1.3),
-    (Synced, "hflush-16", CpuRatio, 1.0),
+    (Synced, "hflush-16", SpeedRatio, 1.4),
+    (Synced, "hflush-16", CpuRatio, 1.8),
     (Synced, "create", CpuRatio, 2.5),
     (Synced, "mkdirs", CpuRatio, 2.5),
-    (Synced, "read-own-client", CpuPerGib, 0.8),
+    (Synced, "read-own-client", SpeedRatio, 0.8),
+    (Synced, "read-own-client", CpuRatio, 0.9),
     (Unsynced, "write", SpeedRatio, 1.0),
-    (Unsynced, "write", CpuRatio, 0.85),
+    (Unsynced, "write", CpuRatio, 1.0),
     (Unsynced, "write-8", SpeedRatio, 1.0),
-    (Unsynced, "write-8", CpuRatio, 0.85),
+    (Unsynced, "write-8", CpuRatio, 1.0),
     (Spinning, "read-8", TransferShare { replicas: 1.0 }, 70.0),
     (Spinning, "write-8", TransferShare { replicas: 3.0 }, 90.0),
     (Spinning, "medium-write", Seeks { replicas: 3.0 }, 1.5),
     (Spinning, "small-write", Seeks { replicas: 3.0 }, 0.3),
     (Spinning, "small-read", Seeks { replicas: 1.0 }, 0.3),
-    (Hbase, "hbase-write", SpeedRatio, 1.1),
-    (Hbase, "hbase-write", CpuRatio, 1.0),
+    (Hbase, "hbase-write", SpeedRatio, 1.0),
+    (Hbase, "hbase-write", CpuRatio, 1.1),
 ];
 
 impl Figure {
@@ -50,7 +50,6 @@ impl Figure {
         match self {
             SpeedRatio => "Speed ratio",
             CpuRatio => "CPU ratio",
-            CpuPerGib => "Server CPU seconds per GiB",
             TransferShare { .. } => "Percent of disk time spent transferring",
             Seeks { .. } => "Seeks per replica",
         }
@@ -63,7 +62,6 @@ impl Figure {
         match self {
             SpeedRatio => [row.speed_ratio(), 1.0],
             CpuRatio => [row.cpu_ratio(), 1.0],
-            CpuPerGib => row.medians(|run| run.cpu_seconds * f64::from(1 << 30) / bytes),
             TransferShare { replicas } => row.medians(|run| {
                 // Bytes that nobody asked for, such as wasted read-ahead, must not count.
                 let useful = (bytes * replicas).min(disks(run).bytes as f64);
@@ -82,7 +80,7 @@ pub(super) fn render(table: TableId, rows: &[Comparison]) -> Option<String> {
         let row = rows.iter().find(|row| id == table && row.name == name)?;
         let [hadal, hdfs] = figure.of(row);
         let (bound, is_met) = match figure {
-            CpuPerGib | Seeks { .. } => ("at most", hadal <= target),
+            Seeks { .. } => ("at most", hadal <= target),
             SpeedRatio | CpuRatio | TransferShare { .. } => ("at least", hadal >= target),
         };
         let verdict = if is_met { "met" } else { "**missed**" };
@@ -129,8 +127,8 @@ mod tests {
         let text = [Synced, Unsynced, Spinning, Hbase].map(table).concat();
         assert_eq!(text.matches("| at ").count(), TARGETS.len(), "{text}");
         for expected in [
-            "1.00 | at least 0.85 | met",
-            "1.00 | at most 0.8 | **missed**",
+            "1.00 | at least 0.9 | met",
+            "1.00 | at least 1.4 | **missed**",
             "30.97 | at least 70 | **missed**",
             "92.92 | at least 90 | met",
             "0.20 | at most 0.3 | met",
