@@ -101,8 +101,8 @@ fn restart(cluster: &TestCluster, roles: &Roles<'_>, id: &str, software: Softwar
     start.arg("dev").arg("--dir").arg(cluster.root());
     // The node notifies systemd when it is ready, which tells the operator to move on to the next
     // node. The test stands in for systemd by listening on the notification socket.
-    let socket = std::env::temp_dir().join(format!("hadal-{}-{id}", std::process::id()));
-    let _ = std::fs::remove_file(&socket);
+    let socket_dir = tempfile::tempdir().expect("the directory is created");
+    let socket = socket_dir.path().join("notify");
     let systemd = UnixDatagram::bind(&socket).expect("the socket is bound");
     systemd
         .set_read_timeout(Some(WAIT_LIMIT))
@@ -118,7 +118,6 @@ fn restart(cluster: &TestCluster, roles: &Roles<'_>, id: &str, software: Softwar
             break;
         }
     }
-    std::fs::remove_file(&socket).expect("the socket file exists");
     if id.starts_with("nn") {
         roles.settled();
     }
