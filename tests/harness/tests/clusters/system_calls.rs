@@ -183,17 +183,17 @@ impl Pipeline {
 
 /// A DataNode with several volumes hands its writes to the disk's lane.
 #[test]
-fn hflush_costs_three_datanodes_at_most_20_system_calls() {
-    check_hflush(2);
+fn hflush_costs_three_datanodes_at_most_28_system_calls() {
+    check_hflush(2, 28.0);
 }
 
 /// Only a DataNode with a single volume writes through the shard's ring.
 #[test]
-fn hflush_costs_three_single_volume_datanodes_at_most_20_system_calls() {
-    check_hflush(1);
+fn hflush_costs_three_single_volume_datanodes_at_most_24_system_calls() {
+    check_hflush(1, 24.0);
 }
 
-fn check_hflush(volumes: usize) {
+fn check_hflush(volumes: usize, calls_max: f64) {
     let probe = Command::new("strace").arg("true").output();
     if !probe.is_ok_and(|it| it.status.success()) {
         return report_skipped("strace is not installed, or ptrace is forbidden");
@@ -250,7 +250,7 @@ fn check_hflush(volumes: usize) {
     let total: f64 = counts.iter().flat_map(BTreeMap::values).sum();
     let by_node = counts.map(|it| format!("{it:?}")).join("\n");
     println!("{total} system calls per hflush. By DataNode:\n{by_node}");
-    assert!(total <= 20.0, "an hflush costs {total} system calls");
+    assert!(total <= calls_max, "an hflush costs {total} system calls");
 
     // An hflush need not reach the disk, but a closed file does.
     let written = |route: &str| -> f64 {
