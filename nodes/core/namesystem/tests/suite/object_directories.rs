@@ -207,3 +207,27 @@ fn deleting_another_users_marker_keeps_the_directory() {
     assert_eq!(world.names("/"), ["d"]);
     assert_eq!(keys(world, "/", "", "/").unwrap(), "");
 }
+
+#[test]
+fn another_users_shared_marker_is_removed_in_either_order() {
+    for format in [V7, V8] {
+        for order in [["/d/e/", "/d/"], ["/d/", "/d/e/"]] {
+            let world = &mut world_on(format);
+            world.ok(chmod("/", 0o777));
+            for mut request in ["/d", "/d/e"].map(put_directory) {
+                if let Request::PutDirectory { destination, .. } = &mut request {
+                    destination.umask = Some(0);
+                }
+                world.call_as(&bob(), 2, request).unwrap();
+            }
+            for path in order {
+                world.ok(Request::DeleteObject {
+                    path: path.into(),
+                    condition: Condition::Any,
+                    umask: 0,
+                });
+            }
+            assert!(world.stat("/d").is_none(), "{format:?}, {order:?}");
+        }
+    }
+}

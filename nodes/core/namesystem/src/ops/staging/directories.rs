@@ -176,15 +176,16 @@ impl Planner<'_> {
             DirectoryKind::Marker => is_shared || !self.can_retain,
             DirectoryKind::Implicit | DirectoryKind::Retained => true,
         };
+        let is_removable = is_plain && (keeps_owner || may_lose_owner);
         if target.inode.child_count() > 0 {
             resolve_for_xattr_change(ns, context, path, HEADER_XATTR_PREFIX)?;
             check_unprotected(ns, context, &resolved)?;
-        } else if is_plain && (keeps_owner || may_lose_owner) {
+        } else if is_removable {
             return Ok(Some(self.remove(&resolved)));
         }
         // An implicit directory is pruned regardless of its owner.
         let keeps_writers = is_shared || self.has_parents_writers(parent, target);
-        let kind = if is_plain && keeps_owner && keeps_writers {
+        let kind = if is_removable && keeps_writers {
             DirectoryKind::Implicit
         } else if self.can_retain {
             DirectoryKind::Retained
