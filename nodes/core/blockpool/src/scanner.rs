@@ -42,6 +42,14 @@ impl Default for ScannerConfig {
     }
 }
 
+/// Returns how long to wait before verifying a volume's damaged replicas again, given the age of the
+/// newest damage and the duration of the last pass. A cause that has lasted long is unlikely to end
+/// soon, and the passes may take only a tenth of the disk's time.
+#[must_use]
+pub fn damage_recheck_delay_ms(age_ms: u64, last_pass_ms: u64) -> u64 {
+    (age_ms / 4).max(last_pass_ms * 10).max(3_000)
+}
+
 /// The scanner's position in its current round over all replicas. Replicas are read in
 /// `mix(block id)` order, which is the sort order of the replica map.
 ///

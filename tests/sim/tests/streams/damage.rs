@@ -1,6 +1,8 @@
 //! Tests that known damage is never forgotten, and that damaged replicas are repaired.
 
 use super::*;
+use hadal_env::Disk;
+use std::path::PathBuf;
 
 /// A replica in a slot, and one with its own files.
 const LENGTHS: [u64; 2] = [15_000, 30_000];
@@ -190,5 +192,54 @@ fn damage_that_hadoops_client_does_not_report_is_repaired() {
         }
         scene.wait(60_000).await;
         assert!(java.read("/f", range).await.expect("read the file") == data);
+    });
+}
+
+/// Moves the data file of the only replica on dn1 away, and returns its old and new paths.
+async fn hide_replica(scene: &Scene, block: hadal_types::BlockId) -> [PathBuf; 2] {
+    let disk = scene.env.world().disk_of(scene.node("dn1"));
+    let mut paths = disk.files().into_iter().map(|(path, _)| path);
+    let name = block.to_string();
+    let path = paths
+        .find(|it| it.ends_with(&name))
+        .expect("the replica has its own file");
+    let hidden = path.with_file_name("hidden");
+    disk.rename(&path, &hidden).await.expect("move the file");
+    [path, hidden]
+}
+
+fn start_with_directory_scans(datanodes: usize) -> Cluster {
+    let builder = builder(datanodes).tune_datanode(|_, config| {
+        config.store.group_bytes = 16 << 10;
+        config.scanner.directory_interval_ms = 5_000;
+    });
+    Cluster::start_with(1, &builder)
+}
+
+#[test]
+fn replica_whose_file_vanishes_counts_again_when_it_returns() {
+    start_with_directory_scans(1).run(|scene| async move {
+        let data = content(30_000, 1);
+        scene.make("/f", &data).await;
+        scene.wait(10_000).await;
+        let [path, hidden] = hide_replica(&scene, scene.only_block("/f").await.block.id).await;
+        scene.wait(40_000).await;
+        assert!(scene.only_block("/f").await.corrupt);
+        let disk = scene.env.world().disk_of(scene.node("dn1"));
+        disk.rename(&hidden, &path).await.expect("move the file");
+        scene.wait(12_000).await;
+        assert!(!scene.only_block("/f").await.corrupt);
+        assert!(scene.read("/f").await == data);
+    });
+}
+
+#[test]
+fn replica_whose_file_stays_away_is_replaced_without_a_spare_datanode() {
+    start_with_directory_scans(3).run(|scene| async move {
+        let data = content(30_000, 1);
+        scene.make("/f", &data).await;
+        scene.wait(10_000).await;
+        hide_replica(&scene, scene.only_block("/f").await.block.id).await;
+        scene.assert_healed(&data, 3).await;
     });
 }

@@ -9,7 +9,7 @@ use crate::replica::location::Presence;
 use crate::replica::names::length_in;
 use crate::volume::slot_lease::extent_path;
 use crate::volume::{EXTENTS, Volume};
-use crate::{ReplicaStore, StoreError};
+use crate::{ReplicaStore, StoreError, VerifyOutcome};
 use hadal_env::{DirEntry, Disk};
 use hadal_types::{Block, BlockId, ReplicaState, StorageUuid, mix};
 use std::path::{Path, PathBuf};
@@ -23,12 +23,12 @@ const BATCH_SIZE: usize = 256;
 pub struct DirectoryFindings {
     /// The number of FINALIZED replicas checked.
     pub compared: u64,
-    /// Replicas whose files are missing. They have been removed from the map, and the caller
-    /// reports them as deleted.
+    /// Replicas whose files are missing, and that are adopted or open for reading. They have been
+    /// removed from the map, and the caller reports them as deleted.
     pub missing: Vec<Block>,
-    /// Replicas whose file or extent is too short. The caller verifies them and reports any that
-    /// are corrupt.
-    pub short: Vec<BlockId>,
+    /// Other replicas whose files are missing or too short. The caller verifies them and reports any
+    /// that are corrupt. They stay in the map, because their files may come back.
+    pub incomplete: Vec<BlockId>,
     /// Replica files that are not in the map. They are left alone, and the next startup classifies
     /// them by their headers.
     pub extra: Vec<PathBuf>,
@@ -123,8 +123,12 @@ impl<'a, D: Disk> DirectoryScan<'a, D> {
     ) -> Result<(), StoreError> {
         match replica.presence(files, extents).await? {
             Some(Presence::Short) if self.is_at_rest(replica) => {
-                self.findings.short.push(replica.id)
+                self.findings.incomplete.push(replica.id)
             }
+            Some(Presence::Missing) if self.fails_verification(replica.id).await => {
+                self.findings.incomplete.push(replica.id)
+            }
+            // A reader's file descriptor keeps the data readable, but only until it is closed.
             Some(Presence::Missing) if self.is_at_rest(replica) => {
                 let _guard = replica.body.lock().await;
                 // The entry would otherwise apply to the block's next replica on this volume.
@@ -137,6 +141,11 @@ impl<'a, D: Disk> DirectoryScan<'a, D> {
             _ => {}
         }
         Ok(())
+    }
+
+    async fn fails_verification(&self, id: BlockId) -> bool {
+        let outcome = Box::pin(self.store.verify(id)).await;
+        matches!(outcome, Ok(VerifyOutcome::Corrupt { .. }))
     }
 
     /// Returns whether `replica` is still its block's FINALIZED replica, and is not being modified.
@@ -194,7 +203,7 @@ impl<'a, D: Disk> DirectoryScan<'a, D> {
                 continue;
             };
             if length.is_some() {
-                self.findings.short.push(block.id);
+                self.findings.incomplete.push(block.id);
             } else if self.forget_missing(&replica).await.is_ok() {
                 self.findings.missing.push(block);
             }

@@ -276,9 +276,9 @@ fn damaged_files_are_found() {
             .await
             .unwrap();
         assert_eq!(found.missing, [block(1, 10, 900)]);
-        assert_eq!(found.short.len(), 2);
+        assert_eq!(found.incomplete.len(), 2);
         for (n, chunk) in [(2, 0), (3, 1)] {
-            assert!(found.short.contains(&id(n)));
+            assert!(found.incomplete.contains(&id(n)));
             assert_eq!(
                 store.verify(id(n)).await.unwrap(),
                 VerifyOutcome::Corrupt { chunk }

@@ -52,12 +52,27 @@ async fn populated_store(options: StoreOptions) -> (MemDisk, Store) {
     (disk, store)
 }
 
-/// A replica whose file was removed behind the store's back is dropped from the map and reported
-/// once. Other replicas are unaffected.
 #[test]
-fn replica_with_missing_file_is_dropped_and_reported() {
+fn replica_with_missing_file_is_reported_until_the_file_returns() {
     block_on(async {
         let (disk, store) = populated_store(files_only()).await;
+        let saved = disk.content(&file(2));
+        disk.remove(&file(2));
+        assert_eq!(compare(&store).await.incomplete, [id(2)]);
+        disk.put(&file(2), saved);
+        assert_eq!(compare(&store).await.incomplete, []);
+        assert_eq!(read_all(&store, 2).await, Ok(content(2, 9_000)));
+    });
+}
+
+/// Such a replica would pass verification, so it is dropped from the map and reported once. Other
+/// replicas are unaffected.
+#[test]
+fn replica_whose_file_is_removed_under_a_reader_is_dropped_and_reported() {
+    block_on(async {
+        let (disk, store) = populated_store(files_only()).await;
+        let reader = store.open_located(block(2, 10, 9_000), 0, 9_000, crate::CachePolicy::Never);
+        let _reader = reader.await.unwrap();
         disk.remove(&file(2));
         let found = compare(&store).await;
         assert_eq!(found.missing, [block(2, 10, 9_000)]);
@@ -90,7 +105,7 @@ fn truncated_file_or_extent_is_reported_and_fails_verification() {
                 })
             });
             let found = compare(&store).await;
-            assert!(found.short.contains(&id(1)), "{found:?}");
+            assert!(found.incomplete.contains(&id(1)), "{found:?}");
             assert!(
                 found.missing.is_empty() && found.lost_extents.is_empty(),
                 "{found:?}"

@@ -264,9 +264,13 @@ fn index_does_not_hide_missing_or_truncated_files() {
         let found = store
             .compare_directories(StorageUuid(1), async |_| {})
             .await;
-        assert_eq!(found.unwrap().short, [id(3)]);
+        let incomplete = found.unwrap().incomplete;
+        assert!(incomplete.contains(&id(3)) && incomplete.contains(&id(5)));
         assert!(read_all(&store, 3).await.is_err());
-        let _ = store.delete(id(3), gs(10)).await.unwrap();
+        for damaged in incomplete {
+            assert!([1, 3, 5].map(id).contains(&damaged));
+            let _ = store.delete(damaged, gs(10)).await.unwrap();
+        }
         for n in [1, 5] {
             put(&store, n, 11, &data(n), chunk(512)).await;
         }

@@ -213,7 +213,7 @@ fn data_file_without_meta_file_is_reported_and_kept() {
         let found = store
             .compare_directories(StorageUuid(1), async |_| {})
             .await;
-        assert_eq!(found.unwrap().short, [id(1)]);
+        assert_eq!(found.unwrap().incomplete, [id(1)]);
         let disk = disk.after_crash(Keep::All);
         let (store, report) = open(&disk, files_only()).await;
         assert_eq!(store.get(id(1)), None);

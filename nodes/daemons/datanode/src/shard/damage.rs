@@ -8,7 +8,7 @@ use super::notice::Notice;
 use super::{Shard, ShardVolume};
 use crate::config::volume_dir;
 use futures_util::lock::Mutex;
-use hadal_env::{Disk, DiskError, Env, OpenOptions};
+use hadal_env::{Disk, DiskError, Env, Notify, OpenOptions};
 use hadal_proto::datanode::ChangeKind;
 use hadal_types::{Block, BlockId, ReplicaState, StorageUuid};
 use std::cell::RefCell;
@@ -27,6 +27,8 @@ pub(crate) struct DamageMarks {
     blocks: RefCell<BTreeSet<BlockId>>,
     /// Keeps the creation and the removal of a file from overtaking each other.
     saving: Mutex<()>,
+    /// Notified when a replica is newly found to be damaged.
+    pub(super) added: Notify,
 }
 
 impl DamageMarks {
@@ -36,6 +38,7 @@ impl DamageMarks {
         Self {
             blocks: RefCell::new(own.collect()),
             saving: Mutex::default(),
+            added: Notify::new(),
         }
     }
 
@@ -133,7 +136,9 @@ impl<E: Env> Shard<E> {
         let Some(volume) = replica.and_then(|_| self.volume(storage)) else {
             return;
         };
-        volume.damage.blocks.borrow_mut().insert(block.id);
+        if volume.damage.blocks.borrow_mut().insert(block.id) {
+            volume.damage.added.notify();
+        }
         let (mark, store) = (self.save_mark(volume, block.id), self.store.clone());
         let saved = async move {
             mark.await;

@@ -7,9 +7,9 @@
 
 use super::{Shard, ShardVolume, fingerprints};
 use futures_util::future::{LocalBoxFuture, select};
-use hadal_blockpool::scanner::{CheckResult, Cursor, ScanStep, Verdict};
+use hadal_blockpool::scanner::{CheckResult, Cursor, ScanStep, Verdict, damage_recheck_delay_ms};
 use hadal_blockpool::{BlockScanner, ScannerConfig, WorkClass};
-use hadal_env::{Disk, Env, next_turn};
+use hadal_env::{Disk, Env, next_turn, within};
 use hadal_proto::datanode::ChangeKind;
 use hadal_types::{BlockId, StorageUuid};
 use std::path::{Path, PathBuf};
@@ -45,6 +45,10 @@ pub(super) fn scan<E: Env>(shard: &Rc<Shard<E>>, volume: &Rc<ShardVolume<E>>) {
     spawn(
         "datanode block scanner",
         Box::pin(scan_blocks(Rc::clone(shard), Rc::clone(volume))),
+    );
+    spawn(
+        "datanode damage recheck",
+        Box::pin(recheck_damage(Rc::clone(shard), Rc::clone(volume))),
     );
     if shard.config.scanner.directory_interval_ms > 0 {
         let scanner = scan_directories(Rc::clone(shard), volume.storage, volume.dir.clone());
@@ -297,6 +301,36 @@ async fn check<E: Env>(shard: &Rc<Shard<E>>, storage: StorageUuid, id: BlockId, 
     }
 }
 
+/// Keeps verifying the damaged replicas, because the cause may pass: a file was moved away, or a cable
+/// was loose. No client reads a replica that is listed as corrupt, so nothing else would notice.
+async fn recheck_damage<E: Env>(shard: Rc<Shard<E>>, volume: Rc<ShardVolume<E>>) {
+    let (env, storage, damage) = (&shard.env, volume.storage, &volume.damage);
+    let (mut mark, mut newest, mut last_pass_ms) = (damage.added.mark(), env.now(), 0);
+    while !has_failed(&shard, storage) {
+        let delay_ms = damage_recheck_delay_ms(env.now().ms_since(newest), last_pass_ms);
+        if within(env, delay_ms, damage.added.changed(mark))
+            .await
+            .is_some()
+        {
+            (mark, newest) = (damage.added.mark(), env.now());
+            env.sleep_until(newest.after_ms(damage_recheck_delay_ms(0, last_pass_ms)))
+                .await;
+        }
+        let started = env.now();
+        for id in damage.list() {
+            let reads = shard.begin_background(WorkClass::Scan, storage);
+            let ready = async || reads.turn(env).await;
+            let done = async |_: u64| reads.end_turn(env.now());
+            let outcome = fingerprints::verify(&shard, id, ready, done).await;
+            drop(reads);
+            if matches!(outcome, Ok(VerifyOutcome::Ok { .. })) && shard.is_damaged(storage, id) {
+                shard.report_intact(storage, id).await;
+            }
+        }
+        last_pass_ms = env.now().ms_since(started);
+    }
+}
+
 async fn scan_directories<E: Env>(shard: Rc<Shard<E>>, storage: StorageUuid, dir: PathBuf) {
     let env = &shard.env;
     let interval_ms = shard.config.scanner.directory_interval_ms;
@@ -338,9 +372,15 @@ async fn scan_directories<E: Env>(shard: Rc<Shard<E>>, storage: StorageUuid, dir
                 .report_change(storage, *block, ChangeKind::Deleted)
                 .await;
         }
-        for id in &found.short {
-            tracing::warn!("the file for {id} in {} is truncated", dir.display());
-            suspect(&shard, *id);
+        // There may be more of these than the block scanner's queue holds.
+        for id in found.incomplete {
+            tracing::warn!(
+                "the file for {id} in {} is missing or truncated",
+                dir.display()
+            );
+            if !shard.is_damaged(storage, id) {
+                shard.check_replica(id).await;
+            }
         }
         for path in found.extra.iter().take(LOGGED_FILES_MAX) {
             tracing::warn!(
