@@ -8,7 +8,7 @@ use futures_util::lock::Mutex;
 use hadal_blockpool::Admission;
 use hadal_env::{DiskHealth, Env};
 use hadal_proto::datanode::{Action, ChangeKind, Command};
-use hadal_types::{Block, TxId};
+use hadal_types::{Block, ReplicaState, TxId};
 use std::collections::BTreeMap;
 use std::future::ready;
 use std::rc::Rc;
@@ -194,9 +194,18 @@ async fn invalidate_one<E: Env>(
                 tracing::warn!("cannot free the space used by {block}: {error}");
             }
         }
-        // The replica is already gone, or it has a newer generation stamp. In the latter case it
-        // must be kept, and the NameNode has already been told about it.
-        Err(StoreError::NotFound { .. } | StoreError::StaleStamp { .. }) => {}
+        Err(StoreError::NotFound { .. }) => {}
+        // A failed pipeline setup gives the replica a newer generation stamp without reporting it.
+        // Until the NameNode learns that stamp, it can neither delete nor replace the replica.
+        Err(StoreError::StaleStamp { .. }) => {
+            if let Some(newer) = store.get(id)
+                && matches!(newer.state, ReplicaState::Rbw | ReplicaState::Rwr)
+            {
+                shard
+                    .report_change(newer.storage, newer.block, ChangeKind::Receiving)
+                    .await;
+            }
+        }
         Err(error) => {
             tracing::warn!("cannot delete {block}: {error}");
             shard.suspect_volumes();
