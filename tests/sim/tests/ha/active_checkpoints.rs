@@ -245,3 +245,25 @@ fn upload_never_overtakes_the_rollback_image() {
     cluster.until("an image is received", |it| !it.images(standby).is_empty());
     assert!(cluster.stats(standby).has_rollback_image);
 }
+
+/// A restart from the offered image would skip the edit that starts the upgrade.
+#[test]
+fn upload_never_overtakes_the_edits() {
+    let setup = pair().tune_namenode(|config| config.checkpoint.enabled = false);
+    let cluster = Cluster::start(3, &setup);
+    let active = cluster.elected();
+    let standby = 1 - active;
+    cluster.cut_journal(standby);
+    cluster.mkdirs("/first");
+    let action = UpgradeAction::Prepare;
+    cluster
+        .send_admin(active, Request::RollingUpgrade { action })
+        .unwrap();
+    cluster.until("an image is saved", |it| !it.images(active).is_empty());
+    cluster.world.run_for(Duration::from_secs(20));
+    assert!(cluster.images(standby).is_empty());
+    cluster.world.heal();
+    cluster.until("the standby can roll back", |it| {
+        it.stats(standby).has_rollback_image
+    });
+}

@@ -28,7 +28,7 @@ use hadal_quic::{
     AppendReceiver, CallRequests, CallStream, Incoming, ReadResponder, Requests, Responder, accept,
     code,
 };
-use hadal_types::{HaState, Planted, Principal, Role};
+use hadal_types::{HaState, Planted, Principal, Role, TxId};
 use std::net::IpAddr;
 use std::pin::pin;
 use std::rc::Rc;
@@ -406,7 +406,13 @@ fn serve<E: Env>(node: &Rc<Node<E>>, shard: u16, stream: PeerStream<NetConn<E>>)
         Stream::ImageUpload(stream) => env.spawn("namenode image arrives", async move {
             let images = Rc::clone(&node.images);
             let is_pending = node.upgrade.snapshot.borrow().is_some();
-            let received = upload::receive(images, stream, peer.role, is_pending).await;
+            let txid_max = match node.namesystem.borrow().as_ref().filter(|_| !is_pending) {
+                Some(active) if active.state() == HaState::Active => TxId(u64::MAX),
+                // Any edit that it has yet to replay may start a rolling upgrade.
+                Some(follower) => follower.committed(),
+                None => TxId(0),
+            };
+            let received = upload::receive(images, stream, peer.role, txid_max).await;
             let mut slot = node.namesystem.borrow_mut();
             if let Some((txid, namesystem)) = received.zip(slot.as_mut()) {
                 namesystem.set_last_checkpoint(txid);

@@ -111,7 +111,7 @@ async fn serve(env: SimEnv, number: u8, bytes_per_second: u64) {
                 match incoming {
                     Incoming::Append(ProtocolId::Image, stream) => {
                         task.spawn("arrives", async move {
-                            receive(images, stream, role, false).await;
+                            receive(images, stream, role, TxId(u64::MAX)).await;
                         });
                     }
                     Incoming::Read(ProtocolId::Image, stream) => {

@@ -136,17 +136,18 @@ async fn try_upload<E: Env>(
     Ok(())
 }
 
-/// Receives an upload. Returns the image's txid once it has been published locally.
+/// Receives an upload. Returns the image's txid once it has been published locally. An image
+/// beyond `txid_max` is postponed.
 pub(crate) async fn receive<E: Env, C: Conn>(
     images: Rc<Images<E>>,
     stream: AppendReceiver<C>,
     role: Role,
-    is_rollback_image_pending: bool,
+    txid_max: TxId,
 ) -> Option<TxId> {
     let header = stream.header::<PutImage>();
     let (mut frames, mut acks) = stream.into_parts();
     let admitted = match header {
-        Ok(header) => admit(&images, &header, role, is_rollback_image_pending).await,
+        Ok(header) => admit(&images, &header, role, txid_max).await,
         Err(error) => Err(Fault::new(FaultClass::BadRequest, error.to_string())),
     };
     let mut incoming = match admitted {
@@ -190,7 +191,7 @@ async fn admit<E: Env>(
     images: &Rc<Images<E>>,
     header: &PutImage,
     role: Role,
-    is_rollback_image_pending: bool,
+    txid_max: TxId,
 ) -> Result<IncomingUpload<E>, Fault> {
     if role != Role::Namenode {
         return Err(Fault::new(
@@ -232,8 +233,8 @@ async fn admit<E: Env>(
         }
     }
     // A restart from a newer image would not replay the edit that starts the upgrade.
-    if is_rollback_image_pending {
-        let reason = "the rollback image must be saved first";
+    if offer.txid > txid_max {
+        let reason = "the image's edits must be replayed, and any rollback image saved, first";
         return Err(Fault::new(FaultClass::Busy, reason).with_value(BUSY_MS));
     }
     if images.receiving.replace(true) {
