@@ -435,6 +435,11 @@ impl Actor {
         self.schedule.expect_work(now);
     }
 
+    /// Sends a heartbeat soon, to find out whether this NameNode has become active.
+    pub fn expect_failover(&mut self, now: Tick) {
+        self.schedule.expect_failover(now);
+    }
+
     /// Applies the `early_gap_ms` of a heartbeat response.
     pub fn set_early_gap(&mut self, gap_ms: u64) {
         self.schedule.set_early_gap(gap_ms);

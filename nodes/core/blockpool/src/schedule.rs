@@ -4,6 +4,9 @@ use hadal_types::Tick;
 
 /// The shortest gap between heartbeats that ask for more work.
 const EAGER_GAP_MS: u64 = 10;
+/// The gap between heartbeats that look for a new active NameNode, in early gaps. The NameNode
+/// sizes the early gap for a tenth of the DataNodes, but all of them may look at once.
+const FAILOVER_GAPS: u64 = 10;
 
 /// The schedule for one actor. The caller supplies the `random` arguments, which must be uniformly
 /// distributed 64-bit values.
@@ -68,6 +71,12 @@ impl ReportSchedule {
     pub fn expect_work(&mut self, now: Tick) {
         self.heartbeat_gap_ms = self.early_gap_ms;
         self.next_heartbeat = self.next_heartbeat.min(now.after_ms(self.early_gap_ms));
+    }
+
+    /// Sends the next heartbeat early, because its response may show a new active NameNode.
+    pub fn expect_failover(&mut self, now: Tick) {
+        let due = now.after_ms(self.early_gap_ms.saturating_mul(FAILOVER_GAPS));
+        self.next_heartbeat = self.next_heartbeat.min(due);
     }
 
     /// Keeps early heartbeats at least `gap_ms` apart. Regular heartbeats are never delayed.
@@ -177,6 +186,20 @@ mod tests {
             schedule.handle_heartbeat_sent(now);
             schedule.handle_report_sent(now, u64::MAX);
             schedule.handle_report_sent(now, u64::MAX);
+        }
+    }
+
+    #[test]
+    fn search_for_a_new_active_is_slower_in_a_large_cluster() {
+        for (early_gap_ms, next_ms) in [(0, 100), (250, 2_500), (1_000, 3_000)] {
+            let mut schedule = ReportSchedule::new(3000, HOUR);
+            schedule.set_early_gap(early_gap_ms);
+            schedule.handle_heartbeat_sent(Tick(0));
+            schedule.expect_failover(Tick(0));
+            schedule.expect_failover(Tick::from_ms(50));
+            assert_eq!(schedule.next_heartbeat().as_ms(), next_ms);
+            schedule.handle_heartbeat_sent(Tick::from_ms(next_ms));
+            assert_eq!(schedule.next_heartbeat().as_ms(), next_ms + 3000);
         }
     }
 

@@ -84,19 +84,37 @@ async fn call_active<E: Env>(
     let retry = |reason: &str| Fault::new(FaultClass::Retry, reason);
     let active = || service.offer_service.borrow().active();
     let (Some(callee), Some(client)) = (active(), service.active_client()) else {
+        look_for_new_active(&service);
         return Err(retry("not connected to an active NameNode"));
     };
     let mut call = pin!(client.call(&request));
     loop {
         if let Some(outcome) = within(&service.env, FAILOVER_CHECK_MS, call.as_mut()).await {
-            return outcome.map_err(|error| match error.fault() {
+            let outcome = outcome.map_err(|error| match error.fault() {
                 Some(fault) => fault.clone(),
                 None => retry(&error.to_string()),
             });
+            if matches!(&outcome, Err(fault) if fault.class == FaultClass::Standby) {
+                look_for_new_active(&service);
+            }
+            return outcome;
         }
         // The connection to a frozen or unreachable NameNode stays open until its idle timeout.
         if active().is_some_and(|active| active != callee) {
             return Err(retry("another NameNode has become active"));
+        }
+        look_for_new_active(&service);
+    }
+}
+
+/// Asks the other NameNodes for their state early. Otherwise, appends and block recoveries would
+/// wait for up to a heartbeat interval after a failover.
+fn look_for_new_active<E: Env>(service: &BlockPoolService<E>) {
+    let active = service.offer_service.borrow().active();
+    for slot in service.slots() {
+        if Some(slot.index) != active {
+            slot.actor.borrow_mut().expect_failover(service.env.now());
+            slot.wake.notify();
         }
     }
 }
