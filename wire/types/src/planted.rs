@@ -317,19 +317,27 @@ mod switches {
     use super::Planted;
     use core::cell::Cell;
 
+    type Bits = [u64; Planted::ALL.len().div_ceil(64)];
+
+    fn with(mut bits: Bits, fault: &Planted) -> Bits {
+        let (word, mask) = fault.bit();
+        bits[word] |= mask;
+        bits
+    }
+
     std::thread_local! {
         /// The faults planted on this thread, one bit each. A simulated cluster runs on a single
         /// thread.
-        static PLANTED: Cell<u128> = Cell::new(from_environment());
+        static PLANTED: Cell<Bits> = Cell::new(from_environment());
     }
 
     /// Tests with real processes name a fault in `PLANTED_FAULT`, which applies to all threads.
-    fn from_environment() -> u128 {
-        std::env::var("PLANTED_FAULT").map_or(0, |name| {
+    fn from_environment() -> Bits {
+        std::env::var("PLANTED_FAULT").map_or(Bits::default(), |name| {
             let found = Planted::ALL
                 .iter()
                 .find(|it| std::format!("{it:?}") == name);
-            found.expect("PLANTED_FAULT names a fault").bit()
+            with(Bits::default(), found.expect("PLANTED_FAULT names a fault"))
         })
     }
 
@@ -337,11 +345,12 @@ mod switches {
         /// Returns whether this fault is planted on the current thread.
         #[must_use]
         pub fn is_on(self) -> bool {
-            PLANTED.get() & self.bit() != 0
+            let (word, mask) = self.bit();
+            PLANTED.get()[word] & mask != 0
         }
 
-        const fn bit(self) -> u128 {
-            1 << self as u32
+        const fn bit(self) -> (usize, u64) {
+            (self as usize / 64, 1 << (self as usize % 64))
         }
     }
 
@@ -349,14 +358,14 @@ mod switches {
     #[derive(Debug)]
     #[must_use]
     pub struct Planting {
-        previous: u128,
+        previous: Bits,
     }
 
     /// Plants `faults` in all code that runs on the current thread, until the returned guard is
     /// dropped.
     pub fn plant(faults: &[Planted]) -> Planting {
         let previous = PLANTED.get();
-        let all = faults.iter().fold(previous, |all, fault| all | fault.bit());
+        let all = faults.iter().fold(previous, with);
         PLANTED.set(all);
         Planting { previous }
     }
