@@ -150,7 +150,7 @@ def _force_election(fault: Fault) -> None:
     if fault.target is Target.ALL:
         active = fault.cluster.active()
         active.signal(signal.SIGSTOP)
-        time.sleep(2)
+        time.sleep(4)
         active.signal(signal.SIGCONT)
 
 

@@ -23,8 +23,10 @@ public final class Outages extends Case {
   }
 
   private static void readerAndWriterOutlivePause(int seconds) throws Exception {
-    DistributedFileSystem reader = connect();
-    try (FSDataOutputStream out = createAndSync(connect(), 1)) {
+    // Only Hadoop's default timeout outlasts a long pause of a file's only DataNode.
+    String[] settings = seconds < 10 ? new String[0] : new String[] {"dfs.client.socket-timeout", "60000"};
+    DistributedFileSystem reader = connect(settings);
+    try (FSDataOutputStream out = createAndSync(connect(settings), 1)) {
       String datanode = datanodeOfFile(reader);
       shell("signal STOP " + datanode);
       Future<?> resumed = inBackground(() -> shell("sleep " + seconds + " && signal CONT " + datanode));
@@ -73,7 +75,7 @@ public final class Outages extends Case {
   }
 
   private static void writerContinuesWithTheRemainingDatanodes() throws Exception {
-    FileSystem fs = connect("dfs.client.block.write.replace-datanode-on-failure.min-replication", "2");
+    FileSystem fs = connect("dfs.client.block.write.replace-datanode-on-failure.best-effort", "false");
     try (FSDataOutputStream out = createAndSync(fs, 3)) {
       shell("dev kill dn2");
       extend(out, 100);

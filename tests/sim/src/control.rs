@@ -171,6 +171,7 @@ impl Handle {
         for id in (1..count).map(|index| NodeId(index as u16)) {
             if self.shared.nodes.borrow()[id.index()].machine == machine {
                 self.end(id, Status::Down, "power failure");
+                self.shared.net.borrow_mut().powered_off.push(id);
             }
         }
         let now = self.shared.now.get();

@@ -101,6 +101,7 @@ pub fn namenode_config(index: usize, namenodes: usize, journalnodes: usize) -> N
             .collect(),
         shared_edits_dir: None,
         boot_id: String::new(),
+        availability_zone: None,
         peers: (0..namenodes)
             .filter(|peer| *peer != index)
             .map(|peer| hadal_namenode::NamenodePeer {
@@ -306,8 +307,15 @@ pub(crate) async fn run_namenode(
 ) -> Result<(), RunError> {
     let network_shards = [0, 1, 0, 2][env.random_u64() as usize % 4];
     let mut front_ends = front_ends(network_shards.max(1));
+    let lease_env = env.clone();
+    let start_lease = move |keeper: hadal_namenode::LeaseKeeper| {
+        let keeping = keeper.run(lease_env.clone(), lease_env.port_check());
+        lease_env.spawn("namenode lease", keeping);
+        Ok(())
+    };
     let mut threads = Threads {
         stop,
+        lease: Some(Box::new(start_lease)),
         ..Threads::default()
     };
     if network_shards == 0 {

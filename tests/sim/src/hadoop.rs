@@ -3,10 +3,12 @@
 
 mod client;
 mod connection;
+mod settings;
 mod writer;
 
 pub use client::{CLIENT_PROTOCOL, Client};
 pub use connection::{Connection, Error, JAVA_CHECKSUM, header_of, write_request};
+pub use settings::Settings;
 pub use writer::Writer;
 
 use crate::daemons;

@@ -16,6 +16,8 @@ pub enum Fault {
     PowerFailure,
     /// The process is paused for a while, as with SIGSTOP.
     Pause,
+    /// A node is paused or cut off for less than a second.
+    Hiccup,
     /// One node is cut off from all others.
     Isolate,
     /// The nodes are split into two groups.
@@ -48,10 +50,11 @@ pub enum Fault {
 
 impl Fault {
     /// Every kind of fault.
-    pub const ALL: [Self; 17] = [
+    pub const ALL: [Self; 18] = [
         Self::Kill,
         Self::PowerFailure,
         Self::Pause,
+        Self::Hiccup,
         Self::Isolate,
         Self::Split,
         Self::OneWay,
@@ -75,6 +78,7 @@ impl Fault {
             Self::Kill => "fault kill",
             Self::PowerFailure => "fault power failure",
             Self::Pause => "fault pause",
+            Self::Hiccup => "fault hiccup",
             Self::Isolate => "fault isolate",
             Self::Split => "fault split",
             Self::OneWay => "fault one-way cut",
@@ -239,6 +243,7 @@ impl Nemesis {
                 handle.pause(node);
                 self.schedule(10, 20_000, move |handle| handle.resume(node));
             }
+            Fault::Hiccup => _ = hiccup(&handle, &[node], &mut self.rng),
             Fault::Isolate => {
                 handle.isolate(node);
                 self.schedule(100, 15_000, |handle| handle.heal());
@@ -318,6 +323,28 @@ impl Nemesis {
             }
         }
     }
+}
+
+/// Pauses a group of nodes, or cuts it off, for 0.3 to 0.9 s. That outlasts the active NameNode's
+/// lease, but not a standby's wait for a silent one. Returns a description.
+pub(crate) fn hiccup(handle: &Handle, group: &[NodeId], rng: &mut Rng) -> String {
+    let length = Duration::from_millis(rng.range(300, 900));
+    if rng.chance(1, 2) {
+        for &node in group.iter().filter(|it| handle.is_up(**it)) {
+            handle.pause(node);
+            handle.at(length, move |handle| handle.resume(node));
+        }
+        return format!("paused for {length:?}");
+    }
+    for other in handle.all_nodes() {
+        // A link that another fault has cut stays cut.
+        let is_intact = |it: &&NodeId| !handle.is_cut(**it, other) && !handle.is_cut(other, **it);
+        for &node in group.iter().filter(is_intact) {
+            handle.at(length, move |handle| handle.heal_between(node, other));
+        }
+    }
+    handle.split(group);
+    format!("cut off for {length:?}")
 }
 
 /// Repairs the links, disks and processes of these nodes. From this point on, the system is

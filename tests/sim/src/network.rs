@@ -77,6 +77,8 @@ pub struct NetConfig {
     pub hiccup_one_in: u64,
     /// The idle timeout. A side that receives nothing for this long considers the connection lost.
     pub idle_timeout_ms: u64,
+    /// Whether the idle timeout also applies to TCP, as it does behind some firewalls.
+    pub drops_silent_tcp: bool,
     /// A dial that gets no response fails after this long.
     pub handshake_timeout_ms: u64,
     /// Maximum number of bytes in flight per stream and direction.
@@ -95,6 +97,7 @@ impl Default for NetConfig {
             bytes_per_us: 1000,
             hiccup_one_in: 1000,
             idle_timeout_ms: 5000,
+            drops_silent_tcp: true,
             handshake_timeout_ms: 3000,
             stream_window: 1 << 20,
             streams_per_side: 1024,

@@ -249,7 +249,7 @@ fn converted_file_can_be_read_without_the_larger_of_two_racks() {
         bed.excluded().insert(bed.world.name(bed.datanodes()[2]));
         assert_heals(bed).await?;
         for (index, node) in bed.datanodes().iter().enumerate() {
-            if rack_name(layout_of(SEED), index) != "/rack1" {
+            if !rack_name(layout_of(SEED), index).ends_with("/rack1") {
                 bed.kill(*node);
             }
         }

@@ -10,6 +10,7 @@ mod demotion;
 mod election;
 mod feed;
 mod first_start;
+mod hiccups;
 mod import;
 mod nodes;
 #[cfg(debug_assertions)]

@@ -2,6 +2,7 @@
 
 mod rpc;
 mod sick_nodes;
+mod silent_nodes;
 mod striping;
 mod transfer;
 mod transfer_sasl;

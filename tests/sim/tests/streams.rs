@@ -436,8 +436,12 @@ fn append_without_replacement_node_fails_unless_best_effort() {
             "{error}"
         );
     };
-    cluster.run(scene);
-    let enable_best_effort = |options: &mut ClientOptions| options.replacement.best_effort = true;
+    let require_three = |options: &mut ClientOptions| options.replacement.min_replication = 3;
+    cluster.run_with(require_three, scene);
+    let enable_best_effort = move |options: &mut ClientOptions| {
+        require_three(options);
+        options.replacement.best_effort = true;
+    };
     cluster.run_with(enable_best_effort, |scene| async move {
         scene.make("/g", b"one").await;
         scene

@@ -191,6 +191,7 @@ impl ClientOptions {
                     ReplaceDatanode::Default => ReplacePolicy::Default,
                     ReplaceDatanode::Always => ReplacePolicy::Always,
                 },
+                min_replication: client.replace_datanode_min_replication,
                 best_effort: client.replace_datanode_best_effort,
                 ..ReplaceOptions::default()
             },

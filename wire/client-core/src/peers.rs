@@ -9,7 +9,7 @@ use futures_util::SinkExt;
 use hadal_env::{Address, Expect, Net, Runtime};
 use hadal_proto::admin::AdminProtocol;
 use hadal_proto::transfer::TransferProtocol;
-use hadal_quic::{CachedStream, CallClient, ConnectionPool};
+use hadal_quic::{CachedStream, CallClient, ConnectionPool, Liveness};
 use std::sync::Arc;
 
 /// The maximum number of pooled connections.
@@ -29,6 +29,7 @@ pub(crate) type Lane<R> = Arc<ConnectionPool<R, Arc<CallStreams>>>;
 pub(crate) struct Peers<R: Runtime> {
     /// Never empty. Calls use the first lane.
     lanes: Vec<Lane<R>>,
+    pub(crate) liveness: Arc<Liveness<R>>,
     opens: mpsc::Sender<Open<<R::Net as Net>::Conn>>,
 }
 
@@ -37,6 +38,7 @@ impl<R: Runtime> Peers<R> {
         let lane = |socket: &R| Arc::new(ConnectionPool::new(socket.clone(), PEERS_MAX));
         Self {
             lanes: sockets.iter().map(lane).collect(),
+            liveness: Arc::new(Liveness::new(sockets[0].clone())),
             opens,
         }
     }

@@ -14,14 +14,15 @@ use crate::error::ClientError;
 use crate::file_handle::FileHandle;
 use crate::options::KeepStamp;
 use crate::peers::Lane;
-use append_stream::{AppendStream, Failure, OutFrame};
+use append_stream::{AppendStream, Failure, OutFrame, Watchdog};
 use hadal_datastream::{AvoidedNodes, BlockStream, Packet};
-use hadal_env::{Address, Expect, Runtime, until};
+use hadal_env::{Address, Expect, Runtime};
 use hadal_proto::client::{BlockToken, LocatedBlock, ReplicaTarget};
 use hadal_proto::frame::FrameKind;
 use hadal_proto::transfer::{WriteBlock, WriteStage, ack_timeout_ms};
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{Block, DatanodeUuid, Role};
+use std::pin::pin;
 use std::sync::Arc;
 
 /// The delay between attempts to reach a restarting node.
@@ -377,20 +378,18 @@ impl<R: Runtime> Pipeline<R> {
                 let (name, address) = (&first.name, &first.address);
                 Failure::at_first_node(format!("{name} has a malformed address: {address}"))
             })?;
-        let shared = Arc::clone(&self.dfs.shared);
         let expect = Expect::node(Role::Datanode, first.name.clone());
-        let mut timeout_ms = self.stall_timeout_ms();
+        let mut watchdog = self.watchdog(self.state.nodes());
         if self.state.awaits_restart() {
-            timeout_ms = timeout_ms.min(RESTART_ATTEMPT_TIMEOUT_MS);
+            watchdog.stall_timeout_ms = watchdog.stall_timeout_ms.min(RESTART_ATTEMPT_TIMEOUT_MS);
         }
-        let deadline = shared.runtime.now().after_ms(timeout_ms);
-        let open = self.open_stream(&header, &address, &expect, wait);
-        let stream = until(&shared.runtime, deadline, open)
-            .await
-            .unwrap_or_else(|| {
-                let reason = format!("timed out waiting for {} to respond", first.name);
-                Err(Failure::at_first_node(reason))
-            })?;
+        let opened = watchdog
+            .wait(pin!(self.open_stream(&header, &address, &expect, wait)))
+            .await;
+        let stream = opened.unwrap_or_else(|_| {
+            let reason = format!("timed out waiting for {} to respond", first.name);
+            Err(Failure::at_first_node(reason))
+        })?;
         self.stream = Some(stream);
         Ok(())
     }
@@ -403,12 +402,11 @@ impl<R: Runtime> Pipeline<R> {
         expect: &Expect,
         wait: bool,
     ) -> Result<AppendStream<R>, Failure> {
-        let shared = &self.dfs.shared;
         let opened = self.lane.open_pipeline(address, expect, header);
         let opened = opened.await.map_err(|error| Failure::net(&error))?;
         let has_acked = opened.first_ack.is_some();
-        let (runtime, stall_timeout_ms) = (shared.runtime.clone(), self.stall_timeout_ms());
-        let mut stream = AppendStream::new(runtime, stall_timeout_ms, opened, &mut self.state)?;
+        let watchdog = self.watchdog(self.state.nodes());
+        let mut stream = AppendStream::new(watchdog, opened, &mut self.state)?;
         if wait && !has_acked {
             stream.wait_for_setup(&mut self.state).await?;
             self.lane.record_response(address);
@@ -416,11 +414,26 @@ impl<R: Runtime> Pipeline<R> {
         Ok(stream)
     }
 
-    /// Returns how long the pipeline may be silent before it is considered failed. The timeout
-    /// grows with the number of nodes, so that the node just upstream of a faulty node times out
-    /// first and reports which node failed.
-    fn stall_timeout_ms(&self) -> u64 {
-        let options = &self.dfs.shared.options;
-        ack_timeout_ms(options.stream_timeout_ms, self.state.nodes().len())
+    /// Returns the limits for waiting on the first of `nodes`.
+    fn watchdog(&self, nodes: &[ReplicaTarget]) -> Watchdog<R> {
+        let (shared, id) = (&self.dfs.shared, self.state.block().id);
+        let options = &shared.options;
+        let connection_timeout_ms = u64::from(options.connection_timeout_ms);
+        Watchdog {
+            runtime: shared.runtime.clone(),
+            liveness: Arc::clone(&shared.peers.liveness),
+            pipeline: nodes
+                .iter()
+                .filter_map(|it| options.address_of(it, id))
+                .collect(),
+            silence_timeout_ms: match self.state.nodes() {
+                // There is no other node to continue with.
+                [_] => connection_timeout_ms,
+                _ => connection_timeout_ms / 2,
+            },
+            // This grows with the number of nodes, so that the node just upstream of a faulty node
+            // times out first and reports which node failed.
+            stall_timeout_ms: ack_timeout_ms(options.stream_timeout_ms, nodes.len()),
+        }
     }
 }

@@ -2,6 +2,7 @@
 
 pub use crate::audit::{Audit, OnFull};
 use crate::declare::{Form, SectionText, SettingText, choice, section, sections};
+pub use crate::ha::{Fence, Ha};
 use crate::import::Import;
 use crate::kms::Kms;
 use crate::ranger::Ranger;
@@ -328,6 +329,11 @@ section! {
         /// How long after a striped block group is written a DataNode checks its parity. The delay
         /// keeps the check from competing with the write, and spares short-lived files.
         pub parity_check_delay: Duration = Duration(30_000),
+        /// How replicas are spread. `availability_zones` spreads them over the zones in
+        /// `/ZONE/RACK` names, and then over racks. `racks` ignores zones, like HDFS's default.
+        /// `rack_fault_tolerant` is like `availability_zones`, but uses as many racks as possible,
+        /// like HDFS's `BlockPlacementPolicyRackFaultTolerant`.
+        pub placement: Placement = Placement::AvailabilityZones,
         /// Whether erasure-coded data must keep its ability to survive the loss of a rack. If
         /// false, files are converted even if the racks are too few or too uneven for the policy,
         /// and groups get no extra replicas to make up for a crowded rack.
@@ -448,14 +454,16 @@ section! {
         pub shards: u16 = 0,
         /// Pin each shard to its own CPU. Leave this off if other programs keep the CPUs busy.
         pub pin_shards: bool = false,
-        /// The rack that this DataNode is in.
+        /// The rack that this DataNode is in. `/ZONE/RACK` also names its availability zone.
         pub rack: String = "/default-rack".into(),
         /// A file in which the DataNode looks up its rack at startup, so that all hosts can share
-        /// one configuration. Each line has a host name or IP address, followed by a rack. A host
-        /// that is not listed uses `rack` (`net.topology.table.file.name`).
+        /// one configuration. Each line has a host name, IP address or subnet, followed by a rack.
+        /// A host that is not listed uses `rack`. NameNodes look up their clients in the same file
+        /// (`net.topology.table.file.name`).
         pub rack_table: PathBuf = PathBuf::new(),
         /// A program that prints the rack of the IP address in its argument. The DataNode runs it
-        /// at startup. Overrides `rack` and `rack_table` (`net.topology.script.file.name`).
+        /// at startup, and NameNodes run it for their clients. Overrides `rack` and `rack_table`
+        /// (`net.topology.script.file.name`).
         pub rack_script: PathBuf = PathBuf::new(),
         /// Interval between heartbeats.
         #[hadoop("dfs.heartbeat.interval", Seconds)]
@@ -490,9 +498,10 @@ section! {
         /// automatically, and does not count as failed. 0 disables the check.
         pub disk_timeout: Duration = Duration(5_000),
         /// How often a DataNode checks whether it can reach other DataNodes. If it cannot reach
-        /// any, it gets no new replicas until connectivity is restored. 0 disables the check.
+        /// most, it gets no new replicas until connectivity is restored. 0 disables the check.
         pub peer_check_interval: Duration = Duration(3_000),
-        /// A block stream fails if it makes no progress for this long.
+        /// A block stream fails if it makes no progress for this long. A pipeline drops a node that
+        /// does not even answer probes after about a twelfth of this time, but at least 6 s.
         pub stream_timeout: Duration = Duration(60_000),
         /// Maximum number of block streams (block reads and writes) that can be open at once.
         #[hadoop("dfs.datanode.max.transfer.threads", Number)]
@@ -696,8 +705,12 @@ section! {
         /// flushed or appended to (HDFS
         /// `dfs.client.block.write.replace-datanode-on-failure.policy`).
         pub replace_datanode_policy: ReplaceDatanode = ReplaceDatanode::Default,
-        /// If a failed DataNode in a pipeline cannot be replaced, continue with the remaining nodes
-        /// instead of failing the write.
+        /// If a failed DataNode in a pipeline cannot be replaced, continue as long as this many
+        /// nodes remain. With 0, the write fails, which is the default in HDFS.
+        /// `hadal client-config` passes this on to Hadoop.
+        pub replace_datanode_min_replication: u16 = 2,
+        /// If a failed DataNode in a pipeline cannot be replaced, continue even with a single node.
+        /// `hadal client-config` passes this on to Hadoop.
         pub replace_datanode_best_effort: bool = false,
         /// Read local blocks directly from their files if the DataNode allows it
         /// (`datanode.local_reads`).
@@ -718,6 +731,18 @@ section! {
         pub umask: Umask = Umask(0o022),
         /// A label for this client's calls in the audit log and in traces, such as a job ID.
         pub caller_context: String = String::new(),
+    }
+}
+
+choice! {
+    /// How replicas are spread.
+    pub enum Placement {
+        /// Over availability zones, and over at least two racks.
+        AvailabilityZones = "availability_zones",
+        /// Over at least two racks.
+        Racks = "racks",
+        /// Over availability zones, and over as many racks as possible.
+        RackFaultTolerant = "rack_fault_tolerant",
     }
 }
 
@@ -837,41 +862,5 @@ impl Tls {
     #[must_use]
     pub fn key_path(&self, name: &str) -> PathBuf {
         self.dir.join(self.key_file.replace("_NAME", name))
-    }
-}
-
-section! {
-    /// High availability.
-    pub struct Ha {
-        /// Whether failover is automatic. If off, the active NameNode changes only when you run
-        /// `haadmin`.
-        pub automatic: bool = true,
-        /// Duration of the active lease. The JournalNodes grant this lease to one NameNode at a
-        /// time, and that NameNode must keep renewing it to stay active. Must be the same on all
-        /// hosts.
-        pub lease_ttl: Duration = Duration(250),
-        /// How often the active NameNode renews its lease.
-        pub renew_interval: Duration = Duration(50),
-        /// Prevent a NameNode in safe mode from becoming active. While in safe mode, the NameNode
-        /// does not request the active lease and rejects commands to become active.
-        #[hadoop("dfs.ha.nn.not-become-active-in-safemode", Flag)]
-        pub not_become_active_in_safe_mode: bool = false,
-    }
-}
-
-section! {
-    /// How `haadmin -failover` fences a NameNode that may still be active. With JournalNodes,
-    /// fencing is not needed for safety, because the old active NameNode stops serving requests
-    /// when its lease expires, and the JournalNodes reject its writes.
-    pub struct Fence {
-        /// Do not promote a NameNode unless the old active NameNode has stepped down or a fencing
-        /// command has succeeded.
-        pub required: bool = false,
-        /// The fencing command, which is run with `sh -c`. The environment variables
-        /// `HADAL_TARGET_ID`, `HADAL_TARGET_HOST` and `HADAL_TARGET_PORT` identify the NameNode to
-        /// fence. Exit code 0 means that the target is fenced. Leave empty for no fencing command.
-        pub command: String = String::new(),
-        /// A fencing command that runs longer than this is killed and treated as failed.
-        pub timeout: Duration = Duration(30_000),
     }
 }

@@ -8,13 +8,34 @@ pub const BACKOFF: &[(&str, &str)] = &[
     ("dfs.client.failover.sleep.max.millis", "1000"),
 ];
 
+/// Gets clients past a silent DataNode.
+pub const DATANODES: &[(&str, &str)] = &[
+    // Writers add 5 s per node in the pipeline. A DataNode that is merely slow sends heartbeats.
+    ("dfs.client.socket-timeout", "10000"),
+    // A writer that is blocked on a full socket overlooks that timeout. Linux doubles this size,
+    // which makes room for all 80 packets in flight. Lowering `dfs.datanode.socket.write.timeout`
+    // is no alternative, because it also fails any `hflush` whose recovery takes that long.
+    ("dfs.client.socket.send.buffer.size", "4194304"),
+    // The reader of an open file asks a DataNode for its length by RPC, and by default tries to
+    // connect for 15 minutes. This makes it 18 s, plus a second for each ARP failure.
+    ("ipc.client.connect.max.retries.on.timeouts", "35"),
+    // Threads that share a connection take turns at connecting, so the last one waits for the sum
+    // of their timeouts. Hadoop retries, so this only has to exceed one round trip.
+    ("ipc.client.connect.timeout", "500"),
+];
+
+/// Hadoop's name for `client.replace_datanode_min_replication`.
+pub const MIN_REPLICATION: &str =
+    "dfs.client.block.write.replace-datanode-on-failure.min-replication";
+/// Hadoop's name for `client.replace_datanode_best_effort`.
+pub const BEST_EFFORT: &str = "dfs.client.block.write.replace-datanode-on-failure.best-effort";
+
 /// Gets clients past a silent NameNode, in clusters that have a standby.
 pub const FAILOVER: &[(&str, &str)] = &[
     // Hadoop has one RPC timeout for everything. A short one would also limit `close`, and break
     // callers that never retry, such as `dfsadmin -saveNamespace`. But failover proxies set the
-    // first property to 0 in their own copy of the configuration. As a prefix, it therefore gives
-    // them 2.8 s and 0.7 s, and all other callers 452.8 s and 45.7 s.
-    ("ipc.client.connect.max.retries.on.timeouts", "45"),
+    // number of connection retries (see `DATANODES`) to 0 in their own copy of the configuration.
+    // As a prefix, it therefore gives them 2.8 s and 0.7 s, and other callers 352.8 s and 35.7 s.
     // `ObserverReadProxyProvider` can wait three times for the same NameNode.
     (
         "ipc.client.rpc-timeout.ms",
@@ -28,7 +49,6 @@ pub const FAILOVER: &[(&str, &str)] = &[
     ),
     // About eight minutes for a slow call, which is within the ten minutes of the retry cache.
     ("dfs.client.retry.max.attempts", "200"),
-    ("ipc.client.connect.timeout", "2500"),
     // With the short backoff, Hadoop's 15 attempts would last only ten seconds.
     ("dfs.client.failover.max.attempts", "60"),
     ("dfs.webhdfs.socket.connect-timeout", "4s"),
@@ -38,4 +58,15 @@ pub const FAILOVER: &[(&str, &str)] = &[
     ("dfs.http.client.failover.sleep.max.millis", "1000"),
     // WebHDFS does not guard against the overflow of its backoff, which happens after 57 attempts.
     ("dfs.http.client.retry.max.attempts", "50"),
+];
+
+/// For clients that read from observers.
+pub const OBSERVERS: &[(&str, &str)] = &[
+    // By default, one redirect to the active keeps a client off the observers for ten minutes.
+    ("dfs.client.failover.observer.probe.retry.period", "10000"),
+    // The search for an observer visits silent NameNodes too.
+    (
+        "dfs.client.failover.namenode.ha-state.probe.timeout",
+        "1000",
+    ),
 ];

@@ -7,6 +7,7 @@ pub mod config;
 mod declare;
 pub mod dev_dir;
 mod federation;
+mod ha;
 pub mod hadoop_clients;
 pub mod hadoop_site;
 pub mod import;

@@ -45,7 +45,7 @@ pub enum PipelineError {
     },
     /// The policy requires a failed node to be replaced, but no replacement was found.
     #[error(
-        "failed to replace a bad datanode of {block}: {reason}; {left} of {replication} are left. Add DataNodes, or set client.replace_datanode_policy or client.replace_datanode_best_effort"
+        "failed to replace a bad datanode of {block}: {reason}; {left} of {replication} are left. Add DataNodes, or set client.replace_datanode_min_replication to {left}"
     )]
     NoReplacement {
         /// The block that was being written.

@@ -28,8 +28,10 @@ pub enum ReplacePolicy {
 pub struct ReplaceOptions {
     /// When to replace a failed node.
     pub policy: ReplacePolicy,
-    /// Whether to continue with the remaining nodes if no replacement is available. If `false`, the
-    /// default, the write fails instead.
+    /// If no replacement is available, the write continues as long as this many nodes remain. With
+    /// 0, it fails. Defaults to 2.
+    pub min_replication: u16,
+    /// Whether to continue even below `min_replication`. Defaults to `false`.
     pub best_effort: bool,
     /// The number of consecutive acknowledgments in which a node must report itself as slow before
     /// it is treated as failed. `None` disables this. Defaults to 10.
@@ -42,9 +44,18 @@ impl Default for ReplaceOptions {
     fn default() -> Self {
         Self {
             policy: ReplacePolicy::Default,
+            min_replication: 2,
             best_effort: false,
             slow_acks_max: Some(10),
         }
+    }
+}
+
+impl ReplaceOptions {
+    /// Returns whether a write that has found no replacement continues with `live` nodes.
+    #[must_use]
+    pub fn continues_with(&self, live: usize) -> bool {
+        self.best_effort || (1..=live).contains(&usize::from(self.min_replication))
     }
 }
 

@@ -4,6 +4,10 @@ use hadal_proto::{Fault, FaultClass, JavaException};
 
 /// The NameNode cannot serve the call in its current role. The client should try another NameNode.
 pub const STANDBY: &str = "org.apache.hadoop.ipc.StandbyException";
+/// An observer cannot serve the call. Only clients that send a state ID understand this.
+pub const RETRY_ON_ACTIVE: &str = "org.apache.hadoop.ipc.ObserverRetryOnActiveException";
+/// A NameNode refused to change its HA state.
+pub const SERVICE_FAILED: &str = "org.apache.hadoop.ha.ServiceFailedException";
 /// The client should retry the call.
 pub const RETRIABLE: &str = "org.apache.hadoop.ipc.RetriableException";
 /// The request violates the protocol.
@@ -84,6 +88,7 @@ fn name(exception: JavaException) -> &'static str {
         JavaException::SnapshotAccessControl => {
             "org.apache.hadoop.hdfs.protocol.SnapshotAccessControlException"
         }
+        JavaException::ObserverRetryOnActive => RETRY_ON_ACTIVE,
         JavaException::SafeMode => SAFE_MODE,
         JavaException::InvalidToken => INVALID_TOKEN,
     }

@@ -354,6 +354,8 @@ wire_struct! {
         /// Why a rolling restart must still wait for this node, or empty if it is ready. A standby
         /// is ready if it could take over.
         pub not_ready: String,
+        /// The availability zone of a NameNode's or JournalNode's host, such as `/east`, if known.
+        @since(8, None) pub availability_zone: Option<String>,
     }
 }
 
@@ -471,6 +473,8 @@ wire_struct! {
         pub replicas: u64,
         /// The conditions that currently prevent the DataNode from being fully operational.
         pub impairments: Vec<Impairment>,
+        /// `None` if the DataNode was refused, or if the NameNode is too old to say.
+        @since(8, None) pub health: Option<crate::nodes::Health>,
     }
 }
 
@@ -490,6 +494,17 @@ pub struct Space {
 }
 
 impl DatanodeStatus {
+    /// Returns whether work should go to other DataNodes if possible.
+    #[must_use]
+    pub fn is_avoided(&self) -> bool {
+        let is_isolated = |it| matches!(it, &Impairment::Isolated { .. });
+        self.state != DatanodeState::Live
+            || match self.health {
+                Some(health) => health > crate::nodes::Health::Busy,
+                None => self.impairments.iter().any(is_isolated),
+            }
+    }
+
     /// See [`crate::client::ReplicaTarget::host`].
     #[must_use]
     pub fn host(&self) -> String {
@@ -582,8 +597,16 @@ wire_struct! {
         /// Bytes that the NameNode had recorded but that block recovery found on no DataNode, since
         /// startup.
         @since(8, 0) pub recovery_lost_bytes: u64,
+        /// Pipelines with one DataNode for files that should have more replicas, since startup.
+        @since(8, 0) pub single_replica_pipelines: u64,
         /// This NameNode's most recent promotions to active, oldest first.
         pub promotions: Vec<Promotion>,
+        /// How often this NameNode has become active since startup.
+        @since(8, 0) pub elections: u64,
+        /// How often this NameNode's active lease has expired since startup.
+        @since(8, 0) pub lease_lapses: u64,
+        /// How often this NameNode has discarded and reloaded its namespace since startup.
+        @since(8, 0) pub namespace_reloads: u64,
         /// Requests since startup, broken down by the shard that accepted them.
         pub requests: Vec<ShardRequests>,
         /// Audit log lines lost since startup.
@@ -626,6 +649,11 @@ wire_struct! {
         @since(7, None) pub ranger_policy_version: Option<u64>,
         /// The bytes on DataNodes of the files that are in their grace period.
         @since(7, 0) pub grace_period_bytes: u64,
+        /// Whether `namenode.placement` takes availability zones into account.
+        @since(8, false) pub is_zone_aware: bool,
+        /// Blocks and groups that the loss of some availability zone would make unreadable, except
+        /// those with a replication factor of 1. `None` if they have not been counted.
+        @since(8, None) pub zone_exposure: Option<u64>,
         /// The note attached to the namespace. Used only by upgrade tests.
         @since(FormatVersion::NEXT.0, String::new(), cfg(debug_assertions))
         pub note: String,

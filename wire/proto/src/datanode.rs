@@ -33,7 +33,10 @@ pub const REPORT_PART_MAX: usize = 100_000;
 pub const ROUND_TRIPS_MAX: usize = 32;
 
 /// The maximum number of peers that a DataNode probes to test its network.
-pub const PROBED_PEERS_MAX: usize = 4;
+pub const PROBED_PEERS_MAX: usize = 8;
+
+/// A disk or link with a latency below this many microseconds is never considered slow.
+pub const SLOW_FLOOR_US: u32 = 20_000;
 
 /// The protocol between DataNodes and NameNodes.
 pub struct DatanodeProtocol;
@@ -384,6 +387,8 @@ wire_struct! {
         pub adopted: Option<AdoptedReplicas>,
         /// The data traffic since the DataNode started.
         @since(7, Traffic::default()) pub traffic: Traffic,
+        /// The peers that failed their latest probe, at most [`PROBED_PEERS_MAX`].
+        @since(8, Vec::new()) pub unreachable: Vec<DatanodeUuid>,
     }
 }
 
@@ -394,7 +399,7 @@ wire_enum! {
         /// Writes to a volume hang, and so do reads if `reads_hang` is set. The storage also
         /// reports no remaining space, so that even older NameNodes avoid placing replicas on it.
         0 => HungVolume { storage: StorageUuid, dir: String, reads_hang: bool },
-        /// The DataNode cannot reach any other DataNode, although the named `peers` are alive.
+        /// The DataNode cannot reach most other DataNodes, although the named `peers` are alive.
         1 => Isolated { peers: Vec<String> },
     }
 }
@@ -410,7 +415,7 @@ impl fmt::Display for Impairment {
             }
             Self::Isolated { peers } => write!(
                 f,
-                "this DataNode is isolated: it cannot reach any other DataNode, although the NameNode can reach {}",
+                "this DataNode is isolated: it cannot reach most other DataNodes, although the NameNode can reach {}",
                 peers.join(", ")
             ),
         }
@@ -440,7 +445,7 @@ wire_struct! {
     pub struct RoundTrip {
         /// The other DataNode's node ID.
         pub to: String,
-        /// The transport's estimate, in microseconds.
+        /// The estimate, in microseconds.
         pub us: u32,
     }
 }

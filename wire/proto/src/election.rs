@@ -182,5 +182,10 @@ wire_struct! {
         pub owner_first_ms: u32,
         /// The highest epoch that this JournalNode has promised.
         pub promised: Epoch,
+        /// The NameNode that was last granted the lease, while `grace_ms` is not zero.
+        @since(8, String::new()) pub grace_for: String,
+        /// How much longer the caller should wait for that NameNode, even after its lease has
+        /// expired, unless its process is known to be gone. This is advice, and is not enforced.
+        @since(8, 0) pub grace_ms: u32,
     }
 }

@@ -142,6 +142,8 @@ wire_enum! {
         22 => InvalidToken,
         /// `UnknownCryptoProtocolVersionException`.
         @since(7) 200 => UnknownCryptoProtocolVersion,
+        /// `ObserverRetryOnActiveException`, after which the client skips the other observers.
+        @since(8) 201 => ObserverRetryOnActive,
     }
 }
 

@@ -46,6 +46,7 @@ pub mod snapshot;
 pub mod staging;
 pub mod storage;
 pub mod ticket_login;
+pub mod topology;
 pub mod transfer;
 pub mod trash;
 pub mod upgrade;

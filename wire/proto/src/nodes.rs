@@ -19,7 +19,7 @@ wire_enum! {
         1 => Maintenance { duration_ms: Option<u64> },
         /// Put them back in service.
         2 => Recommission,
-        /// Remove them from the cluster. They must be decommissioned and stopped.
+        /// Remove them from the cluster. They must be decommissioned and stopped, or absent.
         3 => Forget,
     }
 }
@@ -28,7 +28,7 @@ wire_enum! {
     /// What the journal and the image record about a DataNode's ID.
     #[derive(Copy)]
     pub enum NodeRecord {
-        /// The node was put back in service.
+        /// The node has joined the cluster, or was put back in service.
         0 => InService,
         /// Decommissioning was requested.
         1 => Decommissioning,
@@ -42,8 +42,8 @@ wire_enum! {
 }
 
 impl NodeRecord {
-    /// Returns whether the record keeps the node out of service. The others are kept only so that
-    /// a repeated command can tell the ID from a typo.
+    /// Returns whether the record keeps the node out of service. The others only show
+    /// whether the ID belongs, or once belonged, to the cluster.
     #[must_use]
     pub const fn is_in_effect(self) -> bool {
         !matches!(self, Self::InService | Self::Forgotten)
@@ -84,7 +84,7 @@ wire_struct! {
         pub name: String,
         /// The rack, or `None` if the node has not registered since the NameNode started.
         pub rack: Option<String>,
-        /// Whether the node is connected and not stale.
+        /// Whether the node is connected and sends heartbeats.
         pub is_live: bool,
         /// The combined effect of commands and the hosts files.
         pub state: ServiceState,
@@ -92,6 +92,70 @@ wire_struct! {
         pub until_ms: Option<u64>,
         /// Examples of what keeps the node from leaving service.
         pub held_up: Vec<String>,
+    }
+}
+
+impl NodeEntry {
+    /// Returns whether the node should be running, but has not registered since the NameNode started.
+    #[must_use]
+    pub fn is_absent(&self) -> bool {
+        self.rack.is_none() && self.state == ServiceState::InService
+    }
+}
+
+wire_enum! {
+    /// How fit a DataNode or storage is for work, from best to worst. The worst that applies counts.
+    #[derive(Copy, PartialOrd, Ord)]
+    pub enum Health {
+        /// Has no known problem.
+        0 => Good,
+        /// Has many more streams than the average node.
+        1 => Busy,
+        /// Has a much slower network or much slower disks than its peers.
+        2 => Slow,
+        /// Has lost its connection or missed two heartbeats, or one if a peer cannot reach it.
+        3 => Silent,
+        /// Has sent no heartbeat for the stale interval.
+        4 => Stale,
+        /// Cannot reach most other DataNodes.
+        5 => Isolated,
+        /// Has announced a restart and is not back yet.
+        6 => Restarting,
+        /// Will be declared dead once the replicas of other dead nodes have been removed.
+        7 => Overdue,
+        /// Has been declared dead.
+        8 => Dead,
+    }
+}
+
+impl Health {
+    /// Every value, from best to worst.
+    pub const ALL: [Self; 9] = [
+        Self::Good,
+        Self::Busy,
+        Self::Slow,
+        Self::Silent,
+        Self::Stale,
+        Self::Isolated,
+        Self::Restarting,
+        Self::Overdue,
+        Self::Dead,
+    ];
+
+    /// Returns the name that reports and metrics use.
+    #[must_use]
+    pub const fn label(self) -> &'static str {
+        match self {
+            Self::Good => "good",
+            Self::Busy => "busy",
+            Self::Slow => "slow",
+            Self::Silent => "silent",
+            Self::Stale => "stale",
+            Self::Isolated => "isolated",
+            Self::Restarting => "restarting",
+            Self::Overdue => "overdue",
+            Self::Dead => "dead",
+        }
     }
 }
 

@@ -9,6 +9,7 @@
 //! * [`read`]: a single request, followed by a stream of frames in response.
 //! * [`accept`]: accepts streams from a peer after checking their prelude and the peer's role.
 //! * [`ConnectionPool`] and [`CachedStream`]: reuse connections and call streams, respectively.
+//! * [`Liveness`]: distinguishes a silent DataNode from a slow one.
 //!
 //! These modules implement the real network:
 //! * [`transport`]: [`hadal_env::Net`] on top of quinn's state machines. It always uses mutual TLS
@@ -45,6 +46,7 @@ mod lane;
 mod large_packets;
 mod limit;
 mod listen;
+mod liveness;
 pub mod login;
 mod options;
 mod path_stats;
@@ -75,6 +77,7 @@ pub use identity::{Identity, IdentityError, WeakIdentity};
 pub use incoming::{Incoming, accept, admit, refused_streams};
 pub use large_packets::{large_packet_bytes, large_packet_fallbacks};
 pub use limit::{Limit, LimitUsage};
+pub use liveness::{Liveness, STALL_MS};
 pub use login::{AttestationError, LoginKey};
 pub use path_stats::PathStats;
 pub use pki::{ClusterCa, IssuedCertificate, PkiError, Validity};

@@ -70,12 +70,12 @@ faults! {
     NewestAckCounts,
     /// A restarted JournalNode grants leases immediately.
     NoSilence,
-    /// An expired lease is resumed when it is granted again. This is harmless on its own, because
-    /// JournalNodes reject renewals for an old epoch. Combine it with
-    /// [`Planted::AcceptOldRenewals`].
+    /// A NameNode ignores that its lease has expired, and continues when it is granted again. This
+    /// is rarely harmful on its own, because JournalNodes reject renewals for an old epoch. Combine
+    /// it with [`Planted::AcceptOldRenewals`].
     ResumeAfterLapse,
     /// A JournalNode grants a renewal whose epoch is lower than the promised epoch. This is
-    /// harmless on its own, because a NameNode never resumes an expired lease. Combine it with
+    /// harmless on its own, because a suspended NameNode checks the promises too. Combine it with
     /// [`Planted::ResumeAfterLapse`].
     AcceptOldRenewals,
     /// A JournalNode acts on delayed and duplicated lease messages.
@@ -84,6 +84,14 @@ faults! {
     ServeWhileReleasing,
     /// An active NameNode keeps its role even though it is unhealthy and a peer is ready.
     NeverYield,
+    /// A suspended NameNode resumes on the first majority of grants, without a second round.
+    ResumeUnconfirmed,
+    /// An active NameNode leaves its role as soon as its lease lapses.
+    StepDownOnLapse,
+    /// A standby replaces a silent active NameNode as soon as the lease has expired.
+    NoGraceForSilence,
+    /// An active NameNode in startup safe mode keeps its role even though a peer is ready.
+    KeepRoleInSafeMode,
     /// One JournalNode that cannot connect to the active NameNode is enough to depose it.
     TrustOneWitness,
 
@@ -183,6 +191,10 @@ faults! {
     IgnoreLateReports,
     /// All silent DataNodes are declared dead at once.
     UnlimitedDepartures,
+    /// A DataNode that misses its heartbeats counts as healthy until it is stale.
+    IgnoreSilence,
+    /// A silent DataNode is still avoided after its heartbeats resume.
+    KeepSilence,
     /// A readable replica is deleted in favor of one whose DataNode is about to be declared dead.
     TrustOverdueDatanode,
     /// `ok-to-stop` relies on a DataNode that has died, but is not stale yet.
@@ -209,6 +221,12 @@ faults! {
     DropParityEarly,
     /// A group loses the extra replicas that it needs to survive the loss of a rack.
     DropRackSpares,
+    /// New replicas are placed without regard to availability zones.
+    PlaceIgnoringZones,
+    /// Excess replicas are chosen without regard to availability zones.
+    TrimIgnoringZones,
+    /// A pipeline is filled up with silent DataNodes although it could do without them.
+    FillWithSilentNodes,
     /// Startup safe mode waits for a group's missing members although they can be decoded.
     AwaitEveryMember,
     /// Undoing a conversion waits for a silent DataNode instead of decoding its block.
@@ -272,6 +290,12 @@ faults! {
     ReuseFileKeys,
     /// Wrapped keys never expire, so a key that was rolled stays in use.
     KeepExpiredKeys,
+
+    // Silent DataNodes.
+    /// A stalled stream gives up on a DataNode that answers its probes.
+    SlowIsSilent,
+    /// A stalled stream never probes its peer, and waits for the whole stream timeout.
+    NeverProbe,
 
     // Graceful restarts.
     /// A writer that needs a restarting DataNode is told that there is no replacement.

@@ -37,8 +37,9 @@ pub struct PlacementRequest<'a> {
     /// DataNodes that the client has excluded.
     pub exclude: &'a [DatanodeUuid],
     /// DataNodes that the client prefers. They are chosen even if that violates the rack placement
-    /// policy. If no DataNode has the exact address, any DataNode on that host is used. Unknown or
-    /// unsuitable DataNodes are skipped.
+    /// policy, but not if that would leave the block in one availability zone. If no DataNode has
+    /// the exact address, any DataNode on that host is used. Unknown or unsuitable DataNodes are
+    /// skipped.
     pub favored: &'a [SocketAddr],
     /// The file's effective storage policy.
     pub policy: StoragePolicy,
@@ -107,6 +108,13 @@ pub enum RecoveryError {
 /// An event for the driver to log or the namesystem to act on. Each event is delivered once.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum BlockEvent {
+    /// A live DataNode has stopped being responsive, or is responsive again.
+    HealthChanged {
+        /// The node ID.
+        name: String,
+        /// The health after the change.
+        health: hadal_proto::nodes::Health,
+    },
     /// A COMMITTED block reached minimum replication.
     Completed {
         /// The block that is now COMPLETE.
@@ -250,4 +258,13 @@ pub struct BlockStats {
     pub unreported_storages: u64,
     /// Storages that have not reported since this NameNode became active.
     pub content_stale_storages: u64,
+}
+
+/// The readable data that the loss of one availability zone could make unreadable.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct ZoneExposure {
+    /// Complete blocks, except those with a replication factor of 1.
+    pub blocks: u64,
+    /// Complete erasure coding groups.
+    pub groups: u64,
 }

@@ -1,5 +1,18 @@
 //! Intervals and limits for the block manager. The defaults match HDFS.
 
+use hadal_proto::topology::ClientRacks;
+
+/// How replicas are spread.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum PlacementPolicy {
+    /// Over availability zones, and over at least two racks.
+    AvailabilityZones,
+    /// Over at least two racks.
+    Racks,
+    /// Over availability zones, and over as many racks as possible.
+    RackFaultTolerant,
+}
+
 /// Operator settings for blocks and DataNodes. Times are in milliseconds.
 #[derive(Clone, Debug, PartialEq)]
 pub struct BlockConfig {
@@ -38,6 +51,10 @@ pub struct BlockConfig {
     pub parity_check_delay_ms: u64,
     /// Whether a group's ability to survive the loss of a rack takes priority over saving space.
     pub keep_rack_tolerance: bool,
+    /// How replicas are spread (`dfs.block.replicator.classname`).
+    pub placement: PlacementPolicy,
+    /// Locates the readers and writers that have no local DataNode.
+    pub client_racks: ClientRacks,
     /// The block size that counts as one full transfer against the transfer limits. A smaller block
     /// counts proportionally less, down to a minimum of one sixteenth, because it takes many
     /// small transfers at a time to keep a disk busy. HDFS counts every block as one transfer.
@@ -110,6 +127,8 @@ impl Default for BlockConfig {
             recovery_timeout_ms: 30_000,
             parity_check_delay_ms: 30_000,
             keep_rack_tolerance: true,
+            placement: PlacementPolicy::AvailabilityZones,
+            client_racks: ClientRacks::default(),
             full_transfer_bytes: 64 << 20,
             max_transfers: 2,
             max_transfers_hard: 4,

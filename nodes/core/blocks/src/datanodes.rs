@@ -3,8 +3,8 @@
 
 mod admin;
 mod commands;
+mod health;
 mod heartbeats;
-mod impairments;
 mod index;
 mod pipeline;
 mod refusals;
@@ -17,11 +17,14 @@ mod topology;
 
 pub use admin::HostLists;
 pub(crate) use admin::{AdminState, Standing, WantedState};
+pub(crate) use hadal_proto::nodes::Health;
+pub(crate) use health::Contact;
 pub(crate) use index::{COPY_PARTS, Flag, Total};
 pub use pipeline::{PIPELINE_MAX, Pipeline};
 pub(crate) use refusals::Refusals;
 pub(crate) use sets::{NodeSet, word_and_bit};
-pub(crate) use slow_nodes::slow_nodes;
+pub(crate) use slow_nodes::slow_parts;
+pub(crate) use topology::Spread;
 pub use topology::Topology;
 
 use crate::config::BlockConfig;
@@ -41,9 +44,11 @@ use hadal_proto::usage::Traffic;
 use hadal_types::{
     Block, BlockId, DatanodeUuid, Epoch, FormatVersion, GenerationStamp, StorageUuid, Tick,
 };
+use health::Reception;
 use heartbeats::DeletionIndex;
 use index::{Index, Summary};
 use restarts::Restart;
+use slow_nodes::{Comparison, Outlier, SlowDisk};
 use storages::Incoming;
 use topology::Racks;
 
@@ -84,8 +89,10 @@ pub(crate) struct Datanode {
     /// Whether the block map may still list replicas on this node. The replicas stay in the map for
     /// a while after the node dies.
     pub(crate) has_replicas: bool,
-    /// Whether the node has gone without a heartbeat for the stale interval.
-    pub(crate) stale: bool,
+    contact: Contact,
+    /// Whether the node was responsive at the last check.
+    was_responsive: bool,
+    slow_network: Option<Outlier>,
     pub(crate) admin_state: AdminState,
     /// Set while the node's replicas are being recounted after a change in `admin_state`.
     pub(crate) recount: Option<Recount>,
@@ -188,6 +195,7 @@ pub(crate) struct Storage {
     pub(crate) lost: bool,
     /// When the DataNode first reported that reads from this storage hang, if they still do.
     pub(crate) unreadable_since: Option<Tick>,
+    slow: Option<SlowDisk>,
     /// The storage's index in the loaded image's storage list. This is set only while the locations
     /// loaded from that image are unconfirmed.
     pub(crate) remembered: Option<u32>,
@@ -212,6 +220,8 @@ pub(crate) struct Registry {
     alive: Vec<u32>,
     racks: Racks,
     index: Index,
+    reception: Reception,
+    comparison: Comparison,
     deletions: DeletionIndex,
     config: BlockConfig,
     /// Whether each storage type has been reported since startup.
@@ -236,6 +246,8 @@ pub(crate) struct Registry {
     hosts_loaded_at: Tick,
     /// The journaled records that are in effect, by node ID.
     records: BTreeMap<String, NodeRecord>,
+    /// The IDs of all DataNodes that belong to the cluster according to the journal.
+    roster: BTreeSet<String>,
     by_uuid: BTreeMap<DatanodeUuid, u32>,
     by_name: BTreeMap<String, u32>,
     by_host: BTreeMap<IpAddr, Vec<u32>>,
@@ -371,7 +383,9 @@ impl Registry {
                     storages: Vec::new(),
                     alive: false,
                     has_replicas: false,
-                    stale: false,
+                    contact: Contact::Current,
+                    slow_network: None,
+                    was_responsive: true,
                     admin_state: AdminState::Normal,
                     recount: None,
                     blockers: Vec::new(),
@@ -423,7 +437,7 @@ impl Registry {
         entry.registered_epoch = registration.registered_epoch;
         entry.alive = true;
         entry.has_replicas = true;
-        entry.stale = false;
+        entry.contact = Contact::Current;
         entry.last_heartbeat = now;
         entry.disconnected = false;
         if has_restarted {

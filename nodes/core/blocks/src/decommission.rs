@@ -3,7 +3,8 @@
 //! A DataNode that is being *decommissioned* receives no new replicas. Its replicas can still be
 //! read and copied, but they no longer count toward a block's replication. Decommissioning finishes
 //! when a complete pass over the node's blocks finds that each one is fully replicated on other
-//! DataNodes. Open blocks need only minimum replication.
+//! DataNodes. Open blocks need only minimum replication. Data that survives the loss of a zone must
+//! still do so without the node, unless the other zones have no room for it.
 //!
 //! A DataNode that is *entering maintenance* does not receive new replicas either. It is in
 //! maintenance once each of its blocks has `maintenance_min_replication` replicas on in-service
@@ -14,11 +15,11 @@ use crate::api::{BlockEvent, StoredBlock};
 use crate::datanodes::{AdminState, Datanode, Registry, Standing, WantedState};
 use crate::departures::{DepartureKind, Departures};
 use crate::editor::Editor;
-use crate::groups::{awaits_spare, is_group_served};
+use crate::groups::{awaits_spare, group_awaits_zone, is_group_served};
 use crate::map::partition_at;
 use crate::reader::Reader;
 use crate::reports::Reports;
-use crate::schedule::Budget;
+use crate::schedule::{Budget, Space};
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -38,6 +39,8 @@ pub struct BlockingBlock {
     pub in_service: usize,
     /// The number of replicas required on in-service DataNodes.
     pub needed: usize,
+    /// Whether the block or its group has yet to be copied to another availability zone.
+    pub awaits_zone: bool,
 }
 
 /// The reason why some DataNodes could never finish decommissioning.
@@ -228,7 +231,15 @@ fn check_batch(editor: &mut Editor<'_>, node: u32, budget: &mut Budget) -> bool 
         let partition = editor.map().partition(partition_at(key));
         let shortfall = partition.shortfall(key, until.is_some(), &editor.view());
         let lacks_spare = || until.is_none() && awaits_spare(editor.reader(), unmix(key));
-        let (in_service, needed) = shortfall.or_else(|| lacks_spare().then_some((1, 2)))?;
+        let lacks_zone = || {
+            (until.is_none() && awaits_zone(editor.reader(), unmix(key))).then(|| {
+                let count = partition.in_service_replicas(key, &editor.view()).len();
+                (count, count)
+            })
+        };
+        let (in_service, needed) = shortfall
+            .or_else(|| lacks_spare().then_some((1, 2)))
+            .or_else(lacks_zone)?;
         let is_decodable = until.is_some()
             && editor.entry(unmix(key))?.is_member()
             && is_group_served(editor.reader(), unmix(key));
@@ -260,6 +271,29 @@ fn check_batch(editor: &mut Editor<'_>, node: u32, budget: &mut Budget) -> bool 
         });
     }
     next > from
+}
+
+/// Returns whether a block survives the loss of a zone only because of DataNodes that are being
+/// decommissioned, and a copy would change that.
+pub(crate) fn awaits_zone(reader: Reader<'_>, block: BlockId) -> bool {
+    let (nodes, key, partition) = (reader.nodes, mix(block), reader.map.partition_of(block));
+    if !nodes.has_zones() {
+        return false;
+    }
+    let Some(entry) = reader.map.entry(block).filter(|it| it.is_complete()) else {
+        return false;
+    };
+    if entry.is_member() {
+        return group_awaits_zone(reader, block);
+    }
+    let goal = nodes.live_goal(entry.target());
+    let zones = |replicas: &[u32]| nodes.attained(goal, replicas.iter().copied()).zones;
+    let (staying, bytes) = (partition.spread(key, &reader.view()), entry.block().length);
+    zones(&staying) < zones(&partition.live_replicas(key))
+        && (0..nodes.zone_count() as u32).any(|zone| {
+            staying.iter().all(|it| nodes.zone_of(*it) != Some(zone))
+                && nodes.with_room_in_zone(zone, Space::Free, bytes).len() > 0
+        })
 }
 
 pub(crate) fn is_entry_blocking_decommission(reader: Reader<'_>, block: BlockId) -> bool {

@@ -2,7 +2,7 @@
 //! storages.
 
 use crate::api::BlockEvent;
-use crate::datanodes::{AdminState, Registry};
+use crate::datanodes::{AdminState, Contact, Registry};
 use crate::editor::Editor;
 use crate::map::partition_at;
 use crate::reports::Reports;
@@ -53,8 +53,9 @@ impl Departures {
             let entry = editor.nodes.node(node);
             if !editor.view().is_overdue(node) {
                 let silent_ms = editor.now().ms_since(entry.last_heartbeat);
-                let is_stale = silent_ms >= editor.config().stale_interval_ms;
-                editor.nodes.set_stale(node, is_stale);
+                if silent_ms >= editor.config().stale_interval_ms {
+                    editor.nodes.lose_contact(node, Contact::Stale);
+                }
             } else if matches!(entry.admin_state, AdminState::InMaintenance { .. }) {
                 // The node is in maintenance, so it is expected to return with its replicas.
                 mark_dead_in_maintenance(editor, reports, node);
@@ -70,7 +71,7 @@ impl Departures {
             {
                 // Its replicas would have to wait their turn anyway. While it is only stale,
                 // one heartbeat brings it back, without a report or a single copy.
-                editor.nodes.set_stale(node, true);
+                editor.nodes.lose_contact(node, Contact::Overdue);
             } else {
                 departing += replicas_on(editor, &entry.storages);
                 self.begin(editor, reports, node, DepartureKind::Datanode);

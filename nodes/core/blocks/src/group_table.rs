@@ -89,6 +89,8 @@ pub(crate) struct Group {
     pub(crate) is_badly_distributed: bool,
     /// Whether the group is in the queue of badly distributed blocks.
     pub(crate) is_spreading: bool,
+    /// Whether the loss of a zone could make the group unreadable.
+    pub(crate) is_exposed: bool,
     /// Whether the group is in [`Groups::flagged`].
     pub(crate) is_flagged: bool,
     /// The journaled fingerprints, and the version of the group that they describe.
@@ -105,6 +107,7 @@ impl Group {
             has_corrupt: false,
             is_badly_distributed: false,
             is_spreading: false,
+            is_exposed: false,
             is_flagged: true,
             recorded: None,
         }
@@ -222,6 +225,8 @@ pub(crate) struct Groups {
     hidden_entries: u64,
     /// The number of groups in the queue of badly distributed blocks.
     spreading: u64,
+    /// The number of groups with [`Group::is_exposed`].
+    exposed: u64,
     /// The groups to review.
     changed: BTreeSet<BlockId>,
     /// The groups that may need work. Like the flags of blocks, this is maintained in every role.
@@ -290,6 +295,7 @@ impl Groups {
             (&mut stats.corrupt, group.has_corrupt),
             (&mut stats.badly_distributed, group.is_badly_distributed),
             (&mut self.spreading, group.is_spreading),
+            (&mut self.exposed, group.is_exposed),
             (&mut stats.unverified, counts && !group.is_verified()),
         ] {
             *counter = counter.strict_add_signed(sign * i64::from(applies));
@@ -423,6 +429,10 @@ impl Groups {
 
     pub(crate) fn hidden_entries(&self) -> u64 {
         self.hidden_entries
+    }
+
+    pub(crate) fn exposed(&self) -> u64 {
+        self.exposed
     }
 
     pub(crate) fn spreading(&self) -> u64 {

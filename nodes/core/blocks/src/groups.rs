@@ -9,7 +9,7 @@ mod review;
 mod survey;
 mod verification;
 
-pub(crate) use racks::awaits_spare;
+pub(crate) use racks::{awaits_spare, group_awaits_zone};
 pub(crate) use repair::{group_processed, schedule_group};
 pub(crate) use restore::delete_silent_replicas;
 pub(crate) use review::{continue_reviews, enqueue_group};

@@ -81,13 +81,13 @@ mod stop_check;
 mod sweeps;
 mod transfers;
 
-pub use api::{BlockEvent, BlockStats, PlacementRequest, RecoveryError, StoredBlock};
-pub use config::BlockConfig;
+pub use api::{BlockEvent, BlockStats, PlacementRequest, RecoveryError, StoredBlock, ZoneExposure};
+pub use config::{BlockConfig, PlacementPolicy};
 pub use datanodes::{HostLists, PIPELINE_MAX, Pipeline, Topology};
 pub use decommission::{BlockingBlock, Shortage};
 pub use group_table::ConversionPhase;
 pub use manager::BlockManager;
 pub use map::{Helpers, Piece, REPLICAS_MAX, Sorted, Sorting, Staged};
 pub use placement::{NotEnoughTargets, Reason, SkippedNodes};
-pub use status::{DiscardedMetadata, Lineage};
+pub use status::{DiscardedMetadata, Lineage, SafeModeHistory};
 pub use stop_check::StopCheck;

@@ -9,6 +9,7 @@ use crate::reader::Reader;
 use alloc::vec::Vec;
 use core::net::IpAddr;
 use hadal_proto::client::{BlockToken, LocatedBlock};
+use hadal_proto::topology::Distance;
 use hadal_types::BlockId;
 
 /// Like [`crate::BlockManager::locate`], but ignores the block's group.
@@ -77,22 +78,19 @@ pub(crate) fn locate_entry(
         storages = changed;
     }
     let readers = reader.nodes.on_host(reader_host);
-    let rack = readers.first().map(|node| reader.nodes.node(*node).rack);
+    let remote = reader_host.filter(|_| readers.is_empty() && storages.len() > 1);
+    let remote_rack = remote.and_then(|it| reader.status.config().client_racks.rack_of(it));
+    let rack = readers
+        .first()
+        .map(|it| reader.nodes.rack_name(*it))
+        .or(remote_rack.as_deref());
     placement.shuffle(&mut storages);
     storages.sort_by_key(|storage| {
         let node = reader.nodes.node_of(*storage);
-        let entry = reader.nodes.node(node);
-        let distance = match rack {
-            _ if readers.binary_search(&node).is_ok() => 0,
-            Some(rack) if rack == entry.rack => 1,
-            _ => 2u8,
-        };
-        let is_unreadable = reader.nodes.is_unreadable(*storage);
         (
-            is_unreadable || entry.restart.is_announced,
-            entry.is_leaving(),
-            entry.stale || entry.is_isolated(),
-            distance,
+            reader.nodes.read_rank(*storage),
+            readers.binary_search(&node).is_err(),
+            rack.map(|it| Distance::between(it, reader.nodes.rack_name(node))),
         )
     });
     Some(LocatedBlock {

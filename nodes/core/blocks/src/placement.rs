@@ -1,5 +1,6 @@
-//! Chooses where new replicas go. The rack rules follow the default HDFS placement policy,
-//! except where that would give a few DataNodes much more than their share.
+//! Chooses where new replicas go: to different availability zones, and then to different racks.
+//! Without zones, the rules follow the default HDFS placement policy, except where that would give
+//! a few DataNodes much more than their share.
 
 mod demand;
 mod error;
@@ -10,16 +11,27 @@ pub use error::{NotEnoughTargets, Reason, SkippedNodes};
 pub(crate) use search::Exclusions;
 
 use crate::api::PlacementRequest;
-use crate::config::BlockConfig;
-use crate::datanodes::{Flag, NodeSet, Registry};
+use crate::config::{BlockConfig, PlacementPolicy};
+use crate::datanodes::{Flag, Health, NodeSet, Registry, Spread};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::cell::{Cell, RefCell};
+use core::net::IpAddr;
 use hadal_proto::client::ReplicaTarget;
 use hadal_proto::erasure::{EcPolicy, LocatedMember};
 use hadal_proto::storage::{PolicyFit, StorageType};
+use hadal_proto::topology::ClientRacks;
 use hadal_types::{Planted, Random};
-use search::{Health, Scope, Search};
+use search::{Limits, Loads, Scope, Search};
+use smallvec::{SmallVec, smallvec};
+
+/// Where a block's data comes from, as far as that is known.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Writer<'a> {
+    /// The DataNodes on the writer's host, in index order.
+    nodes: &'a [u32],
+    zone: Option<u32>,
+}
 
 /// The placement policy. It sees only DataNodes, never the block map.
 #[derive(Debug)]
@@ -29,6 +41,8 @@ pub(crate) struct Placement {
     /// The number of DataNodes examined since startup.
     probes: Cell<u64>,
     min_replication: u16,
+    policy: PlacementPolicy,
+    client_racks: ClientRacks,
 }
 
 impl Placement {
@@ -37,6 +51,8 @@ impl Placement {
             random: RefCell::new(Random::new(seed)),
             probes: Cell::new(0),
             min_replication: config.min_replication,
+            policy: config.placement,
+            client_racks: config.client_racks.clone(),
         }
     }
 
@@ -61,6 +77,17 @@ impl Placement {
         nodes[self.below(nodes.len())]
     }
 
+    fn writer<'a>(&self, nodes: &'a Registry, host: Option<IpAddr>) -> Writer<'a> {
+        let local = nodes.on_host(host);
+        let zone = host
+            .filter(|_| nodes.has_zones())
+            .and_then(|host| match local.first() {
+                Some(node) => nodes.zone_of_rack(nodes.node(*node).rack),
+                None => nodes.find_zone(&self.client_racks.rack_of(host)?),
+            });
+        Writer { nodes: local, zone }
+    }
+
     /// See [`crate::BlockManager::choose_targets`]. `is_settling` means that this NameNode has only
     /// just become active, so running DataNodes may still be connecting to it.
     pub(crate) fn choose_targets(
@@ -75,7 +102,7 @@ impl Placement {
         let existing = request.existing.iter().filter_map(|it| nodes.find(*it));
         let existing: Vec<u32> = existing.filter(|it| seen.insert(*it)).collect();
         let mut excluded = excluded_by(nodes, request);
-        let writers = nodes.on_host(request.writer_host);
+        let writer = self.writer(nodes, request.writer_host);
         let replication = request.existing_types.len() + request.count;
         let existing_types = request.existing_types.iter().copied();
         let mut demand = Demand {
@@ -90,15 +117,31 @@ impl Placement {
         };
         let mut taken = existing.clone();
         let mut storages = self.favored(nodes, request, &mut demand, &mut taken, &excluded);
-        let count = request.count - storages.len();
-        storages.extend(self.place(nodes, count, demand, writers, &taken, &excluded));
+        let favored = storages.len();
+        let count = request.count - favored;
+        storages.extend(self.place(nodes, count, demand, writer, &taken, &excluded));
         // Hadoop's client cannot follow the only node of a pipeline to a new address.
         let safe_count = request.count.min(2);
-        if existing.is_empty() && storages.len() < safe_count {
+        let enough = if Planted::FillWithSilentNodes.is_on() {
+            request.count
+        } else {
+            request
+                .count
+                .min(safe_count.max(self.min_replication.into()))
+        };
+        if existing.is_empty() && storages.len() < enough {
             if readmit_restarted(nodes, &mut excluded) {
-                storages.truncate(request.count - count);
-                storages.extend(self.place(nodes, count, demand, writers, &taken, &excluded));
+                storages.truncate(favored);
+                storages.extend(self.place(nodes, count, demand, writer, &taken, &excluded));
             }
+            // Each silent node may cost the writer a timeout, so use as few as possible.
+            for storage in &storages[favored..] {
+                demand.fit.add(nodes.type_of(*storage));
+                taken.push(nodes.node_of(*storage));
+            }
+            excluded.admits_silent = true;
+            let lacking = enough.saturating_sub(storages.len());
+            storages.extend(self.place(nodes, lacking, demand, writer, &taken, &excluded));
             let may_grow = (is_settling && request.exclude.is_empty())
                 || restarted(nodes, &excluded.nodes, true).len() > 0;
             if storages.len() < safe_count
@@ -115,7 +158,7 @@ impl Placement {
             // A pipeline of one node works even if that node is isolated.
             storages.extend(demand.choices(nodes).find_map(|types| {
                 let search = self.search(nodes, demand, &types, &[], &excluded);
-                search.pick(Scope::Any, Health::Isolated, usize::MAX)
+                search.pick(Scope::Any, Health::Isolated, Limits::NONE)
             }));
         }
         let found = existing.len() + storages.len();
@@ -145,10 +188,16 @@ impl Placement {
         let mut storages = Vec::new();
         let needed =
             usize::from(policy.data()) + usize::from(!Planted::CloseWithoutRedundancy.is_on());
-        while storages.len() < policy.width().into() {
+        // Silent DataNodes come last, so they get parity, which normal reads do not need.
+        let mut width = usize::from(policy.width());
+        while storages.len() < width {
             match self.place_apart(nodes, demand, &storages, parity, &excluded) {
                 Some(storage) => storages.push(storage),
                 None if storages.len() <= needed && readmit_restarted(nodes, &mut excluded) => {}
+                None if storages.len() < needed && !excluded.admits_silent => {
+                    excluded.admits_silent = true;
+                    width = needed;
+                }
                 None => break,
             }
         }
@@ -159,8 +208,6 @@ impl Placement {
                 ..self.refusal(nodes, request, &storages)
             });
         }
-        // Stale DataNodes are probably down. Give them parity, which normal reads do not need.
-        storages.sort_by_key(|storage| nodes.owner(*storage).stale);
         for storage in &storages {
             nodes.note_scheduled(*storage, request.block_size);
         }
@@ -210,7 +257,15 @@ impl Placement {
             }
             let types = demand.lacking();
             let search = self.search(nodes, *demand, &types, taken, excluded);
-            if let Some(storage) = search.pick(Scope::Nodes(&on_host), Health::Good, usize::MAX) {
+            // A repair would replace the last favored node anyway if all were in one zone.
+            let zones = nodes.live_goal(taken.len() + 1).zones;
+            let limits = if storages.len() + 1 == request.count && search.zone_loads().len() < zones
+            {
+                Limits::per_zone(1, nodes)
+            } else {
+                Limits::NONE
+            };
+            if let Some(storage) = search.pick(Scope::Nodes(&on_host), Health::Good, limits) {
                 demand.fit.add(nodes.type_of(storage));
                 taken.push(nodes.node_of(storage));
                 storages.push(storage);
@@ -225,40 +280,89 @@ impl Placement {
         nodes: &Registry,
         count: usize,
         mut demand: Demand,
-        writers: &[u32],
+        writer: Writer<'_>,
         existing: &[u32],
         excluded: &Exclusions<'_>,
     ) -> Vec<u32> {
-        let rack_max = match nodes.live_racks() {
-            0 | 1 => usize::MAX,
-            racks => (existing.len() + count).div_ceil(racks).max(2),
-        };
+        let total = existing.len() + count;
+        let goal = excluded.goal.unwrap_or_else(|| nodes.live_goal(total));
         let (mut taken, mut storages) = (existing.to_vec(), Vec::new());
         while storages.len() < count {
-            let find = |healths: &[Health], rack_max| {
-                demand.choices(nodes).find_map(|types| {
-                    let search = self.search(nodes, demand, &types, &taken, excluded);
-                    let preferred = preferred_scopes(&search, writers, storages.last().copied());
-                    healths.iter().find_map(|health| {
-                        let mut scopes = preferred.into_iter().flatten().chain([Scope::Any]);
-                        scopes.find_map(|scope| search.pick(scope, *health, rack_max))
+            // In order of importance: the goal, the storage type, not being slow, a wider spread
+            // than the goal, not being busy, and locality.
+            let fallback = excluded.goal.is_none().then_some(Limits::NONE);
+            let found = steps_toward(goal, nodes, &taken)
+                .chain(fallback)
+                .find_map(|required| {
+                    demand.choices(nodes).find_map(|types| {
+                        let search = self.search(nodes, demand, &types, &taken, excluded);
+                        let scopes = preferred_scopes(&search, writer, storages.last().copied());
+                        let ladder = self.ladder(&search, required, total);
+                        excluded.health_classes().iter().find_map(|class| {
+                            ladder.iter().find_map(|limits| {
+                                occurring(nodes, class).find_map(|health| {
+                                    scopes
+                                        .iter()
+                                        .find_map(|it| search.pick(*it, health, *limits))
+                                })
+                            })
+                        })
                     })
-                })
-            };
-            // As in HDFS, a busy node is better than a fallback type, which in turn is better than
-            // a crowded rack.
-            let found = find(&[Health::Good, Health::Stale], rack_max)
-                .or_else(|| find(&[Health::Stale], usize::MAX));
+                });
             let Some(storage) = found else { break };
             demand.fit.add(nodes.type_of(storage));
             taken.push(nodes.node_of(storage));
             storages.push(storage);
         }
-        in_pipeline_order(nodes, writers, storages)
+        in_pipeline_order(nodes, writer.nodes, storages)
     }
 
-    /// Picks a storage on a DataNode that has none of the `siblings` storages, on a rack that has
-    /// as few of them as possible. To relieve small racks, others may get up to `parity` members.
+    /// Returns the limits to try for the next of `total` replicas, strictest first. None is looser
+    /// than `required`.
+    fn ladder<'a>(
+        &self,
+        search: &Search<'a>,
+        required: Limits<'a>,
+        total: usize,
+    ) -> SmallVec<[Limits<'a>; 8]> {
+        let nodes = search.nodes;
+        if search.taken.is_empty() || !nodes.has_multiple_racks() || required.zone == 1 {
+            return smallvec![required];
+        }
+        let racks = if required.rack == 1 {
+            smallvec![1]
+        } else if uses_zones(nodes) || self.policy == PlacementPolicy::RackFaultTolerant {
+            rungs(&search.rack_loads())
+        } else {
+            smallvec![total.div_ceil(nodes.live_racks()).max(2), usize::MAX]
+        };
+        let mut ladder = SmallVec::new();
+        let mut zones = smallvec![usize::MAX];
+        if uses_zones(nodes) {
+            zones = rungs(&search.zone_loads());
+        }
+        for zone in zones {
+            if zone == 1 {
+                // A small third zone would otherwise get a replica of every block.
+                ladder.push(Limits {
+                    zone,
+                    rack: 1,
+                    outside: Some(nodes.marginal()),
+                });
+            } else {
+                ladder.extend(racks.iter().map(|&rack| Limits {
+                    zone,
+                    rack,
+                    outside: None,
+                }));
+            }
+        }
+        ladder
+    }
+
+    /// Picks a storage on a DataNode that has none of the `siblings` storages. If possible, its zone
+    /// has fewer than `parity` of them, and its rack as few as any. To relieve small racks, others
+    /// may get up to `parity` members.
     pub(crate) fn place_apart(
         &self,
         nodes: &Registry,
@@ -268,33 +372,87 @@ impl Placement {
         excluded: &Exclusions<'_>,
     ) -> Option<u32> {
         let taken: Vec<u32> = nodes.nodes_of(siblings);
-        let find = |healths: &[Health]| {
-            demand.choices(nodes).find_map(|types| {
-                let search = self.search(nodes, demand, &types, &taken, excluded);
-                let pick = |scope, rack_max| {
-                    healths
-                        .iter()
-                        .find_map(|it| search.pick(scope, *it, rack_max))
-                };
-                let spread = |scope, most| (1..=most).find_map(|rack_max| pick(scope, rack_max));
-                let small = &nodes.skew(types[0]).on_small_racks;
-                // A small rack would otherwise get a member of nearly every group. Use it only as
-                // often as a draw among all nodes does.
-                let drawn = pick(Scope::Any, usize::MAX)?;
-                let rack = nodes.rack_of(drawn);
-                let load = siblings
-                    .iter()
-                    .filter(|it| nodes.rack_of(**it) == rack)
-                    .count();
-                if load == 0 || (load < parity && small.contains(nodes.node_of(drawn))) {
-                    return Some(drawn);
-                }
-                spread(Scope::Outside(small), parity).or_else(|| spread(Scope::Any, load + 1))
-            })
+        let load = |storage: u32| {
+            let rack = nodes.rack_of(storage);
+            siblings
+                .iter()
+                .filter(|it| nodes.rack_of(**it) == rack)
+                .count()
         };
-        // A busy node is better than a crowded rack, but a stale node is probably down.
-        find(&[Health::Good, Health::Busy]).or_else(|| find(&[Health::Stale]))
+        let find = |search: &Search<'_>, healths: &[Health], limits: Limits<'_>| {
+            let pick = |scope, rack| {
+                occurring(nodes, healths)
+                    .find_map(|it| search.pick(scope, it, Limits { rack, ..limits }))
+            };
+            let spread = |scope, most| (1..=most).find_map(|rack_max| pick(scope, rack_max));
+            let small = &nodes.skew(search.types[0]).on_small_racks;
+            // A small rack would otherwise get a member of nearly every group. Use it only as
+            // often as a draw among all nodes does.
+            let drawn = pick(Scope::Any, usize::MAX)?;
+            let load = load(drawn);
+            if load == 0 || (load < parity && small.contains(nodes.node_of(drawn))) {
+                return Some(drawn);
+            }
+            spread(Scope::Outside(small), parity).or_else(|| spread(Scope::Any, load + 1))
+        };
+        let per_zone = uses_zones(nodes).then(|| Limits::per_zone(parity, nodes));
+        demand.choices(nodes).find_map(|types| {
+            let search = self.search(nodes, demand, &types, &taken, excluded);
+            per_zone
+                .into_iter()
+                .chain([Limits::NONE])
+                .find_map(|limits| {
+                    let classes = excluded.health_classes().iter();
+                    let mut found = classes.filter_map(|it| find(&search, it, limits));
+                    let healthiest = found.next()?;
+                    // A slow node is better than a rack that the group could not afford to lose.
+                    let tolerant = [healthiest]
+                        .into_iter()
+                        .chain(found)
+                        .find(|it| load(*it) < parity);
+                    Some(tolerant.unwrap_or(healthiest))
+                })
+        })
     }
+}
+
+fn uses_zones(nodes: &Registry) -> bool {
+    nodes.has_zones() && !Planted::PlaceIgnoringZones.is_on()
+}
+
+/// Skips the conditions that no node is in, since they would only repeat the previous search.
+fn occurring(nodes: &Registry, healths: &[Health]) -> impl Iterator<Item = Health> {
+    healths
+        .iter()
+        .copied()
+        .filter(|it| nodes.with_health(*it).len() > 0)
+}
+
+/// Returns the limits under which another node brings `taken` closer to `goal`, best first.
+fn steps_toward<'a>(
+    goal: Spread,
+    nodes: &'a Registry,
+    taken: &[u32],
+) -> impl Iterator<Item = Limits<'a>> {
+    let attained = match taken {
+        [] => goal,
+        _ => nodes.attained_on_racks(goal, taken.iter().map(|it| nodes.node(*it).rack)),
+    };
+    let zone =
+        (attained.zones < goal.zones && uses_zones(nodes)).then(|| Limits::per_zone(1, nodes));
+    let rack = (attained.racks < goal.racks).then_some(Limits {
+        rack: 1,
+        ..Limits::NONE
+    });
+    zone.into_iter().chain(rack)
+}
+
+/// Returns ascending limits, each of which admits more zones or racks than the one before.
+fn rungs(loads: &Loads) -> SmallVec<[usize; 8]> {
+    let mut rungs: SmallVec<[usize; 8]> = loads.iter().map(|it| it.1 + 1).chain([1, 2]).collect();
+    rungs.sort_unstable();
+    rungs.dedup();
+    rungs
 }
 
 fn excluded_by(nodes: &Registry, request: &PlacementRequest<'_>) -> Exclusions<'static> {
@@ -324,37 +482,36 @@ fn readmit_restarted(nodes: &Registry, excluded: &mut Exclusions<'_>) -> bool {
 /// just before for the same pipeline.
 fn preferred_scopes<'a>(
     search: &Search<'a>,
-    writers: &'a [u32],
+    writer: Writer<'a>,
     previous: Option<u32>,
-) -> [Option<Scope<'a>>; 2] {
+) -> SmallVec<[Scope<'a>; 4]> {
     let nodes = search.nodes;
     let (skew, rack) = (nodes.skew(search.types[0]), |node| nodes.node(node).rack);
-    let off_rack = |node| {
-        nodes
-            .has_multiple_racks()
-            .then(|| Scope::Outside(nodes.on_rack(rack(node))))
-    };
-    let scope = match (search.taken, writers) {
-        ([], &[writer, ..]) => {
-            let is_small = skew.on_small_racks.contains(writer);
-            return [
-                Some(Scope::Nodes(writers)),
-                (!is_small).then(|| Scope::Rack(rack(writer))),
-            ];
+    let mut scopes = SmallVec::new();
+    let scope = match *search.taken {
+        [] => {
+            if let Some(&local) = writer.nodes.first() {
+                scopes.push(Scope::Nodes(writer.nodes));
+                if !skew.on_small_racks.contains(local) {
+                    scopes.push(Scope::Rack(rack(local)));
+                }
+            }
+            writer.zone.map(Scope::Zone)
         }
-        (&[first], _) => off_rack(first),
-        (&[first, second], _) if rack(first) == rack(second) => off_rack(first),
+        [first, second] if rack(first) == rack(second) || uses_zones(nodes) => None,
         // The other racks already get a replica of every block.
-        (&[first, _], _) if skew.dominant == Some(rack(first)) => skew.dominant.map(Scope::Rack),
+        [first, _] if skew.dominant == Some(rack(first)) => skew.dominant.map(Scope::Rack),
         // The third replica follows the second, which saves a transfer between racks. It does not
         // follow an old replica, or a dead node's neighbors would get a third of its blocks. Nor
         // does it follow one on another type, whose rack may have few nodes of the right type.
-        ([_, _], _) => previous
+        [_, _] => previous
             .filter(|it| search.types.contains(&nodes.type_of(*it)))
             .map(|it| Scope::Rack(nodes.rack_of(it))),
         _ => None,
     };
-    [scope, None]
+    scopes.extend(scope);
+    scopes.push(Scope::Any);
+    scopes
 }
 
 /// Orders the storages so that each is as close as possible to the previous one, starting from
@@ -367,11 +524,8 @@ fn in_pipeline_order(nodes: &Registry, writers: &[u32], mut storages: Vec<u32>) 
             Some(from) => (0..storages.len())
                 .min_by_key(|at| {
                     let node = nodes.node_of(storages[*at]);
-                    if writers.binary_search(&node).is_ok() && ordered.is_empty() {
-                        0
-                    } else {
-                        1 + u8::from(nodes.node(node).rack != nodes.node(from).rack)
-                    }
+                    let is_local = writers.binary_search(&node).is_ok() && ordered.is_empty();
+                    (!is_local).then(|| nodes.distance(from, node))
                 })
                 .unwrap_or(0),
             None => 0,

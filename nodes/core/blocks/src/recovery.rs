@@ -290,7 +290,7 @@ pub(crate) fn send_recovery(
             let entry = editor.nodes.node(*node);
             (
                 plan.tried.contains(node),
-                entry.stale || entry.is_isolated(),
+                entry.health(),
                 core::cmp::Reverse(entry.last_heartbeat),
                 *node,
             )

@@ -283,14 +283,13 @@ fn schedule_transfer(
     }
     let (wanted, spread) = (partition.wanted(entry, &view), partition.spread(key, &view));
     let missing = wanted.saturating_sub(partition.in_service_replicas(key, &view).len());
-    let source = choose_source(editor.map(), placement, block.id, &sources);
     let existing: Vec<u32> = editor.nodes.nodes_of(&spread);
     let policy = entry.repair_policy(editor.nodes, &live);
     let demand = Demand::of(entry, policy, &spread, Purpose::Repair, editor.nodes);
     let mut excluded = Exclusions::for_transfer(attempt.urgency);
     if missing == 0 {
-        // A second rack matters more than the storage policy, whose types may all be on one rack.
-        excluded.racks = editor.nodes.racks_of(&spread);
+        // Any other copy would be deleted as excess, and then made again.
+        excluded.goal = Some(editor.nodes.live_goal(spread.len().min(entry.target())));
     }
     let mut targets = choose_transfer_targets(
         editor.reader(),
@@ -316,5 +315,12 @@ fn schedule_transfer(
     if targets.iter().any(is_free) {
         targets.retain(is_free);
     }
+    let source = choose_source(
+        editor.reader(),
+        placement,
+        block.id,
+        &sources,
+        Some(targets[0]),
+    );
     start_transfer(editor, attempt, block, source, &targets)
 }

@@ -62,6 +62,8 @@ pub(crate) enum Timer {
     Round,
     /// Refills the transfer windows, if a transfer has succeeded since the last round began.
     Refill,
+    /// Looks for silent and slow DataNodes.
+    Health,
     /// Ends the wait for storages that are listed in the image but have not registered.
     Registration,
 }
@@ -71,7 +73,7 @@ pub(crate) struct Schedule {
     pub(crate) waiting: WaitLists,
     pub(crate) garbage: Garbage,
     /// Indexed by [`Timer`].
-    timers: [Option<Tick>; 3],
+    timers: [Option<Tick>; 4],
     /// The position (see `scan_step`) of the scan that fills the replication queues, or `None` if
     /// the scan is finished.
     scan: Option<(usize, u64)>,

@@ -10,6 +10,7 @@ mod upgrade;
 pub(crate) use import::ABANDONED;
 pub use lineage::Lineage;
 pub(crate) use safe_mode::Progress;
+pub use safe_mode::SafeModeHistory;
 pub use stale_metadata::DiscardedMetadata;
 pub(crate) use upgrade::deletions;
 

@@ -116,7 +116,7 @@ impl<'a> StopCheck<'a> {
     /// Returns whether a DataNode has stopped already, so that stopping it changes nothing.
     fn is_down(&self, node: &Datanode) -> bool {
         let is_overdue = self.now.ms_since(node.last_heartbeat) >= self.silence_max_ms;
-        !node.alive || (is_overdue && (node.disconnected || node.stale))
+        !node.alive || (is_overdue && (node.disconnected || node.is_stale()))
     }
 
     /// Returns whether a heartbeat or report from a DataNode could soon change the result.

@@ -1,10 +1,10 @@
 //! Chooses the source and the targets of a transfer, and starts it if the DataNodes' windows have
 //! room. Replicated blocks and erasure coding groups share these windows.
 
-use crate::datanodes::{COPY_PARTS, Registry};
+use crate::datanodes::{COPY_PARTS, Health, Registry};
 use crate::editor::Editor;
-use crate::map::{BlockMap, HIGHEST, LOW, MISPLACED, Pending, VERY_LOW};
-use crate::placement::{Demand, Exclusions, Placement};
+use crate::map::{HIGHEST, LOW, MISPLACED, Pending, VERY_LOW};
+use crate::placement::{Demand, Exclusions, Placement, Writer};
 use crate::reader::Reader;
 use crate::schedule::{Urgency, Wait};
 use crate::status::Status;
@@ -44,12 +44,9 @@ impl Attempt {
 
 pub(crate) fn can_send(nodes: &Registry, node: u32, urgency: Urgency) -> bool {
     let entry = nodes.node(node);
-    // A stale node is probably down, so a transfer from it would only tie up the targets'
+    // A silent node is probably down, so a transfer from it would only tie up the targets'
     // windows. Even if it has the only replica, it gets no command before its next heartbeat.
-    entry.alive
-        && !entry.stale
-        && !entry.is_isolated()
-        && !nodes.full_senders(urgency).contains(node)
+    entry.is_responsive() && !nodes.full_senders(urgency).contains(node)
 }
 
 /// Returns the DataNodes that can send one of these replicas now. If there are none, the attempt
@@ -61,7 +58,7 @@ pub(crate) fn free_sources(nodes: &Registry, replicas: &[u32], attempt: &mut Att
         if nodes.is_unreadable(storage) {
             attempt.waits.push(Wait::Readable(storage));
         } else if can_send(nodes, node, attempt.urgency) {
-            sources.push(node);
+            sources.push(storage);
         } else {
             attempt.waits.push(Wait::Source(node));
         }
@@ -69,7 +66,11 @@ pub(crate) fn free_sources(nodes: &Registry, replicas: &[u32], attempt: &mut Att
     if !sources.is_empty() {
         attempt.waits.truncate(before);
     }
-    sources
+    let is_fast = |storage: &u32| nodes.storage_health(*storage) < Health::Slow;
+    if sources.iter().any(is_fast) {
+        sources.retain(is_fast);
+    }
+    nodes.nodes_of(&sources)
 }
 
 /// Returns the cost of transferring `length` bytes, in sixteenths of a full transfer.
@@ -79,15 +80,24 @@ fn transfer_parts(status: &Status, length: u64) -> u32 {
     length.div_ceil(part).clamp(1, u64::from(COPY_PARTS)) as u32
 }
 
-/// Picks one of `sources` at random, avoiding those whose transfers of this block failed.
+/// Picks one of `sources`, avoiding slow ones and those whose transfers of this block failed.
+/// Among the rest, it picks a random one of the nearest to the storage `target`.
 pub(crate) fn choose_source(
-    map: &BlockMap,
+    reader: Reader<'_>,
     placement: &Placement,
     block: BlockId,
     sources: &[u32],
+    target: Option<u32>,
 ) -> u32 {
+    let Reader { nodes, map, .. } = reader;
     let failed = map.partition_of(block).failed().get(&mix(block));
-    let sources = failed.map_or_else(|| sources.to_vec(), |failed| failed.best(sources));
+    let mut sources = failed.map_or_else(|| sources.to_vec(), |failed| failed.best(sources));
+    let rank = |source: &u32| {
+        let distance = target.map(|it| nodes.distance(*source, nodes.node_of(it)));
+        (nodes.node(*source).health() >= Health::Slow, distance)
+    };
+    let best = sources.iter().map(rank).min();
+    sources.retain(|it| Some(rank(it)) == best);
     placement.any_of(&sources)
 }
 
@@ -145,7 +155,7 @@ pub(crate) fn reserve_windows(
 
 /// Chooses storages for `count` new replicas of a block, given the DataNodes that already hold
 /// it. DataNodes with any replica of the block are excluded, even if the replica is corrupt or
-/// about to be deleted. Stale DataNodes and the targets of previously failed transfers are
+/// about to be deleted. So are silent DataNodes. The targets of previously failed transfers are
 /// chosen only as a last resort.
 pub(crate) fn choose_transfer_targets(
     reader: Reader<'_>,
@@ -157,16 +167,11 @@ pub(crate) fn choose_transfer_targets(
     mut excluded: Exclusions<'_>,
 ) -> Vec<u32> {
     let failed = exclude_holders(reader, block, &mut excluded);
-    // Avoid stale nodes explicitly. Placement ranks stale and busy nodes equally, and during
-    // re-replication every node is busy.
-    let mut avoided = Exclusions {
-        stale: true,
-        ..excluded.clone()
-    };
+    let mut avoided = excluded.clone();
     avoided.add(failed.iter().copied());
-    let place = |it| placement.place(reader.nodes, count, demand, &[], existing, it);
+    let place = |it| placement.place(reader.nodes, count, demand, Writer::default(), existing, it);
     let targets = place(&avoided);
-    if targets.is_empty() {
+    if targets.is_empty() && !failed.is_empty() {
         place(&excluded)
     } else {
         targets

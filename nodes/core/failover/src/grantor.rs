@@ -1,5 +1,6 @@
 //! The JournalNode's side of the lease.
 
+use crate::timing::SILENCE_MS;
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
@@ -50,6 +51,13 @@ struct Reservation {
     expires: Tick,
 }
 
+/// The time for which standbys are advised to wait for an active NameNode that stops renewing.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+struct Grace {
+    holder: String,
+    expires: Tick,
+}
+
 /// The JournalNode's side of the lease. The state is kept only in memory. A restarted node may have
 /// forgotten a lease, so it grants nothing until any earlier lease has expired.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -62,6 +70,7 @@ pub struct Grantor {
     owner_priority_until: Tick,
     lease: Option<Lease>,
     reservation: Option<Reservation>,
+    grace: Option<Grace>,
     /// The highest (term, seq) pair seen from each NameNode.
     newest: BTreeMap<String, (u64, u64)>,
 }
@@ -82,6 +91,7 @@ impl Grantor {
             owner_priority_until,
             lease: None,
             reservation: None,
+            grace: None,
             newest: BTreeMap::new(),
         }
     }
@@ -106,6 +116,10 @@ impl Grantor {
     ) -> Result<Response, Fault> {
         self.forget_expired(now);
         if let Call::Ask = request.call {
+            // A controller asks only while it is not serving, for example after a restart.
+            if from.role == Role::Namenode && voter.namespace_id == Some(request.namespace_id) {
+                self.grace.take_if(|it| it.holder == from.name);
+            }
             let view = self.view(now, from, voter.promised);
             return Ok(Response::View { view });
         }
@@ -155,6 +169,7 @@ impl Grantor {
         if let Some(held) = reservation.filter(|it| Some(it.to.as_str()) != candidate) {
             free = free.max(held.expires);
         }
+        let grace = self.grace.as_ref().filter(|it| it.expires > now);
         ActiveView {
             holder: lease.map(|lease| lease.holder.clone()).unwrap_or_default(),
             epoch: lease.map(|lease| lease.epoch).unwrap_or_default(),
@@ -164,6 +179,8 @@ impl Grantor {
             free_in_ms: ms_until(now, free),
             owner_first_ms: ms_until(now, self.owner_priority_until),
             promised,
+            grace_for: grace.map(|it| it.holder.clone()).unwrap_or_default(),
+            grace_ms: grace.map_or(0, |it| ms_until(now, it.expires)),
         }
     }
 
@@ -285,6 +302,11 @@ impl Grantor {
             return Some(Refusal::OwnerFirst);
         }
         self.reservation = None;
+        let has_grace = requested.serving && u64::from(self.config.ttl_ms) < SILENCE_MS;
+        self.grace = has_grace.then(|| Grace {
+            holder: String::from(from),
+            expires: now.after_ms(SILENCE_MS),
+        });
         self.lease = Some(Lease {
             holder: String::from(from),
             term: requested.term,
@@ -300,6 +322,7 @@ impl Grantor {
         if self.check_order(from, number).is_err() {
             return;
         }
+        self.grace.take_if(|it| it.holder == from);
         let ignore_term = Planted::IgnoreOrder.is_on();
         let held = |lease: &Lease| lease.holder == from && (ignore_term || lease.term <= number.0);
         if self.lease.as_ref().is_some_and(held) {

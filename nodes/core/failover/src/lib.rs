@@ -8,6 +8,7 @@
 //! * [`Reachability`] judges from the JournalNodes' probes whether clients can connect.
 //! * [`fence`] implements the steps of `haadmin -failover`.
 //! * [`stop_check`] decides whether NameNodes and JournalNodes can be stopped.
+//! * [`zone_check`] applies those rules to the loss of each availability zone.
 //!
 //! The lease prevents two NameNodes from serving at the same time. The quorum journal's epoch
 //! prevents two from writing, even if the lease fails. Both mechanisms are needed.
@@ -21,11 +22,12 @@ mod grantor;
 mod reachability;
 pub mod stop_check;
 mod timing;
+pub mod zone_check;
 
 pub use controller::{
     ActiveHint, Command, CommandError, CommandId, Condition, Controller, ControllerConfig,
-    LEASE_TTL_MS, Output, RENEW_INTERVAL_MS, StepDownReason, takeover_obstacle,
+    LEASE_TTL_MS, Output, RENEW_INTERVAL_MS, SafeMode, StepDownReason, takeover_obstacle,
 };
 pub use grantor::{Grantor, GrantorConfig, Voter};
 pub use reachability::{PROBE_TIMEOUT_MS, Reachability};
-pub use timing::{LeaseFit, LeaseTiming};
+pub use timing::{LeaseFit, LeaseTiming, SILENCE_MS};

@@ -10,10 +10,10 @@ use hadal_proto::election::{Port, Probe};
 use hadal_types::{Planted, Tick};
 
 /// How long a witness waits for a port to answer.
-pub const PROBE_TIMEOUT_MS: u64 = 5_000;
+pub const PROBE_TIMEOUT_MS: u64 = 1_500;
 /// A complaint counts once it was made this many times in a row, over at least `PERSIST_MS`.
 const PERSIST_ROUNDS: u32 = 3;
-const PERSIST_MS: u64 = 8_000;
+const PERSIST_MS: u64 = 3_000;
 /// This NameNode is overloaded if a thread lagged before this many of the last 16 health checks.
 const OVERLOAD_CHECKS: u32 = 4;
 /// The time after yielding because of a port during which that port cannot depose this NameNode
@@ -28,6 +28,12 @@ struct Complaint {
     first: Tick,
     last: Tick,
     rounds: u32,
+}
+
+impl Complaint {
+    fn persists(&self) -> bool {
+        self.rounds >= PERSIST_ROUNDS && self.last.ms_since(self.first) >= PERSIST_MS
+    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -87,6 +93,12 @@ impl Reachability {
         }
     }
 
+    /// Returns whether a witness has a complaint that does not count yet, and should probe again soon.
+    #[must_use]
+    pub fn needs_confirmation(&self, witness: usize) -> bool {
+        self.complaints[witness].values().any(|it| !it.persists())
+    }
+
     /// Records whether a thread that accepts connections has lagged since the last health check.
     pub fn handle_lag(&mut self, has_lagged: bool) {
         self.lags = self.lags << 1 | u16::from(has_lagged);
@@ -104,10 +116,7 @@ impl Reachability {
             .into_iter()
             .filter(move |port| {
                 let complaints = self.complaints.iter().filter_map(|it| it.get(port));
-                let persists = |it: &&Complaint| {
-                    it.rounds >= PERSIST_ROUNDS && it.last.ms_since(it.first) >= PERSIST_MS
-                };
-                complaints.filter(persists).count() >= needed
+                complaints.filter(|it| it.persists()).count() >= needed
             })
     }
 
@@ -177,11 +186,11 @@ mod tests {
     #[test]
     fn overload_does_not_depose() {
         let mut judge = Reachability::new("nn1".into(), 3);
-        for second in 0..100 {
-            let view = if second % 8 == 0 { "..." } else { "xxx..." };
+        for second in 0..=100 {
+            let view = if second % 4 == 0 { "..." } else { "xxx..." };
             assert!(!round(&mut judge, second, &[view; 3]));
         }
-        for second in 100..200 {
+        for second in 101..200 {
             judge.handle_lag(true);
             assert!(!round(&mut judge, second, &["xxx..."; 3]));
         }
@@ -199,6 +208,6 @@ mod tests {
                 yields.push(second);
             }
         }
-        assert_eq!(yields, [8, 38, 98, 218, 458, 938]);
+        assert_eq!(yields, [3, 33, 93, 213, 453, 933]);
     }
 }

@@ -5,6 +5,9 @@ use core::fmt;
 /// The percentage of the lease duration that its holder relies on. If the holder's clock runs 5%
 /// slow and the JournalNode's runs 5% fast, the safe limit is 0.95 / 1.05 = 90.5%.
 pub(crate) const VALIDITY_PERCENT: u64 = 90;
+/// How long after its last renewal a silent active NameNode is replaced, unless the lease is longer.
+/// Retransmissions back off exponentially, so a cut of one second can cause up to two of silence.
+pub const SILENCE_MS: u64 = 2_000;
 /// The minimum interval between renewals, even if a round trip takes up almost the entire lease.
 const RENEW_INTERVAL_MIN_MS: u64 = 10;
 /// A lease should last at least this many round trips, so that it survives a retransmission.

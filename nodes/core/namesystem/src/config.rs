@@ -201,7 +201,7 @@ impl Default for NamesystemConfig {
             retry_cache_ms: 600_000,
             retry_cache_max: 2_000_000,
             awaiting_commit_max: 65_536,
-            standby_read_wait_ms: 500,
+            standby_read_wait_ms: 200,
             standby_reads_max: 65_536,
             min_block_size: 1 << 20,
             max_block_size: 1 << 40,

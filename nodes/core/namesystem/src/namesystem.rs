@@ -386,7 +386,7 @@ impl Namesystem {
                 BlockEvent::Completed { inode, .. } => {
                     self.backlog.lease_monitor.wake(*inode);
                 }
-                BlockEvent::Registered { .. } => {
+                BlockEvent::Registered { .. } | BlockEvent::HealthChanged { .. } => {
                     self.backlog.lease_monitor.wake_all();
                 }
                 BlockEvent::ReportsDropped { .. } => self.limit_reached(Limit::QueuedReports, 1),

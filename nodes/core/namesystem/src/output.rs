@@ -87,6 +87,11 @@ pub enum Event {
         /// How many bytes are missing from the end of the block.
         bytes: u64,
     },
+    /// A file that should have several replicas is being written to a single DataNode.
+    SingleReplica {
+        /// The file's absolute path.
+        path: String,
+    },
     /// The trash emptier deleted an expired checkpoint.
     TrashDeleted {
         /// The checkpoint's absolute path.

@@ -26,6 +26,8 @@ pub struct JournalnodeConfig {
     pub lease_ttl_ms: u32,
     /// The software version shown to operators.
     pub software: String,
+    /// The availability zone of this host, if it is known. It is only shown to operators.
+    pub availability_zone: Option<String>,
     /// The space allocated for records in a new segment, in bytes. Must be a multiple of 4096. A
     /// segment grows when it fills up.
     pub segment_bytes: u64,
@@ -77,6 +79,7 @@ impl JournalnodeConfig {
             peers,
             lease_ttl_ms: hadal_failover::LEASE_TTL_MS,
             software: env!("CARGO_PKG_VERSION").to_owned(),
+            availability_zone: None,
             segment_bytes: 1 << 20,
             disk_status: DiskStatus::default(),
             hdfs_journals: Vec::new(),

@@ -21,6 +21,7 @@ pub(crate) async fn diagnose<E: Env>(node: &Node<E>) -> Diagnosis {
     Diagnosis {
         problems: problem.into_iter().collect(),
         not_ready: not_ready.unwrap_or_default(),
+        availability_zone: node.config.availability_zone.clone(),
     }
 }
 

@@ -13,6 +13,7 @@ use hadal_hadoop::access::Access;
 use hadal_http::{ConnectionLimits, Kerberos, Server};
 use hadal_kms::Login;
 use hadal_namenode::ViewBorrower;
+use hadal_proto::topology::ClientRacks;
 use hadal_quic::Identity;
 use hadal_webhdfs::DataPath;
 use std::net::SocketAddr;
@@ -26,6 +27,7 @@ pub(crate) fn start_for_namenode(
     identity: &Identity,
     security: &NodeSecurity,
     views: ViewBorrower,
+    client_racks: ClientRacks,
 ) -> Result<()> {
     let (hadoop, console) = (config.hadoop.enabled, config.console.enabled);
     let Some(http) = member.http.as_ref().filter(|_| hadoop || console) else {
@@ -66,7 +68,7 @@ pub(crate) fn start_for_namenode(
         let images = hadal_console::image_transfer(ui.clone(), namespace_source(views));
         server.data_routes(move |authenticator| {
             web.authenticator = authenticator;
-            Ok(hadal_webhdfs::namenode(web, namenode, data)?.merge(images))
+            Ok(hadal_webhdfs::namenode(web, namenode, data, client_racks)?.merge(images))
         });
     }
     if console {

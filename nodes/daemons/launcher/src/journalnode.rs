@@ -38,6 +38,7 @@ impl Journal {
         let dir = config.cluster.dir_of(nameservice, &config.journalnode.dir);
         let mut settings = JournalnodeConfig::new(member.id.clone(), dir, peers);
         settings.hdfs_journals = crate::import::hdfs_journals(config)?;
+        settings.availability_zone = crate::rack::host_zone(config);
         settings.probe_targets = probes::targets(view);
         let ttl = config.ha.lease_ttl;
         settings.lease_ttl_ms =

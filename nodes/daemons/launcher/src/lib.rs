@@ -6,6 +6,7 @@
 
 mod audit;
 mod bind;
+mod client_racks;
 mod data_dirs;
 mod datanode;
 mod descriptors;

@@ -7,13 +7,13 @@ use crate::process::{
 };
 use crate::security::NodeSecurity;
 use crate::{
-    NodeArgs, audit, bind, groups, hadoop, helpers, hosts, http, kms, listed_names, proxy_users,
-    service_acls,
+    NodeArgs, audit, bind, client_racks, groups, hadoop, helpers, hosts, http, kms, listed_names,
+    proxy_users, service_acls,
 };
 use anyhow::{Result, bail};
 use hadal_admission::ServiceAcls;
-use hadal_blocks::BlockConfig;
-use hadal_config::config::{Config, Member};
+use hadal_blocks::{BlockConfig, PlacementPolicy};
+use hadal_config::config::{Config, Member, Placement};
 use hadal_env::{LookupPool, Net};
 use hadal_import::takeover;
 use hadal_namenode::{
@@ -100,6 +100,11 @@ fn block_config(config: &Config) -> BlockConfig {
         pending_timeout_ms: section.pending_timeout.0,
         parity_check_delay_ms: section.parity_check_delay.0,
         keep_rack_tolerance: section.keep_rack_tolerance,
+        placement: match section.placement {
+            Placement::AvailabilityZones => PlacementPolicy::AvailabilityZones,
+            Placement::Racks => PlacementPolicy::Racks,
+            Placement::RackFaultTolerant => PlacementPolicy::RackFaultTolerant,
+        },
         salvage_open_files: section.salvage_open_files,
         max_transfers: section.max_transfers,
         max_transfers_hard: section.max_transfers.saturating_mul(2),
@@ -195,6 +200,23 @@ fn namesystem_config(config: &Config) -> Result<NamesystemConfig> {
     })
 }
 
+fn starts_as_observer(config: &Config, id: &str) -> Result<bool> {
+    let (observers, own) = (&config.ha.observers, &config.cluster.namenodes);
+    let known: Vec<_> = config.cluster.all_namenodes().map(|it| &it.id).collect();
+    if let Some(unknown) = observers.iter().find(|it| !known.contains(it)) {
+        bail!(
+            "ha.observers lists {unknown}, which is not a NameNode: use IDs from cluster.namenodes"
+        );
+    }
+    let is_observer = observers.iter().any(|it| it == id);
+    if is_observer && own.iter().all(|it| observers.contains(&it.id)) {
+        bail!(
+            "ha.observers lists every NameNode, so none could become active: remove at least one"
+        );
+    }
+    Ok(is_observer)
+}
+
 pub(crate) fn namenode_config(config: &Config, id: &str) -> Result<NamenodeConfig> {
     let section = &config.namenode;
     let shared_edits_dir = shared_edits_dir(config)?;
@@ -222,12 +244,14 @@ pub(crate) fn namenode_config(config: &Config, id: &str) -> Result<NamenodeConfi
         journalnodes: journalnode_peers(config),
         shared_edits_dir,
         boot_id: boot_id(),
+        availability_zone: None,
         peers: namenode_peers(config, id),
         ha: HaSettings {
             automatic: config.ha.automatic,
             lease_ttl_ms: u32::try_from(config.ha.lease_ttl.0).unwrap_or(u32::MAX),
             renew_interval_ms: config.ha.renew_interval.0,
             not_become_active_in_safe_mode: config.ha.not_become_active_in_safe_mode,
+            starts_as_observer: starts_as_observer(config, id)?,
         },
         namesystem: namesystem_config(config)?,
         blocks: block_config(config),
@@ -357,6 +381,9 @@ pub fn namenode(args: &NodeArgs) -> Result<i32> {
     let groups = Arc::clone(&settings.groups);
     let acl_groups = Arc::clone(&groups);
     settings.service_acls = service_acls::start(&config, move |user| acl_groups(user))?;
+    settings.availability_zone = crate::rack::host_zone(&config);
+    let client_racks = client_racks::start(&config)?;
+    settings.blocks.client_racks = client_racks.clone();
     settings.proxy_users = proxy_users::reloadable(&config, args);
     // The audit writer is created first so that it outlives the NameNode and can write the final
     // lines.
@@ -405,7 +432,10 @@ pub fn namenode(args: &NodeArgs) -> Result<i32> {
         endpoints: endpoints.clone(),
         running: Rc::clone(&keepers),
     };
-    let lease = thread("lease").start(|keeper: LeaseKeeper, env| keeper.run(env));
+    let lease = thread("lease").start(|keeper: LeaseKeeper, env| {
+        let is_closed = crate::probes::port_check(&env);
+        keeper.run(env, is_closed)
+    });
     let journal = thread("journal").start(|keeper: JournalKeeper, env| keeper.run(env));
     let (views, view_requests) = ViewBorrower::channel();
     let mut threads = Threads {
@@ -427,7 +457,14 @@ pub fn namenode(args: &NodeArgs) -> Result<i32> {
         |env| async {
             service_acls::handle_hangups(&env, &settings.service_acls)?;
             reload_on_hangup(&env, &settings.proxy_users)?;
-            http::start_for_namenode(&config, member, &endpoints.identity, &security, views)?;
+            http::start_for_namenode(
+                &config,
+                member,
+                &endpoints.identity,
+                &security,
+                views,
+                client_racks,
+            )?;
             // If there are no network shards, one front end is left over and runs on this shard.
             threads.front_end = front_ends.pop().map(|front_end| on_shard(front_end, &env));
             Ok(hadal_namenode::run_with(env, settings, threads).await?)

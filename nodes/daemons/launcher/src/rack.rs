@@ -2,12 +2,15 @@
 
 use crate::{host_names, hosts};
 use anyhow::{Context, Error, Result, ensure};
-use hadal_config::Config;
+use hadal_config::{Config, Network};
 use hadal_quic::host;
+use rustix::process::{Pid, Signal, kill_process_group};
+use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
+use std::os::unix::process::CommandExt;
 use std::path::Path;
-use std::process::Command;
-use std::sync::mpsc;
+use std::process::{Command, Stdio};
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 const SCRIPT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -24,12 +27,14 @@ pub fn datanode_rack(config: &Config) -> Result<String> {
         run_script(script, own_ip(config)?)
             .with_context(|| format!("datanode.rack_script {} failed", script.display()))?
     } else if !table.as_os_str().is_empty() {
-        let text = hosts::read("datanode.rack_table", table).map_err(Error::msg)?;
+        let racks = RackTable::read(table)?;
         let ip = own_ip(config)?;
-        let listed = find(&text, &ip.to_string())
-            .or_else(|| find(&text, &dns_lookup::lookup_addr(&ip).ok()?))
-            .or_else(|| find(&text, &host_names::for_address(&section.address)));
-        listed.unwrap_or_else(|| {
+        let listed = racks
+            .by_address(ip)
+            .or_else(|| racks.by_reverse_lookup(ip))
+            .or_else(|| racks.by_name(&host_names::for_address(&section.address)))
+            .or_else(|| racks.by_subnet(ip));
+        listed.map(|it| it.to_string()).unwrap_or_else(|| {
             tracing::warn!(
                 "{ip} is not in datanode.rack_table {}; using {}",
                 table.display(),
@@ -40,7 +45,20 @@ pub fn datanode_rack(config: &Config) -> Result<String> {
     } else {
         return Ok(section.rack.clone());
     };
-    Ok(format!("/{}", rack.trim_matches('/')))
+    Ok(normalized(&rack))
+}
+
+pub(crate) fn normalized(rack: &str) -> String {
+    format!("/{}", rack.trim_matches('/'))
+}
+
+/// Returns the availability zone of this host's NameNodes and JournalNodes. They only report it, so
+/// a failed lookup must not keep them from starting.
+pub(crate) fn host_zone(config: &Config) -> Option<String> {
+    let rack = datanode_rack(config)
+        .inspect_err(|error| tracing::warn!("this host's availability zone is unknown: {error:#}"))
+        .ok()?;
+    hadal_proto::topology::availability_zone(&rack).map(str::to_owned)
 }
 
 /// Returns the IP address that the DataNode is going to register.
@@ -62,22 +80,94 @@ fn own_ip(config: &Config) -> Result<IpAddr> {
         .context("cannot look up this DataNode's rack, because there is no route to any NameNode; set datanode.address to this host's IP address")
 }
 
-/// As in Hadoop, the last entry for a host wins.
-fn find(table: &str, host: &str) -> Option<String> {
-    table.lines().rev().find_map(|line| {
-        let mut words = line.split_whitespace();
-        let (name, rack) = (words.next()?, words.next()?);
-        name.eq_ignore_ascii_case(host).then(|| rack.to_owned())
-    })
+/// The contents of `datanode.rack_table`. As in Hadoop, the last entry for a host wins.
+#[derive(Default, PartialEq)]
+pub(crate) struct RackTable {
+    names: HashMap<String, Arc<str>>,
+    addresses: HashMap<IpAddr, Arc<str>>,
+    /// Keyed by first address and prefix length. Kubernetes has a subnet for every host.
+    subnets: HashMap<(IpAddr, u8), Arc<str>>,
+    prefix_lengths: BTreeSet<u8>,
 }
 
-fn run_script(script: &Path, ip: IpAddr) -> Result<String> {
-    let mut command = Command::new(script);
-    command.arg(ip.to_string());
+impl RackTable {
+    pub(crate) fn read(path: &Path) -> Result<Self> {
+        let text = hosts::read("datanode.rack_table", path).map_err(Error::msg)?;
+        Ok(Self::parse(&text))
+    }
+
+    fn parse(text: &str) -> Self {
+        let mut table = Self::default();
+        for line in text.lines().filter(|it| !it.trim_start().starts_with('#')) {
+            let mut words = line.split_whitespace();
+            let (Some(host), Some(rack)) = (words.next(), words.next()) else {
+                continue;
+            };
+            let rack = normalized(rack).into();
+            if let Ok(ip) = host.parse() {
+                table.addresses.insert(ip, rack);
+            } else if let Ok(Network(subnet)) = host.parse() {
+                table.prefix_lengths.insert(subnet.prefix_len());
+                table
+                    .subnets
+                    .insert((subnet.network(), subnet.prefix_len()), rack);
+            } else {
+                table.names.insert(host.to_ascii_lowercase(), rack);
+            }
+        }
+        table
+    }
+
+    pub(crate) fn has_names(&self) -> bool {
+        !self.names.is_empty()
+    }
+
+    pub(crate) fn by_address(&self, ip: IpAddr) -> Option<Arc<str>> {
+        self.addresses.get(&ip).cloned()
+    }
+
+    fn by_name(&self, name: &str) -> Option<Arc<str>> {
+        self.names.get(&name.to_ascii_lowercase()).cloned()
+    }
+
+    /// May block on DNS.
+    pub(crate) fn by_reverse_lookup(&self, ip: IpAddr) -> Option<Arc<str>> {
+        self.by_name(
+            &self
+                .has_names()
+                .then(|| dns_lookup::lookup_addr(&ip))?
+                .ok()?,
+        )
+    }
+
+    /// The longest matching prefix wins.
+    pub(crate) fn by_subnet(&self, ip: IpAddr) -> Option<Arc<str>> {
+        self.prefix_lengths.iter().rev().find_map(|&length| {
+            let mask = !u128::MAX.unbounded_shr(length.into());
+            let first = match ip {
+                IpAddr::V4(ip) => IpAddr::V4((ip.to_bits() & (mask >> 96) as u32).into()),
+                IpAddr::V6(ip) => IpAddr::V6((ip.to_bits() & mask).into()),
+            };
+            self.subnets.get(&(first, length)).cloned()
+        })
+    }
+}
+
+pub(crate) fn run_script(script: &Path, ip: IpAddr) -> Result<String> {
+    let child = Command::new(script)
+        .arg(ip.to_string())
+        .process_group(0)
+        .stdin(Stdio::null())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()?;
+    let group = Pid::from_child(&child);
     let (tx, rx) = mpsc::sync_channel(1);
-    std::thread::spawn(move || tx.send(command.output()).ok());
+    std::thread::spawn(move || tx.send(child.wait_with_output()).ok());
     let output = rx
         .recv_timeout(SCRIPT_TIMEOUT)
+        // A NameNode runs the script again and again, so hung processes would pile up.
+        .inspect_err(|_| _ = kill_process_group(group, Signal::KILL))
         .with_context(|| format!("no result after {SCRIPT_TIMEOUT:?}"))??;
     ensure!(
         output.status.success(),

@@ -46,6 +46,8 @@ pub struct HaSettings {
     /// Whether to avoid becoming active while in safe mode. Ignored if there are no other
     /// NameNodes.
     pub not_become_active_in_safe_mode: bool,
+    /// Whether this NameNode is listed in `ha.observers`.
+    pub starts_as_observer: bool,
 }
 
 impl Default for HaSettings {
@@ -55,6 +57,7 @@ impl Default for HaSettings {
             lease_ttl_ms: hadal_failover::LEASE_TTL_MS,
             renew_interval_ms: hadal_failover::RENEW_INTERVAL_MS,
             not_become_active_in_safe_mode: false,
+            starts_as_observer: false,
         }
     }
 }
@@ -142,6 +145,8 @@ pub struct NamenodeConfig {
     /// An ID that identifies this host until it reboots. It is needed because a lock in the shared
     /// directory only keeps out other NameNodes on the same host.
     pub boot_id: String,
+    /// The availability zone of this host, if it is known. It is only shown to operators.
+    pub availability_zone: Option<String>,
     /// The other NameNodes. Empty for a standalone NameNode.
     pub peers: Vec<NamenodePeer>,
     /// Election and lease settings.

@@ -59,6 +59,7 @@ pub use config::{
     NamenodeConfig, NamenodePeer, PolicySource, PolicyState, Refreshes,
 };
 pub use election::lease_keeper::LeaseKeeper;
+pub use election::peers::{PeerPort, PortCheck};
 pub use election::stop::GracefulStop;
 pub use error::{
     BootstrapError, EXIT_REFUSED, FetchError, FormatError, InitializeError, RecoverError,

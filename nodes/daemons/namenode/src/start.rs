@@ -36,7 +36,8 @@ pub type Start<Keeper> = Box<dyn FnOnce(Keeper) -> Result<(), String>>;
 
 /// Determines which parts of a NameNode run off the namespace thread. By default, none do.
 pub struct Threads<C: Conn> {
-    /// Starts the thread that maintains the lease.
+    /// Starts the thread that maintains the lease. Without it, there is no [`crate::PortCheck`], and
+    /// a killed peer counts as silent.
     pub lease: Option<Start<LeaseKeeper>>,
     /// Starts the thread that writes the journal.
     pub journal: Option<Start<JournalKeeper>>,
@@ -183,7 +184,12 @@ impl Keepers {
         let failed = |reason| RunError::Thread { reason };
         match lease {
             Some(start) => start(self.lease).map_err(failed)?,
-            None => env.spawn("namenode lease", self.lease.run(env.clone())),
+            None => {
+                let keeping = self
+                    .lease
+                    .run(env.clone(), Box::new(|_| Box::pin(async { false })));
+                env.spawn("namenode lease", keeping);
+            }
         }
         match (node.edit_log.directory(), journal) {
             // The journal is a shared directory, which this thread reads and writes.
@@ -250,6 +256,7 @@ fn controller<E: Env>(
         starts,
         shared_directory: config.shared_edits_dir.is_some(),
         automatic: config.ha.automatic,
+        starts_as_observer: config.ha.starts_as_observer,
         lease_ttl_ms: config.ha.lease_ttl_ms,
         renew_interval_ms: config.ha.renew_interval_ms,
         ..ControllerConfig::new(config.name.clone(), peers, journalnode_names(config))

@@ -45,6 +45,7 @@ function row(node, isOpen) {
       el('th', { scope: 'row' }, el('button', { class: 'link', 'data-action': 'open', 'data-name': node.name, 'aria-expanded': String(isOpen) }, node.name),
         el('small', { class: 'host' }, node.host || node.address)),
       el('td', { 'data-name': 'State' }, badge(LEVELS[node.state] ?? 'busy', node.state), failed,
+        ['silent', 'overdue'].includes(node.health) && badge('warn', node.health),
         node.impairments?.length > 0 && badge('warn', 'impaired', node.impairments.join('; ')), node.slow.length > 0 && badge('warn', 'slow', node.slow.join(' '))),
       el('td', { 'data-name': 'Rack' }, node.rack ? el('a', { href: pageLink('datanodes', '/', { rack: node.rack }) }, node.rack) : '–'),
       el('td', { 'data-name': 'Version' }, node.software || '–'),

@@ -41,6 +41,7 @@ export function findIssues(state) {
   addDatanodes('warn', 'dead', 'The affected blocks are re-replicated from the remaining replicas, or rebuilt from parity.');
   addDatanodes('warn', 'refused', 'A refused DataNode tried to register but is not allowed to join the cluster.');
   addDatanodes('warn', 'failed volumes', 'The affected DataNodes keep running on their remaining volumes.', plural(datanodes.failedVolumes, 'failed volume'));
+  addDatanodes('warn', 'silent', 'A silent DataNode has missed heartbeats, and is avoided until they resume.');
   addDatanodes('warn', 'impaired', 'An impaired DataNode has a disk that hangs, or cannot reach the other DataNodes.');
   if (downJournalnodes.length > 0 && responding >= majority(journalnodes)) {
     add('warn', `${names(downJournalnodes)} ${downJournalnodes.length === 1 ? 'is' : 'are'} not responding`, `Edits still reach ${responding} of ${journalnodes.length} JournalNodes. ${responding - majority(journalnodes) === 0 ? 'If one more fails, writes will be blocked.' : ''}`);
@@ -56,6 +57,9 @@ export function findIssues(state) {
   if (blocks?.underReplicated > 0) {
     const progress = blocks.copying > 0 ? `Replication is in progress for ${plural(blocks.copying, 'block')}.` : 'Replication will start as soon as a suitable DataNode is available.';
     add('warn', plural(blocks.underReplicated, 'under-replicated block'), progress);
+  }
+  for (const { detail, remedy } of state.availabilityZones?.risks ?? []) {
+    add('busy', `Availability zones: ${detail}`, `${remedy[0].toUpperCase()}${remedy.slice(1)}.`);
   }
   // The safe mode message already explains an abandoned import.
   if (state.import?.phase === 'open') {
@@ -170,6 +174,20 @@ function erasureCoding({ groups }) {
       fact('Missing groups', count(groups.missing))));
 }
 
+function availabilityZones({ availabilityZones: outlook }) {
+  if (!outlook) return null;
+  const outcome = (survives) => (survives == null ? badge('busy', 'unknown') : survives ? badge('good', 'survives') : badge('warn', 'at risk'));
+  return el('section', { class: 'card wide' },
+    el('h2', null, 'Availability zones'),
+    el('dl', { class: 'facts' }, fact('Data, if any one zone is lost', outcome(outlook.data))),
+    el('table', null,
+      el('thead', null, el('tr', null, ['If this zone is lost', 'JournalNode quorum', 'Active NameNode'].map((name) => el('th', null, name)))),
+      el('tbody', null, outlook.zones.map((zone) => el('tr', { 'data-key': zone.name },
+        el('th', { scope: 'row' }, zone.name),
+        el('td', null, outcome(zone.quorum)),
+        el('td', null, outcome(zone.namenode)))))));
+}
+
 function journal(state) {
   const { edits } = state;
   return el('section', { class: 'card wide' },
@@ -230,7 +248,7 @@ export function overview(root) {
       show(root,
         banner(state, findIssues(state)),
         identity(state),
-        el('div', { class: 'cards' }, namenodes(state), storage(state), namespace(state), erasureCoding(state), journal(state), failovers(state)),
+        el('div', { class: 'cards' }, namenodes(state), storage(state), namespace(state), erasureCoding(state), availabilityZones(state), journal(state), failovers(state)),
         el('footer', null, state.cluster ? `Cluster ${state.cluster}. This node uses ${state.diskIo}. ` : '', el('a', { href: '/metrics' }, 'Metrics'), ' · ', el('a', { href: '/jmx' }, 'JMX')));
     },
     disconnected() {

@@ -21,6 +21,33 @@ tests:
               description: Its blocks are re-replicated from the remaining replicas.
       - {eval_time: 5m, alertname: HadalNoActiveNamenode, exp_alerts: []}
       - {eval_time: 5m, alertname: HadalNoStandby, exp_alerts: []}
+  - name: a quorum that depends on one availability zone, and data that is soon spread
+    interval: 1m
+    input_series:
+      - {series: 'hadal_namenode_survives_availability_zone_loss{instance="nn1",part="quorum"}', values: 0x40}
+      - {series: 'hadal_namenode_survives_availability_zone_loss{instance="nn1",part="data"}', values: 0x10 1x30}
+    alert_rule_test:
+      - eval_time: 35m
+        alertname: HadalAvailabilityZoneRisk
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: nn1, part: quorum}
+            exp_annotations:
+              summary: The quorum would not survive the loss of an availability zone
+              description: Run `hadal status` for the reason.
+  - name: one failover, and then many
+    interval: 1m
+    input_series:
+      - {series: 'hadal_namenode_elections_total{instance="nn1"}', values: 1x10 2+1x5}
+      - {series: 'hadal_namenode_elections_total{instance="nn2"}', values: 0x4 1x5 2+1x5}
+    alert_rule_test:
+      - {eval_time: 10m, alertname: HadalFrequentElections, exp_alerts: []}
+      - eval_time: 14m
+        alertname: HadalFrequentElections
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: The active role keeps moving
+              description: Search the NameNodes' logs for "active in epoch" and "active role" to find the cause.
   - name: a cluster without an active NameNode
     interval: 15s
     input_series:
@@ -54,7 +81,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, instance: dn2}
             exp_annotations:
-              summary: dn2 cannot reach any other DataNode
+              summary: dn2 cannot reach most other DataNodes
               description: It gets no new replicas. Check that firewalls and routes allow UDP between the DataNodes' ports in both directions.
   - name: a cluster that reports no metrics
     interval: 15s

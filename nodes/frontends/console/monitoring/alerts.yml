@@ -18,6 +18,18 @@ groups:
         annotations:
           summary: No standby NameNode is available
           description: If the active NameNode fails now, no other NameNode can take over.
+      - alert: HadalFrequentElections
+        expr: sum(increase(hadal_namenode_elections_total[10m])) >= 4
+        labels: {severity: warning}
+        annotations:
+          summary: The active role keeps moving
+          description: Search the NameNodes' logs for "active in epoch" and "active role" to find the cause.
+      - alert: HadalFrequentLeaseLapses
+        expr: increase(hadal_namenode_lease_lapses_total[10m]) >= 10
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} often fails to renew its lease in time"
+          description: Calls pause each time. Check the CPU load and the network of the NameNode and JournalNode hosts.
       - alert: HadalNodeUnhealthy
         expr: hadal_namenode_healthy == 0 or hadal_datanode_healthy == 0 or hadal_journalnode_healthy == 0
         for: 2m
@@ -53,6 +65,13 @@ groups:
         annotations:
           summary: "DataNode {{ $labels.datanode }} is dead"
           description: Its blocks are re-replicated from the remaining replicas.
+      - alert: HadalAvailabilityZoneRisk
+        expr: hadal_namenode_survives_availability_zone_loss == 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "The {{ $labels.part }} would not survive the loss of an availability zone"
+          description: Run `hadal status` for the reason.
       - alert: HadalMissingBlocks
         expr: hadal_namenode_missing_blocks > 0
         for: 2m
@@ -98,7 +117,7 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} cannot reach any other DataNode"
+          summary: "{{ $labels.instance }} cannot reach most other DataNodes"
           description: It gets no new replicas. Check that firewalls and routes allow UDP between the DataNodes' ports in both directions.
       - alert: HadalSafeMode
         expr: hadal_namenode_safe_mode == 1 and on(instance) hadal_namenode_state{state="active"} == 1

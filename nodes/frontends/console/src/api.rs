@@ -109,7 +109,24 @@ pub(crate) fn overview(snapshot: &Snapshot, now_ms: u64, has_webhdfs: bool) -> V
         "namenodes": namenodes(snapshot),
         "journalnodes": snapshot.journalnodes.iter().map(|seen| journalnode(snapshot, seen)).collect::<Vec<_>>(),
         "changes": snapshot.changes,
+        "availabilityZones": availability_zones(snapshot),
     })
+}
+
+fn availability_zones(snapshot: &Snapshot) -> Option<Value> {
+    let outlook = snapshot.zone_outlook()?;
+    let zones = outlook.losses.iter().map(
+        |it| json!({ "name": it.zone, "quorum": it.keeps_quorum, "namenode": it.keeps_namenode }),
+    );
+    let risks = outlook
+        .risks
+        .iter()
+        .map(|it| json!({ "detail": it.detail, "remedy": it.remedy }));
+    Some(json!({
+        "data": outlook.keeps_data,
+        "zones": Value::from_iter(zones),
+        "risks": Value::from_iter(risks),
+    }))
 }
 
 /// The DataNodes that share a condition.
@@ -244,6 +261,7 @@ fn datanode(node: &DatanodeStatus) -> Value {
         "software": node.software,
         "heldUp": node.held_up,
         "slow": node.slow,
+        "health": node.health.map(|it| it.label()),
         "impairments": node.impairments.iter().map(ToString::to_string).collect::<Vec<_>>(),
         "capacity": space.capacity,
         "used": space.used,

@@ -11,6 +11,7 @@ use hadal_proto::admin::{
 use hadal_proto::datanode::Impairment;
 use hadal_proto::erasure::GroupStats;
 use hadal_proto::import::{ImportPhase, ImportSummary};
+use hadal_proto::nodes::Health;
 use hadal_proto::qjournal::{JournalState, Standing};
 use hadal_proto::transfer::{DatanodeInfo, PoolInfo};
 use hadal_quic::{Identity, Limit, PathStats};
@@ -135,6 +136,7 @@ impl Collector for NamenodeMetrics {
         build(out, &local.status.software)?;
         namespace_metrics(out, snapshot, &local.stats)?;
         groups(out, &local.stats.groups)?;
+        availability_zones(out, snapshot)?;
         import(out, snapshot.report.stats.import.as_deref())?;
         journal(out, snapshot, &local.stats)?;
         let limits = local.stats.limits.iter();
@@ -144,6 +146,8 @@ impl Collector for NamenodeMetrics {
             Counter "namenode_lost_audit_lines" = local.stats.lost_audit_lines;
             /// Recorded bytes of open files that block recovery found on no DataNode
             Counter "namenode_recovery_lost_bytes" = local.stats.recovery_lost_bytes;
+            /// Write pipelines with one DataNode, for files that should have more replicas
+            Counter "namenode_single_replica_pipelines" = local.stats.single_replica_pipelines;
             /// Results of calls that the retry cache holds
             Gauge "namenode_retry_cache_entries" = local.stats.retry_cache_entries;
             /// Calls rejected or entries dropped because of a limit. The log names the remedy
@@ -195,6 +199,10 @@ fn namespace_metrics(
         state => count_in(nodes, &[state]),
     };
     let states = states.map(|state| (state.name(), count(state) as f64));
+    let healths = Health::ALL.map(|health| {
+        let count = nodes.iter().filter(|it| it.health == Some(health)).count();
+        (health.label(), count as f64)
+    });
     // Merge DataNodes by name to avoid duplicate time series. A rejected clone has the same name as
     // the original DataNode.
     let mut alive = BTreeMap::<&str, bool>::new();
@@ -255,10 +263,26 @@ fn namespace_metrics(
         Gauge "namenode_remaining" in Bytes = fs.remaining;
         /// Number of DataNodes in each state
         Gauge "namenode_datanodes" by "state" = states;
+        /// Number of DataNodes at each level of health. Those worse than `busy` are avoided
+        Gauge "namenode_datanode_health" by "health" = healths;
         /// 1 if this NameNode considers the DataNode alive, 0 if it is dead
         Gauge "namenode_datanode_up" by "datanode" = alive;
         /// Failed volumes per DataNode (only reported for DataNodes that have any)
         Gauge "namenode_datanode_failed_volumes" by "datanode" = failed;
+    }
+    Ok(())
+}
+
+fn availability_zones(out: &mut DescriptorEncoder<'_>, snapshot: &Snapshot) -> fmt::Result {
+    let parts = snapshot
+        .zone_outlook()
+        .into_iter()
+        .flat_map(|it| it.parts());
+    let parts = parts.filter_map(|(part, survives)| Some((part, flag(survives?))));
+    metrics! { out;
+        /// 1 if the `data`, the `quorum` or a `namenode` would survive the loss of any one
+        /// availability zone. Absent if unknown, without zones, or unless this NameNode is active
+        Gauge "namenode_survives_availability_zone_loss" by "part" = parts;
     }
     Ok(())
 }
@@ -312,6 +336,12 @@ fn journal(
     metrics! { out;
         /// Current journal epoch as seen by this NameNode. The epoch increases with every failover
         Gauge "namenode_epoch" = stats.epoch.0;
+        /// Times that this NameNode has become active
+        Counter "namenode_elections" = stats.elections;
+        /// Times that this NameNode's active lease has expired, whether or not it kept the role
+        Counter "namenode_lease_lapses" = stats.lease_lapses;
+        /// Times that this NameNode has discarded its namespace and loaded it again
+        Counter "namenode_namespace_reloads" = stats.namespace_reloads;
         /// Transaction ID of the last edit applied to the namespace
         Gauge "namenode_applied_txid" = stats.last_applied.0;
         /// Highest transaction ID known to be stored on a majority of JournalNodes
@@ -493,7 +523,7 @@ impl Collector for DatanodeMetrics {
             Gauge "datanode_failed_volumes" = info.failed.len();
             /// Data directories whose disk does not complete operations
             Gauge "datanode_hung_volumes" = count(|it| matches!(it, Impairment::HungVolume { .. }));
-            /// 1 if this DataNode cannot reach any other DataNode
+            /// 1 if this DataNode cannot reach most other DataNodes
             Gauge "datanode_isolated" = count(|it| matches!(it, Impairment::Isolated { .. }));
             /// Capacity of the volume
             Gauge "datanode_capacity" in Bytes by "dir" = volumes(|v| v.capacity);

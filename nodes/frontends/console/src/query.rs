@@ -1,6 +1,7 @@
 //! Filters, sorts, and paginates the DataNodes shown in the web UI.
 
 use hadal_proto::admin::{DatanodeState, DatanodeStatus};
+use hadal_proto::nodes::Health;
 use serde::Deserialize;
 use std::cmp::Reverse;
 
@@ -52,6 +53,9 @@ fn used_fraction(node: &DatanodeStatus) -> f64 {
 pub(crate) fn conditions(node: &DatanodeStatus) -> impl Iterator<Item = &'static str> + use<> {
     let all = [
         Some(node.state.name()),
+        node.health
+            .filter(|it| matches!(it, Health::Silent | Health::Overdue))
+            .map(Health::label),
         (node.failed_volumes > 0).then_some("failed volumes"),
         (!node.impairments.is_empty()).then_some("impaired"),
         (!node.slow.is_empty()).then_some("slow"),
@@ -65,6 +69,7 @@ fn urgency(node: &DatanodeStatus) -> u8 {
         DatanodeState::Dead => 6,
         DatanodeState::Refused => 5,
         DatanodeState::Stale => 4,
+        _ if node.health == Some(Health::Silent) => 4,
         _ if node.failed_volumes > 0 || !node.impairments.is_empty() => 3,
         _ if !node.slow.is_empty() => 2,
         DatanodeState::Live => 0,

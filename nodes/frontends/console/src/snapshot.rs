@@ -2,6 +2,8 @@
 
 use crate::history::Change;
 use crate::options::{Member, Profile};
+use hadal_failover::stop_check::Survivor;
+use hadal_failover::zone_check::{self, Duty, ZoneOutlook};
 pub(crate) use hadal_http::wall_ms;
 use hadal_proto::admin::{
     DatanodeState, DatanodeStatus, Diagnosis, JournalStats, NamenodeStats, NodeStatus,
@@ -27,8 +29,10 @@ pub(crate) struct Report {
     pub(crate) stats: FsStats,
     pub(crate) nodes: Vec<DatanodeStatus>,
     /// The IDs of the decommissioned DataNodes, because the state of a dead node does not show
-    /// that. Filled in only on the active NameNode, and only if a node is dead.
+    /// that. Filled in only on the active NameNode, and only if a node is dead or in a zone.
     pub(crate) decommissioned: BTreeSet<String>,
+    /// Whether `nodes` may lack DataNodes that have been down since before the NameNode started.
+    pub(crate) may_be_incomplete: bool,
 }
 
 impl Report {
@@ -60,6 +64,21 @@ impl Unavailable {
 pub(crate) struct PollResult<T> {
     pub(crate) member: Member,
     pub(crate) reply: Result<T, String>,
+    /// Fetched only by the active NameNode of a cluster with availability zones.
+    pub(crate) diagnosis: Option<Diagnosis>,
+}
+
+/// `duty` learns whether the node is ready. Without a diagnosis, it may be, and its zone is unknown.
+fn zone_member<'a>(
+    member: &'a Member,
+    diagnosis: Option<&'a Diagnosis>,
+    duty: impl FnOnce(bool) -> Duty<'a>,
+) -> zone_check::Member<'a> {
+    zone_check::Member {
+        id: &member.name,
+        zone: diagnosis.and_then(|it| it.availability_zone.as_deref()),
+        duty: duty(diagnosis.is_none_or(|it| it.problems.is_empty() && it.not_ready.is_empty())),
+    }
 }
 
 /// The combined latest responses from all nodes.
@@ -79,6 +98,46 @@ pub(crate) struct Snapshot {
 }
 
 impl Snapshot {
+    /// Returns `None` without availability zones, or unless this NameNode is active.
+    pub(crate) fn zone_outlook(&self) -> Option<ZoneOutlook<'_>> {
+        let local = self.local.as_ref().ok();
+        let local = local.filter(|it| it.status.state == HaState::Active)?;
+        let is_automatic = local.stats.automatic_failover == Some(true);
+        let peers = self.peers.iter();
+        let peers = peers.map(|it| (&it.member, it.diagnosis.as_ref(), it.reply.as_ref().ok()));
+        let own = (
+            &self.member,
+            Some(&local.diagnosis),
+            Some(&local.status.state),
+        );
+        let namenodes = peers.chain([own]).map(|(member, diagnosis, state)| {
+            let survivor = state.map(|&state| Survivor {
+                id: &member.name,
+                state,
+                is_automatic,
+            });
+            zone_member(member, diagnosis, |is_ready| {
+                Duty::Namenode(survivor.filter(|_| is_ready))
+            })
+        });
+        let journalnodes = self.journalnodes.iter().map(|it| {
+            zone_member(&it.member, it.diagnosis.as_ref(), |is_ready| {
+                Duty::Journalnode(is_ready && it.reply.is_ok())
+            })
+        });
+        let datanodes = self
+            .report
+            .nodes
+            .iter()
+            .filter(|it| !self.report.is_retired(it));
+        ZoneOutlook::new(
+            &local.stats,
+            &Vec::from_iter(namenodes.chain(journalnodes)),
+            datanodes.map(|it| (it.rack.as_str(), it.state)),
+            self.report.may_be_incomplete,
+        )
+    }
+
     pub(crate) fn state(&self) -> HaState {
         let local = self.local.as_ref();
         local.map_or(HaState::Initializing, |local| local.status.state)

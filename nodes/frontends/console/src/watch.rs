@@ -10,9 +10,12 @@ use hadal_client_core::{
     ClientError, ClientOptions, Dfs, FaultClass, Identity, ProxiedUser, connect,
 };
 use hadal_env::Expect;
-use hadal_proto::admin::{DatanodeState, JournalStats, Request, Response, SafeModeAction};
+use hadal_proto::admin::{
+    DatanodeState, Diagnosis, JournalStats, Request, Response, SafeModeAction,
+};
 use hadal_proto::client;
-use hadal_proto::nodes::ServiceState;
+use hadal_proto::nodes::{NodeEntry, ServiceState};
+use hadal_proto::topology::availability_zone;
 use hadal_proto::usage::LoadWindow;
 use hadal_types::{HaState, Role};
 use std::collections::BTreeSet;
@@ -83,18 +86,24 @@ pub(crate) trait Source: Send + Sync + 'static {
 struct PolledNode<T> {
     member: Member,
     reply: Mutex<Result<T, String>>,
+    diagnosis: Mutex<Option<Diagnosis>>,
 }
 
 impl<T: Clone> PolledNode<T> {
     fn new(member: Member) -> Self {
         let reply = Mutex::new(Err("not polled yet".into()));
-        Self { member, reply }
+        Self {
+            member,
+            reply,
+            diagnosis: Mutex::default(),
+        }
     }
 
     fn seen(&self) -> PollResult<T> {
         PollResult {
             member: self.member.clone(),
             reply: lock(&self.reply).clone(),
+            diagnosis: lock(&self.diagnosis).clone(),
         }
     }
 }
@@ -194,6 +203,7 @@ impl Watch {
                     }
                     other => Err(unexpected(other)),
                 };
+                watch.diagnose(Role::Namenode, peer).await;
                 if is_active {
                     watch.fetch_promotion(&peer.member).await;
                 }
@@ -210,6 +220,7 @@ impl Watch {
                     Ok(Response::JournalStats { stats }) => Ok(stats),
                     other => Err(unexpected(other)),
                 };
+                watch.diagnose(Role::Journalnode, node).await;
             }));
         }
         Ok(watch)
@@ -227,6 +238,24 @@ impl Watch {
 
     async fn local(&self, request: &Request) -> Result<Response, ClientError> {
         self.admin(Role::Namenode, &self.member, request).await
+    }
+
+    /// Fetches a node's readiness and availability zone, if [`Snapshot::zone_outlook`] needs them.
+    async fn diagnose<T>(&self, role: Role, node: &PolledNode<T>) {
+        let is_needed = lock(&self.known).local.as_ref().is_ok_and(|it| {
+            it.status.state == HaState::Active
+                && (it.diagnosis.availability_zone.is_some() || it.stats.zone_exposure.is_some())
+        });
+        let responds = lock(&node.reply).is_ok();
+        let mut found = None;
+        if is_needed
+            && responds
+            && let Ok(Response::Diagnosis { diagnosis }) =
+                self.admin(role, &node.member, &Request::Diagnose).await
+        {
+            found = Some(diagnosis);
+        }
+        *lock(&node.diagnosis) = found;
     }
 
     /// Fetches the details of the active NameNode's last promotion.
@@ -338,17 +367,20 @@ impl Watch {
         let (address, request) = (&self.member.address, &Request::DatanodeReport);
         let expect = Expect::node(Role::Namenode, self.member.name.clone());
         let reply = dfs.admin(address, &expect, request).await;
-        let has_dead = matches!(
+        let needs_list = matches!(
             &reply,
             Ok(Response::Datanodes { nodes, .. })
-                if nodes.iter().any(|it| it.state == DatanodeState::Dead)
+                if nodes.iter().any(|it| {
+                    it.state == DatanodeState::Dead || availability_zone(&it.rack).is_some()
+                })
         );
-        let mut decommissioned = BTreeSet::new();
+        let (mut decommissioned, mut may_be_incomplete) = (BTreeSet::new(), true);
         // If this call fails, as it does on a standby, the UI warns about every dead node.
-        if has_dead
+        if needs_list
             && let Ok(Response::Nodes { nodes, .. }) =
                 dfs.admin(address, &expect, &Request::ListNodes).await
         {
+            may_be_incomplete = nodes.iter().any(NodeEntry::is_absent);
             let done = nodes
                 .into_iter()
                 .filter(|it| it.state == ServiceState::Decommissioned);
@@ -361,6 +393,7 @@ impl Watch {
                     stats,
                     nodes,
                     decommissioned,
+                    may_be_incomplete,
                 });
                 *known = Some((Instant::now(), Arc::clone(&report)));
                 report

@@ -1,6 +1,7 @@
 //! Serves BLOCK_CHECKSUM and BLOCK_GROUP_CHECKSUM.
 
 use crate::client::{Client, ClientError};
+use crate::slow_response::respond_with;
 use crate::status::status_of;
 use hadal_datanode::LocalShard;
 use hadal_env::Sockets;
@@ -69,14 +70,16 @@ async fn respond<E: Sockets>(
     request: Request,
     options: BlockChecksumOptionsProto,
 ) -> Result<(), ClientError> {
-    let response = match compute(&client.front_end.shard, request, options).await {
-        Ok(checksum) => BlockOpResponseProto {
-            checksum_response: Some(checksum),
-            ..BlockOpResponseProto::new(Status::Success, "")
-        },
-        Err(fault) => client.failed(status_of(fault.class), fault.message),
+    let response = async {
+        match compute(&client.front_end.shard, request, options).await {
+            Ok(checksum) => BlockOpResponseProto {
+                checksum_response: Some(checksum),
+                ..BlockOpResponseProto::new(Status::Success, "")
+            },
+            Err(fault) => client.failed(status_of(fault.class), fault.message),
+        }
     };
-    client.send_message(&response).await
+    respond_with(client, Box::pin(response)).await
 }
 
 async fn compute<E: Sockets>(

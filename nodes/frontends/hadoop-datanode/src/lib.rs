@@ -26,6 +26,7 @@ mod read;
 mod rpc;
 mod server;
 mod short_circuit;
+mod slow_response;
 mod status;
 mod target;
 mod transfer;

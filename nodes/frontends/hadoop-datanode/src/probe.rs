@@ -3,7 +3,8 @@
 //! In HDFS, the kernel resets a killed node's TCP connections immediately, while a node that is
 //! merely unresponsive times out after a minute. Over QUIC, both cases look like silence. However,
 //! the kernel responds to a datagram sent to a closed port with an ICMP error, which a probe can
-//! detect. If a firewall drops the ICMP error, the stream timeout applies.
+//! detect. If a firewall drops the ICMP error, the node counts as silent
+//! ([`hadal_quic::Liveness`]).
 
 use crate::status::Failure;
 use futures_util::future::join_all;

@@ -72,14 +72,18 @@ pub(crate) async fn targets_of<E: Sockets>(
         .into_iter()
         .enumerate()
         .map(|(index, (target, address))| async move {
-            match within(shard.env(), timeout_ms, shard.peer_name(pool, address)).await {
+            let name = within(shard.env(), timeout_ms, shard.peer_name(pool, address)).await;
+            match name.flatten() {
                 Some(Ok(name)) => Ok(ReplicaTarget { name, ..target }),
                 Some(Err(error)) => Err(failed(index, FaultClass::Retry, error.to_string())),
-                None => Err(failed(
-                    index,
-                    FaultClass::Retry,
-                    format!("{address} is not responding"),
-                )),
+                None => Err(match shard.diagnose_links(pool).await {
+                    Some(fault) => Failure::here(fault),
+                    None => failed(
+                        index,
+                        FaultClass::Retry,
+                        format!("{address} is not responding"),
+                    ),
+                }),
             }
         });
     tokio::select! {

@@ -2,6 +2,7 @@
 
 use crate::client::{Client, ClientError};
 use crate::front_end::FrontEnd;
+use crate::slow_response::respond_with;
 use crate::status::Failure;
 use crate::target::targets_of;
 use hadal_env::Sockets;
@@ -13,11 +14,13 @@ pub(crate) async fn transfer_block<E: Sockets>(
     client: &Client<E>,
     request: &OpTransferBlockProto,
 ) -> Result<(), ClientError> {
-    let response = match copy(&client.front_end, request).await {
-        Ok(()) => BlockOpResponseProto::new(Status::Success, ""),
-        Err(failure) => client.failed(failure.status, failure.reason),
+    let response = async {
+        match copy(&client.front_end, request).await {
+            Ok(()) => BlockOpResponseProto::new(Status::Success, ""),
+            Err(failure) => client.failed(failure.status, failure.reason),
+        }
     };
-    client.send_message(&response).await
+    respond_with(client, Box::pin(response)).await
 }
 
 async fn copy<E: Sockets>(

@@ -5,6 +5,7 @@ use crate::client::{Client, ClientError, Input};
 use crate::framer::Framer;
 use crate::front_end::FrontEnd;
 use crate::probe::{PROBE_INTERVAL_MS, find_dead};
+use crate::slow_response::SlowResponse;
 use crate::status::Failure;
 use crate::target::{forget, link, targets_of};
 use bytes::{Bytes, BytesMut};
@@ -31,6 +32,9 @@ use tokio::sync::Mutex;
 
 /// How long to wait for another packet before flushing the full packets received so far.
 const FLUSH_DELAY_MS: u64 = 1;
+/// The average interval between heartbeat acks. The first can take three times as long, which must
+/// be less than the socket timeout that `hadal client-config` sets.
+const KEEP_ALIVE_MS: u64 = 2_000;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Phase {
@@ -45,6 +49,7 @@ enum Phase {
 struct Pipeline<'a, E: Sockets> {
     client: &'a Client<E>,
     request: &'a OpWriteBlockProto,
+    response: SlowResponse,
     framer: RefCell<Framer>,
     phase: Cell<Phase>,
     /// Whether the pipeline has acknowledged anything since the watchdog's last check.
@@ -70,13 +75,21 @@ pub(crate) async fn write_block<E: Sockets>(
         item: "WRITE_BLOCK",
         detail: error.to_string(),
     })?;
-    let (header, chunker) = match translate(&client.front_end, request, checksum).await {
+    let response = SlowResponse::new(started);
+    let translated = response
+        .during(
+            client,
+            pin!(translate(&client.front_end, request, checksum)),
+        )
+        .await;
+    let (header, chunker) = match translated {
         Ok(translated) => translated,
-        Err(failure) => return fail_setup(client, request, failure).await,
+        Err(failure) => return fail_setup(client, request, &response, failure).await,
     };
     let pipeline = &Pipeline {
         client,
         request,
+        response,
         framer: RefCell::new(Framer::new(chunker)),
         phase: Cell::new(Phase::Setup),
         has_progressed: Cell::new(false),
@@ -122,6 +135,7 @@ fn adjust_blame<E: Sockets>(client: &Client<E>, failure: Failure) -> Failure {
 async fn fail_setup<E: Sockets>(
     client: &Client<E>,
     request: &OpWriteBlockProto,
+    slow: &SlowResponse,
     failure: Failure,
 ) -> Result<(), ClientError> {
     let failure = adjust_blame(client, failure);
@@ -138,7 +152,7 @@ async fn fail_setup<E: Sockets>(
         );
         response.first_bad_link = Some(link(bad_target));
     }
-    client.send_message(&response).await
+    client.send(slow.finish(response)).await
 }
 
 impl<E: Sockets> Pipeline<'_, E> {
@@ -148,13 +162,15 @@ impl<E: Sockets> Pipeline<'_, E> {
     async fn keep_alive(&self) -> Infallible {
         let nodes = self.request.targets.len() + 1;
         let interval_ms = ack_timeout_step_ms(self.client.front_end.options().stream_timeout_ms);
-        if nodes == 1 {
-            return pending().await;
-        }
         let mut previous = None;
         loop {
-            pause(self.client.env(), interval_ms.max(1)).await;
+            pause(self.client.env(), interval_ms.clamp(1, KEEP_ALIVE_MS)).await;
             let _sending = self.sending.lock().await;
+            if self.phase.get() == Phase::Setup
+                && let Some(padding) = self.response.poll_padding(self.client.env().now())
+            {
+                drop(self.client.send(padding).await);
+            }
             let oldest = self.framer.borrow().ack_tracker.oldest();
             if oldest.is_some() && oldest == previous && self.phase.get() == Phase::Streaming {
                 let ack = PipelineAckProto::new(HEARTBEAT, nodes);
@@ -166,7 +182,7 @@ impl<E: Sockets> Pipeline<'_, E> {
     }
 
     /// Blames the next node just before the client would give up on the setup and blame this one.
-    /// The protocol has no heartbeats at this stage, and the timeouts of the steps can add up.
+    /// The timeouts of the steps can add up.
     async fn setup_timeout(&self, started: Tick) -> Failure {
         let stream_timeout_ms = self.client.front_end.options().stream_timeout_ms;
         let targets = self.request.targets.len();
@@ -240,7 +256,7 @@ impl<E: Sockets> Pipeline<'_, E> {
         let phase = self.phase.replace(Phase::Failed);
         let _sending = self.sending.lock().await;
         match phase {
-            Phase::Setup => fail_setup(self.client, self.request, failure).await,
+            Phase::Setup => fail_setup(self.client, self.request, &self.response, failure).await,
             Phase::Streaming => {
                 let packet = self
                     .framer
@@ -267,7 +283,9 @@ impl<E: Sockets> Pipeline<'_, E> {
             (Phase::Failed, _) => return Err(ClientError::Disconnected),
             (Phase::Setup, _) => {
                 self.phase.set(Phase::Streaming);
-                put_message(&mut out, &BlockOpResponseProto::new(Status::Success, ""));
+                out = self
+                    .response
+                    .finish(BlockOpResponseProto::new(Status::Success, ""));
             }
             (Phase::Streaming, Some(sequence)) => {
                 let ack_tracker = &mut self.framer.borrow_mut().ack_tracker;

@@ -129,7 +129,7 @@ protocols! {
             // These two calls apply to HDFS's non-rolling upgrades, which are never in progress in
             // Hadal.
             "upgradeStatus" => response(&FlagProto { result: true }),
-            "finalizeUpgrade" => call.forward_unit(Request::CheckSuperuser { request: None }).await,
+            "finalizeUpgrade" => call.finalize_upgrade().await,
         }
         "org.apache.hadoop.hdfs.protocol.proto.AclProtos" {
             "getAclStatus" => call.get_acl_status().await,

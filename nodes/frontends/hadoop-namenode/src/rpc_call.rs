@@ -211,7 +211,7 @@ impl<'a, E: Sockets> RpcCall<'a, E> {
             client,
             call,
             seen: TxId(state.and_then(|state| state.try_into().ok()).unwrap_or(0)),
-            from_standby: state.is_some() && request.is_standby_read(),
+            from_standby: state.is_some(),
             supports_encryption: self.supports_encryption.get(),
             proxied: Some(self.session.user.clone()),
             request,
@@ -315,20 +315,31 @@ impl<'a, E: Sockets> RpcCall<'a, E> {
         self.forward_unit(request(path)).await
     }
 
-    /// Checks that the user is a superuser, then makes an administrative call.
-    pub(crate) async fn admin_call(
-        &self,
-        request: admin::Request,
-    ) -> Result<admin::Response, Failure> {
-        let check = Request::CheckSuperuser {
-            request: Some(Box::new(request.clone())),
-        };
+    /// Checks that the user is a superuser, in any HA state. `request` is for the audit log.
+    async fn check_superuser(&self, request: Option<Box<admin::Request>>) -> Result<(), Fault> {
+        let check = Request::CheckSuperuser { request };
         let check = ClientCall {
             client: ClientId(self.client),
             context: self.call.caller_context(),
             ..unnumbered_call(self.session.user.clone(), check)
         };
         self.send(&check).await?;
+        Ok(())
+    }
+
+    /// Succeeds on every NameNode, because `dfsadmin` calls them all.
+    pub(crate) async fn finalize_upgrade(&self) -> CallResult {
+        self.check_superuser(None).await?;
+        response(&EmptyProto {})
+    }
+
+    /// Checks that the user is a superuser, then makes an administrative call.
+    pub(crate) async fn admin_call(
+        &self,
+        request: admin::Request,
+    ) -> Result<admin::Response, Failure> {
+        self.check_superuser(Some(Box::new(request.clone())))
+            .await?;
         Ok(self.front_end.namenode.admin(request).await?)
     }
 

@@ -24,8 +24,12 @@ impl<E: Sockets> RpcCall<'_, E> {
             .namenode
             .admin(admin::Request::Diagnose)
             .await?;
-        let obstacle =
+        let mut obstacle =
             parts!(diagnosed, admin::Response::Diagnosis { diagnosis } => diagnosis.not_ready);
+        if !obstacle.is_empty() && self.is_in_safe_mode().await {
+            // Scripts match on HDFS's wording.
+            obstacle = format!("The NameNode is in safemode. Details: {obstacle}");
+        }
         response(&GetServiceStatusResponseProto {
             state: ha_state(state).into(),
             ready_to_become_active: Some(obstacle.is_empty()),
@@ -52,7 +56,7 @@ impl<E: Sockets> RpcCall<'_, E> {
         if to == HaState::Active && !force && self.front_end.shared.options.automatic_failover {
             return self.graceful_failover().await;
         }
-        self.admin_command(admin::Request::Transition { to, force })
+        self.change_state(admin::Request::Transition { to, force })
             .await
     }
 
@@ -60,12 +64,39 @@ impl<E: Sockets> RpcCall<'_, E> {
     pub(crate) async fn graceful_failover(&self) -> CallResult {
         let status = self.front_end.namenode.admin(admin::Request::GetStatus);
         let to = parts!(status.await?, admin::Response::Status { status } => status.name);
-        self.admin_command(admin::Request::Failover {
+        self.change_state(admin::Request::Failover {
             to,
             force_fence: false,
             force_active: false,
         })
         .await
+    }
+
+    /// Requests a role change, and reports a refusal as HDFS does.
+    async fn change_state(&self, request: admin::Request) -> CallResult {
+        match self.admin_command(request).await {
+            Err(Failure {
+                class: exception::ILLEGAL_ARGUMENT,
+                mut message,
+                ..
+            }) => {
+                if self.is_in_safe_mode().await {
+                    // Scripts match on HDFS's wording.
+                    message += ". NameNode still not leave safemode";
+                }
+                Err(Failure::new(exception::SERVICE_FAILED, message))
+            }
+            outcome => outcome,
+        }
+    }
+
+    async fn is_in_safe_mode(&self) -> bool {
+        let action = admin::SafeModeAction::Get;
+        let answer = self
+            .front_end
+            .namenode
+            .admin(admin::Request::SafeMode { action });
+        matches!(answer.await, Ok(admin::Response::SafeMode { on: true, .. }))
     }
 
     pub(crate) async fn get_groups_for_user(&self) -> CallResult {

@@ -4,9 +4,9 @@ use hadal_client_core::{Dfs, NamenodeAddress};
 use hadal_env::Expect;
 use hadal_hadoop::hdfs::host_of;
 use hadal_http::exception::{IO, RemoteException};
-use hadal_proto::admin::{DatanodeState, DatanodeStatus, Request, Response, Space};
+use hadal_proto::admin::{DatanodeStatus, Request, Response, Space};
 use hadal_proto::client::ReplicaTarget;
-use hadal_proto::datanode::Impairment;
+use hadal_proto::topology::{ClientRacks, availability_zone};
 use hadal_types::{DatanodeUuid, Role};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -27,7 +27,8 @@ pub(crate) struct Datanode {
     pub(crate) data: SocketAddr,
     /// The HTTP server address.
     pub(crate) http: SocketAddr,
-    /// Whether the node is in service and can reach the other DataNodes.
+    rack: String,
+    /// Whether the node is in service, responsive and not slow.
     is_healthy: bool,
     pub(crate) space: Space,
     pub(crate) streams: u32,
@@ -44,14 +45,13 @@ impl Datanode {
         if http.ip().is_unspecified() {
             http.set_ip(data.ip());
         }
-        let mut impairments = status.impairments.iter();
-        let is_isolated = impairments.any(|it| matches!(it, Impairment::Isolated { .. }));
         (http.port() != 0).then_some(Self {
             uuid: status.uuid,
             host: status.host(),
+            rack: status.rack.clone(),
             data,
             http,
-            is_healthy: status.state == DatanodeState::Live && !is_isolated,
+            is_healthy: !status.is_avoided(),
             space: status.space(),
             streams: status.streams,
         })
@@ -97,15 +97,17 @@ pub(crate) struct Datanodes {
     namenode: NamenodeAddress,
     cache: Mutex<Option<(Instant, Arc<[Datanode]>)>>,
     round_robin: AtomicUsize,
+    client_racks: ClientRacks,
 }
 
 impl Datanodes {
-    pub(crate) fn new(dfs: Dfs, namenode: NamenodeAddress) -> Self {
+    pub(crate) fn new(dfs: Dfs, namenode: NamenodeAddress, client_racks: ClientRacks) -> Self {
         Self {
             dfs,
             namenode,
             cache: Mutex::default(),
             round_robin: AtomicUsize::new(0),
+            client_racks,
         }
     }
 
@@ -132,8 +134,8 @@ impl Datanodes {
         Ok(nodes)
     }
 
-    /// Picks a DataNode for new data. Prefers a node on the client's host and falls back to
-    /// round-robin.
+    /// Picks a DataNode for new data. Prefers a node on the client's host, then the nodes in its
+    /// availability zone, which take turns.
     pub(crate) fn any<'n>(
         &self,
         nodes: &'n [Datanode],
@@ -145,8 +147,12 @@ impl Datanodes {
             nodes.filter(|node| predicate(node)).collect()
         };
         let is_local = |node: &Datanode| Some(node.data.ip()) == client;
+        let rack = client.and_then(|it| self.client_racks.rack_of(it));
+        let zone = rack.as_deref().and_then(availability_zone);
+        let is_near = |node: &Datanode| zone.is_some() && availability_zone(&node.rack) == zone;
         let choices = [
             usable(&|node| node.is_healthy && is_local(node)),
+            usable(&|node| node.is_healthy && is_near(node)),
             usable(&|node| node.is_healthy),
             usable(&|_| true),
         ];
@@ -163,7 +169,9 @@ impl Datanodes {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
+    use hadal_proto::admin::DatanodeState;
     use hadal_proto::datanode::HttpAddress;
+    use hadal_proto::datanode::Impairment;
 
     pub(crate) fn status(state: &str, http: &str) -> DatanodeStatus {
         DatanodeStatus {
@@ -182,6 +190,7 @@ pub(crate) mod tests {
             held_up: Vec::new(),
             shards: 1,
             slow: Vec::new(),
+            health: None,
             impairments: Vec::new(),
             replicas: 0,
         }

@@ -29,6 +29,7 @@ use hadal_http::upload::{Upload, finish, split_request};
 use hadal_http::url_token::DELEGATION;
 use hadal_http::{Credential, GRANT, ReverseDns, STATIC_USER};
 use hadal_proto::encryption::FileEncryption;
+use hadal_proto::topology::ClientRacks;
 use hadal_proto::{check_new_path, client};
 use hadal_types::{HaState, InodeId};
 use prost::Message;
@@ -68,6 +69,7 @@ pub fn namenode(
     options: Options,
     local_namenode: NamenodeAddress,
     data: DataPath,
+    client_racks: ClientRacks,
 ) -> Result<Router, ClientError> {
     let mut local = ClientOptions {
         namenodes: vec![local_namenode.clone()],
@@ -85,7 +87,7 @@ pub fn namenode(
         nameservice: Nameservice::new(options)?,
         local_namenode: local.clone(),
         fsck: Servlet::new(local_namenode.clone()),
-        datanodes: Datanodes::new(local, local_namenode),
+        datanodes: Datanodes::new(local, local_namenode, client_racks),
         host_names: ReverseDns::default(),
         data,
     };

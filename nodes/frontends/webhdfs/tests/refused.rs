@@ -101,7 +101,12 @@ async fn rejected_requests_never_reach_a_namenode() {
             name: "nn1".into(),
             address: address.into(),
         };
-        let namenode_routes = namenode(options.clone(), local_namenode, DataPath::default());
+        let namenode_routes = namenode(
+            options.clone(),
+            local_namenode,
+            DataPath::default(),
+            Default::default(),
+        );
         for routes in [namenode_routes.unwrap(), datanode(vec![options]).unwrap()] {
             let limits = hadal_http::ConnectionLimits {
                 control: 4096,

@@ -70,7 +70,10 @@ fn long_write_survives_failure_of_each_pipeline_node() {
     let _turn = take_turn();
     let cluster = TestCluster::start(5);
     let client = TestClient::new(&cluster);
-    let dfs = client.dfs_quick(|options| options.replacement.best_effort = false);
+    let dfs = client.dfs_quick(|options| {
+        options.replacement.best_effort = false;
+        options.replacement.min_replication = 0;
+    });
     let pattern = Pattern(5);
     let (path, part) = ("/long", long_mib() / (FAULTS + 1));
     let mut out = client

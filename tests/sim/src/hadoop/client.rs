@@ -1,14 +1,17 @@
 //! A file system client that fails over between NameNodes and between replicas.
 
 use super::connection::{Connection, Error};
+use super::settings::Settings;
 use crate::env::SimEnv;
-use hadal_env::{Address, Clock, Net, Random, Runtime, pause};
+use hadal_env::{Address, Clock, Net, Random, Runtime, pause, within};
 use hadal_hadoop::client::{GetBlockLocationsRequestProto, GetBlockLocationsResponseProto};
 use hadal_hadoop::exception;
-use hadal_hadoop::hdfs::LocatedBlockProto;
+use hadal_hadoop::hdfs::{DatanodeInfoProto, LocatedBlockProto};
 use prost::Message;
+use std::cell::RefCell;
 use std::io;
 use std::ops::Range;
+use std::rc::Rc;
 
 /// The name of the NameNode's client protocol.
 pub const CLIENT_PROTOCOL: &str = "org.apache.hadoop.hdfs.protocol.ClientProtocol";
@@ -17,6 +20,9 @@ const RETRY_WINDOW_MS: u64 = 15_000;
 const RETRY_PAUSE_MS: u64 = 200;
 /// Java counts attempts, so a call does not use up its retries while the NameNode holds it.
 const HELD_CALL_WINDOW_MS: u64 = 150_000;
+
+/// The DataNodes that a client with [`Settings`] has tried to connect to.
+pub(crate) type Contacts = Rc<RefCell<Vec<DatanodeInfoProto>>>;
 
 /// Simulates one Java process with a `DistributedFileSystem`.
 pub struct Client {
@@ -29,6 +35,9 @@ pub struct Client {
     /// NameNode addresses, in the order they are tried.
     namenodes: Vec<Address>,
     connection: Option<Connection>,
+    /// `None` stands for Hadoop's defaults.
+    pub(super) settings: Option<Settings>,
+    pub(crate) contacts: Contacts,
 }
 
 impl Client {
@@ -44,7 +53,36 @@ impl Client {
             calls: 0,
             namenodes: namenodes.into_iter().map(Into::into).collect(),
             connection: None,
+            settings: None,
+            contacts: Rc::default(),
         }
+    }
+
+    /// Replaces Hadoop's default settings.
+    #[must_use]
+    pub fn with_settings(mut self, settings: Settings) -> Self {
+        self.settings = Some(settings);
+        self
+    }
+
+    pub(super) async fn dial(&self, node: &DatanodeInfoProto) -> io::Result<Connection> {
+        let Some(settings) = self.settings else {
+            return Connection::to_datanode(&self.env, node).await;
+        };
+        self.contacts.borrow_mut().push(node.clone());
+        // The kernel repeats an unanswered SYN until the client gives up.
+        let dialing = async {
+            loop {
+                match Connection::to_datanode(&self.env, node).await {
+                    Err(error) if error.kind() == io::ErrorKind::TimedOut => {}
+                    result => return result,
+                }
+            }
+        };
+        let dialed = within(&self.env, settings.socket_timeout_ms, dialing).await;
+        let mut connection = dialed.ok_or(io::ErrorKind::TimedOut)??;
+        connection.set_socket_timeout(settings.socket_timeout_ms);
+        Ok(connection)
     }
 
     /// Calls a ClientProtocol method on the active NameNode. Retries reuse the call ID.
@@ -62,11 +100,17 @@ impl Client {
             _ => RETRY_WINDOW_MS,
         };
         let deadline = self.env.now().after_ms(window_ms);
+        let env = self.env.clone();
+        let timeout_ms = self
+            .settings
+            .map_or(HELD_CALL_WINDOW_MS, |it| it.rpc_timeout_ms);
         loop {
-            let error = match self.attempt(method, request).await {
-                Ok(response) => return Ok(response),
-                Err(error) => error,
-            };
+            let error =
+                match within(&env, timeout_ms, Box::pin(self.attempt(method, request))).await {
+                    Some(Ok(response)) => return Ok(response),
+                    Some(Err(error)) => error,
+                    None => Error::Io(io::ErrorKind::TimedOut.into()),
+                };
             match &error {
                 Error::Remote { class, .. } if class == exception::RETRIABLE => {}
                 Error::Remote { class, .. } if class != exception::STANDBY => return Err(error),
@@ -152,12 +196,7 @@ impl Client {
     ) -> Result<bytes::Bytes, Error> {
         let mut outcome = Err(io::Error::other("the block has no replicas").into());
         for node in &block.locs {
-            let read = async {
-                Connection::to_datanode(&self.env, node)
-                    .await?
-                    .read(block, range.clone())
-                    .await
-            };
+            let read = async { self.dial(node).await?.read(block, range.clone()).await };
             outcome = read.await;
             if outcome.is_ok() {
                 break;

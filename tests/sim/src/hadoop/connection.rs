@@ -1,6 +1,7 @@
 //! A client's TCP connection, which speaks Hadoop RPC or DataTransferProtocol one message at a
 //! time.
 
+use super::settings::SOCKET_TIMEOUT_MS;
 use crate::env::SimEnv;
 use crate::network::SimStream;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -22,8 +23,6 @@ use std::ops::Range;
 
 /// The Java client's default checksum.
 pub const JAVA_CHECKSUM: DataChecksum = DataChecksum::crc32c(512);
-/// How long to wait for an unresponsive server (`dfs.client.socket-timeout`).
-const TIMEOUT_MS: u64 = 60_000;
 
 /// An error from a Hadoop client operation.
 #[derive(Debug, thiserror::Error)]
@@ -50,6 +49,7 @@ pub struct Connection {
     stream: SimStream,
     buffer: BytesMut,
     channel: RefCell<Option<Channel>>,
+    socket_timeout_ms: u64,
     read_timeout_ms: u64,
     /// The last txid that the client claims to have seen, which is sent with each call.
     pub state_id: Option<i64>,
@@ -94,7 +94,8 @@ impl Connection {
             stream,
             buffer: BytesMut::new(),
             channel: RefCell::default(),
-            read_timeout_ms: TIMEOUT_MS,
+            socket_timeout_ms: SOCKET_TIMEOUT_MS,
+            read_timeout_ms: SOCKET_TIMEOUT_MS,
             state_id: None,
         })
     }
@@ -109,16 +110,23 @@ impl Connection {
         Self::open(env, SocketAddr::new(host, node.id.xfer_port as u16)).await
     }
 
+    pub(super) fn set_socket_timeout(&mut self, ms: u64) {
+        (self.socket_timeout_ms, self.read_timeout_ms) = (ms, ms);
+    }
+
     /// Extends the read timeout by 5 s per node, as the Java client does for a pipeline.
     pub fn set_pipeline_length(&mut self, nodes: usize) {
-        self.read_timeout_ms = TIMEOUT_MS + 5_000 * nodes as u64;
+        self.read_timeout_ms = self.socket_timeout_ms + 5_000 * nodes as u64;
     }
 
     /// Reads the next ack, skipping successful heartbeats. The Java client's timeout also runs
     /// while it is idle, but its own heartbeats limit the loss to half a socket timeout. This
     /// method assumes that worst case.
     pub async fn ack(&mut self) -> io::Result<PipelineAckProto> {
-        let (env, timeout_ms) = (self.env.clone(), self.read_timeout_ms - TIMEOUT_MS / 2);
+        let (env, timeout_ms) = (
+            self.env.clone(),
+            self.read_timeout_ms - self.socket_timeout_ms / 2,
+        );
         loop {
             let ack = within(&env, timeout_ms, self.message()).await;
             let ack: PipelineAckProto = ack.ok_or(io::ErrorKind::TimedOut)??;
@@ -146,7 +154,7 @@ impl Connection {
         } else {
             &sealed[..]
         };
-        write_all(&self.env, &self.stream, bytes, TIMEOUT_MS).await
+        write_all(&self.env, &self.stream, bytes, SOCKET_TIMEOUT_MS).await
     }
 
     /// Reads until `take` returns a value.

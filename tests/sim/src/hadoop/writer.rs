@@ -6,8 +6,8 @@ use super::client::Client;
 use super::connection::{Connection, Error, JAVA_CHECKSUM, header_of, write_request};
 use hadal_env::{Random, Runtime, pause};
 use hadal_hadoop::client::{
-    AbandonBlockRequestProto, AddBlockRequestProto, CompleteRequestProto, CreateFlag,
-    CreateRequestProto, EmptyProto, FileResponseProto, FlagProto,
+    AbandonBlockRequestProto, AddBlockRequestProto, AppendRequestProto, AppendResponseProto,
+    CompleteRequestProto, CreateFlag, CreateRequestProto, EmptyProto, FileResponseProto, FlagProto,
     GetAdditionalDatanodeRequestProto, LocatedBlockResponseProto,
     UpdateBlockForPipelineRequestProto, UpdatePipelineRequestProto,
 };
@@ -32,9 +32,12 @@ pub struct Writer<'a> {
     path: String,
     file_id: Option<u64>,
     block_size: usize,
+    replication: usize,
+    /// The partial block that an append continues, until its pipeline has been set up.
+    reopened: Option<LocatedBlockProto>,
     /// The most recently finished block.
     previous: Option<ExtendedBlockProto>,
-    /// The bytes of the current block.
+    /// The bytes of the current block, with zeros for those from before an append.
     data: Vec<u8>,
     pipeline: Option<Pipeline>,
     replaces_nodes: bool,
@@ -46,6 +49,8 @@ struct Pipeline {
     /// The block being written. Its locations list the nodes that remain in the pipeline.
     block: LocatedBlockProto,
     connection: Connection,
+    /// The length of the block before an append. The writer does not know those bytes.
+    base: usize,
     acked: usize,
     seqno: i64,
 }
@@ -79,17 +84,55 @@ impl Client {
             ..CreateRequestProto::default()
         };
         let created: FileResponseProto = self.call("create", &request).await?;
-        Ok(Writer {
+        let status = created.fs.expect("the response has a file status");
+        Ok(self.writer(path, status.file_id, replication, block_size))
+    }
+
+    /// Reopens a file that was created with these parameters.
+    ///
+    /// # Errors
+    /// Returns the same errors as [`Self::call`].
+    pub async fn append(
+        &mut self,
+        path: &str,
+        replication: u16,
+        block_size: u64,
+    ) -> Result<Writer<'_>, Error> {
+        let request = AppendRequestProto {
+            src: path.into(),
+            client_name: self.name.clone(),
+            flag: None,
+        };
+        let appended: AppendResponseProto = self.call("append", &request).await?;
+        let status = appended.stat.expect("the response has a file status");
+        let mut writer = self.writer(path, status.file_id, replication, block_size);
+        if let Some(block) = appended.block {
+            writer.data = vec![0; block.b.block().length as usize];
+            writer.reopened = Some(block);
+        }
+        Ok(writer)
+    }
+
+    fn writer(
+        &mut self,
+        path: &str,
+        file_id: Option<u64>,
+        replication: u16,
+        block_size: u64,
+    ) -> Writer<'_> {
+        Writer {
             client: self,
             path: path.into(),
-            file_id: created.fs.expect("the response has a file status").file_id,
+            file_id,
             block_size: block_size as usize,
+            replication: replication.into(),
+            reopened: None,
             previous: None,
             data: Vec::new(),
             pipeline: None,
             replaces_nodes: false,
             failed: Vec::new(),
-        })
+        }
     }
 }
 
@@ -107,7 +150,7 @@ impl Writer<'_> {
     }
 
     /// Makes the writer fail unless it can replace each DataNode that it drops, as Java's client
-    /// does by default after an `hflush` at replication 3.
+    /// does by default after an `hflush` at replication 3. Its settings may allow fewer nodes.
     #[must_use]
     pub fn replacing_nodes(self) -> Self {
         Self {
@@ -208,7 +251,15 @@ impl Writer<'_> {
         // Vary the packet size, since real clients use different sizes.
         let packet_bytes = [PACKET_BYTES, 16 * CHUNK][self.client.env.random_u64() as usize % 2];
         while let Err(bad_index) = pipeline.send(&self.data, packet_bytes, action).await {
-            self.recover(&mut pipeline, bad_index, action).await?;
+            let stage = match action {
+                PacketAction::LastInBlock => BlockConstructionStage::PipelineCloseRecovery,
+                _ => BlockConstructionStage::PipelineSetupStreamingRecovery,
+            };
+            pipeline.block.b.num_bytes = Some(pipeline.acked as u64);
+            pipeline.connection = self
+                .resume(&mut pipeline.block, Some(bad_index), stage)
+                .await?;
+            self.client.env.count_event("hadoop pipeline recoveries");
             if action == PacketAction::LastInBlock {
                 break;
             }
@@ -218,6 +269,19 @@ impl Writer<'_> {
     }
 
     async fn new_pipeline(&mut self) -> Result<Pipeline, Error> {
+        if let Some(mut block) = self.reopened.take() {
+            let (base, stage) = (
+                block.b.block().length as usize,
+                BlockConstructionStage::PipelineSetupAppend,
+            );
+            return Ok(Pipeline {
+                connection: self.resume(&mut block, None, stage).await?,
+                block,
+                base,
+                acked: base,
+                seqno: 0,
+            });
+        }
         let mut exclude = Vec::new();
         for _ in 0..ATTEMPTS {
             let block = self.add_block(&exclude).await?;
@@ -229,6 +293,7 @@ impl Writer<'_> {
                     return Ok(Pipeline {
                         block,
                         connection,
+                        base: 0,
                         acked: 0,
                         seqno: 0,
                     });
@@ -254,7 +319,9 @@ impl Writer<'_> {
         block: &LocatedBlockProto,
         request: OpWriteBlockProto,
     ) -> Result<Connection, usize> {
-        let mut connection = Connection::to_datanode(&self.client.env, &block.locs[0])
+        let mut connection = self
+            .client
+            .dial(&block.locs[0])
             .await
             .map_err(|_| 0_usize)?;
         connection.set_pipeline_length(block.locs.len());
@@ -299,6 +366,13 @@ impl Writer<'_> {
             let is_new = |node: &DatanodeInfoProto| block.locs.iter().all(|it| it.id != node.id);
             let new = added.locs.iter().position(is_new);
             let Some(new) = new.filter(|_| added.locs.len() > block.locs.len()) else {
+                if self
+                    .client
+                    .settings
+                    .is_some_and(|it| block.locs.len() >= it.pipeline_min)
+                {
+                    return Ok(());
+                }
                 break;
             };
             let operation = Operation::TransferBlock(Box::new(OpTransferBlockProto {
@@ -307,7 +381,7 @@ impl Writer<'_> {
                 target_storage_ids: vec![added.storage_ids[new].clone()],
             }));
             let source = &block.locs[tried % block.locs.len()];
-            if let Ok(mut connection) = Connection::to_datanode(&self.client.env, source).await
+            if let Ok(mut connection) = self.client.dial(source).await
                 && connection.request(&operation).await.is_ok()
             {
                 *block = added;
@@ -318,26 +392,33 @@ impl Writer<'_> {
         Err(io::Error::other("failed to replace a bad DataNode").into())
     }
 
-    /// Rebuilds the pipeline without the node at index `bad_index`, using a new generation stamp.
-    async fn recover(
+    /// Sets up a pipeline for an existing block, without the node at index `bad_index`, using a new
+    /// generation stamp.
+    async fn resume(
         &mut self,
-        pipeline: &mut Pipeline,
-        mut bad_index: usize,
-        action: PacketAction,
-    ) -> Result<(), Error> {
-        let (block, client_name) = (&mut pipeline.block, self.client.name.clone());
-        block.b.num_bytes = Some(pipeline.acked as u64);
-        let stage = match action {
-            PacketAction::LastInBlock => BlockConstructionStage::PipelineCloseRecovery,
-            _ => BlockConstructionStage::PipelineSetupStreamingRecovery,
+        block: &mut LocatedBlockProto,
+        mut bad_index: Option<usize>,
+        mut stage: BlockConstructionStage,
+    ) -> Result<Connection, Error> {
+        let (acked, client_name) = (block.b.block().length, self.client.name.clone());
+        let is_append = stage == BlockConstructionStage::PipelineSetupAppend;
+        let sent = if is_append {
+            acked
+        } else {
+            self.data.len() as u64
         };
-        let stamp = loop {
-            self.failed.push(block.locs.remove(bad_index));
-            block.storage_ids.remove(bad_index);
+        let (connection, stamp) = loop {
+            if let Some(index) = bad_index {
+                self.failed.push(block.locs.remove(index));
+                block.storage_ids.remove(index);
+                if is_append {
+                    stage = BlockConstructionStage::PipelineSetupAppendRecovery;
+                }
+            }
             if block.locs.is_empty() {
                 return Err(io::Error::other("all DataNodes are bad").into());
             }
-            if self.replaces_nodes {
+            if self.replaces_nodes && block.locs.len() < self.replication {
                 self.add_datanode(block).await?;
             }
             let request = UpdateBlockForPipelineRequestProto {
@@ -349,17 +430,14 @@ impl Writer<'_> {
             block.block_token = updated.block.block_token;
             let request = OpWriteBlockProto {
                 stage: stage.into(),
-                min_bytes_rcvd: pipeline.acked as u64,
-                max_bytes_rcvd: self.data.len() as u64,
+                min_bytes_rcvd: acked,
+                max_bytes_rcvd: sent,
                 latest_generation_stamp: updated.block.b.generation_stamp,
                 ..write_request(block, JAVA_CHECKSUM)
             };
             match self.set_up(block, request).await {
-                Ok(connection) => {
-                    pipeline.connection = connection;
-                    break updated.block.b.generation_stamp;
-                }
-                Err(other) => bad_index = other,
+                Ok(connection) => break (connection, updated.block.b.generation_stamp),
+                Err(other) => bad_index = Some(other),
             }
         };
         let old_block = block.b.clone();
@@ -374,8 +452,7 @@ impl Writer<'_> {
         self.client
             .call::<EmptyProto>("updatePipeline", &request)
             .await?;
-        self.client.env.count_event("hadoop pipeline recoveries");
-        Ok(())
+        Ok(connection)
     }
 }
 
@@ -391,13 +468,18 @@ impl Pipeline {
         // If the acknowledged data ends in a partial chunk, resend that chunk along with the new
         // bytes.
         let mut start = if self.acked < data.len() {
-            self.acked - self.acked % CHUNK
+            self.base.max(self.acked - self.acked % CHUNK)
         } else {
             self.acked
         };
         let mut sent = Vec::new();
         while sent.is_empty() || start < data.len() {
-            let end = (start + packet_bytes).min(data.len());
+            // An append first completes the chunk that it starts in.
+            let room = match start % CHUNK {
+                0 => packet_bytes,
+                used => CHUNK - used,
+            };
+            let end = (start + room).min(data.len());
             let header = PacketHeaderProto {
                 offset_in_block: start as i64,
                 seqno: self.seqno,

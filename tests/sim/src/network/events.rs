@@ -288,6 +288,9 @@ pub(super) fn close(
 /// the peer can reach that side.
 fn update_idle_timers(shared: &WorldState, net: &mut NetState, key: ConnKey) {
     let now = shared.now.get();
+    if !net.config.drops_silent_tcp && net.conn(key).is_some_and(|conn| conn.is_tcp) {
+        return;
+    }
     let idle = net.config.idle_timeout_ms * 1_000_000;
     for side in 0..2 {
         let Some(conn) = net.conn(key) else { return };
@@ -422,6 +425,7 @@ pub(crate) fn node_ended(shared: &WorldState, node: NodeId) {
 /// Handles a process start. The new process does not know the old connections, so it resets them.
 pub(crate) fn node_started(shared: &WorldState, node: NodeId) {
     let mut net = shared.net.borrow_mut();
+    net.powered_off.retain(|it| *it != node);
     for key in net.keys() {
         for side in 0..2 {
             let Some(conn) = net.conn(key) else { continue };

@@ -38,7 +38,7 @@ impl Handle {
         update_all_idle_timers(&self.shared);
     }
 
-    fn all_nodes(&self) -> Vec<NodeId> {
+    pub(crate) fn all_nodes(&self) -> Vec<NodeId> {
         (0..self.shared.nodes.borrow().len())
             .map(|index| NodeId(index as u16))
             .collect()
@@ -53,6 +53,13 @@ impl Handle {
     /// partial partition).
     pub fn cut(&self, a: NodeId, b: NodeId) {
         self.cut_links(&[(a, b), (b, a)]);
+    }
+
+    /// Like [`Self::cut`], but a NameNode `from` finds the ports of `to` closed, as it would behind a
+    /// firewall that rejects packets.
+    pub fn reject(&self, from: NodeId, to: NodeId) {
+        self.cut(from, to);
+        self.shared.net.borrow_mut().link(from, to).rejects = true;
     }
 
     /// Cuts a node off from all others.

@@ -191,6 +191,8 @@ struct ConnSlot {
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct Link {
     pub(super) cut: bool,
+    /// Whether the cut is a firewall that makes ports look closed.
+    pub(super) rejects: bool,
     pub(super) extra_ns: u64,
     pub(super) loss_ppm: u32,
 }
@@ -224,6 +226,8 @@ pub(crate) struct NetState {
     pub(super) certificates: BTreeMap<NodeId, u64>,
     /// Format version overrides for nodes that do not use the released versions.
     pub(super) formats: BTreeMap<NodeId, FormatRange>,
+    /// The nodes that have not restarted since a power failure. Their hosts refuse nothing.
+    pub(crate) powered_off: Vec<NodeId>,
     /// The number of upcoming dials to each node that will fail.
     pub(super) refusals: BTreeMap<NodeId, u32>,
     pub(super) dns: super::dns::Dns,
@@ -244,6 +248,7 @@ impl NetState {
             certificates: BTreeMap::new(),
             formats: BTreeMap::new(),
             refusals: BTreeMap::new(),
+            powered_off: Vec::new(),
             dns: Default::default(),
         }
     }

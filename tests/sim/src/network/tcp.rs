@@ -12,6 +12,7 @@ use crate::env::SimEnv;
 use crate::node::{NodeId, Status};
 use bytes::{Buf, Bytes, BytesMut};
 use hadal_env::{Conn, Disk, Env, File, Net, Random, SendStream, Sockets, TcpStream};
+use hadal_namenode::{PeerPort, PortCheck};
 use std::cell::RefCell;
 use std::future::{pending, poll_fn};
 use std::io;
@@ -163,6 +164,25 @@ impl SimEnv {
         wake_all(&mut listener_endpoint.waiting);
         drop(net);
         Ok(SimStream::new(self, keys, 0).expect("the connection was just added"))
+    }
+
+    /// Returns a check for ports that a firewall or the host of a dead process refuses.
+    pub(crate) fn port_check(&self) -> PortCheck {
+        let env = self.clone();
+        Box::new(move |(PeerPort::Tcp(address) | PeerPort::Udp(address))| {
+            let env = env.clone();
+            Box::pin(async move { env.is_refused(address).await })
+        })
+    }
+
+    async fn is_refused(&self, address: SocketAddr) -> bool {
+        if let Some(peer) = self.round_trip(address).await {
+            return !matches!(self.world().status(peer), Status::Up | Status::Paused)
+                && !self.shared.net.borrow().powered_off.contains(&peer);
+        }
+        let mut net = self.shared.net.borrow_mut();
+        let peer = net.by_addr.get(&address).map(|it| net.endpoints[*it].node);
+        peer.is_some_and(|peer| net.link(self.node, peer).rejects)
     }
 
     /// Simulates a round trip to `address`. Returns the node at that address, or `None` if it is

@@ -69,10 +69,11 @@ pub(crate) use zones::Zones;
 pub(crate) struct WholeCluster;
 
 /// The faults under which every invariant must hold.
-const FAULTS: [Fault; 17] = [
+const FAULTS: [Fault; 18] = [
     Fault::Kill,
     Fault::PowerFailure,
     Fault::Pause,
+    Fault::Hiccup,
     Fault::Isolate,
     Fault::Split,
     Fault::OneWay,
@@ -327,7 +328,11 @@ impl Scenario for WholeCluster {
         let mut rng = world.rng(Stream::Workload, 0);
         let images = Images::from_rng(&mut world.rng(Stream::Faults, 6));
         let tempo = Intervals::from_rng(run, &mut world.rng(Stream::Faults, 8));
-        let settings = Settings::new(images.clone(), tempo);
+        let mut settings = Settings::new(images.clone(), tempo);
+        if world.rng(Stream::Faults, 100).chance(1, 2) {
+            settings.tune_datanode =
+                |index, config| config.rack = format!("/zone{}/rack{index}", index % 2);
+        }
         let cluster = Cluster::start(&world, &mut rng, namenodes(run), &settings);
         let ctx = Ctx::new(world.handle(), &cluster.datanodes);
         world.plant(run.planted, &cluster.daemons());

@@ -241,6 +241,8 @@ impl Scenario for Rollout {
         let env = world.env_of(nodes.admin);
         let mut options = daemons::client_options(0..NAMENODES);
         options.packet_bytes = 4 << 10;
+        // A rollout must not cost an open file a replica.
+        options.replacement.min_replication = 0;
         let mut cluster = Cluster {
             world: world.handle(),
             dfs: daemons::connect(&env, options),

@@ -7,10 +7,10 @@ use hadal_types::HaState;
 use sim::{ClusterBuilder, Crash};
 use std::time::Duration;
 
-const RELOADS: &str = "namespace reloads";
+pub(super) const RELOADS: &str = "namespace reloads";
 
 /// Starts a cluster with enough blocks for safe mode to matter, and returns its active NameNode.
-fn start(seed: u64, setup: ClusterBuilder) -> (Cluster, usize) {
+pub(super) fn start(seed: u64, setup: ClusterBuilder) -> (Cluster, usize) {
     let cluster = Cluster::start(seed, &setup.datanodes(2));
     if cluster.active().is_none() {
         // This fails if an election is under way.
@@ -33,7 +33,7 @@ fn start(seed: u64, setup: ClusterBuilder) -> (Cluster, usize) {
     (cluster, active)
 }
 
-fn assert_writable_within(cluster: &Cluster, seconds: u64) {
+pub(super) fn assert_writable_within(cluster: &Cluster, seconds: u64) {
     let started = cluster.world.now();
     cluster.mkdirs("/after");
     let elapsed = cluster.world.now() - started;
@@ -54,7 +54,7 @@ fn namenode_that_wins_the_lease_back_keeps_its_namespace() {
             world.cut(*jn, cluster.namenodes[active]);
         }
         cluster.send_edits(active, 10);
-        world.run_for(Duration::from_secs(1));
+        world.run_for(Duration::from_secs(3));
         assert_eq!(cluster.state(active), Some(HaState::Standby));
         world.heal();
         assert_writable_within(&cluster, 3);

@@ -169,6 +169,9 @@ fn promotion_in_safe_mode_is_rejected_when_configured() {
         assert!(response.is_ok(), "{response:?}");
     };
     safe_mode(SafeModeAction::Enter);
+    let (to, force) = (HaState::Observer, true);
+    let refusal = cluster.send_admin(1, Request::Transition { to, force });
+    assert!(refusal.unwrap_err().to_string().contains("safe mode"));
     let command = Request::Failover {
         to: namenode_name(1),
         force_fence: false,

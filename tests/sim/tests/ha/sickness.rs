@@ -204,6 +204,18 @@ fn active_yields_if_most_datanodes_never_reach_it() {
 }
 
 #[test]
+fn active_that_loses_most_datanodes_yields_within_seconds() {
+    let (cluster, first) = start(77, &automatic());
+    let datanodes = add_datanodes(&cluster);
+    cluster.world.run_for(Duration::from_secs(10));
+    for datanode in &datanodes[..2] {
+        cluster.world.cut(*datanode, cluster.namenodes[first]);
+    }
+    cluster.world.run_for(Duration::from_secs(14));
+    assert_eq!(cluster.active(), Some(1 - first));
+}
+
+#[test]
 fn dead_datanodes_cause_no_failover() {
     for dead in [2, 3] {
         let (cluster, active) = start(78, &automatic());
@@ -226,7 +238,7 @@ fn active_that_accepts_no_new_connections_yields_once() {
     for active in [first, 1 - first] {
         let epoch = cluster.stats(active).epoch;
         world.fail_dials(cluster.namenodes[active], u32::MAX);
-        world.run_for(Duration::from_secs(20));
+        world.run_for(Duration::from_secs(11));
         assert_eq!(cluster.active(), Some(1 - active));
         world.run_for(Duration::from_secs(30));
         assert!(reports(&cluster, active, "unreachable"));
@@ -277,7 +289,7 @@ fn planted_trust_in_one_witness_is_detected() {
 
 /// Closing a file needs the DataNodes to report its block to the new active NameNode.
 #[test]
-fn file_is_written_within_a_second_of_the_active_going_silent() {
+fn file_is_written_within_three_seconds_of_the_active_going_silent() {
     for seed in 0..effort::count(3, 6) {
         let (cluster, active) = start(seed, &automatic().datanodes(3));
         cluster.world.run_for(Duration::from_secs(5));
@@ -294,7 +306,7 @@ fn file_is_written_within_a_second_of_the_active_going_silent() {
             file.write_all(b"data").await.unwrap();
             file.close().await.unwrap();
         });
-        assert!(elapsed_ms < 1_000, "seed {seed}: {elapsed_ms} ms");
+        assert!(elapsed_ms < 3_000, "seed {seed}: {elapsed_ms} ms");
     }
 }
 
@@ -330,8 +342,8 @@ fn append_does_not_wait_for_a_silent_former_active() {
             0 => world.pause(namenode),
             _ => world.isolate(namenode),
         }
-        // This is half of a connection's idle timeout.
-        world.run_for(Duration::from_millis(2_500));
+        // This is less than a connection's idle timeout.
+        world.run_for(Duration::from_millis(4_200));
         assert_eq!(
             content.take().as_deref(),
             Some(&b"oldnew"[..]),

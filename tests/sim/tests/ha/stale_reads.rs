@@ -1,10 +1,11 @@
 //! Tests which NameNodes answer a Hadoop client that sends a state ID with every call.
 
-use super::cluster::{Cluster, JOURNALNODES, automatic, manual, namenode_address};
+use super::cluster::{Cluster, JOURNALNODES, automatic, manual, namenode_address, namenode_name};
 use hadal_hadoop::client::{FileResponseProto, TextProto};
 use hadal_hadoop::exception;
 use hadal_proto::admin::Request;
 use hadal_types::HaState;
+use sim::Crash;
 use sim::hadoop::{CLIENT_PROTOCOL, Connection, Error};
 use std::time::Duration;
 
@@ -86,7 +87,7 @@ fn observer_that_is_cut_off_stops_serving_reads() {
             }
         }
         cluster.mkdirs("/new");
-        cluster.world.run_for(Duration::from_secs(6));
+        cluster.world.run_for(Duration::from_secs(3));
         assert_eq!(
             finds(&cluster, 1, "/new"),
             None,
@@ -97,4 +98,18 @@ fn observer_that_is_cut_off_stops_serving_reads() {
             finds(it, 1, "/new") == Some(true)
         });
     }
+}
+
+#[test]
+fn configured_observer_never_takes_over() {
+    let setup =
+        automatic().tune_namenode(|it| it.ha.starts_as_observer = it.name == namenode_name(1));
+    let cluster = Cluster::start(3, &setup);
+    cluster.mkdirs("/a");
+    cluster.until("the observer serves reads", |it| {
+        finds(it, 1, "/a") == Some(true)
+    });
+    cluster.world.crash(cluster.namenodes[0], Crash::Process);
+    cluster.world.run_for(Duration::from_secs(20));
+    assert_eq!(cluster.state(1), Some(HaState::Observer));
 }

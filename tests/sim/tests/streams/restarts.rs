@@ -611,7 +611,11 @@ fn writer_without_a_spare_datanode_waits_until_the_restart_timeout() {
         assert_eq!(file.pipeline_nodes().len(), 3);
         scene.upgrade("dn3", None).await;
         file.write_all(b"more").await.expect("write the file");
-        let error = file.hflush().await.expect_err("dn3 is gone for good");
+        file.hflush().await.expect("two nodes are enough");
+        assert_eq!(file.pipeline_nodes().len(), 2);
+        scene.upgrade("dn2", None).await;
+        file.write_all(b"more").await.expect("write the file");
+        let error = file.hflush().await.expect_err("one node is not enough");
         assert!(error.to_string().contains("no other DataNode"), "{error}");
     });
 }

@@ -8,6 +8,7 @@ use hadal_blocks::BlockConfig;
 use hadal_env::Expect;
 use hadal_proto::admin::{Request, Response};
 use hadal_proto::datanode::Impairment;
+use hadal_proto::nodes::NodeAction;
 use sim::{Hang, Status};
 
 /// The maximum time for a DataNode to detect a fault and for its writers to resume writing
@@ -73,12 +74,16 @@ impl Scene {
         info.expect("describe the DataNode").impairments
     }
 
+    async fn ask_namenode(&self, request: Request) -> Response {
+        let expect = Expect::node(Role::Namenode, namenode_name(0));
+        let response = self.dfs.admin(namenode_address(0), &expect, &request).await;
+        response.expect("call the NameNode")
+    }
+
     /// Returns the DataNodes that `dfsadmin -report` shows as unhealthy.
     async fn reported_unhealthy(&self) -> Vec<String> {
-        let expect = Expect::node(Role::Namenode, namenode_name(0));
-        let request = Request::DatanodeReport;
-        let response = self.dfs.admin(namenode_address(0), &expect, &request).await;
-        let Ok(Response::Datanodes { nodes, .. }) = response else {
+        let response = self.ask_namenode(Request::DatanodeReport).await;
+        let Response::Datanodes { nodes, .. } = response else {
             panic!("expected a list of DataNodes, got {response:?}");
         };
         assert!(
@@ -505,4 +510,99 @@ fn datanode_starts_without_a_hung_disk_and_loses_none_of_its_open_blocks() {
             }
         });
     }
+}
+
+#[test]
+fn two_of_five_that_cannot_reach_the_rest_give_way() {
+    run_on_dn1(&start(40, 5, &["/data"]), |scene| async move {
+        let (world, (few, rest)) = (scene.env.world(), scene.datanodes.split_at(2));
+        for node in few {
+            rest.iter().for_each(|other| world.cut(*node, *other));
+        }
+        for (path, limit_ms) in [("/first", NOTICE_MS), ("/second", 1_000)] {
+            scene.make_within(path, limit_ms).await;
+            scene.wait(RECOVER_MS).await;
+            assert_eq!(scene.holders(path).await, ["dn3", "dn4", "dn5"]);
+        }
+        assert_eq!(scene.reported_unhealthy().await, ["dn1", "dn2"]);
+        world.heal();
+        scene.wait(RECOVER_MS).await;
+        assert!(scene.reported_unhealthy().await.is_empty());
+    });
+}
+
+#[test]
+fn silent_node_is_avoided_within_seconds_and_taken_back() {
+    for (outbound, inbound) in [(true, true), (true, false), (false, true)] {
+        run_on_dn1(&start(41, 3, &["/data"]), move |scene| async move {
+            let (world, silent) = (scene.env.world(), scene.datanodes[0]);
+            let namenode = world.node(&namenode_name(0)).expect("the NameNode exists");
+            for other in [
+                namenode,
+                scene.env.node(),
+                scene.datanodes[1],
+                scene.datanodes[2],
+            ] {
+                if outbound {
+                    world.cut_one_way(silent, other);
+                }
+                if inbound {
+                    world.cut_one_way(other, silent);
+                }
+            }
+            scene.wait(8_000).await;
+            assert_eq!(scene.make_within("/during", 1_000).await, ["dn2", "dn3"]);
+            world.heal();
+            scene.wait(NOTICE_MS).await;
+            assert!(has_dn1(&scene.make_within("/after", 1_000).await));
+        });
+    }
+}
+
+#[test]
+fn node_with_a_slow_disk_gets_few_blocks_until_it_recovers() {
+    run_on_dn1(&start(42, 5, &["/data"]), |scene| async move {
+        for (factor, expected) in [(1_000, 0..3), (1, 10..11)] {
+            scene
+                .env
+                .world()
+                .disk_of(scene.datanodes[0])
+                .set_slow(factor);
+            let mut count = 0;
+            for number in 0..90 {
+                let holders = scene
+                    .make_within(&format!("/{factor}-{number}"), NOTICE_MS)
+                    .await;
+                count += usize::from(number >= 80 && has_dn1(&holders));
+            }
+            assert!(expected.contains(&count), "{count} of 10 at {factor}");
+        }
+    });
+}
+
+#[test]
+fn restarted_namenode_misses_a_datanode_until_it_is_forgotten() {
+    run_on_dn1(&start(43, 3, &["/data"]), |scene| async move {
+        let world = scene.env.world();
+        let namenode = world.node(&namenode_name(0)).expect("the NameNode exists");
+        scene.kill(scene.datanodes[2]).await;
+        for expected in [&["dn3"][..], &[]] {
+            scene.kill(namenode).await;
+            world.restart(namenode);
+            scene.wait(2 * NOTICE_MS).await;
+            let Response::Nodes { nodes, .. } = scene.ask_namenode(Request::ListNodes).await else {
+                panic!("expected a list of DataNodes");
+            };
+            let absent = nodes.into_iter().filter(|it| it.is_absent());
+            let names: Vec<_> = absent.map(|it| it.name).collect();
+            assert_eq!(names, expected);
+            scene
+                .ask_namenode(Request::ChangeNodes {
+                    names,
+                    action: NodeAction::Forget,
+                    dry_run: false,
+                })
+                .await;
+        }
+    });
 }

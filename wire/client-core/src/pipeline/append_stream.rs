@@ -6,11 +6,12 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::{Either, select};
 use hadal_datastream::{BlockStream, Packet};
-use hadal_env::{Conn, Net, NetError, Runtime, until};
+use hadal_env::{Address, Conn, Net, NetError, Runtime, until};
 use hadal_proto::FaultClass;
 use hadal_proto::frame::{Ack, FLAG_HSYNC, FrameKind};
-use hadal_quic::{AckReceiver, AppendSender, OpenedPipeline};
+use hadal_quic::{AckReceiver, AppendSender, Liveness, OpenedPipeline};
 use std::pin::pin;
+use std::sync::Arc;
 
 /// How long to wait for an error message from a node after it stops accepting frames.
 const ERROR_WAIT_MS: u64 = 500;
@@ -56,11 +57,36 @@ impl Failure {
     pub(super) fn net(error: &NetError) -> Self {
         Self::unknown(error.to_string())
     }
+}
 
-    fn stalled(timeout_ms: u64) -> Self {
-        Self::unknown(format!(
-            "nothing was sent or acknowledged for {timeout_ms} ms"
-        ))
+/// Limits each wait for a pipeline.
+pub(super) struct Watchdog<R> {
+    pub(super) runtime: R,
+    pub(super) liveness: Arc<Liveness<R>>,
+    pub(super) pipeline: Vec<Address>,
+    /// The limit if the first node answers no probes.
+    pub(super) silence_timeout_ms: u64,
+    /// The limit if it does.
+    pub(super) stall_timeout_ms: u64,
+}
+
+impl<R: Runtime> Watchdog<R> {
+    pub(super) async fn wait<T>(
+        &self,
+        work: impl Future<Output = T> + Unpin,
+    ) -> Result<T, Failure> {
+        let timeout_ms = self.stall_timeout_ms;
+        let deadline = self.runtime.now().after_ms(timeout_ms);
+        let work = self
+            .liveness
+            .unless_silent(&self.pipeline, self.silence_timeout_ms, work);
+        match until(&self.runtime, deadline, work).await {
+            Some(Some(output)) => Ok(output),
+            Some(None) => Err(Failure::unknown("the DataNode is not responding".into())),
+            None => Err(Failure::unknown(format!(
+                "nothing was sent or acknowledged for {timeout_ms} ms"
+            ))),
+        }
     }
 }
 
@@ -98,9 +124,7 @@ impl OutFrame {
 /// An open append stream. Methods that may receive acknowledgments take a [`BlockStream`] argument
 /// and forward the acknowledgments to it.
 pub(super) struct AppendStream<R: Runtime> {
-    runtime: R,
-    /// The stream fails if it makes no progress for this long.
-    stall_timeout_ms: u64,
+    watchdog: Watchdog<R>,
     sender: AppendSender<NetConn<R>>,
     acks: Acks<NetConn<R>>,
 }
@@ -108,8 +132,7 @@ pub(super) struct AppendStream<R: Runtime> {
 impl<R: Runtime> AppendStream<R> {
     /// Wraps a newly opened stream. Fails if the pipeline has already rejected it.
     pub(super) fn new(
-        runtime: R,
-        stall_timeout_ms: u64,
+        watchdog: Watchdog<R>,
         opened: OpenedPipeline<NetConn<R>>,
         block: &mut BlockStream,
     ) -> Result<Self, Failure> {
@@ -122,8 +145,7 @@ impl<R: Runtime> AppendStream<R> {
             acks.take(block, Ok(Some(ack)))?;
         }
         Ok(Self {
-            runtime,
-            stall_timeout_ms,
+            watchdog,
             sender: opened.sender,
             acks,
         })
@@ -149,26 +171,26 @@ impl<R: Runtime> AppendStream<R> {
         block: &mut BlockStream,
         mut frame: OutFrame,
     ) -> Result<u64, Failure> {
-        let (runtime, acks) = (&self.runtime, &mut self.acks);
+        let (watchdog, acks) = (&self.watchdog, &mut self.acks);
         let pieces = &mut frame.pieces;
         let sending = self
             .sender
             .send(frame.kind, frame.flags, frame.offset, frame.aux, pieces);
         let mut sending = pin!(sending);
         loop {
-            let deadline = runtime.now().after_ms(self.stall_timeout_ms);
             let ack = {
                 let next = pin!(acks.receiver.next());
-                match until(runtime, deadline, select(sending.as_mut(), next)).await {
-                    Some(Either::Left((Ok(sequence), _))) => return Ok(sequence),
-                    Some(Either::Left((Err(error), _))) => Err(Failure::net(&error)),
-                    Some(Either::Right((ack, _))) => Ok(ack),
-                    None => return Err(Failure::stalled(self.stall_timeout_ms)),
+                match watchdog.wait(select(sending.as_mut(), next)).await? {
+                    Either::Left((Ok(sequence), _)) => return Ok(sequence),
+                    Either::Left((Err(error), _)) => Err(Failure::net(&error)),
+                    Either::Right((ack, _)) => Ok(ack),
                 }
             };
             match ack {
                 Ok(ack) => acks.take(block, ack)?,
-                Err(failure) => return Err(acks.wait_for_error(runtime, block, failure).await),
+                Err(failure) => {
+                    return Err(acks.wait_for_error(&watchdog.runtime, block, failure).await);
+                }
             }
             if block.is_finished() {
                 return sending.await.map_err(|error| Failure::net(&error));
@@ -216,11 +238,8 @@ impl<R: Runtime> AppendStream<R> {
             if done(self, block) {
                 return Ok(());
             }
-            let deadline = self.runtime.now().after_ms(self.stall_timeout_ms);
-            match until(&self.runtime, deadline, self.acks.receiver.next()).await {
-                Some(ack) => self.acks.take(block, ack)?,
-                None => return Err(Failure::stalled(self.stall_timeout_ms)),
-            }
+            let ack = self.watchdog.wait(pin!(self.acks.receiver.next())).await?;
+            self.acks.take(block, ack)?;
         }
     }
 

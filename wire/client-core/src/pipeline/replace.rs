@@ -5,25 +5,26 @@ use super::{Pipeline, RESTART_PAUSE_MS};
 use crate::dfs::unexpected;
 use crate::error::ClientError;
 use hadal_datastream::{PipelineError, REPLACEMENT_TRIES_MAX};
-use hadal_env::{Expect, Runtime, until};
+use hadal_env::{Expect, Runtime};
 use hadal_proto::client::{BlockToken, LocatedBlock, ReplicaTarget, Request, Response};
 use hadal_proto::{FaultClass, transfer};
 use hadal_types::{DatanodeUuid, Role, Tick};
+use std::pin::pin;
 use std::sync::Arc;
 
 /// Why a replica could not be transferred to a replacement node.
 #[derive(Debug, thiserror::Error)]
 enum TransferError {
-    /// The data failed verification.
+    /// The source is silent, or its data failed verification.
     #[error("{0}")]
-    Corrupt(String),
+    Source(String),
     #[error("{0}")]
     Other(String),
 }
 
 impl<R: Runtime> Pipeline<R> {
     /// Adds a replacement node if the policy requires one. If no node is available, the write fails
-    /// unless `best_effort` is set.
+    /// unless enough nodes remain.
     pub(super) async fn replace_failed(&mut self) -> Result<(), ClientError> {
         let replication = self.file.replication;
         if !self.state.wants_replacement(replication) {
@@ -32,7 +33,8 @@ impl<R: Runtime> Pipeline<R> {
         let Err(reason) = self.find_replacement().await? else {
             return Ok(());
         };
-        if self.dfs.shared.options.replacement.best_effort {
+        let options = &self.dfs.shared.options.replacement;
+        if options.continues_with(self.state.nodes().len()) {
             tracing::debug!(
                 "continuing to write {} with fewer nodes: {reason}",
                 self.state.block()
@@ -62,7 +64,7 @@ impl<R: Runtime> Pipeline<R> {
             let located = self.request_replacement(&exclude).await?;
             self.state.handle_locations(&located.locations);
             let mut existing = self.state.nodes().to_vec();
-            existing.sort_by_key(|node| node.is_restarting);
+            existing.sort_by_key(|node| (self.is_suspect(node), node.is_restarting));
             let is_new =
                 |node: &ReplicaTarget| existing.iter().all(|it| it.datanode != node.datanode);
             let Some(candidate) = located.locations.into_iter().find(is_new) else {
@@ -107,7 +109,7 @@ impl<R: Runtime> Pipeline<R> {
                         source.name, candidate.name
                     );
                     // Another source may be intact, and there may be no other candidate.
-                    if matches!(cause, TransferError::Corrupt(_)) && attempt < existing.len() {
+                    if matches!(cause, TransferError::Source(_)) && attempt < existing.len() {
                         // The candidate has to discard its partial copy first.
                         runtime
                             .sleep_until(runtime.now().after_ms(RESTART_PAUSE_MS))
@@ -151,6 +153,12 @@ impl<R: Runtime> Pipeline<R> {
         }
     }
 
+    fn is_suspect(&self, node: &ReplicaTarget) -> bool {
+        let shared = &self.dfs.shared;
+        let address = shared.options.address_of(node, self.state.block().id);
+        address.is_some_and(|it| shared.peers.liveness.is_suspect(&it))
+    }
+
     async fn is_reachable(&self, node: &ReplicaTarget) -> bool {
         let shared = &self.dfs.shared;
         let Some(address) = shared.options.address_of(node, self.state.block().id) else {
@@ -189,25 +197,21 @@ impl<R: Runtime> Pipeline<R> {
             let response = client.call(&request).await;
             response.map_err(|error| match error.fault() {
                 Some(fault) if fault.class == FaultClass::Corrupt => {
-                    TransferError::Corrupt(error.to_string())
+                    TransferError::Source(error.to_string())
                 }
                 _ => TransferError::Other(error.to_string()),
             })
         };
-        let deadline = shared
-            .runtime
-            .now()
-            .after_ms(shared.options.stream_timeout_ms);
-        match until(&shared.runtime, deadline, pending).await {
-            None => Err(TransferError::Other(
-                "timed out waiting for a response".into(),
-            )),
-            Some(Ok(transfer::Response::Done)) => Ok(()),
-            Some(Ok(other)) => Err(TransferError::Other(format!(
+        let watchdog = self.watchdog(std::slice::from_ref(source));
+        match watchdog.wait(pin!(pending)).await {
+            Err(failure) if self.is_suspect(source) => Err(TransferError::Source(failure.reason)),
+            Err(failure) => Err(TransferError::Other(failure.reason)),
+            Ok(Ok(transfer::Response::Done)) => Ok(()),
+            Ok(Ok(other)) => Err(TransferError::Other(format!(
                 "unexpected response {}",
                 other.name()
             ))),
-            Some(Err(error)) => Err(error),
+            Ok(Err(error)) => Err(error),
         }
     }
 }

@@ -1,12 +1,15 @@
 //! The operator's host lists and commands, and the states of a DataNode that is leaving service.
 
-use super::Registry;
+use super::{Flag, Registry};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 use hadal_proto::nodes::{NodeEntry, NodeRecord, ServiceState};
 use hadal_types::{BlockId, Tick};
+
+/// The roster stops growing at this size, which leaves room for other node records.
+const ROSTER_MAX: usize = 12_000;
 
 /// The operator's DataNode lists (`dfs.hosts`, `dfs.hosts.exclude`). Each entry is a node ID, an
 /// address, or `address:port`.
@@ -175,7 +178,25 @@ impl Registry {
         &self.records
     }
 
+    pub(crate) fn roster(&self) -> &BTreeSet<String> {
+        &self.roster
+    }
+
+    /// See [`crate::BlockManager::unlisted_datanodes`].
+    pub(crate) fn unlisted(&self) -> impl Iterator<Item = &String> {
+        let unlisted = self.with_flag(Flag::Unlisted);
+        let count = unlisted
+            .len()
+            .min(ROSTER_MAX.saturating_sub(self.roster.len()));
+        unlisted.iter().take(count).map(|it| &self.node(it).name)
+    }
+
     pub(crate) fn set_record(&mut self, name: &str, record: NodeRecord) {
+        if record == NodeRecord::Forgotten {
+            self.roster.remove(name);
+        } else {
+            self.roster.insert(name.into());
+        }
         if record.is_in_effect() {
             self.records.insert(name.into(), record);
         } else {
@@ -184,6 +205,7 @@ impl Registry {
         let Some(node) = self.find_name(name) else {
             return;
         };
+        self.reindex(node);
         // No check ever changes the state of a dead node. Neither step needs a recount.
         let entry = self.node_mut(node);
         if !entry.alive && entry.admin_state.standing() == Standing::Leaving {
@@ -200,12 +222,14 @@ impl Registry {
         let record = self.records.get(name).copied();
         let node = self.find_name(name).map(|node| self.node(node));
         let is_live = node.is_some_and(|it| {
-            it.alive && !it.stale && !it.disconnected && !it.restart.is_announced
+            it.alive && !it.is_silent() && !it.disconnected && !it.restart.is_announced
         });
         // Only the journal can say that a decommissioning by command has finished, because this
         // NameNode may not have seen the node. A node that is still running is also checked again.
         let state = match (record, node.map(|it| it.admin_state)) {
-            (None, None) => return None,
+            (None, None) if !self.roster.contains(name) => return None,
+            (None, None) if self.hosts.exclude.contains(name) => ServiceState::Decommissioned,
+            (None, None) if !self.hosts.maintenance.contains_key(name) => ServiceState::InService,
             (Some(NodeRecord::Decommissioning), _) => ServiceState::Decommissioning,
             (Some(NodeRecord::Decommissioned), _) if !is_live => ServiceState::Decommissioned,
             (_, Some(AdminState::Decommissioned)) => ServiceState::Decommissioned,

@@ -3,7 +3,7 @@
 use super::commands::{Deletion, Deletions};
 use super::slow_nodes::links_of;
 use super::storages::Incoming;
-use super::{Flag, Registry};
+use super::{Contact, Flag, Registry};
 use crate::schedule::Garbage;
 use crate::status::{Status, deletions};
 use alloc::collections::{BTreeSet, VecDeque};
@@ -65,13 +65,11 @@ impl Registry {
 
     /// Records a heartbeat. Call [`Self::reindex`] once its storages have been refreshed too.
     pub(crate) fn note_heartbeat(&mut self, now: Tick, node: u32, heartbeat: &Heartbeat) {
+        self.note_contact(now, node, heartbeat);
         let round_trips = links_of(self, &heartbeat.round_trips);
         let entry = self.node_mut(node);
         entry.round_trips = round_trips;
-        entry.last_heartbeat = now;
-        entry.disconnected = false;
         entry.restart.note_heartbeat(now, heartbeat.is_restarting);
-        entry.stale = false;
         entry.streams = heartbeat.streams;
         entry.is_transferring = heartbeat.transfers > 0;
         entry.incoming.note_heartbeat();
@@ -94,12 +92,6 @@ impl Registry {
         self.traffic
     }
 
-    pub(crate) fn set_stale(&mut self, node: u32, is_stale: bool) {
-        if core::mem::replace(&mut self.node_mut(node).stale, is_stale) != is_stale {
-            self.reindex(node);
-        }
-    }
-
     /// Makes the next round abandon the transfers to and from a DataNode.
     pub(crate) fn interrupt_transfers(&mut self, now: Tick, node: u32) {
         self.node_mut(node).interrupted_at = Some(now);
@@ -108,7 +100,7 @@ impl Registry {
     pub(crate) fn set_dead(&mut self, node: u32, garbage: &mut Garbage) {
         let entry = self.node_mut(node);
         entry.alive = false;
-        entry.stale = false;
+        entry.contact = Contact::Current;
         entry.sending = 0;
         entry.receiving = 0;
         entry.incoming = Incoming::default();

@@ -5,7 +5,7 @@
 
 use super::admin::Standing;
 use super::sets::{NodeSet, RoomIndex};
-use super::{Registry, Storage};
+use super::{Datanode, Health, Registry, Storage};
 use crate::schedule::{Space, Urgency};
 use alloc::vec::Vec;
 use core::net::IpAddr;
@@ -26,9 +26,8 @@ pub(crate) enum Flag {
     Known,
     Alive,
     Stale,
-    /// Has many more streams than the average node.
-    Busy,
-    Isolated,
+    /// Is in service, but not on the roster yet.
+    Unlisted,
     /// Has announced a restart and is not back yet. May have been declared dead since.
     Restarting,
     HasVolume,
@@ -79,6 +78,8 @@ pub(super) struct Summary {
     volumes: u32,
     /// Whether the node is in service, responsive and connected.
     is_available: bool,
+    /// The health, and the health for placement, which is better while a slow disk is on trial.
+    health: Option<(Health, Health)>,
     flags: [bool; FLAGS],
     totals: [u64; TOTALS],
     /// Indexed by [`Space`] and storage type.
@@ -88,6 +89,8 @@ pub(super) struct Summary {
 #[derive(Debug, Default)]
 pub(super) struct Index {
     flags: [NodeSet; FLAGS],
+    with_health: [NodeSet; Health::ALL.len()],
+    worse_than: [NodeSet; Health::ALL.len()],
     /// These are wide, so that no report can make them overflow.
     totals: [u128; TOTALS],
     rooms: [[RoomIndex; TYPES]; 2],
@@ -108,7 +111,22 @@ pub(super) fn set_listed(list: &mut Vec<u32>, node: u32, is_listed: bool) {
     }
 }
 
+impl Datanode {
+    pub(crate) fn health(&self) -> Health {
+        self.summary.health.map_or(Health::Dead, |it| it.0)
+    }
+}
+
 impl Registry {
+    pub(crate) fn with_health(&self, health: Health) -> &NodeSet {
+        &self.index.with_health[health as usize]
+    }
+
+    /// Returns the DataNodes that placement must skip if it accepts nothing worse than `health`.
+    pub(crate) fn worse_than(&self, health: Health) -> &NodeSet {
+        &self.index.worse_than[health as usize]
+    }
+
     pub(crate) fn with_flag(&self, flag: Flag) -> &NodeSet {
         &self.index.flags[flag as usize]
     }
@@ -163,12 +181,32 @@ impl Registry {
         self.index.average_streams =
             self.total(Total::Streams) as f64 / self.alive.len().max(1) as f64;
         for node in 0..self.nodes.len() as u32 {
-            self.set_flag(node, Flag::Busy, self.is_busy(node));
+            let health = self.node(node).health();
+            // Most nodes stay healthy, and this avoids visiting their storages.
+            if health != Health::Good || self.is_busy(node) {
+                self.reindex_health(node);
+            }
         }
         self.compare_racks();
     }
 
-    fn is_busy(&self, node: u32) -> bool {
+    /// Like [`Self::reindex`], if the node has only become more or less busy or slow.
+    pub(super) fn reindex_health(&mut self, node: u32) {
+        let health = self.assess(node, Storage::is_slow);
+        let for_placement = match health {
+            Health::Slow => self.assess(node, Storage::is_avoided),
+            _ => health,
+        };
+        let new = (health, for_placement);
+        if self.node_mut(node).summary.health.replace(new) != Some(new) {
+            for level in Health::ALL {
+                self.index.with_health[level as usize].set(node, health == level);
+                self.index.worse_than[level as usize].set(node, for_placement > level);
+            }
+        }
+    }
+
+    pub(super) fn is_busy(&self, node: u32) -> bool {
         let limit = self.config.load_factor * (self.index.average_streams + 1.0);
         f64::from(self.node(node).streams) + 1.0 > limit
     }
@@ -180,14 +218,17 @@ impl Registry {
 
     /// Updates the index after any change to a DataNode or its storages.
     pub(crate) fn reindex(&mut self, node: u32) {
+        self.reindex_health(node);
         let entry = self.node(node);
         let standing = entry.admin_state.standing();
         let (old, new) = (entry.summary, self.summarize(node));
         for (flag, is_set) in [
             (Flag::Alive, entry.alive),
-            (Flag::Stale, entry.alive && entry.stale),
-            (Flag::Busy, self.is_busy(node)),
-            (Flag::Isolated, entry.alive && entry.is_isolated()),
+            (Flag::Stale, entry.alive && entry.is_stale()),
+            (
+                Flag::Unlisted,
+                entry.alive && !entry.is_leaving() && !self.roster.contains(&entry.name),
+            ),
             (Flag::Restarting, entry.restart.is_announced),
             (Flag::HasVolume, new.volumes > 0),
             (Flag::HasHungVolume, entry.has_hung_volume()),
@@ -261,10 +302,7 @@ impl Registry {
                 is_in_service,
             }),
             volumes,
-            is_available: is_in_service
-                && !entry.stale
-                && !entry.is_isolated()
-                && !entry.restart.is_announced,
+            is_available: is_in_service && entry.is_responsive(),
             totals,
             ..entry.summary
         }

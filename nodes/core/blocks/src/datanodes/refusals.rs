@@ -66,6 +66,7 @@ impl Refusals {
             held_up: [fault.message.clone()].into(),
             shards: registration.shards,
             slow: Vec::new(),
+            health: None,
             impairments: Vec::new(),
             replicas: 0,
         };

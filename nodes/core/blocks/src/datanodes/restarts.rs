@@ -18,6 +18,10 @@ const EXCUSED_MS: u64 = 600_000;
 const AWAITED_MAX: usize = 64;
 /// The maximum number of expected DataNodes. One is enough to make a writer wait.
 const EXPECTED_MAX: usize = 1_024;
+/// Pipelines drop a killed DataNode sooner than this, and one that may only be paused later.
+const PAUSE_MIN_MS: u64 = 5_000;
+/// How long a writer with a single DataNode waits for paused ones. HDFS tolerates pauses as long.
+const PAUSE_MAX_MS: u64 = 60_000;
 
 /// What the NameNode knows about a DataNode's latest restart.
 #[derive(Debug, Default)]
@@ -47,7 +51,7 @@ impl Restart {
 impl Datanode {
     /// Returns whether the node has restarted recently, and seems to be running.
     pub(crate) fn is_back(&self) -> bool {
-        self.restart.returned_at.is_some() && self.alive && !self.stale && !self.disconnected
+        self.restart.returned_at.is_some() && self.alive && !self.is_silent() && !self.disconnected
     }
 }
 
@@ -86,6 +90,48 @@ impl Registry {
             .returned_at
             .is_some_and(|at| now.ms_since(at) < self.config.heartbeat_interval_ms);
         self.has_reported(index) && node.is_back() && (silent_ms < waited_ms || is_fresh)
+    }
+
+    /// Returns how long an excluded DataNode has been silent, if it deserves another chance. That
+    /// is the case for a writer that is down to one node, and would otherwise fail.
+    fn last_resort(
+        &self,
+        now: Tick,
+        request: &PlacementRequest<'_>,
+        uuid: DatanodeUuid,
+    ) -> Option<u64> {
+        let node = self.node(self.find(uuid).filter(|_| request.existing.len() == 1)?);
+        // Hadoop's client lists a node once per failure, and would retry it forever.
+        let failures = request.exclude.iter().filter(|it| **it == uuid);
+        (node.alive && failures.take(3).count() < 3).then(|| now.ms_since(node.last_heartbeat))
+    }
+
+    /// Returns whether an excluded DataNode has sent a heartbeat while a writer that is down to one
+    /// node was waiting.
+    pub(crate) fn can_rescue(
+        &self,
+        now: Tick,
+        request: &PlacementRequest<'_>,
+        uuid: DatanodeUuid,
+        waited_ms: u64,
+    ) -> bool {
+        let silent_ms = self.last_resort(now, request, uuid);
+        silent_ms.is_some_and(|it| it < waited_ms)
+    }
+
+    /// Returns whether [`Self::can_rescue`] may soon hold for one of the excluded DataNodes.
+    pub(crate) fn expects_rescue(
+        &self,
+        now: Tick,
+        request: &PlacementRequest<'_>,
+        waited_ms: u64,
+    ) -> bool {
+        let due_ms = 2 * self.config.heartbeat_interval_ms;
+        let paused = waited_ms + PAUSE_MIN_MS..PAUSE_MAX_MS;
+        let excluded = request.exclude.iter();
+        excluded
+            .filter_map(|it| self.last_resort(now, request, *it))
+            .any(|silent_ms| silent_ms.max(waited_ms) < due_ms || paused.contains(&silent_ms))
     }
 
     /// Returns whether a DataNode that could serve `request` may become available soon.

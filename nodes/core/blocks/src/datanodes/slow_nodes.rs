@@ -1,22 +1,67 @@
 //! Detects DataNodes whose network or disks are much slower than those of their peers (HDFS:
-//! `OutlierDetector`, `SlowPeerTracker`, `SlowDiskTracker`). Slow nodes are reported so that an
-//! operator can replace a cable or a disk. No other action is taken.
+//! `OutlierDetector`, `SlowPeerTracker`, `SlowDiskTracker`).
+//!
+//! Probes keep measuring a slow network. A disk is measured only when it is written to, so a slow
+//! one is occasionally put *on trial*: it takes part in placement until it gets one replica.
 
-use super::{Flag, Registry};
+use super::{Flag, NodeSet, Registry, Storage};
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
-use hadal_proto::datanode::{ROUND_TRIPS_MAX, RoundTrip};
+use core::cmp::Reverse;
+use hadal_proto::datanode::{ROUND_TRIPS_MAX, RoundTrip, SLOW_FLOOR_US};
+use hadal_proto::storage::StorageType;
+use hadal_types::Tick;
 
 /// The minimum number of samples needed to identify an outlier.
 const SAMPLES_MIN: usize = 3;
-/// Round trips below this many microseconds are never considered slow
-/// (`dfs.datanode.slowpeer.low.threshold.ms`).
-const NETWORK_FLOOR_US: u32 = 5_000;
-/// Disk latencies below this many microseconds are never considered slow
-/// (`dfs.datanode.slowdisk.low.threshold.ms`).
-const DISK_FLOOR_US: u32 = 20_000;
+/// At most one in this many nodes, and one in this many disks, counts as slow. Avoiding more would
+/// overload the rest.
+const SLOW_ONE_IN: usize = 5;
+/// A slow disk is put on trial once the average disk has received this many replicas.
+const TRIAL_REPLICAS: u64 = 10;
+/// The longest time between trials, which applies if the cluster is nearly idle.
+const TRIAL_INTERVAL_MS: u64 = 60_000;
+
+/// A latency that is far above those of its kind.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Outlier {
+    us: u32,
+    median_us: u32,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct SlowDisk {
+    latency: Outlier,
+    /// When the disk became slow or last got a replica. `None` while it is on trial.
+    avoided_since: Option<Comparison>,
+}
+
+/// The time of the latest comparison, and the number of replicas placed since startup.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Comparison {
+    at: Tick,
+    placed: u64,
+}
+
+/// What was measured: a node's network or a storage's disk.
+#[derive(Clone, Copy)]
+enum Part {
+    Network(u32),
+    Disk(u32),
+}
+
+impl Storage {
+    pub(super) fn is_slow(&self) -> bool {
+        self.slow.is_some()
+    }
+
+    /// Returns whether the storage is slow and not on trial.
+    pub(crate) fn is_avoided(&self) -> bool {
+        self.slow.is_some_and(|it| it.avoided_since.is_some())
+    }
+}
 
 /// A running summary of one DataNode's connections to its peers.
 #[derive(Clone, Copy)]
@@ -67,47 +112,144 @@ fn fastest_round_trips(registry: &Registry) -> BTreeMap<u32, u32> {
         .collect()
 }
 
-/// Returns the indices of the live DataNodes that are much slower than the others, along with
-/// the reasons why each is considered slow.
-pub(crate) fn slow_nodes(registry: &Registry) -> BTreeMap<u32, Vec<String>> {
-    let mut slow: BTreeMap<u32, Vec<String>> = BTreeMap::new();
-    let round_trips = fastest_round_trips(registry);
-    if let Some((median, threshold)) =
-        median_and_threshold(round_trips.values().copied().collect(), NETWORK_FLOOR_US)
+/// Returns whether a node's network is slow, or all of its disks of some type are.
+pub(super) fn is_slow(registry: &Registry, node: u32, is_slow: fn(&Storage) -> bool) -> bool {
+    let entry = registry.node(node);
+    let disks = entry
+        .storages
+        .iter()
+        .map(|it| registry.storage(*it))
+        .filter(|it| !it.lost);
+    let has_substitute = |slow: &Storage| {
+        disks
+            .clone()
+            .any(|it| it.report.storage_type == slow.report.storage_type && !is_slow(it))
+    };
+    entry.slow_network.is_some() || disks.clone().any(|it| is_slow(it) && !has_substitute(it))
+}
+
+/// Counts a new replica, which ends the storage's trial.
+pub(super) fn count_placement(registry: &mut Registry, storage: u32) {
+    registry.comparison.placed += 1;
+    if let Some(slow) = &mut registry.storages[storage as usize].slow {
+        slow.avoided_since = Some(registry.comparison);
+        registry.reindex_health(registry.node_of(storage));
+    }
+}
+
+/// Returns the outliers, worst first, and the number of working disks.
+fn outliers(registry: &Registry) -> (Vec<(Part, Outlier)>, usize) {
+    // An archive disk is not slow just because the other disks are SSDs.
+    let mut by_type = StorageType::ALL.map(|_| Vec::new());
+    let mut disks = 0;
+    for (at, storage) in (0..)
+        .zip(&registry.storages)
+        .filter(|it| registry.is_usable(it.0))
     {
-        for (node, us) in round_trips.into_iter().filter(|(_, us)| *us > threshold) {
-            let (us, median) = (ms(us), ms(median));
-            let reason = format!(
+        disks += 1;
+        let report = &storage.report;
+        if report.sync_us > 0 {
+            by_type[report.storage_type as usize].push((Part::Disk(at), report.sync_us));
+        }
+    }
+    let links = fastest_round_trips(registry).into_iter();
+    let links = links.map(|(node, us)| (Part::Network(node), us)).collect();
+    // What is already slow must improve clearly, so that a value near a limit does not flap.
+    let weighted = |part: Part, us: u32| {
+        let was_slow = match part {
+            Part::Network(node) => registry.node(node).slow_network.is_some(),
+            Part::Disk(storage) => registry.storage(storage).is_slow(),
+        };
+        us.saturating_add(if was_slow { us / 2 } else { 0 })
+    };
+    let mut outliers = Vec::new();
+    for samples in by_type.into_iter().chain([links]) {
+        let values = samples.iter().map(|it| it.1).collect();
+        if let Some((median_us, threshold)) = median_and_threshold(values, SLOW_FLOOR_US) {
+            let slow = samples
+                .into_iter()
+                .filter(|it| weighted(it.0, it.1) > threshold);
+            outliers.extend(slow.map(|(part, us)| (part, Outlier { us, median_us })));
+        }
+    }
+    outliers.sort_by_key(|(part, latency)| Reverse(weighted(*part, latency.us)));
+    (outliers, disks)
+}
+
+/// Decides which networks and disks are slow, at most once per heartbeat interval.
+pub(super) fn compare_latencies(registry: &mut Registry, now: Tick) {
+    if now.ms_since(registry.comparison.at) < registry.config.heartbeat_interval_ms {
+        return;
+    }
+    registry.comparison.at = now;
+    let (current, (outliers, disks)) = (registry.comparison, outliers(registry));
+    let (mut changed, mut previous) = (NodeSet::default(), BTreeMap::new());
+    for (node, entry) in (0..).zip(&mut registry.nodes) {
+        changed.set(node, entry.slow_network.take().is_some());
+    }
+    for (at, storage) in (0_u32..).zip(&mut registry.storages) {
+        if let Some(slow) = storage.slow.take() {
+            previous.insert(at, slow.avoided_since);
+            changed.set(storage.node, true);
+        }
+    }
+    let is_recent = |since: &Comparison| {
+        now.ms_since(since.at) < TRIAL_INTERVAL_MS
+            && current.placed - since.placed < TRIAL_REPLICAS * disks as u64
+    };
+    let [nodes_max, mut disks_left] =
+        [registry.alive.len(), disks].map(|it| it.div_ceil(SLOW_ONE_IN));
+    let mut slow_nodes = NodeSet::default();
+    for (part, latency) in outliers {
+        let node = match part {
+            Part::Network(node) => node,
+            Part::Disk(storage) => registry.node_of(storage),
+        };
+        let may_be_slow = slow_nodes.contains(node) || slow_nodes.len() < nodes_max;
+        match part {
+            Part::Network(_) if may_be_slow => registry.node_mut(node).slow_network = Some(latency),
+            Part::Disk(storage) if disks_left > 0 => {
+                let since = previous.remove(&storage).unwrap_or(Some(current));
+                registry.storage_mut(storage).slow = Some(SlowDisk {
+                    latency,
+                    avoided_since: since.filter(is_recent),
+                });
+                if may_be_slow || !is_slow(registry, node, Storage::is_slow) {
+                    disks_left -= 1;
+                } else {
+                    registry.storage_mut(storage).slow = None;
+                }
+            }
+            _ => continue,
+        }
+        slow_nodes.set(node, is_slow(registry, node, Storage::is_slow));
+        changed.set(node, true);
+    }
+    changed
+        .iter()
+        .for_each(|node| registry.reindex_health(node));
+}
+
+/// Describes what is slow about a node.
+pub(crate) fn slow_parts(registry: &Registry, node: u32) -> Vec<String> {
+    let entry = registry.node(node);
+    let network = entry.slow_network.map(|it| {
+            let (us, median) = (ms(it.us), ms(it.median_us));
+            format!(
                 "network: the fastest round trip to another datanode is {us} ms, compared with a median of {median} ms"
-            );
-            slow.entry(node).or_default().push(reason);
-        }
-    }
-    let alive = registry.alive.iter();
-    let disks: Vec<(u32, u32)> = alive
-        .flat_map(|node| {
-            registry
-                .node(*node)
-                .storages
-                .iter()
-                .map(move |at| (*node, *at))
-        })
-        .filter(|(_, at)| !registry.storage(*at).lost)
-        .filter(|(_, at)| registry.storage(*at).report.sync_us > 0)
-        .collect();
-    let sync_us = |storage: u32| registry.storage(storage).report.sync_us;
-    let all = disks.iter().map(|(_, at)| sync_us(*at)).collect();
-    if let Some((median, threshold)) = median_and_threshold(all, DISK_FLOOR_US) {
-        for (node, at) in disks.into_iter().filter(|(_, at)| sync_us(*at) > threshold) {
-            let (us, median) = (ms(sync_us(at)), ms(median));
-            let uuid = registry.storage(at).uuid;
-            let reason = format!(
-                "disk: {uuid} takes {us} ms to close a replica, compared with a median of {median} ms"
-            );
-            slow.entry(node).or_default().push(reason);
-        }
-    }
-    slow
+            )
+        });
+    let disks = entry.storages.iter().filter_map(|it| {
+        let (uuid, latency) = (
+            registry.storage(*it).uuid,
+            registry.storage(*it).slow?.latency,
+        );
+        let (us, median) = (ms(latency.us), ms(latency.median_us));
+        Some(format!(
+            "disk: {uuid} takes {us} ms to close a replica, compared with a median of {median} ms"
+        ))
+    });
+    network.into_iter().chain(disks).collect()
 }
 
 /// Returns the median and the outlier threshold, or `None` if there are too few values.

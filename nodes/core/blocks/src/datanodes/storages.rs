@@ -75,6 +75,7 @@ impl Registry {
             scheduled_blocks: 0,
             lost: false,
             unreadable_since: None,
+            slow: None,
             remembered,
         });
         self.node_mut(node).storages.push(storage);
@@ -201,7 +202,7 @@ impl Registry {
     pub(crate) fn is_dependable(&self, storage: u32) -> bool {
         self.is_serving(storage)
             && !self.storage(storage).content_stale
-            && !self.owner(storage).stale
+            && !self.owner(storage).is_stale()
     }
 
     /// Returns whether a storage's DataNode is in service or expected to return from maintenance.
@@ -225,6 +226,7 @@ impl Registry {
         let entry = self.storage_mut(storage);
         entry.scheduled = entry.scheduled.saturating_add(bytes);
         entry.scheduled_blocks += 1;
+        super::slow_nodes::count_placement(self, storage);
         self.reindex_rooms(self.node_of(storage));
     }
 

@@ -1,16 +1,92 @@
-//! The racks and storage types that the cluster has.
+//! The availability zones, racks and storage types that the cluster has. In this crate, a zone is
+//! always an availability zone.
 
 use super::Registry;
 use super::index::{Flag, TYPES, set_listed};
 use super::sets::NodeSet;
+use crate::config::PlacementPolicy;
 use crate::schedule::Space;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 use hadal_proto::storage::{PolicyFit, StoragePolicy, StorageType};
+use hadal_proto::topology::{Distance, availability_zone};
+use smallvec::SmallVec;
 
 /// A DataNode counts toward the size of its rack if it has room for a block of this many bytes.
 const TYPICAL_BLOCK: u64 = 128 << 20;
+
+/// A zone is small if the largest one has more than this many times as many DataNodes.
+const SMALL_ZONE_FACTOR: usize = 4;
+
+/// A number of distinct zones and racks. Zones matter more, so they are compared first.
+///
+/// A block is *well spread* if it [attains](Registry::attained) its [goal](Registry::goal). A copy
+/// for the sake of spread must attain more, and a move or the deletion of an excess replica must
+/// not attain less, so they cannot undo each other.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub(crate) struct Spread {
+    pub(crate) zones: usize,
+    pub(crate) racks: usize,
+}
+
+/// Every zone that a DataNode has registered in.
+#[derive(Debug, Default)]
+struct Zones {
+    by_name: BTreeMap<String, u32>,
+    of_rack: Vec<Option<u32>>,
+    /// The live nodes in each zone.
+    sets: Vec<NodeSet>,
+    /// The number of live nodes in each zone that are in service.
+    sizes: Vec<usize>,
+    /// The number of zones that have live nodes.
+    live: usize,
+    /// The live nodes whose racks name no zone.
+    unzoned: NodeSet,
+    /// The unzoned nodes and those in small zones.
+    marginal: NodeSet,
+}
+
+impl Zones {
+    fn add_rack(&mut self, rack: &str) {
+        let zone = availability_zone(rack).map(|name| {
+            *self.by_name.entry(name.into()).or_insert_with(|| {
+                self.sets.push(NodeSet::default());
+                self.sizes.push(0);
+                self.sets.len() as u32 - 1
+            })
+        });
+        self.of_rack.push(zone);
+    }
+
+    fn set_member(&mut self, rack: u32, node: u32, is_in_service: bool, is_member: bool) {
+        let Some(zone) = self.of_rack[rack as usize] else {
+            return self.unzoned.set(node, is_member);
+        };
+        let (set, size) = (
+            &mut self.sets[zone as usize],
+            &mut self.sizes[zone as usize],
+        );
+        self.live -= usize::from(set.len() > 0);
+        set.set(node, is_member);
+        self.live += usize::from(set.len() > 0);
+        if is_in_service {
+            *size = size.strict_add_signed(if is_member { 1 } else { -1 });
+        }
+    }
+
+    fn compare(&mut self) {
+        let largest = self.sets.iter().map(NodeSet::len).max().unwrap_or(0);
+        let small = self
+            .sets
+            .iter()
+            .filter(|it| it.len() * SMALL_ZONE_FACTOR < largest);
+        self.marginal = small
+            .chain([&self.unzoned])
+            .flat_map(NodeSet::iter)
+            .collect();
+    }
+}
 
 /// The live DataNodes that are in service.
 #[derive(Clone, Debug, Default)]
@@ -63,6 +139,7 @@ pub(super) struct Racks {
     sets: Vec<NodeSet>,
     /// The number of racks that have live nodes.
     live: usize,
+    zones: Zones,
     topology: Topology,
     skews: [Skew; TYPES],
     /// Whether a node has joined or left since `skews` was computed.
@@ -78,6 +155,7 @@ impl Racks {
         };
         *self.by_name.entry(name.into()).or_insert_with(|| {
             self.names.push(name.into());
+            self.zones.add_rack(name);
             self.lists.push(Vec::new());
             self.sets.push(NodeSet::default());
             self.topology.rack_sizes.push(0);
@@ -92,6 +170,7 @@ impl Racks {
         is_in_service: bool,
         is_member: bool,
     ) {
+        self.zones.set_member(rack, node, is_in_service, is_member);
         let (rack, topology) = (rack as usize, &mut self.topology);
         self.has_changed = true;
         self.sets[rack].set(node, is_member);
@@ -137,6 +216,139 @@ impl Registry {
         self.racks.live > 1
     }
 
+    /// Returns whether data is spread over zones. They count even while they are down.
+    pub(crate) fn has_zones(&self) -> bool {
+        self.zone_count() > 1 && self.config.placement != PlacementPolicy::Racks
+    }
+
+    pub(crate) fn zone_count(&self) -> usize {
+        self.racks.zones.sets.len()
+    }
+
+    pub(crate) fn zone_of_rack(&self, rack: u32) -> Option<u32> {
+        self.racks.zones.of_rack[rack as usize].filter(|_| self.has_zones())
+    }
+
+    pub(crate) fn zone_of(&self, storage: u32) -> Option<u32> {
+        self.zone_of_rack(self.rack_of(storage))
+    }
+
+    /// Returns the zone of a rack that need not have DataNodes.
+    pub(crate) fn find_zone(&self, rack: &str) -> Option<u32> {
+        self.racks
+            .zones
+            .by_name
+            .get(availability_zone(rack)?)
+            .copied()
+    }
+
+    pub(crate) fn in_zone(&self, zone: u32) -> &NodeSet {
+        &self.racks.zones.sets[zone as usize]
+    }
+
+    /// Returns the in-service DataNodes of a zone that have room on any storage type. Silent ones
+    /// count, because they will soon be either back or dead.
+    pub(crate) fn with_room_in_zone(&self, zone: u32, space: Space, bytes: u64) -> NodeSet {
+        self.in_zone(zone).filter(|at, word| {
+            let rooms = StorageType::ALL.iter().map(|it| self.rooms(space, *it));
+            rooms.fold(0, |found, it| found | it.fitting(at, word, bytes))
+        })
+    }
+
+    pub(crate) fn unzoned(&self) -> &NodeSet {
+        &self.racks.zones.unzoned
+    }
+
+    /// Returns the nodes that are in a small zone or in none.
+    pub(crate) fn marginal(&self) -> &NodeSet {
+        &self.racks.zones.marginal
+    }
+
+    /// Like [`Topology::tolerant_width`], for the loss of a zone.
+    pub(crate) fn zone_tolerant_width(&self, parity: usize) -> usize {
+        self.racks
+            .zones
+            .sizes
+            .iter()
+            .map(|it| parity.min(*it))
+            .sum()
+    }
+
+    pub(crate) fn rack_name(&self, node: u32) -> &str {
+        &self.racks.names[self.node(node).rack as usize]
+    }
+
+    pub(crate) fn distance(&self, node: u32, other: u32) -> Distance {
+        Distance::between(self.rack_name(node), self.rack_name(other))
+    }
+
+    /// Returns the spread that this many replicas need once all zones and racks are up.
+    pub(crate) fn goal(&self, replicas: usize) -> Spread {
+        self.goal_among(replicas, self.zone_count(), self.racks.names.len())
+    }
+
+    /// Like [`Self::goal`], but does without the zones and racks whose DataNodes are all dead.
+    pub(crate) fn live_goal(&self, replicas: usize) -> Spread {
+        self.goal_among(replicas, self.racks.zones.live, self.racks.live)
+    }
+
+    fn goal_among(&self, replicas: usize, zones: usize, racks: usize) -> Spread {
+        // New replicas spread further, but that is not worth copying old ones for. Besides, every
+        // block has to be reconsidered whenever a new rack raises the goal.
+        let (zones_max, racks_max) = match self.config.placement {
+            PlacementPolicy::AvailabilityZones => (2, 2),
+            PlacementPolicy::Racks => (0, 2),
+            PlacementPolicy::RackFaultTolerant => (2, 3),
+        };
+        let if_several = |count: usize| if count > 1 { count } else { 0 };
+        Spread {
+            zones: if_several(replicas.min(zones).min(zones_max)),
+            racks: if_several(replicas.min(racks).min(racks_max)),
+        }
+    }
+
+    /// Returns how much of `goal` the replicas on `storages` achieve.
+    pub(crate) fn attained(&self, goal: Spread, storages: impl IntoIterator<Item = u32>) -> Spread {
+        self.attained_on_racks(goal, storages.into_iter().map(|it| self.rack_of(it)))
+    }
+
+    pub(crate) fn attained_on_racks(
+        &self,
+        goal: Spread,
+        used: impl Iterator<Item = u32>,
+    ) -> Spread {
+        let [mut zones, mut racks]: [SmallVec<[u32; 4]>; 2] = Default::default();
+        for rack in used {
+            if racks.len() < goal.racks && !racks.contains(&rack) {
+                racks.push(rack);
+            }
+            if zones.len() < goal.zones
+                && let Some(zone) = self.zone_of_rack(rack)
+                && !zones.contains(&zone)
+            {
+                zones.push(zone);
+            }
+        }
+        Spread {
+            zones: zones.len(),
+            racks: racks.len(),
+        }
+    }
+
+    /// Returns whether a group's member on `rack` should leave its zone, given the racks of the
+    /// `others`. A rack without a zone could be in any, so it is never a good place.
+    pub(crate) fn crowds_zone(
+        &self,
+        rack: u32,
+        others: impl Iterator<Item = u32>,
+        parity: usize,
+    ) -> bool {
+        let zone = self.zone_of_rack(rack);
+        self.has_zones()
+            && (zone.is_none()
+                || others.filter(|it| self.zone_of_rack(*it) == zone).count() >= parity)
+    }
+
     pub(crate) fn skew(&self, storage_type: StorageType) -> &Skew {
         &self.racks.skews[storage_type as usize]
     }
@@ -150,6 +362,7 @@ impl Registry {
 
     pub(super) fn compare_racks(&mut self) {
         self.racks.has_changed = false;
+        self.racks.zones.compare();
         self.racks.skews = StorageType::ALL.map(|storage_type| {
             let rooms = self.rooms(Space::Free, storage_type);
             let eligible = self
@@ -203,9 +416,5 @@ impl Registry {
         } else {
             StoragePolicy::Hot
         }
-    }
-
-    pub(crate) fn racks_of(&self, storages: &[u32]) -> Vec<u32> {
-        storages.iter().map(|it| self.rack_of(*it)).collect()
     }
 }

@@ -255,6 +255,7 @@ impl Editor<'_> {
             || group.has_corrupt
             || group.is_badly_distributed
             || group.is_spreading
+            || group.is_exposed
         {
             return false;
         }
@@ -262,7 +263,7 @@ impl Editor<'_> {
         self.map.prefetch(&keys);
         let policy = self.map.entry(layout.member(0).id).and_then(|it| it.policy);
         let wanted_type = policy.map(|it| it.for_groups().unwrap_or_default().types().0);
-        let mut places = Vec::with_capacity(keys.len());
+        let mut places: Vec<(u32, u32)> = Vec::with_capacity(keys.len());
         for key in keys {
             let entry = self.map.entry(unmix(key));
             let Some(entry) = entry.filter(|it| it.is_plain() && it.count == 1) else {
@@ -271,6 +272,7 @@ impl Editor<'_> {
             let storage = entry.inline()[0];
             if nodes.owner(storage).is_leaving()
                 || wanted_type.is_some_and(|it| it != nodes.type_of(storage))
+                || nodes.crowds_zone(nodes.rack_of(storage), places.iter().map(|it| it.0), parity)
             {
                 return false;
             }

@@ -42,6 +42,10 @@ impl Groups {
         self.scan = self.flagged.first().copied();
     }
 
+    pub(crate) fn is_reviewing_all(&self) -> bool {
+        self.scan.is_some()
+    }
+
     pub(crate) fn has_reviews(&self, status: &Status) -> bool {
         (!self.changed.is_empty() || self.scan.is_some()) && status.is_populated()
     }

@@ -1,4 +1,4 @@
-//! Chooses DataNodes for the members of a group: one each, on as many racks as possible.
+//! Chooses DataNodes for the members of a group: one each, spread over zones and racks.
 
 use super::racks::needs_spare;
 use super::review::CopyReason;
@@ -46,7 +46,7 @@ impl<'a> GroupPlacement<'a> {
         self.target_off_racks(member, demand, siblings, &[])
     }
 
-    /// Like [`Self::member_target`], but also rules out the racks of the `crowded` storages.
+    /// Like [`Self::member_target`], but also rules out the `crowded` racks.
     fn target_off_racks(
         &self,
         member: &Member,
@@ -56,8 +56,7 @@ impl<'a> GroupPlacement<'a> {
     ) -> Option<u32> {
         let (nodes, parity) = (self.reader.nodes, self.survey.parity());
         let mut excluded = Exclusions {
-            racks: nodes.racks_of(crowded),
-            stale: true,
+            racks: crowded.to_vec(),
             may_decode: member.replicas.is_empty(),
             ..Exclusions::for_transfer(self.urgency)
         };
@@ -119,13 +118,15 @@ impl<'a> GroupPlacement<'a> {
             CopyReason::Rack => {
                 let keeper = member.keeper?;
                 let is_better = |storage: &u32| crowding(*storage) < crowding(keeper);
-                // As with replicas, racks matter more than the storage policy.
+                // As with replicas, zones and racks matter more than the storage policy.
                 let on_any_type = || {
-                    let mut crowded = siblings.clone();
-                    crowded.retain(|it| !is_better(it));
+                    let current = crowding(keeper);
+                    let crowded: Vec<u32> = (0..nodes.racks().len() as u32)
+                        .filter(|it| survey.crowding(member.index, *it, nodes) >= current)
+                        .collect();
                     self.target_off_racks(member, demand, &siblings, &crowded)
                 };
-                let spare = || self.target_off_racks(member, demand, &[], &[keeper]);
+                let spare = || self.target_off_racks(member, demand, &[], &[nodes.rack_of(keeper)]);
                 apart
                     .filter(is_better)
                     .or_else(|| view.config.keep_rack_tolerance.then(on_any_type)?)

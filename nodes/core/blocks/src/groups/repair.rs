@@ -200,12 +200,15 @@ fn schedule_copy(
         };
         let sources =
             Some(free_sources(editor.nodes, replicas, attempt)).filter(|it| !it.is_empty())?;
-        let source = choose_source(editor.map(), placement, member.block.id, &sources);
-        Some((
-            member.block,
-            source,
-            targets.copy_target(member, reason, attempt)?,
-        ))
+        let target = targets.copy_target(member, reason, attempt)?;
+        let source = choose_source(
+            editor.reader(),
+            placement,
+            member.block.id,
+            &sources,
+            Some(target),
+        );
+        Some((member.block, source, target))
     });
     copy.is_some_and(|(block, source, target)| {
         start_transfer(editor, attempt, block, source, &[target])

@@ -66,8 +66,9 @@ pub(super) fn schedule_restore(
         readable.retain(|it| is_source(&editor.view(), *it) || Planted::AwaitSilentHolder.is_on());
         let sources = free_sources(editor.nodes, &readable, attempt);
         if !sources.is_empty() {
-            let source = choose_source(editor.map(), placement, block.id, &sources);
             let targets = restore_targets(editor.reader(), placement, survey, member, replication);
+            let first = targets.first().copied();
+            let source = choose_source(editor.reader(), placement, block.id, &sources, first);
             has_started |=
                 !targets.is_empty() && start_transfer(editor, attempt, block, source, &targets);
         } else if readable.is_empty() && can_decode {
@@ -115,16 +116,14 @@ fn restore_targets(
 ) -> Vec<u32> {
     let (id, nodes, view) = (member.block.id, reader.nodes, reader.view());
     let present = present_replicas(&reader.view(), member);
-    let lacks_rack = replication > 1
-        && nodes.has_multiple_racks()
-        && nodes.sole_rack(present.iter().copied()).is_some();
-    let (count, racks) = match replication.saturating_sub(present.len()) {
-        0 if lacks_rack => (1, nodes.racks_of(&present)),
+    let goal = nodes.live_goal(replication);
+    let (count, goal) = match replication.saturating_sub(present.len()) {
+        0 if nodes.attained(goal, present.iter().copied()) < goal => (1, Some(goal)),
         0 => return Vec::new(),
-        count => (count, Vec::new()),
+        count => (count, None),
     };
     let excluded = Exclusions {
-        racks,
+        goal,
         silent: Some(view),
         ..Exclusions::for_transfer(Urgency::Repair)
     };
@@ -188,13 +187,14 @@ pub(crate) fn delete_silent_replicas(editor: &mut Editor<'_>, id: BlockId) {
     };
     for member in survey_group(editor.reader(), group).restored() {
         let (id, kept) = (member.block.id, dependable_replicas(&editor.view(), member));
-        let rack = editor
-            .nodes
-            .sole_rack(kept.iter().copied())
-            .filter(|_| replication > 1);
+        let goal = editor.nodes.goal(replication);
+        let attained = editor.nodes.attained(goal, kept.iter().copied());
         for &storage in &member.replicas {
             let is_replaced = kept.len() >= replication
-                && rack.is_none_or(|it| it == editor.nodes.rack_of(storage));
+                && editor
+                    .nodes
+                    .attained(goal, kept.iter().copied().chain([storage]))
+                    == attained;
             if is_replaced && editor.nodes.is_usable(storage) && is_silent(&editor.view(), storage)
             {
                 editor.with(id, |partition, cx| {

@@ -25,7 +25,7 @@ pub(super) enum CopyReason {
     Mirror,
     /// The member's DataNode is leaving service, or also holds another member.
     Node,
-    /// The member's rack holds too much of the group.
+    /// The member's rack or zone holds too much of the group.
     Rack,
     /// The member is on the wrong storage type.
     StorageType,
@@ -98,16 +98,24 @@ pub(super) fn review_group(editor: &mut Editor<'_>, id: BlockId) -> Option<(usiz
         has_corrupt,
         is_badly_distributed,
         level == Some(BADLY_DISTRIBUTED),
+        group.relies_on_parity()
+            && survey.zone_overload(editor.nodes, |_, it| editor.nodes.is_staying(it)) > 0,
     );
     if flags
         != (
             group.has_corrupt,
             group.is_badly_distributed,
             group.is_spreading,
+            group.is_exposed,
         )
     {
         editor.groups.update(id, |it| {
-            (it.has_corrupt, it.is_badly_distributed, it.is_spreading) = flags
+            (
+                it.has_corrupt,
+                it.is_badly_distributed,
+                it.is_spreading,
+                it.is_exposed,
+            ) = flags
         });
     }
     editor.with_partition(partition_of(representative), |partition, _| {

@@ -64,12 +64,20 @@ impl Survey {
 
     /// Returns how far `rack` would be over its limit if it held the member at `index`. The limit
     /// is the number of members that the group can afford to lose.
-    pub(super) fn crowding(&self, index: u8, rack: u32, nodes: &Registry) -> usize {
+    pub(super) fn rack_crowding(&self, index: u8, rack: u32, nodes: &Registry) -> usize {
         let others = self
             .siblings(index)
             .filter(|it| nodes.rack_of(*it) == rack)
             .count();
         (others + 1).saturating_sub(self.parity())
+    }
+
+    /// Like [`Self::rack_crowding`], plus one if the rack's zone would be over the same limit. How
+    /// far over does not matter, or members would shuttle between two zones while the third is down.
+    pub(super) fn crowding(&self, index: u8, rack: u32, nodes: &Registry) -> usize {
+        let others = self.siblings(index).map(|it| nodes.rack_of(it));
+        self.rack_crowding(index, rack, nodes)
+            + usize::from(nodes.crowds_zone(rack, others, self.parity()))
     }
 
     /// Returns whether moving a member to another rack would make the group safer.
@@ -78,6 +86,15 @@ impl Survey {
         let current = member.keeper.map_or(0, |it| crowding(nodes.rack_of(it)));
         let is_free =
             |node: &u32| !nodes.node(*node).is_leaving() && self.keeping_on(*node, nodes).is_none();
+        // With too few zones, every group crowds one. Do not search the racks for each of them.
+        if current == 1 && nodes.has_zones() {
+            return (0..nodes.zone_count() as u32).any(|zone| {
+                let others = self
+                    .siblings(member.index)
+                    .filter(|it| nodes.zone_of(*it) == Some(zone));
+                others.count() < self.parity() && nodes.in_zone(zone).iter().any(|it| is_free(&it))
+            });
+        }
         current > 0
             && (0..)
                 .zip(nodes.rack_nodes())

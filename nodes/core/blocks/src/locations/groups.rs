@@ -113,6 +113,11 @@ pub(crate) fn add_group_locations(
             let mut foreign = foreign.iter();
             foreign.all(|it| reader.nodes.node(*it).uuid != member.target.datanode)
         };
+        // Members are taken from the end, so the reader tries silent DataNodes last.
+        found.members.sort_by_cached_key(|member| {
+            let node = reader.nodes.find(member.target.datanode);
+            node.is_some_and(|it| reader.nodes.node(it).is_responsive())
+        });
         for member in found.members.into_iter().rev().filter(would_decode) {
             let is_listed = located
                 .locations

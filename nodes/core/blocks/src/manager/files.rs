@@ -29,10 +29,12 @@ impl BlockManager {
     ///
     /// The first replica goes on the writer's host if a DataNode runs there, the second on a
     /// different rack, and the third usually on the same rack as the second. The rest go anywhere,
-    /// with at most two per rack where possible.
+    /// with at most two per rack where possible. With availability zones, the first replica stays
+    /// in the writer's zone, and each further one goes to the least used zone and rack.
     ///
-    /// Stale and busy DataNodes are used only as a last resort. So are excluded DataNodes that
-    /// have restarted recently. A DataNode that is restarting is never used.
+    /// Busy and slow DataNodes are avoided. Silent ones, and excluded ones that have restarted
+    /// recently, are used only to give a new block two replicas or its minimum.
+    /// A DataNode that is restarting is never used.
     /// An isolated DataNode is used only in a single-node pipeline, and only if no other node can
     /// take a new block. The result may have fewer than `count` targets.
     ///
@@ -52,7 +54,7 @@ impl BlockManager {
     }
 
     /// Chooses DataNodes to add to a pipeline, which may be none. Returns `None` if the writer
-    /// should ask again, because a DataNode is restarting. `waited_ms` is as in
+    /// should ask again, because a DataNode may return. `waited_ms` is as in
     /// [`hadal_proto::client::Request::GetAdditionalDatanode`].
     pub fn choose_replacements(
         &mut self,
@@ -76,6 +78,7 @@ impl BlockManager {
         };
         let mut exclude = request.exclude.to_vec();
         exclude.retain(|it| !self.nodes.has_recovered(now, *it, waited_ms));
+        exclude.retain(|it| !self.nodes.can_rescue(now, request, *it, waited_ms));
         let relaxed = PlacementRequest {
             exclude: &exclude,
             ..request.clone()
@@ -83,6 +86,7 @@ impl BlockManager {
         match self.choose_targets(&relaxed) {
             Ok(targets) => Some(targets),
             Err(_) if self.nodes.is_worth_waiting(&self.status, &relaxed) => None,
+            Err(_) if self.nodes.expects_rescue(now, request, waited_ms) => None,
             Err(_) => Some(Vec::new()),
         }
     }
@@ -243,7 +247,8 @@ impl BlockManager {
     }
 
     /// Returns a block and its readable replicas. Replicas on `reader_host` come first, then those
-    /// on the same rack, then the rest in random order. Stale and isolated DataNodes come next,
+    /// on the same rack, then those in the same availability zone,
+    /// then the rest in random order. Stale and isolated DataNodes come next,
     /// followed by nodes that are leaving service. Storages whose reads hang and nodes that are
     /// restarting come last.
     ///

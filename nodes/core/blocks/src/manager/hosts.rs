@@ -3,7 +3,7 @@
 use super::BlockManager;
 use crate::datanodes::{AdminState, HostLists, WantedState};
 use crate::decommission::{
-    BlockingBlock, Shortage, is_entry_blocking_decommission, shortage, stranded_files,
+    BlockingBlock, Shortage, awaits_zone, is_entry_blocking_decommission, shortage, stranded_files,
 };
 use crate::departures::DepartureKind;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -64,13 +64,27 @@ impl BlockManager {
         }
     }
 
+    /// Returns the IDs of the DataNodes that the journal should record as members, so that a later
+    /// NameNode misses them if they are down.
+    pub fn unlisted_datanodes(&self) -> impl Iterator<Item = &String> {
+        self.nodes.unlisted()
+    }
+
+    /// Returns whether a DataNode can be expected to respond to clients and peers.
+    #[must_use]
+    pub fn is_responsive(&self, datanode: DatanodeUuid) -> bool {
+        self.nodes
+            .find(datanode)
+            .is_some_and(|it| self.nodes.node(it).is_responsive())
+    }
+
     /// Returns the number of node records that are in effect.
     #[must_use]
     pub fn node_record_count(&self) -> usize {
         self.nodes.records().len()
     }
 
-    /// Describes a DataNode that has registered or is recorded as out of service. The caller fills
+    /// Describes a DataNode that has registered or is recorded in the journal. The caller fills
     /// in `held_up`.
     #[must_use]
     pub fn node_entry(&self, name: &str) -> Option<NodeEntry> {
@@ -81,7 +95,7 @@ impl BlockManager {
     #[must_use]
     pub fn node_entries(&self) -> Vec<NodeEntry> {
         let registered = self.nodes.known().map(|(_, node)| &node.name);
-        let names: BTreeSet<_> = registered.chain(self.nodes.records().keys()).collect();
+        let names: BTreeSet<_> = registered.chain(self.nodes.roster()).collect();
         names.iter().filter_map(|it| self.nodes.entry(it)).collect()
     }
 
@@ -149,6 +163,7 @@ impl BlockManager {
                     stored: self.reader().stored(*block)?,
                     in_service: *in_service,
                     needed: *needed,
+                    awaits_zone: awaits_zone(self.reader(), *block),
                 })
             })
             .collect()

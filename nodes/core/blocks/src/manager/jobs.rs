@@ -47,6 +47,14 @@ impl BlockManager {
     /// returned by [`Self::poll_timeout`].
     pub fn handle_timeout(&mut self, now: Tick) {
         self.status.advance(now);
+        if self.schedule.is_due(Timer::Health, now) {
+            if self.nodes.check_health(now, &mut self.events) {
+                self.schedule
+                    .set(Timer::Health, self.nodes.next_health_check(now));
+            } else {
+                self.schedule.stop(Timer::Health);
+            }
+        }
         self.step(&SCANS);
         if self.schedule.is_due(Timer::Round, now) {
             self.begin_round(now);
@@ -69,8 +77,8 @@ impl BlockManager {
         // threshold again, check again in the next round.
         let safe_mode = self.status.safe_mode().deadline(self.status.config());
         let safe_mode = safe_mode.filter(|deadline| *deadline > self.status.now());
-        let [round, refill] = [Timer::Round, Timer::Refill].map(|it| self.schedule.get(it));
-        [round, safe_mode, refill].into_iter().flatten().min()
+        let timers = [Timer::Round, Timer::Refill, Timer::Health].map(|it| self.schedule.get(it));
+        timers.into_iter().flatten().chain(safe_mode).min()
     }
 
     fn has_work(&self, job: Job) -> bool {

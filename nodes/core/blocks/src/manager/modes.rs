@@ -4,7 +4,7 @@ use super::BlockManager;
 use crate::api::BlockEvent;
 use crate::datanodes::{AdminState, Total};
 use crate::map::Entry;
-use crate::status::{ABANDONED, Lineage};
+use crate::status::{ABANDONED, Lineage, SafeModeHistory};
 use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::String;
@@ -101,20 +101,21 @@ impl BlockManager {
         )
     }
 
-    /// Returns how many DataNodes a reloaded namespace should wait for, or `None` if this NameNode
-    /// is still starting or has lost touch with most of them.
+    /// Returns what to pass to [`Self::restore_safe_mode`] after a reload.
     #[must_use]
-    pub fn datanodes_to_expect(&self) -> Option<u64> {
-        if self.status.safe_mode().is_startup() {
-            return self.status.safe_mode().expected_datanodes;
-        }
-        let responsive = self.responsive_datanodes();
-        (2 * responsive > self.reader().progress().live).then_some(responsive)
+    pub fn safe_mode_history(&self) -> SafeModeHistory {
+        let (responsive, live) = (self.responsive_datanodes(), self.live_datanodes());
+        self.status.safe_mode().history(responsive, live)
+    }
+
+    /// Continues from the block manager that this one replaces. Manual safe mode stays on. If
+    /// startup had finished, it does so again once as many DataNodes as before have reported.
+    pub fn restore_safe_mode(&mut self, history: SafeModeHistory) {
+        self.status.safe_mode_mut().restore(history);
     }
 
     /// Skips the safe mode extension once `count` DataNodes have reported all of their storages.
-    /// `count` comes from the active NameNode, or from [`Self::datanodes_to_expect`] of the block
-    /// manager that this one replaces.
+    /// `count` comes from the active NameNode.
     pub fn expect_datanodes(&mut self, count: Option<u64>) {
         self.status.safe_mode_mut().expected_datanodes = count;
     }

@@ -6,6 +6,7 @@ use crate::departures::DepartureKind;
 use crate::groups::{fingerprint_reported, group_processed};
 use crate::locations::group_for_decoding;
 use crate::map::ALL_KEYS;
+use crate::schedule::Timer;
 use alloc::format;
 use alloc::string::ToString;
 use alloc::vec::Vec;
@@ -243,6 +244,10 @@ impl BlockManager {
         }
         let (status, nodes) = (&mut self.status, &mut self.nodes);
         nodes.note_heartbeat(status.now(), node, heartbeat);
+        if self.schedule.get(Timer::Health).is_none() {
+            self.schedule
+                .set(Timer::Health, nodes.next_health_check(status.now()));
+        }
         status.newer_mut().note(&heartbeat.newest);
         let storages = nodes.note_impairments(status, &mut self.schedule, node, heartbeat);
         self.with_first_step(|this| this.note_storages(node, &storages))?;
@@ -255,13 +260,14 @@ impl BlockManager {
         let (status, nodes) = (&self.status, &mut self.nodes);
         let commands = nodes.commands(status, node, heartbeat, committed, is_spare);
         let report_slot = self.reports.offer_slot(&editor!(self), node, heartbeat);
+        let format = self.status.upgrades().format_at(committed);
         self.editor().check_safe_mode();
         Ok(Response::Heartbeat {
             claim,
             commands,
             report_slot,
             keys: Vec::new(),
-            format: self.status.upgrades().format_at(committed),
+            format,
             peers: self.nodes.peers_for(&self.status, node),
             early_gap_ms: self.nodes.early_gap_ms(),
             awaited: self.nodes.take_awaited(heartbeat.uuid),
@@ -364,10 +370,12 @@ impl BlockManager {
             .nodes
             .find(registration.uuid)
             .map(|it| self.nodes.node(it).rack);
-        let (racks, had_multiple_racks) =
-            (self.nodes.racks().len(), self.nodes.has_multiple_racks());
+        let (goal, live_goal) = (
+            self.nodes.goal(usize::MAX),
+            self.nodes.live_goal(usize::MAX),
+        );
         let node = self.nodes.enter(self.status.now(), origin, registration);
-        let affected = if racks == 1 && self.nodes.racks().len() > 1 {
+        let affected = if goal != self.nodes.goal(usize::MAX) {
             (0..self.nodes.storages().len() as u32).collect()
         } else if old_rack != Some(self.nodes.node(node).rack) {
             self.nodes.node(node).storages.clone()
@@ -377,7 +385,7 @@ impl BlockManager {
         for storage in affected {
             self.sweeps.reconsider(&editor!(self), storage);
         }
-        if !had_multiple_racks && self.nodes.has_multiple_racks() {
+        if live_goal != self.nodes.live_goal(usize::MAX) {
             self.editor().populate();
         }
         node

@@ -1,8 +1,8 @@
 //! Statistics and listings for operators.
 
 use super::BlockManager;
-use crate::api::{BlockStats, StoredBlock};
-use crate::datanodes::{AdminState, Flag, Total, slow_nodes};
+use crate::api::{BlockStats, StoredBlock, ZoneExposure};
+use crate::datanodes::{AdminState, Flag, Total, slow_parts};
 use crate::map::{
     ALL_KEYS, BADLY_DISTRIBUTED, Entry, HIGHEST, LEVELS, MISPLACED, Partition, UPKEEP,
 };
@@ -19,26 +19,35 @@ use hadal_types::{
 };
 
 impl BlockManager {
-    /// Returns the number of live DataNodes that are not stale.
+    /// Returns the number of live DataNodes that are not silent.
     #[must_use]
     pub fn responsive_datanodes(&self) -> u64 {
-        self.live_datanodes() - self.datanodes_with(Flag::Stale)
+        self.nodes.live().filter(|it| !it.is_silent()).count() as u64
     }
 
     fn datanodes_with(&self, flag: Flag) -> u64 {
         self.nodes.with_flag(flag).len() as u64
     }
 
-    /// Returns the number of known DataNodes if every one of them is stale or dead, and 0 otherwise.
+    /// Returns the number of known DataNodes if every one of them is silent, and 0 otherwise.
     #[must_use]
     pub fn datanodes_if_all_silent(&self, now: Tick) -> usize {
         // If the DataNodes themselves are down, the standby must notice first, or the active would
         // yield to it. The active therefore waits one extra heartbeat interval, because the standby
         // may have received a heartbeat up to that much later. The `stale` flags cannot be used
         // here, because each NameNode updates them on its own schedule.
-        let mut limit_ms = self.status.config().stale_interval_ms;
+        const LIMIT_MIN_MS: u64 = 6_000;
+        // The active yields only after its health checks have failed for two seconds, whereas the
+        // standby tells it at once. Most of that time counts toward the extra interval.
+        const HEALTH_CHECKS_MS: u64 = 1_500;
+        let config = self.status.config();
+        let two_heartbeats_ms = config.heartbeat_interval_ms.saturating_mul(2);
+        let mut limit_ms = two_heartbeats_ms
+            .max(LIMIT_MIN_MS)
+            .min(config.stale_interval_ms);
         if self.status.is_active() {
-            limit_ms = limit_ms.saturating_add(self.status.config().heartbeat_interval_ms);
+            let interval_ms = config.heartbeat_interval_ms;
+            limit_ms = limit_ms.saturating_add(interval_ms.saturating_sub(HEALTH_CHECKS_MS));
         }
         let mut live = self.nodes.alive().iter();
         if live.all(|node| now.ms_since(self.nodes.node(*node).last_heartbeat) >= limit_ms) {
@@ -84,6 +93,27 @@ impl BlockManager {
             unreported_storages: self.nodes.unreported(),
             content_stale_storages: self.nodes.content_stale(),
         }
+    }
+
+    /// Counts the data that depends on a single availability zone, without visiting any block.
+    /// Returns `None` if the cluster has no zones, or if this NameNode has not examined all blocks,
+    /// which only an active one does.
+    #[must_use]
+    pub fn availability_zone_exposure(&self) -> Option<ZoneExposure> {
+        let is_scanning = self.schedule.scan().is_some()
+            || self.sweeps.has_work()
+            || self.groups.is_reviewing_all();
+        (self.nodes.has_zones() && self.status.is_populated() && !is_scanning).then(|| {
+            ZoneExposure {
+                blocks: self
+                    .map
+                    .partitions()
+                    .iter()
+                    .map(|it| it.table().exposed())
+                    .sum(),
+                groups: self.groups.exposed(),
+            }
+        })
     }
 
     /// The number of DataNodes that placement has examined since startup.
@@ -146,6 +176,10 @@ impl BlockManager {
         stats.misplaced_blocks = self.misplaced_blocks();
         stats.is_checking_policies =
             self.schedule.scan().is_some() || self.sweeps.has_work() || !self.status.is_populated();
+        stats.is_zone_aware =
+            self.status.config().placement != crate::config::PlacementPolicy::Racks;
+        let exposure = self.availability_zone_exposure();
+        stats.zone_exposure = exposure.map(|it| it.blocks + it.groups);
         stats.epoch = self.status.epoch();
         stats.groups = self.group_stats();
         stats.safe_mode = self.status.in_safe_mode();
@@ -174,7 +208,6 @@ impl BlockManager {
     /// name.
     #[must_use]
     pub fn datanode_report(&self, now: Tick) -> Vec<DatanodeStatus> {
-        let mut slow = slow_nodes(&self.nodes);
         let known = self.nodes.known();
         let mut report: Vec<DatanodeStatus> = known
             .map(|(at, node)| {
@@ -187,7 +220,7 @@ impl BlockManager {
                     (_, AdminState::EnteringMaintenance { .. }) => {
                         DatanodeState::EnteringMaintenance
                     }
-                    _ if node.stale => DatanodeState::Stale,
+                    _ if node.is_stale() => DatanodeState::Stale,
                     _ => DatanodeState::Live,
                 };
                 let storages = node.storages.iter();
@@ -218,7 +251,8 @@ impl BlockManager {
                     } else {
                         Vec::new()
                     },
-                    slow: slow.remove(&at).unwrap_or_default(),
+                    slow: slow_parts(&self.nodes, at),
+                    health: Some(node.health()),
                     replicas: node
                         .storages
                         .iter()

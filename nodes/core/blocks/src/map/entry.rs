@@ -21,7 +21,7 @@ const LEVEL_SHIFT: u8 = 2;
 const EXCESS: u8 = 0b0010_0000;
 const CORRUPT: u8 = 0b0100_0000;
 const PENDING: u8 = 0b1000_0000;
-/// The top bit of the first replica slot, since `bits` is full.
+/// The top bit of a replica slot. The first two slots each hold a flag, since `bits` is full.
 const FLAGGED: u8 = 0b1000_0000;
 
 /// A block in the map. Data that few blocks need (excess, corrupt, pending and open replicas) lives
@@ -254,6 +254,16 @@ impl Entry {
     /// Only the table may call this, because it counts the flags.
     pub(super) fn toggle_flag(&mut self) {
         self.replicas[0][2] ^= FLAGGED;
+    }
+
+    /// Returns whether the block counts toward [`crate::ZoneExposure`].
+    pub(super) fn is_exposed(&self) -> bool {
+        self.replicas[1][2] & FLAGGED != 0
+    }
+
+    /// Only the table may call this, because it counts the exposed blocks.
+    pub(super) fn toggle_exposed(&mut self) {
+        self.replicas[1][2] ^= FLAGGED;
     }
 
     pub(crate) fn matches(&self, block: &Block) -> bool {

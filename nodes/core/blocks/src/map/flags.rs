@@ -33,9 +33,9 @@ impl Partition {
         let types = replicas.clone().map(|it| nodes.type_of(it));
         let needs_move = |policy| PolicyFit::new(policy, entry.target(), types).needs_move();
         // Racks count even while they are down, so that the flags are still valid when they return.
-        let needs_racks = entry.count > 1 && nodes.racks().len() > 1;
+        let goal = nodes.goal(entry.target());
         !((nodes.leaving() > 0 && replicas.clone().any(is_leaving))
-            || (needs_racks && nodes.sole_rack(replicas).is_some())
+            || (goal.racks > 0 && nodes.attained(goal, replicas) < goal)
             || ((self.has_policies || nodes.has_tiers()) && entry.policy.is_some_and(needs_move))
             || self.postponed.contains(&key)
             || self.levels.0[MISPLACED].contains(&key))

@@ -4,11 +4,13 @@
 use super::entry::Entry;
 use super::partition::Partition;
 use super::view::{Context, Effect, View};
+use crate::datanodes::Spread;
 use crate::schedule::{Budget, Wait};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
+use core::cmp::Reverse;
 use hadal_proto::storage::PolicyFit;
-use hadal_types::Tick;
+use hadal_types::{Planted, Tick};
 use smallvec::SmallVec;
 
 /// The number of priority levels.
@@ -19,7 +21,7 @@ pub(crate) const HIGHEST: usize = 0;
 pub(crate) const VERY_LOW: usize = 1;
 /// The block has fewer than its target number of replicas.
 pub(crate) const LOW: usize = 2;
-/// The block has enough replicas, but they are all on one rack.
+/// The block has enough replicas, but they are in too few zones or on too few racks.
 pub(crate) const BADLY_DISTRIBUTED: usize = 3;
 /// The priority of a block in [`LOW`] that has all of its replicas, although some are on DataNodes
 /// that are leaving service. It must not delay blocks that have really lost one.
@@ -83,7 +85,7 @@ impl Pending {
         let factor = match source {
             // The source is probably down. Time out now, so that the targets have room for
             // transfers from other sources.
-            Some(source) if source.stale => return true,
+            Some(source) if source.is_silent() => return true,
             Some(source) if source.is_transferring => BUSY_TIMEOUT_FACTOR,
             _ => 1,
         };
@@ -106,6 +108,9 @@ impl Partition {
     /// Reevaluates a block, updating its replication queue and handling any excess or corrupt
     /// replicas.
     pub(super) fn evaluate(&mut self, key: u64, cx: &mut Context<'_>) {
+        if cx.view.nodes.has_zones() {
+            self.update_exposure(key, cx.view);
+        }
         let Some(entry) = self.table.get(key) else {
             return;
         };
@@ -140,7 +145,7 @@ impl Partition {
                 _ => level_of(live, wanted),
             };
             (live + pending < wanted).then_some(level)
-        } else if pending == 0 && self.is_on_one_rack(key, cx.view) {
+        } else if pending == 0 && !self.is_well_spread(entry, cx.view) {
             Some(BADLY_DISTRIBUTED)
         } else {
             None
@@ -197,12 +202,28 @@ impl Partition {
         }
     }
 
-    fn is_on_one_rack(&self, key: u64, view: &View<'_>) -> bool {
+    fn is_well_spread(&self, entry: &Entry, view: &View<'_>) -> bool {
         if !view.nodes.has_multiple_racks() {
-            return false;
+            return true;
         }
-        let replicas = self.spread(key, view);
-        replicas.len() >= 2 && view.nodes.sole_rack(replicas).is_some()
+        let replicas = self.spread(entry.key, view);
+        let goal = view.nodes.live_goal(replicas.len().min(entry.target()));
+        view.nodes.attained(goal, replicas) == goal
+    }
+
+    fn update_exposure(&mut self, key: u64, view: &View<'_>) {
+        let Ok(slot) = self.table.find(key) else {
+            return;
+        };
+        let entry = self.table.at(slot);
+        let goal = view.nodes.goal(entry.target());
+        // Every new block is briefly known in one zone only, until its whole pipeline has reported.
+        let is_exposed = entry.is_complete()
+            && !entry.is_member()
+            && self.live(entry) > 0
+            && self.pending.get(&key).is_none_or(|it| it.source.is_some())
+            && view.nodes.attained(goal, self.spread(key, view)).zones < goal.zones;
+        self.table.set_exposed(slot, is_exposed);
     }
 
     /// Tries to cancel the deletion of `count` excess replicas, not counting doubtful ones.
@@ -256,10 +277,15 @@ impl Partition {
         else {
             return;
         };
+        let mut goal = cx.view.nodes.goal(keep);
+        if Planted::TrimIgnoringZones.is_on() {
+            goal.zones = 0;
+        }
         // Count only the candidates. Replicas on a lost storage stay in the map for a while.
         while candidates.len() > keep {
             let fit = cx.view.nodes.fit(policy, keep, &candidates);
-            let Some(storage) = choose_replica_to_delete(key, &candidates, fit, self.hint, cx.view)
+            let Some(storage) =
+                choose_replica_to_delete(key, &candidates, fit, goal, self.hint, cx.view)
             else {
                 return;
             };
@@ -428,15 +454,14 @@ fn level_of(live: usize, wanted: usize) -> usize {
 /// Picks a replica to delete, starting with those that are [doubtful](View::is_doubtful), followed
 /// by those that a reader has just reported as corrupt.
 ///
-/// Otherwise, the hinted replica is chosen unless deleting it would leave the remaining replicas
-/// concentrated on one rack. The fallback is a replica that shares its rack with another. Among
-/// those replicas, one on a stale DataNode is preferred, followed by the one whose storage has the
-/// least free space. As far as the racks allow, only replicas on a storage type with a surplus are
-/// considered.
+/// Otherwise, the remaining replicas must attain as much of `goal` as possible. Within that rule,
+/// the preferences are: a storage type with a surplus, the hinted replica, the zone and then the
+/// rack with the most replicas, a silent DataNode, and the storage with the least free space.
 fn choose_replica_to_delete(
     key: u64,
     candidates: &[u32],
     fit: PolicyFit,
+    goal: Spread,
     hint: Option<u32>,
     view: &View<'_>,
 ) -> Option<u32> {
@@ -450,28 +475,31 @@ fn choose_replica_to_delete(
     {
         return Some(suspect);
     }
+    let nodes = view.nodes;
     let mut racks: BTreeMap<u32, usize> = BTreeMap::new();
+    let mut zones: BTreeMap<Option<u32>, usize> = BTreeMap::new();
     for storage in candidates {
-        *racks.entry(view.nodes.rack_of(*storage)).or_default() += 1;
+        *racks.entry(nodes.rack_of(*storage)).or_default() += 1;
+        *zones.entry(nodes.zone_of(*storage)).or_default() += 1;
     }
-    let shares_rack = |storage: u32| racks[&view.nodes.rack_of(storage)] > 1;
-    let is_spare = |storage: u32| {
-        fit.has_surplus(view.nodes.type_of(storage))
-            && (shares_rack(storage) || racks.len() > 2 || racks.len() == candidates.len())
-    };
-    let mut storages = candidates.iter().copied();
-    let hinted = storages.find(|storage| Some(view.nodes.node_of(*storage)) == hint);
-    if hinted.is_some_and(is_spare) {
-        return hinted;
-    }
-    candidates.iter().copied().min_by_key(|storage| {
-        let node = view.nodes.owner(*storage);
+    let named_zones = zones.keys().flatten().count();
+    candidates.iter().copied().min_by_key(|&storage| {
+        let on_rack = racks[&nodes.rack_of(storage)];
+        let zone = nodes.zone_of(storage).filter(|_| goal.zones > 0);
+        // A replica in no known zone adds the least.
+        let in_zone = zone.map_or(usize::MAX, |_| zones[&zone]);
+        let remaining = Spread {
+            zones: goal.zones.min(named_zones - usize::from(in_zone == 1)),
+            racks: goal.racks.min(racks.len() - usize::from(on_rack == 1)),
+        };
         (
-            !is_spare(*storage),
-            !shares_rack(*storage),
-            !node.stale && !node.is_isolated(),
-            view.nodes.storage(*storage).report.remaining,
-            *storage,
+            Reverse(remaining),
+            !fit.has_surplus(nodes.type_of(storage)),
+            Some(nodes.node_of(storage)) != hint,
+            Reverse((in_zone, on_rack)),
+            nodes.owner(storage).is_responsive(),
+            nodes.storage(storage).report.remaining,
+            storage,
         )
     })
 }

@@ -57,6 +57,8 @@ pub(crate) struct BlockTable {
     len: usize,
     /// The number of flagged entries.
     flagged: usize,
+    /// The number of [exposed](Entry::is_exposed) entries.
+    exposed: u64,
     /// The number of entries that have been looked up or iterated over.
     visits: Cell<u64>,
     /// The replicas that do not fit inline in their block's entry.
@@ -73,6 +75,7 @@ impl BlockTable {
             bits: 0,
             unsplit: 1,
             flagged: 0,
+            exposed: 0,
             visits: Cell::new(0),
             len: 0,
             spill: BTreeMap::new(),
@@ -311,7 +314,25 @@ impl BlockTable {
         &mut self.buckets[slot.bucket].entries[slot.at]
     }
 
+    pub(crate) fn exposed(&self) -> u64 {
+        self.exposed
+    }
+
+    pub(super) fn set_exposed(&mut self, slot: Slot, is_exposed: bool) {
+        let entry = self.at_mut(slot);
+        if entry.is_exposed() != is_exposed {
+            entry.toggle_exposed();
+            self.exposed = self
+                .exposed
+                .strict_add_signed(if is_exposed { 1 } else { -1 });
+        }
+    }
+
     pub(super) fn set_flag(&mut self, slot: Slot, is_flagged: bool) {
+        if !is_flagged {
+            // The block is well spread or gone, and no scan will visit it.
+            self.set_exposed(slot, false);
+        }
         let bucket = &mut self.buckets[slot.bucket];
         if bucket.entries[slot.at].is_flagged() != is_flagged {
             bucket.entries[slot.at].toggle_flag();

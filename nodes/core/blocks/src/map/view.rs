@@ -7,10 +7,6 @@ use crate::status::Status;
 use alloc::vec::Vec;
 use hadal_types::{Block, BlockId, InodeId, Planted, Tick};
 
-/// A DataNode is silent after this many missed heartbeats, or the stale interval divided by this,
-/// whichever is longer.
-const SILENCE_FACTOR: u64 = 3;
-
 /// A partition's read-only view of the block manager for the duration of one call.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct View<'a> {
@@ -59,10 +55,7 @@ impl<'a> View<'a> {
     /// Returns whether group work should do without a DataNode. Waiting until the node is stale
     /// would use up most of the time for which an append can be held.
     pub(crate) fn is_silent(&self, node: u32) -> bool {
-        let (node, config) = (self.nodes.node(node), self.config);
-        let missed_ms = config.heartbeat_interval_ms.saturating_mul(SILENCE_FACTOR);
-        let limit_ms = missed_ms.max(config.stale_interval_ms / SILENCE_FACTOR);
-        node.stale || self.now.ms_since(node.last_heartbeat) > limit_ms
+        self.nodes.node(node).is_silent()
     }
 }
 

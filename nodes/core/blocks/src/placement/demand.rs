@@ -135,7 +135,10 @@ impl Placement {
                     && nodes.room(nodes.storage(*storage), demand.space()) >= Some(demand.bytes)
             };
             let storages = nodes.node(node).storages.iter().copied();
-            let storages: SmallVec<[u32; 16]> = storages.filter(fits).collect();
+            let mut storages: SmallVec<[u32; 16]> = storages.filter(fits).collect();
+            if storages.iter().any(|it| !nodes.storage(*it).is_avoided()) {
+                storages.retain(|it| !nodes.storage(*it).is_avoided());
+            }
             (!storages.is_empty()).then(|| self.any_of(&storages))
         })
     }

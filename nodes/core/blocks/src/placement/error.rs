@@ -2,7 +2,7 @@
 
 use super::{Placement, restarted};
 use crate::api::PlacementRequest;
-use crate::datanodes::{Flag, NodeSet, Registry};
+use crate::datanodes::{Flag, Health, NodeSet, Registry};
 use crate::schedule::Space;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -206,7 +206,7 @@ impl Placement {
             (Reason::Decommission, nodes.with_flag(Flag::Decommission)),
             (Reason::Maintenance, nodes.with_flag(Flag::Maintenance)),
             (Reason::Hung, nodes.with_flag(Flag::HasHungVolume)),
-            (Reason::Isolated, nodes.with_flag(Flag::Isolated)),
+            (Reason::Isolated, nodes.with_health(Health::Isolated)),
             (Reason::NoRoom, &with_type),
             (Reason::WrongType, nodes.with_flag(Flag::HasVolume)),
             (Reason::NoVolume, alive),

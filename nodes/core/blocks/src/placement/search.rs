@@ -4,7 +4,7 @@
 //! candidates, so the search visits no unsuitable node, however many there are.
 
 use super::{Demand, Placement};
-use crate::datanodes::{Flag, NodeSet, Registry, word_and_bit};
+use crate::datanodes::{Flag, Health, NodeSet, Registry, Spread, word_and_bit};
 use crate::map::View;
 use crate::schedule::Urgency;
 use alloc::vec::Vec;
@@ -18,7 +18,10 @@ const GUESSES: usize = 4;
 pub(crate) struct Exclusions<'a> {
     pub(crate) nodes: NodeSet,
     pub(crate) racks: Vec<u32>,
-    pub(crate) stale: bool,
+    /// Excludes the nodes that would not bring the block closer to this spread.
+    pub(crate) goal: Option<Spread>,
+    /// Whether nodes that are probably down may be used after all.
+    pub(crate) admits_silent: bool,
     /// Excludes the nodes that are silent in this view.
     pub(crate) silent: Option<View<'a>>,
     /// Excludes the nodes that have yet to delete a replica of the block with this key.
@@ -38,6 +41,16 @@ impl Exclusions<'_> {
         }
     }
 
+    /// Returns the conditions that a node may be in, best first. A wider spread than the goal
+    /// justifies a worse node within one class, but not a node of the next class.
+    pub(super) fn health_classes(&self) -> &'static [&'static [Health]] {
+        if self.admits_silent {
+            &[&[Health::Silent], &[Health::Stale]]
+        } else {
+            &[&[Health::Good, Health::Busy], &[Health::Slow]]
+        }
+    }
+
     pub(crate) fn add(&mut self, nodes: impl IntoIterator<Item = u32>) {
         nodes.into_iter().for_each(|it| self.nodes.set(it, true));
     }
@@ -48,17 +61,46 @@ impl Exclusions<'_> {
 pub(super) enum Scope<'a> {
     Nodes(&'a [u32]),
     Rack(u32),
+    Zone(u32),
     Outside(&'a NodeSet),
     Any,
 }
 
-/// The worst condition that a node may be in.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) enum Health {
-    Good,
-    Busy,
-    Stale,
-    Isolated,
+/// How many of a block's nodes, including the next one, may share a zone or a rack.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Limits<'a> {
+    pub(super) zone: usize,
+    pub(super) rack: usize,
+    /// Further nodes that would not serve the purpose of the limits.
+    pub(super) outside: Option<&'a NodeSet>,
+}
+
+impl<'a> Limits<'a> {
+    pub(super) const NONE: Self = Self {
+        zone: usize::MAX,
+        rack: usize::MAX,
+        outside: None,
+    };
+
+    pub(super) fn per_zone(zone: usize, nodes: &'a Registry) -> Self {
+        Self {
+            zone,
+            outside: Some(nodes.unzoned()),
+            ..Self::NONE
+        }
+    }
+}
+
+/// Zones or racks, each with its number of taken nodes.
+pub(super) type Loads = SmallVec<[(u32, usize); 16]>;
+
+fn loads(domains: impl Iterator<Item = u32>) -> Loads {
+    let mut domains: SmallVec<[u32; 16]> = domains.collect();
+    domains.sort_unstable();
+    domains
+        .chunk_by(|a, b| a == b)
+        .map(|it| (it[0], it.len()))
+        .collect()
 }
 
 /// The search for one replica's storage.
@@ -74,10 +116,20 @@ pub(super) struct Search<'a> {
 }
 
 impl Search<'_> {
-    /// Picks a storage in `scope`, on a rack that has fewer than `rack_max` of the taken nodes.
-    pub(super) fn pick(&self, scope: Scope<'_>, health: Health, rack_max: usize) -> Option<u32> {
+    pub(super) fn rack_loads(&self) -> Loads {
+        loads(self.taken.iter().map(|it| self.nodes.node(*it).rack))
+    }
+
+    pub(super) fn zone_loads(&self) -> Loads {
+        let racks = self.taken.iter().map(|it| self.nodes.node(*it).rack);
+        loads(racks.filter_map(|it| self.nodes.zone_of_rack(it)))
+    }
+
+    /// Picks a storage in `scope`, on a node whose condition is no worse than `health`.
+    pub(super) fn pick(&self, scope: Scope<'_>, health: Health, limits: Limits<'_>) -> Option<u32> {
         let (nodes, excluded) = (self.nodes, self.excluded);
-        let mut ruled_out = self.ruled_out(health, rack_max);
+        let mut ruled_out = self.ruled_out(health, limits);
+        ruled_out.extend(limits.outside);
         let list = match scope {
             Scope::Nodes(list) => list,
             Scope::Rack(rack) => &nodes.rack_nodes()[rack as usize],
@@ -85,9 +137,13 @@ impl Search<'_> {
                 ruled_out.push(set);
                 nodes.alive()
             }
-            Scope::Any => nodes.alive(),
+            Scope::Zone(_) | Scope::Any => nodes.alive(),
         };
         let suitable = |at: usize, word: u64| {
+            let word = match scope {
+                Scope::Zone(zone) => word & nodes.in_zone(zone).word(at),
+                _ => word,
+            };
             let word = ruled_out
                 .iter()
                 .fold(word, |word, set| word & !set.word(at));
@@ -116,7 +172,9 @@ impl Search<'_> {
         let mut candidates = match scope {
             Scope::Nodes(list) => list.iter().copied().collect::<NodeSet>().filter(suitable),
             Scope::Rack(rack) => nodes.on_rack(rack).filter(suitable),
-            Scope::Outside(_) | Scope::Any => nodes.with_flag(Flag::Alive).filter(suitable),
+            Scope::Zone(_) | Scope::Outside(_) | Scope::Any => {
+                nodes.with_flag(Flag::Alive).filter(suitable)
+            }
         };
         self.taken.iter().for_each(|it| candidates.set(*it, false));
         let free = excluded
@@ -127,30 +185,20 @@ impl Search<'_> {
             .find_map(|it| self.draw(it))
     }
 
-    fn ruled_out(&self, health: Health, rack_max: usize) -> SmallVec<[&NodeSet; 16]> {
+    fn ruled_out(&self, health: Health, limits: Limits<'_>) -> SmallVec<[&NodeSet; 16]> {
         let (nodes, excluded) = (self.nodes, self.excluded);
-        let flags = [
-            (Flag::Busy, health < Health::Busy),
-            (
-                Flag::Stale,
-                health < Health::Stale || excluded.stale || excluded.silent.is_some(),
-            ),
-            (Flag::Isolated, health < Health::Isolated),
-            (Flag::Restarting, true),
-        ];
-        let flagged = flags
-            .iter()
-            .filter(|it| it.1)
-            .map(|it| nodes.with_flag(it.0));
-        let mut racks: SmallVec<[u32; 16]> =
-            self.taken.iter().map(|it| nodes.node(*it).rack).collect();
-        racks.sort_unstable();
-        let crowded = racks
-            .chunk_by(|a, b| a == b)
-            .filter(|it| it.len() >= rack_max);
-        let racks = crowded.map(|it| &it[0]).chain(&excluded.racks);
-        let sets = racks.map(|it| nodes.on_rack(*it)).chain(flagged);
-        sets.chain([&excluded.nodes])
+        let full = |loads: Loads, limit: usize| {
+            loads
+                .into_iter()
+                .filter(move |it| it.1 >= limit)
+                .map(|it| it.0)
+        };
+        let zones = full(self.zone_loads(), limits.zone).map(|it| nodes.in_zone(it));
+        let racks = full(self.rack_loads(), limits.rack).chain(excluded.racks.iter().copied());
+        racks
+            .map(|it| nodes.on_rack(it))
+            .chain(zones)
+            .chain([nodes.worse_than(health), &excluded.nodes])
             .filter(|it| it.len() > 0)
             .collect()
     }

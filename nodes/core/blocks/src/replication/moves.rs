@@ -4,6 +4,7 @@
 //! possible, the replica moves between two volumes of its DataNode. Otherwise, it is copied to
 //! another DataNode, and the replica on the wrong type is then deleted as excess.
 
+use crate::datanodes::Spread;
 use crate::editor::Editor;
 use crate::map::partition_at;
 use crate::placement::{Demand, Exclusions, Placement, Purpose};
@@ -56,7 +57,7 @@ pub(super) fn schedule_move(
     if sources.is_empty() {
         return false;
     }
-    let source = choose_source(editor.map(), placement, block.id, &sources);
+    let source = choose_source(editor.reader(), placement, block.id, &sources, None);
     let target = if is_local {
         local_target(source)
     } else {
@@ -72,8 +73,8 @@ pub(super) fn schedule_move(
     target.is_some_and(|target| start_transfer(editor, attempt, block, source, &[target]))
 }
 
-/// Chooses a storage on another DataNode for the replica on `source`, so that a block on several
-/// racks stays on at least two. Insisting on three would strand it if the tier has only two.
+/// Chooses a storage on another DataNode for the replica on `source`, so that the block stays as
+/// close to its goal as it is.
 fn remote_target(
     reader: Reader<'_>,
     placement: &Placement,
@@ -82,11 +83,17 @@ fn remote_target(
     source: u32,
     mut replicas: Vec<u32>,
 ) -> Option<u32> {
-    replicas.retain(|storage| reader.nodes.node_of(*storage) != source);
-    let rack = reader.nodes.node(source).rack;
+    let nodes = reader.nodes;
+    let before = nodes.attained(nodes.goal(replicas.len()), replicas.iter().copied());
+    replicas.retain(|storage| nodes.node_of(*storage) != source);
+    let without = nodes.attained(before, replicas.iter().copied());
     let mut excluded = Exclusions::for_transfer(Urgency::Move);
-    let others = reader.nodes.sole_rack(replicas.iter().copied());
-    excluded.racks.extend(others.filter(|it| *it != rack));
+    excluded.goal = if without.zones < before.zones {
+        // Another rack is no substitute for a zone.
+        Some(Spread { racks: 0, ..before })
+    } else {
+        (without < before).then_some(before)
+    };
     let remaining: Vec<u32> = reader.nodes.nodes_of(&replicas);
     choose_transfer_targets(reader, placement, block, 1, demand, &remaining, excluded).pop()
 }

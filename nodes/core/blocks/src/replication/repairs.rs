@@ -30,7 +30,9 @@ pub(super) fn schedule_repair(editor: &mut Editor<'_>, attempt: &mut Attempt, ke
     let mut sources = partition.live_replicas(key);
     sources.extend(editor.map().corrupt(block.id).iter().map(|it| it.storage));
     sources.retain(|it| {
-        view.nodes.is_usable(*it) && !view.nodes.owner(*it).stale && !view.is_deleting(key, *it)
+        view.nodes.is_usable(*it)
+            && !view.nodes.owner(*it).is_silent()
+            && !view.is_deleting(key, *it)
     });
 
     // A chunk may be lost for good, so back off for as long as the replicas stay the same.

@@ -42,12 +42,22 @@ enum Phase {
     Off,
 }
 
+/// What a NameNode remembers about safe mode while it reloads its namespace.
+#[derive(Clone, Copy, Debug)]
+pub struct SafeModeHistory {
+    manual: bool,
+    has_started_before: bool,
+    datanodes: Option<u64>,
+}
+
 /// The state of safe mode. The block counts are read from the partitions instead of being tracked
 /// here, so edits and reports may arrive in any order.
 #[derive(Debug)]
 pub(crate) struct SafeMode {
     phase: Phase,
     manual: bool,
+    /// Whether this process had finished startup before it reloaded the namespace.
+    has_started_before: bool,
     /// Whether startup ends as soon as the thresholds are met.
     pub(super) skips_extension: bool,
     /// How many DataNodes are known to be running, from the active or from before a reload.
@@ -61,10 +71,31 @@ impl SafeMode {
         Self {
             phase: Phase::Loading,
             manual: false,
+            has_started_before: false,
             skips_extension: false,
             expected_datanodes: None,
             last_arrival: None,
         }
+    }
+
+    pub(crate) fn history(&self, responsive: u64, live: u64) -> SafeModeHistory {
+        let datanodes = match self.phase {
+            Phase::Off if 2 * responsive > live => Some(responsive),
+            // If most DataNodes are silent, the fault is probably this NameNode's.
+            Phase::Off => (live > 0).then_some(live),
+            Phase::Loading | Phase::Startup { .. } => self.expected_datanodes,
+        };
+        SafeModeHistory {
+            manual: self.manual,
+            has_started_before: self.has_started_before || !self.is_startup(),
+            datanodes,
+        }
+    }
+
+    pub(crate) fn restore(&mut self, history: SafeModeHistory) {
+        self.manual = history.manual;
+        self.has_started_before = history.has_started_before;
+        self.expected_datanodes = history.datanodes;
     }
 
     pub(crate) fn is_on(&self) -> bool {
@@ -127,7 +158,9 @@ impl SafeMode {
         };
         let met = progress.safe >= needed(progress.total, config)
             && progress.live >= config.safe_mode_min_datanodes;
-        if !met {
+        // Blocks that were missing before a reload did not stop writes then, and will not turn up.
+        let is_restored = self.has_started_before && self.skips_extension;
+        if !met && !is_restored {
             return false;
         }
         let since = *match &mut self.phase {
@@ -255,6 +288,25 @@ mod tests {
         assert!(safe.is_on() && !safe.is_startup());
         safe.leave();
         assert!(!safe.is_on());
+    }
+
+    #[test]
+    fn reload_keeps_manual_safe_mode_and_tolerates_missing_blocks() {
+        let config = BlockConfig::default();
+        for had_left in [false, true] {
+            let (mut old, mut new) = (SafeMode::new(), SafeMode::new());
+            if had_left {
+                old.leave();
+            }
+            old.enter();
+            new.restore(old.history(2, 3));
+            new.start();
+            assert_eq!(new.has_expected_datanodes(2), had_left);
+            assert!(!new.check(Tick(0), progress(3, 10, 1), &config));
+            new.skips_extension = true;
+            assert_eq!(new.check(Tick(0), progress(6, 10, 2), &config), had_left);
+            assert!(new.is_on() && !new.ends_automatically());
+        }
     }
 
     #[test]

@@ -139,9 +139,8 @@ fn certificate_authorizes_only_its_own_datanode() {
 
 #[test]
 fn standby_notices_that_all_datanodes_are_silent_before_the_active_does() {
-    let silent = |w: &World| {
-        [29_000, 30_000, 33_000].map(|ms| w.m.datanodes_if_all_silent(w.now.after_ms(ms)))
-    };
+    let silent =
+        |w: &World| [5_000, 6_000, 7_500].map(|ms| w.m.datanodes_if_all_silent(w.now.after_ms(ms)));
     let mut standby = World::new(config(), &[RACK, RACK]);
     standby.register(0);
     standby.register(1);
@@ -317,6 +316,11 @@ fn after_long_partition() -> World {
 #[test]
 fn datanodes_that_return_during_mass_removal_keep_their_replicas() {
     let mut w = after_long_partition();
+    let report = w.m.datanode_report(w.now);
+    let overdue = report
+        .iter()
+        .filter(|it| it.health == Some(hadal_proto::nodes::Health::Overdue));
+    assert_eq!(overdue.count(), 8, "too many were declared dead");
     for node in 0..10 {
         w.heartbeat(node);
     }

@@ -19,7 +19,7 @@ use std::collections::BTreeSet;
 pub(crate) const RS_3_2: EcPolicy = EcPolicy::SYSTEM[1];
 const INODE: InodeId = InodeId(7);
 
-fn number(target: &ReplicaTarget) -> usize {
+pub(crate) fn number(target: &ReplicaTarget) -> usize {
     target.name[2..].parse().unwrap()
 }
 
@@ -33,9 +33,9 @@ fn fingerprint(crc: u32) -> Fingerprint {
 
 /// What the DataNodes were told to do.
 #[derive(Debug, Default, PartialEq)]
-struct Done {
+pub(crate) struct Done {
     rebuilt: usize,
-    copied: usize,
+    pub(crate) copied: usize,
     deleted: usize,
 }
 
@@ -71,7 +71,7 @@ impl World {
         last
     }
 
-    fn verified_on(&mut self, dns: &[usize]) -> BlockGroup {
+    pub(crate) fn verified_on(&mut self, dns: &[usize]) -> BlockGroup {
         let group = self.striped_on(10 << 20, dns);
         self.settle();
         assert_eq!(self.health(&group), GroupHealth::Verified);
@@ -83,7 +83,7 @@ impl World {
     }
 
     /// Returns the DataNodes of all replicas, in the order of their indices.
-    fn holders(&self, group: &BlockGroup) -> Vec<usize> {
+    pub(crate) fn holders(&self, group: &BlockGroup) -> Vec<usize> {
         self.m
             .locate_group(group.block.id)
             .unwrap()
@@ -100,7 +100,7 @@ impl World {
     }
 
     /// Starts converting three blocks that have replicas on `dns`.
-    fn converting_on(&mut self, dns: &[usize]) -> BlockGroup {
+    pub(crate) fn converting_on(&mut self, dns: &[usize]) -> BlockGroup {
         let converted = (0..3).map(|_| self.stored_on(3, dns)).collect();
         self.convert(converted)
     }
@@ -167,11 +167,11 @@ impl World {
     }
 
     /// Runs enough rounds for all work to finish.
-    fn settle(&mut self) -> Done {
+    pub(crate) fn settle(&mut self) -> Done {
         self.work(30)
     }
 
-    fn work(&mut self, rounds: usize) -> Done {
+    pub(crate) fn work(&mut self, rounds: usize) -> Done {
         let mut done = Done::default();
         for _ in 0..rounds {
             self.round();

@@ -72,7 +72,7 @@ fn impaired_nodes_are_not_replication_sources() {
 
 #[test]
 fn peers_are_spread_over_the_cluster_and_isolated_ones_come_last() {
-    let mut w = World::active(config(), &["/a"; 12]);
+    let mut w = World::active(config(), &["/a"; 24]);
     isolate(&mut w, 1);
     let Response::Heartbeat { peers, .. } = w.heartbeat_response(0) else {
         panic!("expected a heartbeat response");
@@ -86,6 +86,10 @@ fn peers_are_spread_over_the_cluster_and_isolated_ones_come_last() {
         ("dn4", false),
         ("dn7", false),
         ("dn10", false),
+        ("dn13", false),
+        ("dn16", false),
+        ("dn19", false),
+        ("dn22", false),
         ("dn1", true),
     ];
     assert_eq!(peers, expected);

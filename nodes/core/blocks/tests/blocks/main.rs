@@ -1,5 +1,6 @@
 //! Black-box tests of the block manager, from the perspective of a namesystem and its DataNodes.
 
+mod availability_zones;
 mod balance;
 mod barrier;
 mod costs;
@@ -9,6 +10,7 @@ mod digest;
 mod failed_copies;
 mod fairness;
 mod groups;
+mod health;
 mod impairments;
 mod import;
 mod maintenance;

@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 /// Returns the host of DataNode `dnN`.
-fn host(n: u8) -> Option<IpAddr> {
+pub(crate) fn host(n: u8) -> Option<IpAddr> {
     Some([10, 0, 0, n].into())
 }
 
-fn request(count: usize, writer_host: Option<IpAddr>) -> PlacementRequest<'static> {
+pub(crate) fn request(count: usize, writer_host: Option<IpAddr>) -> PlacementRequest<'static> {
     PlacementRequest {
         count,
         block_size: 1 << 20,
@@ -103,9 +103,9 @@ fn unsuitable_datanodes_are_avoided() {
         let names = sorted_names(w.m.choose_targets(&request(2, None)).unwrap());
         assert_eq!(names, ["dn4", "dn5"]);
     }
-    // Stale and busy nodes are used as a last resort, but full and decommissioning nodes never are.
+    // A busy node may fill up a pipeline, unlike stale, full and decommissioning nodes.
     let names = sorted_names(w.m.choose_targets(&request(6, None)).unwrap());
-    assert_eq!(names, ["dn1", "dn2", "dn4", "dn5"]);
+    assert_eq!(names, ["dn1", "dn4", "dn5"]);
 }
 
 #[test]

@@ -106,6 +106,20 @@ fn moves_to_other_datanodes_keep_the_rack_spread() {
 }
 
 #[test]
+fn moves_to_other_datanodes_keep_two_availability_zones() {
+    let mut w = World::active(config(), &["/a/1", "/b/1", "/b/2", "/b/3", "/c/1"]);
+    add_volumes(&mut w, &[2, 3], Archive);
+    let block = w.stored_on(2, &[0, 1]);
+    w.m.set_storage_policy(block.id, Some(Cold));
+    assert_eq!(settle(&mut w, block), [Disk, Archive]);
+    assert!(w.m.racks_of(block.id).contains_key("/a/1"));
+    assert_eq!(w.copies(5), 0);
+    add_volumes(&mut w, &[4], Archive);
+    assert_eq!(settle(&mut w, block), [Archive; 2]);
+    assert!(w.m.racks_of(block.id).contains_key("/c/1"));
+}
+
+#[test]
 fn redundancy_is_restored_even_if_the_policy_cannot_be_satisfied() {
     let mut w = World::active(config(), &["/a"; 3]);
     add_volumes(&mut w, &[2], Archive);

@@ -45,6 +45,7 @@ pub(crate) struct Dn {
     pub(crate) is_restarting: bool,
     pub(crate) round_trips: Vec<RoundTrip>,
     pub(crate) impairments: Vec<Impairment>,
+    pub(crate) unreachable: Vec<DatanodeUuid>,
     pub(crate) set_aside: Vec<TxId>,
     pub(crate) adopted: Option<AdoptedReplicas>,
 }
@@ -126,6 +127,7 @@ impl World {
                 is_restarting: false,
                 round_trips: Vec::new(),
                 impairments: Vec::new(),
+                unreachable: Vec::new(),
                 set_aside: Vec::new(),
                 adopted: None,
             })
@@ -239,6 +241,7 @@ impl World {
             adopted: it.adopted,
             traffic: Default::default(),
             impairments: it.impairments.clone(),
+            unreachable: it.unreachable.clone(),
         };
         self.call(dn, Request::Heartbeat { heartbeat }).unwrap()
     }

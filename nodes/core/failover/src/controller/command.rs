@@ -112,6 +112,9 @@ impl Controller {
             Command::TransitionToObserver => match self.phase {
                 _ if self.observer => Ok(true),
                 Phase::Follower => {
+                    if let Some(reason) = self.barred.clone() {
+                        return Err(CommandError::CannotObserve { reason });
+                    }
                     self.observer = true;
                     self.manually_activated = false;
                     let state = HaState::Observer;

@@ -34,6 +34,8 @@ pub struct ControllerConfig {
     /// a lease. Only operators can move the active role, and fencing prevents two NameNodes from
     /// writing at once.
     pub shared_directory: bool,
+    /// Whether this NameNode is listed in `ha.observers`.
+    pub starts_as_observer: bool,
     /// Whether to stand for election without an operator command (`ha.automatic`).
     pub automatic: bool,
     /// A durable count of how many times this NameNode has started. It forms the upper 32 bits of
@@ -88,6 +90,7 @@ impl ControllerConfig {
             peers,
             journalnodes,
             shared_directory: false,
+            starts_as_observer: false,
             namespace_id: 0,
             automatic: true,
             starts: 1,

@@ -1,4 +1,4 @@
-//! Acquires, renews and releases the lease, and detects when it has expired.
+//! Acquires, renews and releases the lease.
 
 use super::command::Pending;
 use super::lease::{Link, Sent};
@@ -11,36 +11,7 @@ use alloc::vec::Vec;
 use hadal_proto::election::{Call, LeaseRequest, Request};
 use hadal_types::{Epoch, Planted, Tick};
 
-/// The window over which lease expirations are counted, so that frequent expirations can be
-/// reported to the operator. The lease is much shorter than the 10 s that HDFS waits for an
-/// unresponsive NameNode. On a CPU-starved host, the lease expires repeatedly, and only an operator
-/// can fix that.
-const LAPSE_WINDOW_MS: u64 = 600_000;
-
 impl Controller {
-    /// Steps down if the lease has expired. Every `handle_*` method calls this first. Without that
-    /// check, a grant that arrives after the expiration would extend the lease, even though another
-    /// NameNode may have been active in between.
-    pub(super) fn check_lease_expiry(&mut self, now: Tick) {
-        let epoch = match self.phase {
-            Phase::Claiming { epoch, .. } | Phase::Serving { epoch, .. } => epoch,
-            Phase::Follower | Phase::Asking { .. } | Phase::Resigning { .. } => return,
-        };
-        if self.lease_is_valid(now) || Planted::ResumeAfterLapse.is_on() {
-            return;
-        }
-        let (times, since) = &mut self.lapses;
-        if now.ms_since(*since) >= LAPSE_WINDOW_MS {
-            (*times, *since) = (0, now);
-        }
-        *times += 1;
-        let reason = StepDownReason::LeaseLapsed {
-            times: *times,
-            timing: self.timing(now),
-        };
-        self.step_down(now, epoch, reason);
-    }
-
     pub(super) fn step_down(&mut self, now: Tick, epoch: Epoch, reason: StepDownReason) {
         self.note_end_of_service(now);
         self.phase = Phase::Resigning {
@@ -65,12 +36,14 @@ impl Controller {
 
     /// Acts on the current time and the latest responses. Every `handle_*` method calls this last.
     pub(super) fn advance(&mut self, now: Tick) {
+        self.advance_suspension(now);
         self.note_reachable(now);
         self.note_successor(now);
         self.advance_command(now);
         self.advance_handover(now);
         match self.phase {
             Phase::Follower => {
+                self.check_overdue_holder(now);
                 self.ready_at = if self.wants_role(now) {
                     self.free_at(now)
                 } else {
@@ -121,8 +94,10 @@ impl Controller {
             self.reachable_since = None;
         }
         let is_self_or_empty = |name: &str| name.is_empty() || name == self.config.name;
-        let vacant = self.lease.fresh(now, self.ttl()).filter(|(_, view)| {
-            is_self_or_empty(&view.holder) && is_self_or_empty(&view.reserved_for)
+        let vacant = self.lease.fresh(now, self.ttl()).filter(|(at, view)| {
+            self.grace_end(*at, view).is_none()
+                && is_self_or_empty(&view.holder)
+                && is_self_or_empty(&view.reserved_for)
         });
         let has_majority = vacant.count() >= self.lease.majority();
         if has_majority && matches!(self.phase, Phase::Follower | Phase::Asking { .. }) {
@@ -162,7 +137,8 @@ impl Controller {
         if !self.config.automatic {
             return self.manually_activated;
         }
-        let is_first_choice = self.is_healthy() && self.yielded_until <= now;
+        let is_first_choice =
+            self.is_healthy() && self.yielded_until <= now && !self.defers_to_peer(now);
         // After a failed handover, do not wait for the lease to become vacant. That never happens
         // if the successor keeps acquiring the lease and then failing to claim the journal.
         is_first_choice || self.is_able() && (self.is_reclaiming || self.is_vacant(now))
@@ -188,7 +164,8 @@ impl Controller {
             .fresh(now, self.ttl())
             .map(|(at, view)| {
                 let owner_first = if has_priority { 0 } else { view.owner_first_ms };
-                at.after_ms(u64::from(view.free_in_ms.max(owner_first)))
+                let free = at.after_ms(u64::from(view.free_in_ms.max(owner_first)));
+                self.grace_end(at, view).map_or(free, |end| end.max(free))
             })
             .collect();
         free.sort_unstable();

@@ -8,6 +8,7 @@ use crate::reachability::Reachability;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use hadal_proto::Fault;
+use hadal_proto::admin::MANUAL_SAFE_MODE;
 use hadal_proto::election::Port;
 use hadal_proto::ha::{Health, Request, Response};
 use hadal_types::{HaState, Planted, Tick};
@@ -15,8 +16,25 @@ use hadal_types::{HaState, Planted, Tick};
 /// The maximum time by which a standby may lag behind the journal and still accept a handover.
 const LAG_MAX_MS: u64 = 2_000;
 /// How long the NameNodes may disagree about the number of DataNodes. This covers the time that
-/// DataNodes need to reconnect after a restart, and the skew with which NameNodes notice an outage.
+/// DataNodes need to reconnect after a restart.
 const DATANODE_GRACE_MS: u64 = 20_000;
+/// The same after this NameNode has lost DataNodes. If they are down, its peers notice within a
+/// heartbeat.
+const DATANODE_LOSS_GRACE_MS: u64 = 3_000;
+/// How long an active NameNode stays in startup safe mode after a peer has become ready. NameNodes
+/// that start together get their block reports up to a heartbeat apart.
+const SAFE_MODE_SKEW_MS: u64 = 3_000;
+
+/// Whether a NameNode is in safe mode, and why.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum SafeMode {
+    /// The NameNode accepts writes if it is active.
+    Off,
+    /// The NameNode is waiting for block reports, so a peer that is ready should be active instead.
+    Startup,
+    /// An operator entered safe mode, or the metadata is stale. A handover must not end this.
+    Held,
+}
 
 /// The result of a NameNode's health check, with the reason if it failed.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -68,6 +86,8 @@ pub(super) struct Peer {
     probe_at: Tick,
     /// When the last probe succeeded or failed.
     pub(super) probed_at: Tick,
+    /// When the peer's host last said that the process is gone.
+    pub(super) gone_at: Option<Tick>,
 }
 
 impl Peer {
@@ -81,6 +101,7 @@ impl Peer {
             pending_probe: None,
             probe_at: Tick(0),
             probed_at: Tick(0),
+            gone_at: None,
         }
     }
 }
@@ -131,6 +152,25 @@ impl Controller {
         self.advance(now);
     }
 
+    /// Records whether this NameNode is in safe mode. Call this with every health check, and as soon
+    /// as an operator changes it.
+    pub fn handle_safe_mode(&mut self, now: Tick, safe_mode: SafeMode) {
+        self.check_lease_expiry(now);
+        self.safe_mode = safe_mode;
+        self.advance(now);
+    }
+
+    /// Returns whether this NameNode is in safe mode, and should let a ready peer win the election.
+    pub(super) fn defers_to_peer(&self, now: Tick) -> bool {
+        let defers = match self.safe_mode {
+            SafeMode::Off => false,
+            SafeMode::Startup => true,
+            // The last active comes back after an outage, and so does its safe mode.
+            SafeMode::Held => self.lease.promised() > self.last_epoch,
+        };
+        defers && self.eligible_peers(now).next().is_some()
+    }
+
     /// Returns whether there have been fewer than [`super::ControllerConfig::bad_probes`]
     /// consecutive failed health checks.
     #[must_use]
@@ -159,8 +199,15 @@ impl Controller {
     /// namespace is loading. Call this before each health check.
     pub fn handle_datanodes(&mut self, now: Tick, count: Option<u64>) {
         let is_short = count.is_some_and(|count| 2 * count < self.peer_datanodes());
-        let since = self.short_of_datanodes_since.unwrap_or(now);
-        self.short_of_datanodes_since = is_short.then_some(since);
+        let had_enough = 2 * self.datanodes >= self.peer_datanodes();
+        let grace_ms = if had_enough {
+            DATANODE_LOSS_GRACE_MS
+        } else {
+            DATANODE_GRACE_MS
+        };
+        let at = self.short_of_datanodes_at.unwrap_or(now.after_ms(grace_ms));
+        self.short_of_datanodes_at = is_short.then_some(at);
+        self.datanodes = count.unwrap_or(0);
         self.loaded_at = count.map(|_| self.loaded_at.unwrap_or(now));
         self.has_had_all_datanodes = count.is_some_and(|count| {
             self.has_had_all_datanodes || self.active_datanodes().is_some_and(|it| count >= it)
@@ -183,9 +230,10 @@ impl Controller {
     pub fn awaits_datanodes(&self, now: Tick, count: u64) -> bool {
         let limit_ms = match self.active_datanodes() {
             Some(expected) if count < expected => DATANODE_GRACE_MS,
-            // The first health probe usually fails, because it precedes the connection.
+            // The first health probe usually fails, because it precedes the connection. Leave time
+            // for the answer to the second.
             None if self.peers.iter().any(|it| it.health.is_none()) => {
-                self.config.probe_interval_ms
+                self.config.probe_interval_ms * 3 / 2
             }
             _ => return false,
         };
@@ -202,12 +250,11 @@ impl Controller {
             .unwrap_or(0)
     }
 
-    /// Returns whether this NameNode has long been cut off from most of the DataNodes that a peer
+    /// Returns whether this NameNode is cut off from most of the DataNodes that a peer
     /// reaches. Only this comparison can reveal DataNodes that have never registered here.
     #[must_use]
     pub fn is_short_of_datanodes(&self, now: Tick) -> bool {
-        self.short_of_datanodes_since
-            .is_some_and(|since| now.ms_since(since) >= DATANODE_GRACE_MS)
+        self.short_of_datanodes_at.is_some_and(|at| at <= now)
     }
 
     /// Returns the evidence for [`Controller::connection_problem`], for the driver to update.
@@ -391,15 +438,74 @@ impl Controller {
                 self.probe(now, peer);
             }
         }
-        if let Phase::Serving { .. } = self.phase
-            && !self.is_healthy()
+        self.consider_yielding(now);
+    }
+
+    /// Records whether most DataNodes are silent. Call this with every health check.
+    ///
+    /// If the standbys are silent too, this NameNode may be on the wrong side of a partition that
+    /// spares the JournalNodes, with nobody to hand over to. It then releases the lease once, and
+    /// takes it back if no other NameNode does.
+    pub fn handle_datanode_loss(&mut self, now: Tick, are_most_silent: bool) {
+        self.check_lease_expiry(now);
+        let states = || {
+            self.peers
+                .iter()
+                .map(|it| it.health.as_ref().map(|it| it.1.state))
+        };
+        let is_cut_off = are_most_silent
+            && states().any(|it| it.is_none())
+            && states().flatten().all(|it| it == HaState::Observer);
+        if !is_cut_off {
+            self.cut_off_checks = 0;
+        } else if let Phase::Serving {
+            epoch,
+            suspension: None,
+            ..
+        } = self.phase
+            && self.config.automatic
+            && !self.config.leaseless()
             && self.pending.is_none()
+            && self.safe_mode != SafeMode::Held
             && !Planted::NeverYield.is_on()
+        {
+            self.cut_off_checks = self.cut_off_checks.saturating_add(1);
+            if self.cut_off_checks == self.config.bad_probes {
+                self.step_down(now, epoch, StepDownReason::CutOff);
+                self.yield_for_health(now);
+            }
+        }
+        self.advance(now);
+    }
+
+    /// Hands the active role to a peer that can serve, if this NameNode cannot.
+    fn consider_yielding(&mut self, now: Tick) {
+        let ahead_since = self.peer_ahead_since.take().unwrap_or(now);
+        if !matches!(
+            self.phase,
+            Phase::Serving {
+                suspension: None,
+                ..
+            }
+        ) || self.pending.is_some()
+            || Planted::NeverYield.is_on()
+        {
+            return;
+        }
+        if !self.is_healthy()
             && let Some(peer) = self.spared_peer(now)
         {
             let reason = alloc::format!("unhealthy: {}", self.reason);
             self.reachability.handle_yield(now);
             self.start_handover(now, None, peer, reason);
+        } else if self.safe_mode == SafeMode::Startup && !Planted::KeepRoleInSafeMode.is_on() {
+            let ready = self
+                .eligible_peers(now)
+                .find(|it| self.peers[*it].retry_at <= now);
+            self.peer_ahead_since = ready.map(|_| ahead_since);
+            if let Some(peer) = ready.filter(|_| now.ms_since(ahead_since) >= SAFE_MODE_SKEW_MS) {
+                self.start_handover(now, None, peer, "this NameNode is in safe mode".into());
+            }
         }
     }
 
@@ -411,11 +517,25 @@ impl Controller {
         })
     }
 
-    /// Returns an eligible peer that evidently does not share the fault that made this NameNode
+    /// Returns the peers that this NameNode may yield to without ending an operator's safe mode.
+    fn successors(&self, now: Tick) -> impl Iterator<Item = usize> {
+        (0..self.peers.len()).filter(move |peer| {
+            let obstacle = self.ineligibility_reason(now, *peer);
+            let is_suitable = if self.safe_mode == SafeMode::Held {
+                // If safe mode bars this NameNode from becoming active, it bars the peer too.
+                self.barred.is_none() && obstacle.is_some_and(|it| it.contains(MANUAL_SAFE_MODE))
+            } else {
+                obstacle.is_none()
+            };
+            self.config.automatic && is_suitable
+        })
+    }
+
+    /// Returns a successor that evidently does not share the fault that made this NameNode
     /// unhealthy. The peer must have responded since this NameNode became unhealthy, and must not
     /// have been unhealthy recently.
     fn spared_peer(&self, now: Tick) -> Option<usize> {
-        self.eligible_peers(now).find(|peer| {
+        self.successors(now).find(|peer| {
             let it = &self.peers[*peer];
             let settled_at = it
                 .unhealthy_at
@@ -440,7 +560,7 @@ impl Controller {
             // While this NameNode is serving, the only command that can be pending is a handover
             // that has not started.
             self.cancel_check();
-            let peer = self.eligible_peers(now).next();
+            let peer = self.successors(now).next();
             self.step_down(now, epoch, StepDownReason::JournalStalled);
             if let Some(peer) = peer {
                 self.hand_over_to(now, None, peer, epoch);

@@ -50,6 +50,8 @@ impl RoundTrip {
 pub(super) struct Link {
     /// The send time of the latest lease request that this node granted in the current term.
     pub(super) acked: Option<Tick>,
+    /// The tag of that request.
+    acked_tag: Option<CallTag>,
     /// Whether the lease was requested from this node in this term, in which case the node may hold
     /// a grant that must be released.
     pub(super) requested: bool,
@@ -117,6 +119,7 @@ impl Lease {
     pub(super) fn start_term(&mut self) {
         for link in &mut self.links {
             link.acked = None;
+            link.acked_tag = None;
             link.requested = false;
             link.refused = false;
             link.too_early = false;
@@ -146,9 +149,10 @@ impl Lease {
 
     /// Records a grant. The grant is timed from when the request was sent, because the JournalNode
     /// cannot have granted it any earlier.
-    pub(super) fn granted(&mut self, jn: Jn, sent_at: Tick) {
+    pub(super) fn granted(&mut self, jn: Jn, tag: CallTag, sent_at: Tick) {
         let link = &mut self.links[jn];
         link.acked = link.acked.max(Some(sent_at));
+        link.acked_tag = link.acked_tag.max(Some(tag));
         link.refused = false;
     }
 
@@ -165,6 +169,12 @@ impl Lease {
             granted_at
         };
         Some(Tick(granted_at.0.saturating_add(self.validity_ns)))
+    }
+
+    /// Returns whether a majority has granted the request `first` or a later one.
+    pub(super) fn is_granted_since(&self, first: CallTag) -> bool {
+        let grants = self.links.iter().filter(|it| it.acked_tag >= Some(first));
+        grants.count() >= self.majority()
     }
 
     /// Returns how many JournalNodes have rejected a request since their last grant.

@@ -12,20 +12,20 @@
 //!    [`Controller::handle_resigned`]. It does the same if it loses the role for another reason,
 //!    such as being fenced by a newer writer.
 //!
-//! An expired lease is never resumed. Another NameNode may have been active in the meantime, so the
-//! promises and the recovered log from the old claim are no longer valid. The next lease requires a
-//! new claim with a new epoch.
+//! If the lease expires during a claim, the claim is void. If it expires later, the NameNode is
+//! [suspended](Controller::is_suspended) until it knows whether another one has been active.
 
 mod command;
 mod config;
 mod election;
 mod health;
+mod hiccup;
 mod lease;
 mod output;
 mod stop;
 
 pub use config::{ControllerConfig, LEASE_TTL_MS, RENEW_INTERVAL_MS};
-pub use health::{Condition, takeover_obstacle};
+pub use health::{Condition, SafeMode, takeover_obstacle};
 pub use output::{
     ActiveHint, CallTag, Command, CommandError, CommandId, Jn, Output, StepDownReason,
 };
@@ -41,6 +41,7 @@ use hadal_proto::Fault;
 use hadal_proto::election::{ActiveView, Refusal, Response};
 use hadal_types::{Epoch, HaState, Planted, Random, Tick};
 use health::Peer;
+use hiccup::{Lapses, Suspension};
 use lease::Lease;
 
 /// The controller's state.
@@ -54,8 +55,12 @@ enum Phase {
     /// Holds the lease while the driver claims the journal. The epoch is 0 until the first claim
     /// message is sent.
     Claiming { epoch: Epoch, claimed: bool },
-    /// Holds the lease and is serving requests.
-    Serving { epoch: Epoch, since: Tick },
+    /// Has the active role, and serves requests unless it is suspended.
+    Serving {
+        epoch: Epoch,
+        since: Tick,
+        suspension: Option<Suspension>,
+    },
     /// The driver has been told to stop but has not confirmed yet. If `handover` is set, the role
     /// goes to that peer, and the lease is renewed in the meantime so that no other NameNode takes
     /// it.
@@ -96,8 +101,10 @@ pub struct Controller {
     can_serve: bool,
     /// Whether an automatic handover has failed and no NameNode has served since.
     is_reclaiming: bool,
-    /// Since when a peer has had more than twice as many responsive DataNodes as this NameNode.
-    short_of_datanodes_since: Option<Tick>,
+    /// The number of responsive DataNodes at the last health check.
+    datanodes: u64,
+    /// While a peer has more than twice as many, the time from which that is an impairment.
+    short_of_datanodes_at: Option<Tick>,
     /// The time of the first health check since the namespace was loaded.
     loaded_at: Option<Tick>,
     /// Whether this NameNode has had as many DataNodes as the active since `loaded_at`.
@@ -128,8 +135,14 @@ pub struct Controller {
     vacant_since: Option<Tick>,
     /// When another NameNode last renewed its lease, according to the JournalNodes.
     other_renewed: Option<Tick>,
-    /// The number of lease expirations, and the start of the window that they are counted in.
-    lapses: (u32, Tick),
+    lapses: Lapses,
+    /// The earliest time for the next [`Output::CheckPeer`].
+    check_at: Tick,
+    safe_mode: SafeMode,
+    /// Since when this NameNode has been active in startup safe mode while a peer was ready.
+    peer_ahead_since: Option<Tick>,
+    /// The number of consecutive health checks that found this NameNode active and cut off.
+    cut_off_checks: u32,
     pending: Option<Pending>,
     stop: Option<stop::Stop>,
     outputs: VecDeque<Output>,
@@ -154,7 +167,7 @@ impl Controller {
             term: config.starts << 32,
             next_tag: 0,
             random: Random::new(seed),
-            observer: false,
+            observer: config.starts_as_observer,
             ready: true,
             barred: None,
             manually_activated: false,
@@ -165,7 +178,8 @@ impl Controller {
             unhealthy_since: now,
             can_serve: true,
             is_reclaiming: false,
-            short_of_datanodes_since: None,
+            datanodes: 0,
+            short_of_datanodes_at: None,
             loaded_at: None,
             has_had_all_datanodes: false,
             probed_at: now,
@@ -180,7 +194,11 @@ impl Controller {
             reachable_since: None,
             vacant_since: None,
             other_renewed: None,
-            lapses: (0, now),
+            lapses: Lapses::default(),
+            check_at: now,
+            safe_mode: SafeMode::Off,
+            peer_ahead_since: None,
+            cut_off_checks: 0,
             pending: None,
             stop: None,
             outputs: VecDeque::new(),
@@ -227,7 +245,7 @@ impl Controller {
                     } else {
                         sent.at
                     };
-                    self.lease.granted(jn, granted_at);
+                    self.lease.granted(jn, id, granted_at);
                 }
                 if let Some(refusal) = refusal {
                     self.refused(jn, is_current_request, refusal);
@@ -364,7 +382,11 @@ impl Controller {
         };
         let serves = self.phase == claimed;
         if serves {
-            self.phase = Phase::Serving { epoch, since: now };
+            self.phase = Phase::Serving {
+                epoch,
+                since: now,
+                suspension: None,
+            };
             self.renew_at = now;
             self.activated();
         } else if let Phase::Claiming { .. } = self.phase {
@@ -403,6 +425,10 @@ impl Controller {
             },
             Phase::Follower => self.ask_at.min(self.ready_at),
             Phase::Asking { until } => self.ask_at.min(until).min(self.renew_at),
+            Phase::Serving {
+                suspension: Some(it),
+                ..
+            } => self.renew_at.min(it.until),
             Phase::Claiming { .. } | Phase::Serving { .. } => {
                 let end = self.lease.end().unwrap_or(Tick(0));
                 if Planted::ResumeAfterLapse.is_on() {
@@ -457,8 +483,9 @@ impl Controller {
         match self.phase {
             Phase::Serving {
                 epoch: current_epoch,
+                suspension,
                 ..
-            } => current_epoch == epoch && self.lease_is_valid(now),
+            } => current_epoch == epoch && suspension.is_none() && self.lease_is_valid(now),
             Phase::Resigning {
                 epoch: current_epoch,
                 ..
@@ -476,6 +503,20 @@ impl Controller {
     #[must_use]
     pub fn is_candidate(&self) -> bool {
         matches!(self.phase, Phase::Asking { .. } | Phase::Claiming { .. })
+    }
+
+    /// Returns whether calls are waiting for an election or a suspension to end, as of the last
+    /// event. The driver must look at them again when this changes.
+    #[must_use]
+    pub fn is_undecided(&self) -> bool {
+        self.is_candidate()
+            || matches!(
+                self.phase,
+                Phase::Serving {
+                    suspension: Some(_),
+                    ..
+                }
+            )
     }
 
     /// Returns the epoch that this NameNode is serving in, or `None` if it is not serving. The
@@ -558,7 +599,7 @@ impl Controller {
     #[must_use]
     pub fn active_hint(&self, now: Tick) -> Option<ActiveHint> {
         if let Phase::Serving { epoch, .. } = self.phase
-            && self.lease_is_valid(now)
+            && self.may_serve(now, epoch)
         {
             return Some(ActiveHint {
                 name: self.config.name.clone(),
@@ -597,6 +638,9 @@ impl Controller {
             }
         };
         let mut line = match self.phase {
+            Phase::Serving { epoch, .. } if self.is_suspended(now) => {
+                format!("suspended in epoch {epoch} until its lease is renewed")
+            }
             Phase::Serving { epoch, .. } => {
                 format!("active in epoch {epoch}, {}", lease_status(self))
             }

@@ -42,6 +42,19 @@ pub enum Output {
         /// The request to send.
         request: ha::Request,
     },
+    /// The active NameNode's renewal is overdue. If its host says that the process has ended, call
+    /// [`super::Controller::handle_peer_gone`]. Silence needs no report.
+    CheckPeer {
+        /// The peer's node ID.
+        peer: String,
+    },
+    /// This NameNode serves again after its lease had lapsed. The driver only needs to log this.
+    Resumed {
+        /// The time since the lease ended.
+        after_ms: u64,
+        /// Describes the lapse, with a suggested fix if lapses are frequent.
+        cause: StepDownReason,
+    },
     /// A majority granted the lease. Claim the journal, apply the missing edits, and start serving.
     /// Call [`super::Controller::handle_claiming`] *before* asking the first JournalNode for a
     /// promise, followed by `handle_claimed` and `handle_serving`. On failure, call
@@ -100,6 +113,8 @@ pub enum StepDownReason {
     JournalStalled,
     /// The driver has stopped reporting its health.
     Hung,
+    /// See [`super::Controller::handle_datanode_loss`].
+    CutOff,
 }
 
 /// After this many lease expirations, the message suggests a remedy.
@@ -123,6 +138,7 @@ impl fmt::Display for StepDownReason {
             }
             Self::JournalStalled => "timed out waiting for a majority of JournalNodes to acknowledge an edit",
             Self::Hung => "this NameNode was unresponsive for too long",
+            Self::CutOff => "this NameNode hears neither a standby nor most DataNodes, so it offers the role to any other",
             Self::Ordered => "an operator requested a transition to standby",
         })
     }
@@ -174,6 +190,12 @@ pub enum CommandError {
         from: HaState,
         /// The requested state.
         to: HaState,
+    },
+    /// What bars this NameNode from becoming active also bars it from serving reads.
+    #[error("this NameNode cannot become an observer: {reason}")]
+    CannotObserve {
+        /// Why it is barred.
+        reason: String,
     },
     /// The NameNode that should become active is not ready. Nothing was changed.
     #[error("{peer} {}: {reason}", crate::fence::NOT_READY)]

@@ -3,7 +3,7 @@
 //! ([`planted`]).
 
 use crate::world::{MS, NetworkConditions, World};
-use hadal_failover::Command;
+use hadal_failover::{Command, SafeMode};
 use test_support::effort;
 
 /// Runs `storms` periods of random network quality, with crashes, restarts, pauses and handovers.
@@ -20,6 +20,8 @@ fn storm(world: &mut World, storms: u64) {
             _ => NetworkConditions::STORM,
         };
         let nn = world.rng.below(2) as usize;
+        // Without a grace period, the standby competes with the active's attempts to resume.
+        world.rejects[nn] = world.rng.chance(70, 100);
         match world.rng.below(13) {
             0 | 1 => {
                 let jn = world.rng.below(3) as usize;
@@ -57,6 +59,15 @@ fn storm(world: &mut World, storms: u64) {
             }
             11 if world.is_up(nn) => world.stall(nn),
             9 => (0..3).for_each(|jn| world.set_reachable(nn, jn, true)),
+            12 => {
+                let modes = [
+                    SafeMode::Off,
+                    SafeMode::Off,
+                    SafeMode::Startup,
+                    SafeMode::Held,
+                ];
+                world.safe_mode[nn] = modes[world.rng.below(4) as usize];
+            }
             _ => {}
         }
         let ms = 50 + world.rng.below(900);
@@ -75,6 +86,7 @@ fn storm(world: &mut World, storms: u64) {
 fn heal(world: &mut World) {
     world.network = NetworkConditions::HEALTHY;
     world.healthy = [true; 2];
+    world.safe_mode = [SafeMode::Off; 2];
     world.extra_reply_delay_ms = [0; 2];
     for nn in 0..2 {
         (0..3).for_each(|jn| world.set_reachable(nn, jn, true));
@@ -88,7 +100,7 @@ fn heal(world: &mut World) {
 /// role.
 #[test]
 fn at_most_one_namenode_serves_and_one_eventually_does() {
-    let (mut elections, mut lapses, mut handovers) = (0, 0, 0);
+    let (mut elections, mut lapses, mut handovers, mut resumptions) = (0, 0, 0, 0);
     for seed in 0..effort::count(30, 600) {
         let mut world = World::new(seed, true);
         storm(&mut world, 60);
@@ -120,6 +132,7 @@ fn at_most_one_namenode_serves_and_one_eventually_does() {
         );
         elections += world.elections;
         lapses += world.lapses;
+        resumptions += world.resumptions;
         handovers += world.handovers;
         assert!(world.now > 30_000 * MS);
     }
@@ -131,6 +144,10 @@ fn at_most_one_namenode_serves_and_one_eventually_does() {
     assert!(
         lapses > 2_000,
         "the runs had only {lapses} lease expirations"
+    );
+    assert!(
+        resumptions > 200,
+        "the runs had only {resumptions} resumptions"
     );
     assert!(handovers > 200, "the runs had only {handovers} handovers");
 }

@@ -3,7 +3,7 @@
 
 use crate::table::Table;
 use crate::world::{TTL, controller_config, grantor_config, principal};
-use hadal_failover::{Controller, Grantor, Output, Voter};
+use hadal_failover::{Controller, Grantor, Output, SILENCE_MS, Voter};
 use hadal_proto::election::Refusal;
 use hadal_types::{Epoch, Tick};
 
@@ -16,6 +16,8 @@ struct Harness {
     promised: [u64; 3],
     /// Whether each NameNode can reach the JournalNodes.
     reachable: [bool; 2],
+    /// Whether each JournalNode receives calls.
+    listening: [bool; 3],
     claims: [u32; 2],
     step_downs: [u32; 2],
 }
@@ -31,6 +33,7 @@ impl Harness {
                 .collect(),
             promised: [0; 3],
             reachable: [true, false],
+            listening: [true; 3],
             claims: [0; 2],
             step_downs: [0; 2],
         }
@@ -44,7 +47,7 @@ impl Harness {
         let now = self.tick();
         while let Some(output) = self.nns[nn].poll_output() {
             match output {
-                Output::Call { jn, id, request } if self.reachable[nn] => {
+                Output::Call { jn, id, request } if self.reachable[nn] && self.listening[jn] => {
                     let voter = Voter {
                         namespace_id: Some(0),
                         votes: true,
@@ -136,6 +139,43 @@ fn claim_with_an_expired_lease_cannot_serve() {
     assert_eq!(harness.step_downs[0], 1);
 }
 
+/// nn1 is suspended, and gets grants from jn0 and then from jn1. In between, nn2 serves a whole term
+/// that neither grant reveals. Returns whether nn1 resumes.
+fn resumes_after_an_unseen_term() -> bool {
+    let mut harness = Harness::new();
+    harness.run_until_elected(0);
+    harness.claim(0, 1);
+    assert!(harness.serve(0, 1));
+    // Only nn1 reaches jn0, and only nn2 reaches the others.
+    while harness.claims[1] == 0 {
+        harness.now += 5;
+        let now = harness.tick();
+        harness.reachable = [true; 2];
+        harness.nns[1].handle_peer_gone(now, "nn1");
+        for nn in 0..2 {
+            harness.listening = [nn == 0, nn == 1, nn == 1];
+            harness.nns[nn].handle_timeout(now);
+            harness.process_outputs(nn);
+        }
+    }
+    harness.claim(1, 2);
+    harness.promised = [2, 1, 2];
+    assert!(harness.serve(1, 2));
+    let now = harness.tick();
+    harness.nns[1].handle_resigned(now);
+    harness.process_outputs(1);
+    assert!(harness.nns[0].is_suspended(now));
+    (harness.reachable, harness.listening) = ([true, false], [false, true, false]);
+    harness.advance(u64::from(TTL) / 4);
+    assert!(harness.nns[0].holds_lease(harness.tick()));
+    harness.nns[0].may_serve(harness.tick(), Epoch(1))
+}
+
+#[test]
+fn one_round_of_grants_does_not_end_a_suspension() {
+    assert!(!resumes_after_an_unseen_term());
+}
+
 /// A JournalNode does not grant the lease while another NameNode may still hold it, even after
 /// promising a higher epoch or restarting.
 #[test]
@@ -163,7 +203,7 @@ fn calls_from_an_earlier_epoch_are_not_served() {
     harness.claim(0, 1);
     assert!(harness.serve(0, 1));
     harness.reachable[0] = false;
-    harness.advance(u64::from(TTL));
+    harness.advance(SILENCE_MS);
     assert_eq!(harness.step_downs[0], 1);
     let now = harness.tick();
     assert!(!harness.nns[0].may_serve(now, Epoch(1)));
@@ -226,7 +266,7 @@ fn lease_is_timed_from_the_oldest_grant_in_the_majority() {
     let before = Tick(end.0 - 1);
     assert!(harness.nns[0].may_serve(before, Epoch(1)));
     assert!(!harness.nns[0].may_serve(end, Epoch(1)));
-    // Once the lease has expired, it stays expired.
+    // Once the lease has expired, an earlier time does not revive it.
     let mut late = harness.nns[0].clone();
     late.handle_timeout(end);
     assert!(!late.may_serve(before, Epoch(1)));
@@ -236,6 +276,12 @@ fn lease_is_timed_from_the_oldest_grant_in_the_majority() {
 mod planted {
     use super::serves_on_old_promises;
     use hadal_types::{Planted, plant};
+
+    #[test]
+    fn unconfirmed_resumption_is_detected() {
+        let _planted = plant(&[Planted::ResumeUnconfirmed]);
+        assert!(super::resumes_after_an_unseen_term());
+    }
 
     /// Two rules prevent a NameNode from serving based on old promises, and either one is
     /// sufficient.

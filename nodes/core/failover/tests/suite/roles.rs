@@ -4,6 +4,8 @@ mod commands;
 mod election;
 mod handover;
 mod health;
+mod hiccups;
+mod safe_mode;
 
 use crate::world::{World, failover_to};
 use hadal_failover::Command;

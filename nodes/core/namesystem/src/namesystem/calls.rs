@@ -1,7 +1,7 @@
 //! Entry points for calls from clients, DataNodes and operators.
 
 use super::Namesystem;
-use crate::ops::attributes::record_access;
+use crate::ops::attributes::{opens_file, record_access};
 use crate::ops::execute::{admit, client_call};
 use crate::ops::held_recoveries::{hold_for_recovery, unwritten_block};
 use crate::ops::history::journal_newer_history;
@@ -74,7 +74,7 @@ impl Namesystem {
         if self.can_serve_as_standby(&call) {
             return self.standby_read(now, wall_ms, peer, ticket, call);
         }
-        if let Err(fault) = self.reader().require_active() {
+        if let Err(fault) = self.reader().require_active_for(&call) {
             return self.barrier.send(ticket, Answer::Client(Err(fault)));
         }
         if let Some(fault) = self.overloaded().or_else(|| self.backlogged(&call.request)) {
@@ -94,10 +94,7 @@ impl Namesystem {
         let skip_barrier = Planted::SkipCommitBarrier.is_on()
             || (Planted::SkipReadBarrier.is_on() && !call.request.is_mutation());
         let rounds = checked.as_ref().map_or(0, |checked| checked.rounds);
-        let opens = matches!(
-            call.request,
-            Request::GetBlockLocations { opens: true, .. } | Request::GetObject { .. }
-        );
+        let opens = opens_file(&call.request);
         let unwritten = unwritten_block(self.reader(), context, &call.request);
         let outcome = client_call(
             &mut self.transaction(now, wall_ms),
@@ -143,12 +140,8 @@ impl Namesystem {
         let observed_txid = self.applied();
         // Update the access time only after reading the applied txid, so that the reply does not
         // wait for the access time edit to commit.
-        if opens
-            && let Ok(reply) = &outcome
-            && let Some(locations) = reply.response.located_files().next()
-            && !locations.is_in_snapshot
-        {
-            record_access(&mut self.transaction(now, wall_ms), locations.inode);
+        if opens && let Ok(reply) = &outcome {
+            record_access(&mut self.transaction(now, wall_ms), &reply.response);
         }
         self.barrier
             .answer(observed_txid, ticket, Answer::Client(outcome));

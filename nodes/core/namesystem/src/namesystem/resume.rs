@@ -1,6 +1,7 @@
 //! Parks calls, and resumes them once what they wait for has happened.
 
 use super::Namesystem;
+use crate::ops::attributes::{opens_file, stale_access_time};
 use crate::ops::execute::admit;
 use crate::ops::locations::is_unlocated;
 use crate::ops::{CallError, begin_call};
@@ -266,6 +267,9 @@ impl Namesystem {
         if call.seen <= self.applied() || Planted::StaleStandbyReads.is_on() {
             return self.serve_standby_read(now, wall_ms, peer, ticket, call);
         }
+        if self.parked.reads.is_overdue(call.seen, self.applied()) {
+            return self.redirect_for_lag(ticket, call.seen);
+        }
         let pending = PendingCall::new(ticket, peer, call);
         if let Err(reason) = self.parked.reads.hold(now, wall_ms, pending, &self.config) {
             self.limit_reached(Limit::WaitingCalls, 1);
@@ -288,15 +292,19 @@ impl Namesystem {
 
     pub(super) fn expire_standby_reads(&mut self, now: Tick) {
         for _ in 0..EXPIRED_PER_STEP {
-            let Some((ticket, seen)) = self.parked.reads.pop_expired(now) else {
+            let Some((ticket, seen)) = self.parked.reads.pop_expired(now, self.applied()) else {
                 return;
             };
-            let fault = self.reader().redirect_to_active(format!(
-                "the client has seen txid {seen}, but this NameNode has only applied {}",
-                self.applied()
-            ));
-            self.barrier.send(ticket, Answer::Client(Err(fault)));
+            self.redirect_for_lag(ticket, seen);
         }
+    }
+
+    fn redirect_for_lag(&mut self, ticket: u64, seen: TxId) {
+        let fault = self.reader().redirect_to_active(format!(
+            "the client has seen txid {seen}, but this NameNode has only applied {}",
+            self.applied()
+        ));
+        self.barrier.send(ticket, Answer::Client(Err(fault)));
     }
 
     /// Serves a read. A standby applies only committed edits, so the reply bypasses the barrier.
@@ -315,6 +323,7 @@ impl Namesystem {
         if let Err(fault) = admit(self.reader(), context) {
             return self.barrier.send(ticket, Answer::Client(Err(fault)));
         }
+        let opens = opens_file(&call.request);
         let outcome = begin_call(
             &mut self.transaction(now, wall_ms),
             context,
@@ -334,14 +343,25 @@ impl Namesystem {
                 return self.begin_walk(pending, unfinished.task, 0);
             }
         };
-        if let Ok(response) = &outcome
-            && let Some(id) = unlocated_block(response)
-            && !Planted::StaleStandbyReads.is_on()
-        {
+        let ns = self.reader();
+        // Unlike an observer, a standby also serves reads in place of an unresponsive active.
+        let is_access_due = |response| {
+            opens
+                && ns.role.ha == HaState::Observer
+                && stale_access_time(ns, wall_ms, response).is_some()
+        };
+        let obstacle = match &outcome {
+            Ok(response) if is_access_due(response) => {
+                Some("the file's access time is due for an update".into())
+            }
             // The block reports may not have reached this NameNode yet (HDFS-13924).
-            outcome = Err(self
-                .reader()
-                .redirect_to_active(format!("it knows of no healthy replica of {id}")));
+            Ok(response) => unlocated_block(response)
+                .filter(|_| !Planted::StaleStandbyReads.is_on())
+                .map(|id| format!("it knows of no healthy replica of {id}")),
+            Err(fault) => (fault.class == FaultClass::SafeMode).then(|| fault.message.clone()),
+        };
+        if let Some(reason) = obstacle {
+            outcome = Err(ns.skipping_observers(ns.redirect_to_active(reason)));
         }
         let txid = self.applied();
         let answer = outcome.map(|response| Reply { txid, response });

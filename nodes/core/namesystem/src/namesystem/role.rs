@@ -142,6 +142,11 @@ impl Namesystem {
         is_same
     }
 
+    /// See [`hadal_blocks::BlockManager::restore_safe_mode`].
+    pub fn restore_safe_mode(&mut self, history: hadal_blocks::SafeModeHistory) {
+        self.blocks.restore_safe_mode(history);
+    }
+
     /// See [`hadal_blocks::BlockManager::expect_datanodes`].
     pub fn expect_datanodes(&mut self, count: Option<u64>) {
         self.blocks.expect_datanodes(count);

@@ -32,7 +32,7 @@ pub(crate) fn get_blocks(
     min_bytes: u64,
     limit: u32,
 ) -> Result<Response, Fault> {
-    ns.require_active()?;
+    ns.require_active_to_read()?;
     let page = ns
         .blocks
         .movable_blocks(datanode, after, min_bytes, limit as usize);
@@ -45,7 +45,7 @@ pub(crate) fn get_blocks(
 
 /// Returns the path of the file that a block belongs to.
 pub(crate) fn find_block(ns: Reader<'_>, block: BlockId) -> Result<Response, Fault> {
-    ns.require_active()?;
+    ns.require_active_to_read()?;
     let stored = ns.blocks.stored(block).ok_or_else(|| {
         let message = format!("block {block} does not belong to any file");
         Fault::new(FaultClass::NotFound, message)
@@ -71,7 +71,7 @@ pub(crate) fn check_stop(
     elapsed_ms: u64,
     from: StopCursor,
 ) -> Result<Response, Fault> {
-    ns.require_active()?;
+    ns.require_active_to_read()?;
     let describe = |stored: StoredBlock| {
         let path = path_of_block(ns, stored.inode, stored.block.id);
         match stored.state {
@@ -101,12 +101,13 @@ pub(super) fn held_up(ns: Reader<'_>, datanode: DatanodeUuid) -> impl Iterator<I
     ns.blocks.held_up(datanode).into_iter().map(move |blocker| {
         let stored = blocker.stored;
         let path = ns.tree().path_of(stored.inode);
-        let open = match stored.state {
+        let note = match stored.state {
+            BlockState::Complete if blocker.awaits_zone => ", in too few availability zones",
             BlockState::Complete => "",
             _ => ", open for write",
         };
         format!(
-            "{path} ({}: {} of {} replicas on remaining DataNodes{open})",
+            "{path} ({}: {} of {} replicas on remaining DataNodes{note})",
             stored.block, blocker.in_service, blocker.needed
         )
     })

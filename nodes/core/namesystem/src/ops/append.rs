@@ -10,11 +10,12 @@ use crate::transaction::context::Context;
 use crate::transaction::reader::Reader;
 use alloc::format;
 use alloc::string::String;
+use alloc::vec::Vec;
 use core::net::IpAddr;
 use hadal_namespace::access::authorizer::{Action, WRITE};
 use hadal_namespace::access::{Access, Intent};
 use hadal_namespace::path::status::inode_status;
-use hadal_proto::client::Response;
+use hadal_proto::client::{ReplicaTarget, Response};
 use hadal_proto::edit::EditOp;
 use hadal_proto::xattr::is_raw_path;
 use hadal_proto::{Fault, FaultClass};
@@ -163,10 +164,7 @@ fn append_response(
         .map(|last| {
             let found = ns.blocks.locate(last.id, writer_host);
             let mut found = found.unwrap_or_else(|| super::locations::unlocated(last));
-            // The writer could spend a minute on an address that no longer exists.
-            if found.locations.iter().any(|it| !it.is_restarting) {
-                found.locations.retain(|it| !it.is_restarting);
-            }
+            drop_unresponsive(ns, &mut found.locations, file.replication);
             found.block = last;
             found.offset = file.blocks.length() - last.length;
             found.under_construction = true;
@@ -179,6 +177,23 @@ fn append_response(
         status: status_for_writer(ns.tree(), inode_status(ns.tree(), inode), encrypts)?,
         is_readable: may_read_data(ns, context, inode),
     })
+}
+
+/// Removes the nodes that could cost an appender a timeout, as far as its pipeline can spare them.
+/// A silent node may be cut off only from the NameNode.
+fn drop_unresponsive(ns: Reader<'_>, nodes: &mut Vec<ReplicaTarget>, replication: u16) {
+    if nodes.iter().any(|it| !it.is_restarting) {
+        nodes.retain(|it| !it.is_restarting);
+    }
+    nodes.sort_by_key(|it| !ns.blocks.is_responsive(it.datanode));
+    let responsive = nodes.partition_point(|it| ns.blocks.is_responsive(it.datanode));
+    if responsive == 0 || responsive == nodes.len() {
+        return;
+    }
+    // By default, a writer adds one node to a short pipeline, but only from replication 3 up.
+    let gains_node = replication >= 3 && ns.blocks.responsive_datanodes() > responsive as u64;
+    let needed = usize::from(ns.config.min_replication.max(2)) - usize::from(gains_node);
+    nodes.truncate(responsive.max(needed));
 }
 
 fn may_read_data(ns: Reader<'_>, context: Context<'_>, file: InodeId) -> bool {

@@ -12,7 +12,7 @@ use hadal_namespace::access::authorizer::{Action, WRITE};
 use hadal_namespace::access::{Access, Intent};
 use hadal_namespace::inode::PERMISSION_MASK;
 use hadal_namespace::path::check_not_reserved;
-use hadal_proto::client::{NAME_LEN_MAX, Response};
+use hadal_proto::client::{NAME_LEN_MAX, Request, Response};
 use hadal_proto::edit::EditOp;
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{InodeId, U48};
@@ -88,14 +88,36 @@ pub(crate) fn set_times(
     Ok(Response::Done)
 }
 
-/// Updates the access time of a file that was just opened for reading, unless the stored time
-/// is recent enough.
-pub(crate) fn record_access(tx: &mut Transaction<'_>, inode: InodeId) {
-    let precision_ms = tx.config.access_time_precision_ms;
-    let file = tx.tree().expect(inode).inode;
-    let needs_update =
-        precision_ms > 0 && tx.wall_ms.saturating_sub(file.accessed_ms()) > precision_ms;
-    if needs_update && !tx.blocks.in_safe_mode() && !tx.tree().is_detached(inode) {
+/// Returns whether a request counts as an access to a file.
+pub(crate) fn opens_file(request: &Request) -> bool {
+    matches!(
+        request,
+        Request::GetBlockLocations { opens: true, .. } | Request::GetObject { .. }
+    )
+}
+
+/// Returns the file that `response` opens, if its access time is due for an update.
+pub(crate) fn stale_access_time(
+    ns: Reader<'_>,
+    wall_ms: u64,
+    response: &Response,
+) -> Option<InodeId> {
+    let precision_ms = ns.config.access_time_precision_ms;
+    let file = response.located_files().next();
+    let inode = file
+        .filter(|it| precision_ms > 0 && !it.is_in_snapshot)?
+        .inode;
+    let age_ms = wall_ms.saturating_sub(ns.tree().expect(inode).inode.accessed_ms());
+    (age_ms > precision_ms && !ns.tree().is_detached(inode)).then_some(inode)
+}
+
+/// Updates the access time of the file that `response` opens, unless the stored time is recent
+/// enough.
+pub(crate) fn record_access(tx: &mut Transaction<'_>, response: &Response) {
+    if let Some(inode) = stale_access_time(tx.reader(), tx.wall_ms, response)
+        && !tx.blocks.in_safe_mode()
+    {
+        let file = tx.tree().expect(inode).inode;
         let op = EditOp::SetTimes {
             inode,
             modified_ms: file.modified_ms(),

@@ -16,7 +16,7 @@ use hadal_proto::{Fault, FaultClass};
 use hadal_types::InodeId;
 
 pub(crate) fn list_nodes(ns: Reader<'_>) -> Result<Response, Fault> {
-    ns.require_active()?;
+    ns.require_active_to_read()?;
     let mut nodes = ns.blocks.node_entries();
     for node in &mut nodes {
         if let ServiceState::Decommissioning | ServiceState::EnteringMaintenance = node.state {
@@ -40,7 +40,7 @@ pub(crate) fn change_nodes(
     dry_run: bool,
 ) -> Result<Response, Fault> {
     let ns = tx.reader();
-    ns.require_active()?;
+    ns.require_active_to_read()?;
     // This comes first, because a NameNode that has just started knows only some DataNodes.
     if ns.blocks.in_safe_mode() {
         return Err(ns.safe_mode_fault("Cannot change the state of DataNodes"));
@@ -148,7 +148,10 @@ fn next_record(
                 NodeRecord::Decommissioning
             }
         }
-        (NodeAction::Forget, _) if entry.state != ServiceState::Decommissioned => {
+        // Forgetting an absent node gives up no data: it rejoins if it ever registers.
+        (NodeAction::Forget, _)
+            if entry.state != ServiceState::Decommissioned && !entry.is_absent() =>
+        {
             return Err(invalid(format!(
                 "{name} is not decommissioned: run `hadal nodes decommission {name} --wait` first"
             )));

@@ -31,9 +31,17 @@ pub(crate) struct StandbyReads {
     /// the same timeout, so the first entry expires first.
     deadlines: BTreeMap<u64, (Tick, TxId)>,
     bytes: usize,
+    /// The lowest txid that a read has waited for in vain. It is obsolete once it has been applied.
+    overdue: TxId,
 }
 
 impl StandbyReads {
+    /// Returns whether a read would have to wait for an edit that is already overdue. Reads of
+    /// earlier txids may still wait, so a client that claims a txid from the future harms no other.
+    pub(crate) fn is_overdue(&self, seen: TxId, applied: TxId) -> bool {
+        applied < self.overdue && self.overdue <= seen
+    }
+
     /// Returns the earliest deadline among the waiting reads. If a read can already be served,
     /// returns a time in the past so that the timer fires immediately.
     pub(crate) fn poll_timeout(&self, applied: TxId) -> Option<Tick> {
@@ -97,7 +105,7 @@ impl StandbyReads {
     }
 
     /// Removes and returns the next read that has timed out.
-    pub(crate) fn pop_expired(&mut self, now: Tick) -> Option<(u64, TxId)> {
+    pub(crate) fn pop_expired(&mut self, now: Tick, applied: TxId) -> Option<(u64, TxId)> {
         let first = self.deadlines.first_entry()?;
         if first.get().0 > now {
             return None;
@@ -105,6 +113,9 @@ impl StandbyReads {
         let (ticket, (_, seen)) = first.remove_entry();
         let read = self.waiting.remove(&(seen, ticket));
         self.bytes -= read.map_or(0, |read| read.bytes);
+        if !self.is_overdue(seen, applied) {
+            self.overdue = seen;
+        }
         Some((ticket, seen))
     }
 }

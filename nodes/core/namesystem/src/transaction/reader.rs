@@ -13,6 +13,7 @@ use hadal_namespace::path::{Resolved, check_component};
 use hadal_namespace::state::State;
 use hadal_namespace::tree::Tree;
 use hadal_proto::client::COMPONENT_LEN_MAX;
+use hadal_proto::client::ClientCall;
 use hadal_proto::{Fault, FaultClass, JavaException};
 use hadal_types::{Epoch, FormatVersion, HaState, TxId};
 
@@ -78,6 +79,34 @@ impl<'a> Reader<'a> {
     }
 
     pub(crate) fn require_active(self) -> Result<(), Fault> {
+        self.check_operation("WRITE")
+    }
+
+    pub(crate) fn require_active_to_read(self) -> Result<(), Fault> {
+        self.check_operation("READ")
+    }
+
+    pub(crate) fn require_active_for(self, call: &ClientCall) -> Result<(), Fault> {
+        match (call.request.is_mutation(), call.from_standby) {
+            (false, _) => self.require_active_to_read(),
+            // A client that is unaware of observers may fail over only on `StandbyException`.
+            (true, false) => self.require_active(),
+            (true, true) => self
+                .require_active()
+                .map_err(|it| self.skipping_observers(it)),
+        }
+    }
+
+    /// Makes an observer's redirect send Hadoop's client straight to the active NameNode.
+    pub(crate) fn skipping_observers(self, redirect: Fault) -> Fault {
+        match self.role.ha {
+            HaState::Observer => redirect.thrown_as(JavaException::ObserverRetryOnActive),
+            _ => redirect,
+        }
+    }
+
+    /// `category` is HDFS's name for the kind of operation, which applications match on.
+    fn check_operation(self, category: &str) -> Result<(), Fault> {
         match self.role.ha {
             HaState::Active => Ok(()),
             HaState::Initializing => Err(Fault::new(
@@ -88,7 +117,7 @@ impl<'a> Reader<'a> {
             HaState::Standby | HaState::Observer => Err(Fault::new(
                 FaultClass::Standby,
                 format!(
-                    "Operation category READ or WRITE is not supported in state {} of {}; use the active NameNode{}{}{}",
+                    "Operation category {category} is not supported in state {} of {}; use the active NameNode{}{}{}",
                     self.role.ha,
                     self.config.name,
                     if self.role.active_hint.is_empty() { "" } else { ", " },

@@ -8,11 +8,11 @@ use hadal_proto::client::{
 };
 use hadal_proto::datanode::{
     Action, ChangeKind, Command, Heartbeat, IncrementalReport, Newest, RecoveryWork, Registration,
-    ReplicaChange, Request as FromNode, Response as ToNode, StorageReport,
+    ReplicaChange, ReportEntries, Request as FromNode, Response as ToNode, StorageReport,
 };
 use hadal_types::{
     Block, BlockId, DatanodeUuid, Epoch, FormatRange, GenerationStamp, InodeId, Principal, Role,
-    StorageUuid,
+    StorageUuid, mix,
 };
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -135,6 +135,7 @@ impl Node {
             adopted: None,
             traffic: Default::default(),
             impairments: Vec::new(),
+            unreachable: Vec::new(),
         };
         match self.ask(world, FromNode::Heartbeat { heartbeat }) {
             Ok(ToNode::Heartbeat { commands, .. }) => {
@@ -160,6 +161,16 @@ impl Node {
     /// Sends an empty full block report. `report_id` must not have been used for this storage
     /// before.
     pub(crate) fn report_empty_as(&self, report_id: u64, world: &mut World) {
+        self.report_all(report_id, world, Vec::new());
+    }
+
+    /// Sends a full block report with these finalized replicas.
+    pub(crate) fn report_all(&self, report_id: u64, world: &mut World, mut blocks: Vec<Block>) {
+        blocks.sort_by_key(|block| mix(block.id));
+        let mut finalized = Vec::new();
+        for block in &blocks {
+            ReportEntries::push(&mut finalized, block);
+        }
         self.send_heartbeat(world);
         let report = hadal_proto::datanode::BlockReport {
             uuid: DatanodeUuid(self.id),
@@ -167,9 +178,9 @@ impl Node {
             report_id,
             part: 0,
             parts: 1,
-            includes: 0,
+            includes: self.sequence,
             acknowledged: world.ns.epoch(),
-            finalized: bytes::Bytes::new(),
+            finalized: finalized.into(),
             open: Vec::new(),
         };
         let response = self.ask(world, FromNode::BlockReport { report });

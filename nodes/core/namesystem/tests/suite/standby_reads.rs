@@ -9,7 +9,7 @@ use crate::support::{
 use hadal_namesystem::{Caller, NamesystemConfig};
 use hadal_proto::client::{ClientCall, Reply, Request, Response};
 use hadal_proto::datanode::ChangeKind;
-use hadal_proto::{Fault, FaultClass};
+use hadal_proto::{Fault, FaultClass, JavaException};
 use hadal_types::{HaState, InodeId, Tick, TxId};
 
 /// An active NameNode with its journal, and a follower that has applied part of that journal.
@@ -227,7 +227,7 @@ fn read_that_times_out_is_redirected_to_the_active() {
         .read(seen, info("/a"))
         .expect("a read over the limit is rejected immediately");
     expect_redirect(full);
-    assert!(pair.time_out() <= pair.follower.now.after_ms(500));
+    assert!(pair.time_out() <= pair.follower.now.after_ms(200));
     let fault = expect_redirect(pair.follower.answer(ticket).expect("the read timed out"));
     assert!(fault.message.contains(&format!("txid {seen}")), "{fault}");
     // The edits arrive after the read has timed out, which is harmless.
@@ -244,7 +244,8 @@ fn total_size_of_waiting_reads_is_limited() {
     let seen = world.ns.applied();
     let mut pair = Pair::new(world, config());
     let large = format!("/{}", "x".repeat(7 << 20));
-    for _ in 0..2 {
+    // The second round needs an earlier edit, which is not overdue yet.
+    for seen in [seen.next(), seen] {
         for _ in 0..9 {
             pair.send(&root(), seen, true, info(&large));
         }
@@ -338,4 +339,71 @@ fn observer_serves_reads_and_can_return_to_standby() {
     assert_eq!(pair.follower.ns.state(), HaState::Standby);
     pair.follower.activate(2);
     assert_eq!(pair.follower.ns.state(), HaState::Active);
+}
+
+#[test]
+fn only_the_first_read_waits_for_an_overdue_edit() {
+    let mut world = World::new();
+    world.mkdirs("/a");
+    let seen = world.ns.applied();
+    let mut pair = Pair::new(world, config());
+    // A txid from the future does not keep other clients from waiting.
+    for txid in [TxId(1 << 60), seen] {
+        assert!(pair.read(txid, info("/a")).is_none());
+        pair.time_out();
+        for later in [txid, txid.next()] {
+            expect_redirect(pair.read(later, info("/a")).expect("it does not wait"));
+        }
+    }
+    pair.tail_all();
+    assert!(exists(&pair.read(seen, info("/a")).unwrap()));
+    assert!(pair.read(seen.next(), info("/a")).is_none());
+}
+
+fn observer_of_a_file() -> Pair {
+    let config = NamesystemConfig {
+        access_time_precision_ms: 1_000,
+        ..config()
+    };
+    let mut pair = Pair::new(World::with(config.clone()), config);
+    pair.active.touch("/f");
+    pair.follower
+        .ns
+        .follow_as(pair.follower.now, HaState::Observer);
+    pair.tail_all();
+    pair
+}
+
+#[test]
+fn observer_lets_the_active_update_access_times() {
+    let mut pair = observer_of_a_file();
+    pair.read_now(locations("/f")).unwrap();
+    pair.active.wall_ms += 2_000;
+    pair.follower.wall_ms += 2_000;
+    assert!(exists(&pair.read_now(info("/f"))));
+    let fault = expect_redirect(pair.read_now(locations("/f")));
+    assert_eq!(fault.exception, Some(JavaException::ObserverRetryOnActive));
+    pair.active.ok(locations("/f"));
+    pair.tail_all();
+    pair.read_now(locations("/f")).unwrap();
+}
+
+#[test]
+fn observer_rejects_calls_in_terms_that_the_client_knows() {
+    let mut pair = observer_of_a_file();
+    for (has_opted_in, request, category) in [
+        (false, info("/f"), "READ"),
+        (false, mkdirs("/a"), "WRITE"),
+        (true, mkdirs("/a"), "WRITE"),
+    ] {
+        let ticket = pair.send(&root(), TxId(0), has_opted_in, request);
+        let fault = expect_redirect(pair.follower.answer(ticket).unwrap());
+        assert!(
+            fault
+                .message
+                .contains(&format!("category {category} is not")),
+            "{fault}"
+        );
+        assert_eq!(fault.exception.is_some(), has_opted_in);
+    }
 }

@@ -1,34 +1,48 @@
 //! What this DataNode knows about its links to other DataNodes, shared by all shards.
 //! [`Isolation`] makes the decisions, and the first shard runs the probes.
 
+use crate::config::DatanodeConfig;
+use hadal_blockpool::isolation::{Outcome, Probe};
 use hadal_blockpool::{Isolation, PipelineError};
 use hadal_env::{Clock, Notify};
 use hadal_proto::client::ReplicaTarget;
+use hadal_proto::datanode::Peer;
 use hadal_proto::{Fault, FaultClass};
+use hadal_types::{DatanodeUuid, Tick};
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+
+/// Peers share this many flags for acks. A collision can only excuse a failed probe.
+const ACK_FLAGS: usize = 1_024;
 
 pub(crate) struct Links {
     /// This DataNode's name.
     name: String,
     isolation: Mutex<Isolation>,
-    /// Notified after every update of `isolation`.
+    /// Notified when new peers arrive or a probe fails. This wakes every pipeline.
     updated: Notify,
-    /// Notified when a stream needs a round of probes now.
+    /// Like `updated`, but also notified when a probe succeeds.
+    probed: Notify,
+    /// Notified when a probe may have become due.
     pub(crate) probe_requested: Notify,
-    /// Whether a downstream node has sent an ack since the last call to [`Self::take_ack`].
-    has_ack: AtomicBool,
+    /// Whether each downstream node has sent an ack since the last call to [`Self::take_ack`].
+    acks: Vec<AtomicBool>,
 }
 
 impl Links {
-    pub(crate) fn new(name: String, heartbeat_interval_ms: u64) -> Self {
+    pub(crate) fn new(config: &DatanodeConfig) -> Self {
         Self {
-            name,
-            isolation: Mutex::new(Isolation::new(heartbeat_interval_ms)),
+            name: config.name.clone(),
+            isolation: Mutex::new(Isolation::new(
+                config.name.clone(),
+                config.actor.heartbeat_interval_ms,
+                config.peer_check_interval_ms,
+            )),
             updated: Notify::new(),
             probe_requested: Notify::new(),
-            has_ack: AtomicBool::new(false),
+            probed: Notify::new(),
+            acks: (0..ACK_FLAGS).map(|_| AtomicBool::new(false)).collect(),
         }
     }
 
@@ -42,23 +56,43 @@ impl Links {
         read(&self.lock())
     }
 
-    pub(crate) fn update(&self, update: impl FnOnce(&mut Isolation)) {
-        update(&mut self.lock());
+    pub(crate) fn handle_peers(&self, now: Tick, peers: Vec<Peer>) {
+        self.lock().handle_peers(now, peers);
         self.updated.notify();
+        self.probed.notify();
+        self.probe_requested.notify();
+    }
+
+    pub(crate) fn poll_probe(&self, now: Tick) -> Option<Probe> {
+        self.lock().poll_probe(now)
+    }
+
+    /// See [`Isolation::handle_probe`].
+    pub(crate) fn handle_probe(&self, now: Tick, probe: &Probe, outcome: Outcome) -> bool {
+        let wants_heartbeat = self.lock().handle_probe(now, probe, outcome);
+        if outcome == Outcome::Failed {
+            self.updated.notify();
+        }
+        self.probed.notify();
+        wants_heartbeat
+    }
+
+    fn ack_flag(&self, peer: DatanodeUuid) -> &AtomicBool {
+        &self.acks[peer.0 as usize % ACK_FLAGS]
     }
 
     /// Records an ack from a downstream node. The ack counts as a successful probe, so that a node
     /// whose probes time out under load does not conclude that it is isolated.
-    pub(crate) fn record_ack(&self) {
+    pub(crate) fn record_ack(&self, peer: DatanodeUuid) {
         // Check first, so that the shards do not contend for the cache line on every ack.
-        if !self.has_ack.load(Relaxed) {
-            self.has_ack.store(true, Relaxed);
+        if !self.ack_flag(peer).load(Relaxed) {
+            self.ack_flag(peer).store(true, Relaxed);
         }
     }
 
     /// Returns whether an ack has arrived since the last call.
-    pub(crate) fn take_ack(&self) -> bool {
-        self.has_ack.swap(false, Relaxed)
+    pub(crate) fn take_ack(&self, peer: DatanodeUuid) -> bool {
+        self.ack_flag(peer).swap(false, Relaxed)
     }
 
     fn fault(&self) -> Option<Fault> {
@@ -68,17 +102,18 @@ impl Links {
     }
 
     /// Checks whether a link failure was caused by this node being isolated, and returns the fault
-    /// if so. This takes one round trip if any peer is reachable. Otherwise, it takes up to a
+    /// if so. This takes one round trip if most peers are reachable. Otherwise, it takes up to a
     /// heartbeat interval plus a few rounds of probes.
     pub(crate) async fn diagnose(&self, clock: &impl Clock) -> Option<Fault> {
         let failed_at = clock.now();
         loop {
-            let mark = self.updated.mark();
-            if self.get(|isolation| isolation.has_verdict(clock.now(), failed_at)) {
+            let mark = self.probed.mark();
+            let has_verdict = self.lock().poll_verdict(clock.now(), failed_at);
+            if has_verdict {
                 return self.fault();
             }
             self.probe_requested.notify();
-            self.updated.changed(mark).await;
+            self.probed.changed(mark).await;
         }
     }
 
@@ -105,7 +140,7 @@ impl Links {
                 targets.find(|(_, target)| isolation.is_peer_isolated(target.datanode, started))
             });
             if let Some((index, target)) = isolated {
-                let message = format!("{} cannot reach any other DataNode", target.address);
+                let message = format!("{} cannot reach most other DataNodes", target.address);
                 return PipelineError {
                     bad_node: Some(index),
                     fault: Fault::new(FaultClass::Retry, message),

@@ -11,8 +11,10 @@ use crate::config::DatanodeConfig;
 use activity::Activity;
 use background::Background;
 use balance::BalanceBudget;
+use hadal_blockpool::RecentLatency;
 use hadal_blockpool::drain::AwaitedBlocks;
 use hadal_proto::admin::ReportTimes;
+use hadal_types::StorageUuid;
 use links::Links;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
@@ -57,6 +59,8 @@ pub(crate) struct Common {
     /// Like `loading_volumes`, but also counts the volumes that could not be loaded.
     pub(crate) unloaded_volumes: Counter,
     pub(crate) links: Links,
+    /// The time to sync and close a replica, per storage.
+    syncs: Mutex<BTreeMap<StorageUuid, RecentLatency>>,
     /// The durations of this nameservice's heartbeats and reports, by NameNode ID.
     report_times: Mutex<BTreeMap<String, ReportTimes>>,
     /// Set once the process starts shutting down.
@@ -83,7 +87,8 @@ impl Common {
             activity: Activity::default(),
             loading_volumes: Counter::default(),
             unloaded_volumes: Counter::default(),
-            links: Links::new(config.name.clone(), config.actor.heartbeat_interval_ms),
+            links: Links::new(config),
+            syncs: Mutex::default(),
             report_times: Mutex::default(),
             shutdown: Arc::default(),
             is_closed: Arc::default(),
@@ -110,12 +115,17 @@ impl Common {
             activity: Activity::default(),
             loading_volumes: Counter::default(),
             unloaded_volumes: Counter::default(),
-            links: Links::new(config.name.clone(), config.actor.heartbeat_interval_ms),
+            links: Links::new(config),
+            syncs: Mutex::default(),
             report_times: Mutex::default(),
             shutdown: Arc::clone(&self.shutdown),
             is_closed: Arc::clone(&self.is_closed),
             awaited: Mutex::default(),
         })
+    }
+
+    pub(crate) fn syncs(&self) -> MutexGuard<'_, BTreeMap<StorageUuid, RecentLatency>> {
+        self.syncs.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn is_restarting(&self) -> bool {

@@ -19,6 +19,7 @@ use hadal_token::{Access, Credential, Refusal};
 use hadal_types::{Block, BlockId, BlockPoolId, Principal, Role, shard_of};
 use std::net::SocketAddr;
 use std::ops::Range;
+use std::pin::pin;
 use std::sync::Arc;
 use store_replica::{Borrower, CachePolicy, Loan};
 
@@ -233,20 +234,21 @@ impl<E: Env> LocalShard<E> {
     }
 
     /// Connects to the DataNode at `address` and returns the name in its certificate. The
-    /// connection is shared with this pool's pipelines. The caller must apply a timeout, because
-    /// this method keeps redialing a paused node until it responds.
+    /// connection is shared with this pool's pipelines. Returns `None` if the node is silent.
     pub async fn peer_name(
         &self,
         pool: &BlockPoolId,
         address: SocketAddr,
-    ) -> Result<String, NetError> {
-        let peers = &self.pools.of(pool).pausing_peers;
+    ) -> Option<Result<String, NetError>> {
+        let shard = self.pools.of(pool);
+        let peers = &shard.pausing_peers;
         let expect = Expect {
             may_pause: true,
             ..Expect::role(Role::Datanode)
         };
-        let conn = redial(self.env(), &expect, || peers.connect(address, &expect)).await?;
-        Ok(conn.peer().name.clone())
+        let dial = pin!(redial(self.env(), &expect, || peers.connect(address, &expect)));
+        let conn = shard.unless_silent(&[address.into()], dial).await?;
+        Some(conn.map(|it| it.peer().name.clone()))
     }
 
     /// Resolves once this DataNode or one of the downstream `targets` is known to be isolated.

@@ -152,6 +152,7 @@ async fn answer<E: Env>(
             let diagnosis = admin::Diagnosis {
                 problems: problems.collect(),
                 not_ready: readiness_obstacle(service).unwrap_or_default(),
+                availability_zone: None,
             };
             Ok(admin::Response::Diagnosis { diagnosis })
         }

@@ -44,7 +44,6 @@ fn storages<E: Env>(service: &BlockPoolService<E>) -> Vec<StorageReport> {
     let Ok(store) = service.store() else {
         return Vec::new();
     };
-    // All shards use the same disks and network, so the first shard's measurements are sufficient.
     let volumes = store.volumes().into_iter();
     volumes
         .map(|volume| StorageReport {
@@ -74,6 +73,7 @@ pub(crate) async fn heartbeat<E: Env>(
         failed_volumes,
         is_restarting: service.common.is_restarting(),
         impairments,
+        unreachable: service.common.links.get(Isolation::unreachable),
         storages,
         transfers: service.common.copies.get(),
         streams: service.common.streams.get(),
@@ -113,6 +113,14 @@ pub(crate) fn report<E: Env>(service: &BlockPoolService<E>, volume: VolumeStatus
 /// Returns round-trip times to a sample of the connected DataNodes. Each DataNode samples the peers
 /// that follow it in address order, so together the samples cover all nodes.
 fn round_trips<E: Env>(service: &BlockPoolService<E>) -> Vec<RoundTrip> {
+    // Prefer the probes, which continue while this node is avoided and has no pipelines.
+    let probed = service
+        .common
+        .links
+        .get(|it| it.round_trips(service.env.now()));
+    if !probed.is_empty() {
+        return probed;
+    }
     let own_address = advertised::any(service);
     let peers = &service.first.peers;
     let open = own_address.map_or(Vec::new(), |own| peers.open_after(own, ROUND_TRIPS_MAX));

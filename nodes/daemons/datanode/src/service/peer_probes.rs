@@ -1,38 +1,42 @@
-//! Probes other DataNodes to find out whether this one is isolated.
+//! Probes other DataNodes to find out which are unreachable, and whether this one is isolated.
 
 use super::BlockPoolService;
-use futures_util::StreamExt;
+use crate::common::links::Links;
 use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt, select_biased};
 use hadal_blockpool::Isolation;
-use hadal_blockpool::isolation::ROUND_MS;
+use hadal_blockpool::isolation::{Outcome, PROBE_TIMEOUT_MS, Probe};
 use hadal_env::{Env, Expect, within};
 use hadal_proto::datanode::{PROBED_PEERS_MAX, Peer};
 use hadal_proto::transfer::{Request, TransferProtocol};
 use hadal_quic::{CallClient, CallError, ConnectionPool};
 use hadal_types::Role;
-use std::future::ready;
+use std::pin::pin;
 use std::rc::Rc;
+use std::time::Duration;
 
-/// How long to wait for the first peer before probing the others. The first peer normally responds
-/// within this time, so most rounds take only one call.
-const HEAD_START_MS: u64 = 250;
-/// The pause after a failed round of probes. It prevents a busy loop when probes fail instantly.
-const RETRY_MS: u64 = 100;
-
-/// Runs a round of probes every `datanode.peer_check_interval`, and whenever a pipeline loses its
-/// next node.
+/// Probes each peer every `datanode.peer_check_interval`, and whenever a pipeline loses its next
+/// node. The probes are independent, so that a dead peer does not delay news of the others.
 pub(crate) async fn run<E: Env>(service: Rc<BlockPoolService<E>>) {
     let (env, links) = (&service.env, &service.common.links);
-    // Use separate connections, so that probes do not queue behind block data.
-    let pool = ConnectionPool::new(env.clone(), PROBED_PEERS_MAX);
+    // Use separate connections, so that probes do not queue behind block data. Leave room for
+    // probes of peers that have just left the sample.
+    let pool = ConnectionPool::new(env.clone(), 2 * PROBED_PEERS_MAX);
+    let (mut probes, mut was_isolated) = (FuturesUnordered::new(), false);
     loop {
-        let round = links.get(|isolation| isolation.begin_round(env.now()));
-        links.take_ack();
-        let reached = reach_any(env, &pool, &round.peers).await || links.take_ack();
-        let was_isolated = links.get(Isolation::impairment).is_some();
-        // Streams that still need a round of probes after this update will request one.
         let mark = links.probe_requested.mark();
-        links.update(|isolation| isolation.end_round(env.now(), round, reached));
+        while let Some(probe) = links.poll_probe(env.now()) {
+            probes.push(run_probe(env, links, &pool, probe));
+        }
+        let due = links.get(Isolation::poll_timeout);
+        let wait_ms = due
+            .ms_since(env.now())
+            .clamp(1, service.config.peer_check_interval_ms);
+        let mut requested = pin!(within(env, wait_ms, links.probe_requested.changed(mark)).fuse());
+        let wants_heartbeat = select_biased! {
+            wants_heartbeat = probes.select_next_some() => wants_heartbeat,
+            _ = requested => false,
+        };
         let impairment = links.get(Isolation::impairment);
         match &impairment {
             Some(impairment) if !was_isolated => {
@@ -45,45 +49,43 @@ pub(crate) async fn run<E: Env>(service: Rc<BlockPoolService<E>>) {
             None if was_isolated => tracing::info!("this DataNode is no longer isolated"),
             _ => {}
         }
-        let is_undecided = links.get(|isolation| isolation.is_undecided(env.now()));
-        if is_undecided || impairment.is_some() != was_isolated {
+        if wants_heartbeat || impairment.is_some() != was_isolated {
             service.each_actor(|actor, now| actor.heartbeat_now(now));
         }
-        if !reached {
-            env.sleep_until(env.now().after_ms(RETRY_MS)).await;
-        }
-        if !is_undecided {
-            let requested = links.probe_requested.changed(mark);
-            within(env, service.config.peer_check_interval_ms, requested).await;
-        }
+        was_isolated = impairment.is_some();
     }
 }
 
-/// Returns whether any of the peers responds within a round.
-async fn reach_any<E: Env>(env: &E, pool: &ConnectionPool<E>, peers: &[Peer]) -> bool {
-    let probes = peers.iter().enumerate().map(|(index, peer)| async move {
-        if index > 0 {
-            env.sleep_until(env.now().after_ms(HEAD_START_MS)).await;
+/// Runs a probe and records its outcome. Returns whether to send a heartbeat now.
+async fn run_probe<E: Env>(env: &E, links: &Links, pool: &ConnectionPool<E>, probe: Probe) -> bool {
+    let peer = &probe.peer;
+    links.take_ack(peer.uuid);
+    let outcome = match within(env, PROBE_TIMEOUT_MS, call(env, pool, peer))
+        .await
+        .flatten()
+    {
+        Some(latency) => Outcome::Responded(latency),
+        None => {
+            // An unresponsive connection backs off, so it would be slow to detect that the link has
+            // recovered.
+            pool.forget(peer.address);
+            if links.take_ack(peer.uuid) {
+                Outcome::Excused
+            } else {
+                Outcome::Failed
+            }
         }
-        probe(pool, peer).await
-    });
-    let any = probes.collect::<FuturesUnordered<_>>().any(ready);
-    let reached = within(env, ROUND_MS, any).await == Some(true);
-    if !reached {
-        // An unresponsive connection backs off, so it would be slow to detect that the link has
-        // recovered.
-        peers.iter().for_each(|peer| pool.forget(peer.address));
-    }
-    reached
-}
-
-async fn probe<E: Env>(pool: &ConnectionPool<E>, peer: &Peer) -> bool {
-    let expect = Expect::node(Role::Datanode, peer.name.clone());
-    let Ok(conn) = pool.connect(peer.address, &expect).await else {
-        return false;
     };
+    links.handle_probe(env.now(), &probe, outcome)
+}
+
+/// Returns how long the peer takes to respond, not counting the handshake.
+async fn call<E: Env>(env: &E, pool: &ConnectionPool<E>, peer: &Peer) -> Option<Duration> {
+    let expect = Expect::node(Role::Datanode, peer.name.clone());
+    let conn = pool.connect(peer.address, &expect).await.ok()?;
+    let started = env.now();
     let response =
         CallClient::<TransferProtocol>::call_once(&conn, &Request::GetDatanodeInfo).await;
     // Even a rejection shows that the link works.
-    !matches!(response, Err(CallError::Net(_)))
+    (!matches!(response, Err(CallError::Net(_)))).then(|| env.now().since(started))
 }

@@ -144,8 +144,7 @@ async fn handle_response<E: Env>(
             }
             // A standby that has just started knows only some of the DataNodes.
             if claim.state == HaState::Active && service.config.peer_check_interval_ms > 0 {
-                let links = &service.common.links;
-                links.update(|isolation| isolation.handle_peers(now, peers));
+                service.common.links.handle_peers(now, peers);
             }
             if !Planted::ForgetNewKeys.is_on() {
                 service.common.keys.learn(now, &keys);

@@ -24,7 +24,7 @@ use crate::config::{DatanodeConfig, volume_dir};
 use crate::volumes::dir::Device;
 use deletions::Deletions;
 use hadal_blockpool::group::SilentPeers;
-use hadal_blockpool::{BlockScanner, RecentMean, WorkClass};
+use hadal_blockpool::{BlockScanner, WorkClass};
 use hadal_env::{Env, Net, Notify, Runtime, WatchedDisk};
 use hadal_proto::client::BlockToken;
 use hadal_proto::datanode::ChangeKind;
@@ -32,7 +32,7 @@ use hadal_proto::erasure::Fingerprint;
 use hadal_proto::storage::StorageType;
 use hadal_proto::transfer::WriteBlock;
 use hadal_proto::{Fault, FaultClass};
-use hadal_quic::ConnectionPool;
+use hadal_quic::{ConnectionPool, Liveness};
 use hadal_token::Access;
 use hadal_types::{
     Block, BlockId, BlockPoolId, DatanodeUuid, LogLimit, Planted, Principal, StorageUuid,
@@ -102,9 +102,8 @@ pub(crate) struct Shard<E: Env> {
     pub(crate) peers: ConnectionPool<E>,
     /// Connections with a longer idle timeout, for [`WriteBlock::tolerates_pauses`].
     pub(crate) pausing_peers: ConnectionPool<E>,
+    pub(crate) liveness: Liveness<E>,
     pub(crate) silent_peers: RefCell<SilentPeers>,
-    /// The average time to sync and close a replica, per storage.
-    syncs: RefCell<BTreeMap<StorageUuid, RecentMean>>,
     log_limit: LogLimit,
 }
 
@@ -139,8 +138,8 @@ impl<E: Env> Shard<E> {
             deletions: RefCell::default(),
             peers: ConnectionPool::new(env.clone(), PEERS_MAX),
             pausing_peers: ConnectionPool::new(env.clone(), PEERS_MAX),
+            liveness: Liveness::new(env.clone()),
             silent_peers: RefCell::default(),
-            syncs: RefCell::default(),
             log_limit: LogLimit::default(),
             env,
             config,
@@ -220,7 +219,7 @@ impl<E: Env> Shard<E> {
                 drop(closing);
             });
             self.scanners.borrow_mut().remove(storage);
-            self.syncs.borrow_mut().remove(storage);
+            self.common.syncs().remove(storage);
             !is_removed
         });
     }
@@ -349,18 +348,19 @@ impl<E: Env> Shard<E> {
     /// Records the latency of a replica sync that started at `started`.
     pub(crate) fn record_sync(&self, storage: StorageUuid, started: Tick) {
         let now = self.env.now();
-        let mut syncs = self.syncs.borrow_mut();
-        let mean = syncs.entry(storage).or_default();
-        mean.add(now, now.since(started));
+        self.common
+            .syncs()
+            .entry(storage)
+            .or_default()
+            .add(now, now.since(started));
         self.activity
             .update(|it| it.syncs.record(now.since(started)));
     }
 
-    /// Returns the recent average sync latency in microseconds, or 0 if unknown.
+    /// Returns the recent median sync latency in microseconds, or 0 if unknown.
     pub(crate) fn sync_us(&self, storage: StorageUuid) -> u32 {
-        let syncs = self.syncs.borrow();
-        let mean = syncs.get(&storage);
-        mean.and_then(|mean| mean.get(self.env.now())).unwrap_or(0)
+        let latency = self.common.syncs().get(&storage).copied();
+        latency.and_then(|it| it.get(self.env.now())).unwrap_or(0)
     }
 
     /// Triggers a volume check after an operation failed in a way that suggests a volume failure.
@@ -406,10 +406,23 @@ impl<E: Env> Shard<E> {
 
     /// Chooses a storage with room for `bytes` and the same type as `requested`.
     pub(crate) fn storage_like(&self, requested: StorageUuid, bytes: u64) -> Option<StorageUuid> {
-        let wanted = self.type_of(requested);
-        self.store()
-            .ok()?
-            .choose_storage(bytes, |storage| self.type_of(storage) == wanted)
+        let (store, wanted) = (self.store().ok()?, self.type_of(requested));
+        let latency = |storage| {
+            self.common
+                .syncs()
+                .get(&storage)
+                .copied()
+                .unwrap_or_default()
+        };
+        let (now, expected) = (self.env.now(), latency(requested));
+        // The NameNode decides how many replicas a slow disk gets, so never substitute a much slower
+        // disk for the one that it chose.
+        let is_suitable = |storage| {
+            self.type_of(storage) == wanted && !latency(storage).is_much_worse(now, &expected)
+        };
+        store
+            .choose_storage(bytes, is_suitable)
+            .or_else(|| store.choose_storage(bytes, |storage| self.type_of(storage) == wanted))
     }
 
     /// Registers a task that reads from this storage in the background.

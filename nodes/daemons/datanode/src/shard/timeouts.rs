@@ -2,8 +2,11 @@
 //! data.
 
 use super::Shard;
-use hadal_env::Env;
+use hadal_env::{Address, Env};
+use hadal_proto::client::ReplicaTarget;
+use hadal_proto::transfer::ack_timeout_step_ms;
 use hadal_proto::{Fault, FaultClass};
+use hadal_types::BlockId;
 use std::fmt;
 use std::future::Future;
 
@@ -11,7 +14,30 @@ use std::future::Future;
 /// enough, because any error ack would already be in flight.
 pub(crate) const ERROR_ACK_WAIT_MS: u64 = 500;
 
+/// Returns the addresses at which `targets` serve a block.
+pub(crate) fn addresses_of(targets: &[ReplicaTarget], id: BlockId) -> Vec<Address> {
+    let addresses = targets.iter().filter_map(|it| it.address_for(id));
+    addresses.map(Address::from).collect()
+}
+
 impl<E: Env> Shard<E> {
+    /// Returns how long a stalled stream waits for a peer that answers no probes.
+    pub(crate) fn silence_timeout_ms(&self) -> u64 {
+        ack_timeout_step_ms(self.config.stream_timeout_ms)
+    }
+
+    /// Returns the result of `work`, or `None` if the first node of `pipeline` goes silent.
+    pub(crate) async fn unless_silent<T>(
+        &self,
+        pipeline: &[Address],
+        work: impl Future<Output = T> + Unpin,
+    ) -> Option<T> {
+        let timeout_ms = self.silence_timeout_ms();
+        self.liveness
+            .unless_silent(pipeline, timeout_ms, work)
+            .await
+    }
+
     /// Returns how long this node may spend on one step, including waiting for a buffer. This is
     /// shorter than the peers' timeout, so that they receive an error instead of assuming that this
     /// node is dead.

@@ -6,6 +6,7 @@ use super::repair::repair;
 use crate::common::background::BackgroundTask;
 use crate::error::fault_of;
 use crate::shard::notice::Notice;
+use crate::shard::timeouts::addresses_of;
 use crate::shard::{NetConn, Shard, VolumeDisk};
 use bytes::Bytes;
 use hadal_blockpool::WorkClass;
@@ -20,6 +21,7 @@ use hadal_types::{
     Block, BlockId, ClientId, DatanodeUuid, GenerationStamp, ReplicaState, Role, StorageUuid,
     WriterCrc,
 };
+use std::pin::pin;
 use std::rc::Rc;
 use store_replica::{ReadPart, ReplicaInfo, ReplicaReader, StoreError};
 
@@ -149,7 +151,13 @@ pub(crate) async fn copy_block<E: Env>(
     };
     let sent = async {
         let source = store.describe(id).await.map_err(CopyFailure::Source)?;
-        send(shard, block, &source, stage, targets).await
+        let sent = pin!(send(shard, block, &source, stage, targets));
+        if stage != WriteStage::TransferRbw {
+            return sent.await;
+        }
+        // The writer is waiting, and can try another target.
+        let sent = shard.unless_silent(&addresses_of(targets, id), sent).await;
+        sent.unwrap_or_else(|| Err(CopyFailure::connection_lost("the target is not responding")))
     };
     match shard.unless_reads_hang(id, sent).await? {
         Ok(()) => Ok(()),

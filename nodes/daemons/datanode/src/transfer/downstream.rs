@@ -1,5 +1,6 @@
 //! The stream to the next node in a pipeline.
 
+use crate::shard::timeouts::addresses_of;
 use crate::shard::{NetConn, Shard};
 use futures_util::future::{Either, select};
 use hadal_blockpool::PipelineError;
@@ -38,12 +39,14 @@ impl<E: Env> NextNode<E> {
             return Ok(());
         }
         let timeout_ms = ack_timeout_ms(shard.config.stream_timeout_ms, header.targets.len());
+        let pipeline = addresses_of(&header.targets, header.block.id);
         let ack = until(
             &shard.env,
             self.dialed_at.after_ms(timeout_ms),
-            self.acks.next(),
+            shard.unless_silent(&pipeline, pin!(self.acks.next())),
         )
         .await
+        .flatten()
         .ok_or_else(|| PipelineError::next("the downstream node is not responding"))?
         .map_err(|error| PipelineError::next(error.to_string()))?
         .ok_or_else(|| PipelineError::next("the downstream node closed the stream"))?;
@@ -84,8 +87,11 @@ pub(crate) async fn open_downstream<E: Env>(
         peers.open_pipeline(address, &expect, &forwarded)
     });
     let timeout_ms = ack_timeout_ms(shard.config.stream_timeout_ms, header.targets.len());
+    let (pipeline, open) = (addresses_of(&header.targets, header.block.id), pin!(open));
+    let open = shard.unless_silent(&pipeline, open);
     let opened = unless_isolated(shard, header, shard.within(timeout_ms, open)).await?;
     let opened = opened
+        .flatten()
         .ok_or_else(|| PipelineError::next(format!("{} is not responding", next.name)))?
         .map_err(|error| PipelineError::next(format!("{}: {error}", next.name)))?;
     if let Some(refusal) = opened.first_ack.as_ref().and_then(PipelineError::from_ack) {

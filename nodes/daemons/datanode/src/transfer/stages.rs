@@ -15,7 +15,7 @@ use super::downstream::unless_isolated;
 use super::incoming::is_copy;
 use super::upstream::{AckSink, FrameSource};
 use crate::error::fault_of;
-use crate::shard::timeouts::ERROR_ACK_WAIT_MS;
+use crate::shard::timeouts::{ERROR_ACK_WAIT_MS, addresses_of};
 use crate::shard::{NetConn, Shard, VolumeDisk, fingerprints};
 use futures_util::FutureExt;
 use futures_util::future::{Either, FusedFuture, LocalBoxFuture, poll_immediate, select};
@@ -23,10 +23,10 @@ use hadal_blockpool::fingerprints::RunningCrc;
 use hadal_blockpool::flushes::{Flushes, Upkeep};
 use hadal_blockpool::receiver::{Durability, Work, durability_of};
 use hadal_blockpool::{BlockReceiver, PipelineError};
-use hadal_env::{Env, when_woken};
+use hadal_env::{Env, until, when_woken};
 use hadal_proto::frame::FrameKind;
 use hadal_proto::transfer::{WriteBlock, WriteStage, ack_timeout_ms};
-use hadal_quic::{AckReceiver, AppendSender, Frame};
+use hadal_quic::{AckReceiver, AppendSender, Frame, STALL_MS};
 use hadal_types::{Planted, Tick};
 use std::cell::{Cell, RefCell};
 use std::future::{pending, poll_fn, ready};
@@ -378,14 +378,16 @@ impl<'a, E: Env> Stages<'a, E> {
                     .borrow_mut()
                     .handle_ack(shard.env.now(), &ack)?;
                 shard.peers_for(self.header).record_response(*address);
-                shard.common.links.record_ack();
+                if let Some(next) = self.header.targets.first() {
+                    shard.common.links.record_ack(next.datanode);
+                }
             }
             self.receiver.borrow().handle_end_of_acks()?;
         }
         pending().await
     }
 
-    /// Resolves once the next node's ack is overdue.
+    /// Resolves once the next node's ack is overdue, or the node has gone silent.
     async fn ack_timeout(&self) -> PipelineError {
         let (shard, targets) = (self.shard, self.header.targets.len());
         let timeout_ms = ack_timeout_ms(shard.config.stream_timeout_ms, targets);
@@ -400,8 +402,37 @@ impl<'a, E: Env> Stages<'a, E> {
                     "timed out waiting for an ack from the downstream node",
                 );
             }
-            shard.env.sleep_until(deadline).await;
+            let stalled_at = self.stalled_at();
+            if now < stalled_at {
+                shard.env.sleep_until(stalled_at.min(deadline)).await;
+            } else if Box::pin(self.is_next_silent(deadline)).await {
+                return PipelineError::next("the downstream node is not responding");
+            }
         }
+    }
+
+    /// Returns when the stream counts as stalled. Every ack postpones this time.
+    fn stalled_at(&self) -> Tick {
+        let now = self.shard.env.now();
+        self.receiver.borrow().ack_deadline(now, STALL_MS)
+    }
+
+    /// Probes the next node until it turns out to be silent, an ack arrives or `deadline` passes.
+    async fn is_next_silent(&self, deadline: Tick) -> bool {
+        let (shard, env, stalled_at) = (self.shard, &self.shard.env, self.stalled_at());
+        let pipeline = addresses_of(&self.header.targets, self.header.block.id);
+        let mut silence = pin!(
+            shard
+                .liveness
+                .silence(&pipeline, shard.silence_timeout_ms())
+        );
+        while self.stalled_at() == stalled_at && env.now() < deadline {
+            let check_at = env.now().after_ms(STALL_MS).min(deadline);
+            if until(env, check_at, &mut silence).await.is_some() {
+                return self.stalled_at() == stalled_at;
+            }
+        }
+        false
     }
 
     /// Sends acks as they become ready. The acknowledged bytes are made visible to readers first.

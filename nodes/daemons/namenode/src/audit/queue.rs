@@ -17,7 +17,7 @@ const BATCH_DELAY: Duration = Duration::from_millis(10);
 const IDLE_CHECK: Duration = Duration::from_millis(500);
 /// The writer counts as stuck after this many [progress checks](AuditLog::check_progress) without
 /// progress. Counting checks instead of seconds avoids a false alarm after the process was paused.
-const STUCK_CHECKS: u32 = 3;
+const STUCK_CHECKS: u32 = 2;
 /// After this many checks without progress, calls stop waiting for the writer, and their lines are
 /// dropped. By then, another NameNode will have taken over, if one is able to.
 const GIVE_UP_CHECKS: u32 = 10;
@@ -202,7 +202,16 @@ impl AuditLog {
         } else {
             STUCK_CHECKS
         };
-        if queue.idle_checks > limit {
+        self.give_up_after(queue, limit);
+    }
+
+    /// Releases the calls that wait for a stuck writer, once this NameNode has left the active role.
+    pub(crate) fn give_up_if_stuck(&self) {
+        self.give_up_after(self.queue(), STUCK_CHECKS);
+    }
+
+    fn give_up_after(&self, mut queue: MutexGuard<'_, Queue>, checks: u32) {
+        if queue.idle_checks > checks {
             queue.has_given_up = true;
             self.release_calls(queue);
         }

@@ -1,5 +1,5 @@
 //! Holds client calls that arrive while this NameNode is taking over or handing over the active
-//! role, until the transition is resolved. Holding the calls is faster than rejecting them, because
+//! role, or is waiting for a lapsed lease. Holding the calls is faster than rejecting them, because
 //! a rejected client backs off before retrying.
 
 use super::open_call::OpenCall;

@@ -23,11 +23,13 @@ const EXPIRY_MS: u64 = 300_000;
 /// The maximum number of cached users. Hadoop clients can make up any number of user names, so the
 /// cache is bounded, and eviction spares recently active users.
 const USERS_MAX: usize = 10_000;
-/// The interval between probe lookups, and the time that a probe may take.
-const PROBE_MS: u64 = 10_000;
+/// The interval between probe lookups.
+const PROBE_INTERVAL_MS: u64 = 2_000;
+/// The time that a probe may take.
+const PROBE_MS: u64 = 5_000;
 /// The number of user names that probes rotate through. A name must have expired from all negative
 /// caches before it is used again.
-const PROBE_NAMES: u32 = 16;
+const PROBE_NAMES: u32 = 80;
 /// The start of the made-up user names with which a NameNode probes the directory service.
 pub const PROBE_USER_PREFIX: &str = "hadal-probe-";
 
@@ -156,7 +158,11 @@ impl Groups {
         // If an outage affects both NameNodes, the standby must report it before the active
         // NameNode tries to hand over. This must hold even if the standby's probe started a full
         // interval later.
-        let limit_ms = if is_active { 3 * PROBE_MS } else { PROBE_MS };
+        let limit_ms = if is_active {
+            PROBE_MS + 2 * PROBE_INTERVAL_MS
+        } else {
+            PROBE_MS
+        };
         let since = self.probing_since.get();
         since.is_some_and(|since| now.ms_since(since) >= limit_ms)
     }
@@ -338,7 +344,7 @@ pub(crate) async fn probe<E: Env>(env: E, groups: Rc<Groups>) {
             groups.finish_probe(env.now().ms_since(started));
         }
         groups.lookup_done.notify();
-        env.sleep_until(started.after_ms(PROBE_MS)).await;
+        env.sleep_until(started.after_ms(PROBE_INTERVAL_MS)).await;
     }
 }
 
@@ -445,18 +451,18 @@ mod tests {
     #[test]
     fn standby_reports_stuck_lookups_before_the_active_does() {
         let (active, standby) = (cache_with_user("ann"), cache_with_user("ann"));
-        let at = |intervals: u64| Tick::from_ms(intervals * PROBE_MS);
+        let at = |intervals: u64| Tick::from_ms(intervals * PROBE_INTERVAL_MS);
         active.start_probe(at(0));
         standby.start_probe(at(1));
-        assert!(standby.is_probe_stuck(at(2), false));
-        assert!(!active.is_probe_stuck(at(2), true));
-        assert!(active.is_probe_stuck(at(3), true));
+        assert!(standby.is_probe_stuck(at(4), false));
+        assert!(!active.is_probe_stuck(at(4), true));
+        assert!(active.is_probe_stuck(at(5), true));
 
         standby.finish_probe(2 * PROBE_MS);
-        standby.start_probe(at(3));
-        assert!(standby.is_probe_stuck(at(3), false));
+        standby.start_probe(at(6));
+        assert!(standby.is_probe_stuck(at(6), false));
         standby.finish_probe(1);
-        assert!(!standby.is_probe_stuck(at(4), false));
+        assert!(!standby.is_probe_stuck(at(10), false));
     }
 
     #[test]

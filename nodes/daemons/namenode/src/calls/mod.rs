@@ -80,6 +80,7 @@ pub(crate) struct Calls {
     requests: RefCell<Vec<Rc<Cell<u64>>>>,
     leases_recovered: Cell<u64>,
     recovery_lost_bytes: Cell<u64>,
+    pub(crate) single_replica_pipelines: Cell<u64>,
     /// See [`LocalCalls::tokens_cancelled`](crate::LocalCalls::tokens_cancelled).
     pub(crate) tokens_cancelled: Arc<AtomicU64>,
     token_removal_mark: Cell<u32>,
@@ -104,6 +105,7 @@ impl Calls {
             requests: RefCell::default(),
             leases_recovered: Cell::new(0),
             recovery_lost_bytes: Cell::new(0),
+            single_replica_pipelines: Cell::new(0),
             tokens_cancelled: Arc::default(),
             token_removal_mark: Cell::new(0),
         }
@@ -223,6 +225,7 @@ impl Calls {
         stats.pauses.clone_from(&self.pauses.borrow());
         stats.leases_recovered = self.leases_recovered.get();
         stats.recovery_lost_bytes = self.recovery_lost_bytes.get();
+        stats.single_replica_pipelines = self.single_replica_pipelines.get();
         let requests = self.requests.borrow();
         stats.requests = (0..)
             .zip(requests.iter())

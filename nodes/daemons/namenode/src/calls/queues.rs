@@ -20,6 +20,8 @@ use std::time::Duration;
 const TIME_SLICE: Duration = Duration::from_millis(4);
 /// The maximum number of calls in a time slice. Sending their responses takes time too.
 const SLICE_CALLS_MAX: usize = 512;
+/// How often a queue that is on hold checks whether it may continue.
+const HOLD_POLL_MS: u64 = 5;
 /// The capacity of each queue. Further DataNodes wait for room.
 const QUEUED_MAX: usize = 4_096;
 
@@ -37,9 +39,17 @@ impl<T> Default for Queue<T> {
 }
 
 impl<T> Queue<T> {
-    /// Handles the queued calls in order, forever.
-    pub(crate) async fn serve(&self, env: &impl Env, mut handle: impl FnMut(T)) {
+    /// Handles the queued calls in order, forever, except while `is_on_hold` returns true.
+    pub(crate) async fn serve(
+        &self,
+        env: &impl Env,
+        is_on_hold: impl Fn() -> bool,
+        mut handle: impl FnMut(T),
+    ) {
         while let Ok(first) = self.rx.recv().await {
+            while is_on_hold() {
+                env.sleep_until(env.now().after_ms(HOLD_POLL_MS)).await;
+            }
             let end = env.now() + TIME_SLICE;
             handle(first);
             let mut count = 1;
@@ -163,7 +173,7 @@ mod tests {
         let env = world.env_of(world.add_client("nn1"));
         let (queue, handled) = (Queue::default(), Cell::new(0));
         while queue.tx.try_send(()).is_ok() {}
-        let mut serving = pin!(queue.serve(&env, |()| handled.update(|it| it + 1)));
+        let mut serving = pin!(queue.serve(&env, || false, |()| handled.update(|it| it + 1)));
         while !queue.tx.is_empty() {
             serving.as_mut().now_or_never();
             assert_eq!(handled.take(), SLICE_CALLS_MAX);

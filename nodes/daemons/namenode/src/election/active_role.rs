@@ -35,6 +35,10 @@ pub(crate) struct ActiveRole {
     successor: RefCell<Option<(String, Tick)>>,
     /// This NameNode's most recent promotions to active.
     promotions: RefCell<VecDeque<Promotion>>,
+    /// The number of promotions since startup.
+    pub(crate) elections: Cell<u64>,
+    /// How often the namespace has been discarded since startup.
+    pub(crate) reloads: Cell<u64>,
 }
 
 impl ActiveRole {
@@ -47,6 +51,8 @@ impl ActiveRole {
             handing_over: Cell::new(false),
             successor: RefCell::default(),
             promotions: RefCell::default(),
+            elections: Cell::new(0),
+            reloads: Cell::new(0),
         }
     }
 
@@ -112,6 +118,7 @@ impl ActiveRole {
 
     /// Records a promotion for the web UI.
     pub(crate) fn note_promotion(&self, promotion: Promotion) {
+        self.elections.update(|count| count + 1);
         let mut promotions = self.promotions.borrow_mut();
         if promotions.len() == PROMOTIONS_MAX {
             promotions.pop_front();

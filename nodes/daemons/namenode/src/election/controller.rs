@@ -17,13 +17,13 @@ pub(crate) const ROLE_COMMANDS_MAX: usize = 8;
 
 struct ControllerState {
     controller: Controller,
-    /// Outputs for the lease keeper: calls to JournalNodes and peers, and failed elections.
+    /// Outputs for the lease keeper: calls to JournalNodes and peers, and events to log.
     for_keeper: VecDeque<Output>,
     /// All other outputs, for the serving shard to execute.
     commands: VecDeque<Output>,
-    /// Whether this NameNode was a candidate when the controller was last used. A change wakes the
+    /// [`Controller::is_undecided`] when the controller was last used. A change wakes the
     /// serving shard.
-    was_candidate: bool,
+    was_undecided: bool,
 }
 
 /// A handle to the failover controller. Clones share the controller.
@@ -42,7 +42,7 @@ impl SharedController {
             controller,
             for_keeper: VecDeque::new(),
             commands: VecDeque::new(),
-            was_candidate: false,
+            was_undecided: false,
         };
         let shared = Self {
             state: Arc::new(Mutex::new(state)),
@@ -134,22 +134,21 @@ impl Drop for WriteGuard<'_> {
         let state = &mut *guard;
         while let Some(output) = state.controller.poll_output() {
             match output {
-                Output::Call { .. } | Output::CallPeer { .. } | Output::ElectionFailed { .. } => {
-                    state.for_keeper.push_back(output)
-                }
+                Output::Call { .. }
+                | Output::CallPeer { .. }
+                | Output::CheckPeer { .. }
+                | Output::Resumed { .. }
+                | Output::ElectionFailed { .. } => state.for_keeper.push_back(output),
                 command => state.commands.push_back(command),
             }
         }
-        // Client calls wait while this NameNode is a candidate, so the serving shard has to be
-        // notified of changes.
-        let is_candidate = state.controller.is_candidate();
-        let candidacy_changed =
-            std::mem::replace(&mut state.was_candidate, is_candidate) != is_candidate;
+        let is_undecided = state.controller.is_undecided();
+        let has_changed = std::mem::replace(&mut state.was_undecided, is_undecided) != is_undecided;
         let has_commands = !state.commands.is_empty();
         drop(guard);
         // The controller's next timer may have changed.
         self.shared.keeper.notify();
-        if has_commands || candidacy_changed {
+        if has_commands || has_changed {
             self.shared.server.notify();
         }
     }

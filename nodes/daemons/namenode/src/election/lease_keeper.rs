@@ -6,12 +6,12 @@
 //! reports and gives up the lease.
 
 use super::controller::SharedController;
-use super::peers::{self, Peer};
+use super::peers::{self, Peer, PortCheck};
 use crate::config::{JournalnodePeer, NamenodeConfig};
 use crate::connection::{self, Change};
 use hadal_env::{Env, next_turn, pause, until, within};
+use hadal_failover::Output;
 use hadal_failover::controller::{CallTag, Jn};
-use hadal_failover::{Output, PROBE_TIMEOUT_MS};
 use hadal_proto::election::{Call, ElectionProtocol, LeaseRequest, Port, Request, Response};
 use hadal_proto::{Fault, FaultClass};
 use hadal_quic::{CallClient, CallError};
@@ -25,6 +25,11 @@ const SLEEP_MS: u64 = 1_000;
 const LIMIT_RETRY_MS: u64 = 1_000;
 /// The average pause between one JournalNode's probes of this NameNode.
 const PROBE_PAUSE_MS: u64 = 2_000;
+/// The average pause while a JournalNode's complaint has yet to be confirmed.
+const CONFIRM_PAUSE_MS: u64 = 250;
+/// The timeout for a round of probes. A JournalNode may wait for this NameNode and then for the
+/// others, and older releases wait 5 s each time.
+const PROBE_ROUND_TIMEOUT_MS: u64 = 15_000;
 
 /// Maintains a NameNode's lease on whichever thread calls [`LeaseKeeper::run`].
 pub struct LeaseKeeper {
@@ -49,6 +54,7 @@ struct Keeper<E> {
     info: NamespaceInfo,
     is_http_crowded: fn() -> bool,
     call_timeout_ms: u64,
+    is_closed: PortCheck,
     log_limit: LogLimit,
 }
 
@@ -73,7 +79,7 @@ impl LeaseKeeper {
     }
 
     /// Maintains the lease for as long as the future is polled.
-    pub async fn run<E: Env>(self, env: E) {
+    pub async fn run<E: Env>(self, env: E, is_closed: PortCheck) {
         let journalnodes = self.journalnodes.into_iter();
         let call_timeout_ms = self.controller.read().config().call_timeout_ms();
         let keeper = Rc::new(Keeper {
@@ -84,6 +90,7 @@ impl LeaseKeeper {
             info: self.info,
             is_http_crowded: self.is_http_crowded,
             call_timeout_ms,
+            is_closed,
             log_limit: LogLimit::default(),
         });
         for jn in 0..keeper.journalnodes.len() {
@@ -92,8 +99,15 @@ impl LeaseKeeper {
         }
         for peer in 0..keeper.peers.len() {
             let keeper = Rc::clone(&keeper);
-            let link =
-                async move { peers::run(&keeper.env, &keeper.info, &keeper.peers[peer]).await };
+            let link = async move {
+                peers::run(
+                    &keeper.env,
+                    &keeper.info,
+                    &keeper.peers[peer],
+                    &keeper.is_closed,
+                )
+                .await
+            };
             env.spawn("namenode peer link", link);
         }
         let controller = &keeper.controller;
@@ -127,6 +141,24 @@ async fn execute<E: Env>(keeper: Rc<Keeper<E>>, output: Output) {
             match outcome {
                 Ok(outcome) => controller.handle_peer_reply(now, &peer, id, outcome),
                 Err(reason) => controller.handle_peer_failed(now, &peer, id, &reason),
+            }
+        }
+        Output::CheckPeer { peer } => {
+            let env = &keeper.env;
+            if peers::named(&keeper.peers, &peer)
+                .is_gone(env, &keeper.is_closed)
+                .await
+            {
+                keeper
+                    .controller
+                    .update()
+                    .handle_peer_gone(env.now(), &peer);
+            }
+        }
+        Output::Resumed { after_ms, cause } => {
+            keeper.env.count_event("resumed leases");
+            if let Some(suppressed) = keeper.log_limit.admit(keeper.env.now()) {
+                tracing::warn!("resumed service after {after_ms} ms: {cause}{suppressed}");
             }
         }
         Output::ElectionFailed { reason } => {
@@ -202,9 +234,21 @@ async fn request_probes<E: Env>(
             .handle_probes(env.now(), jn, probes)
     };
     while !client.is_closed() {
-        pause(env, PROBE_PAUSE_MS).await;
-        // The JournalNode may wait for this NameNode, and then for the others.
-        match within(env, 3 * PROBE_TIMEOUT_MS, client.call(&request)).await {
+        let is_urgent = keeper
+            .controller
+            .update()
+            .reachability()
+            .needs_confirmation(jn);
+        pause(
+            env,
+            if is_urgent {
+                CONFIRM_PAUSE_MS
+            } else {
+                PROBE_PAUSE_MS
+            },
+        )
+        .await;
+        match within(env, PROBE_ROUND_TIMEOUT_MS, client.call(&request)).await {
             Some(Ok(Response::Probed { mut probes })) => {
                 // A full HTTP port is silent, and anyone can fill it. That must not move the role.
                 if (keeper.is_http_crowded)() {

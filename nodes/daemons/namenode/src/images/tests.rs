@@ -62,6 +62,7 @@ fn config(number: u8, bytes_per_second: u64) -> NamenodeConfig {
         journalnodes: Vec::new(),
         shared_edits_dir: None,
         boot_id: String::new(),
+        availability_zone: None,
         ha: HaSettings::default(),
         peers: (1..=2).filter(|other| *other != number).map(peer).collect(),
         namesystem: NamesystemConfig {

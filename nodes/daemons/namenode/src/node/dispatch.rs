@@ -22,6 +22,8 @@ use std::time::Duration;
 
 /// How long to process waiting calls before yielding to other tasks.
 const TIME_SLICE: Duration = Duration::from_millis(2);
+/// A standby or observer that has had a backlog of edits for longer than this redirects all reads.
+const READ_LAG_MAX_MS: u64 = 1_000;
 
 impl<E: Env> Node<E> {
     /// Handles a client call that arrived on the given shard.
@@ -130,6 +132,14 @@ impl<E: Env> Node<E> {
         };
         if namesystem.state() == HaState::Active {
             if !self.role.may_serve(now, namesystem.epoch()) && !is_state_query {
+                // The lease has lapsed, but is likely to be back in a moment.
+                if self.role.controller.read().serving_epoch().is_some() {
+                    match self.calls.awaiting_role.push(shard, call, open) {
+                        Ok(()) => return self.kick(),
+                        Err(full) => (_, open) = full,
+                    }
+                    self.calls.limits.reached(now, Limit::WaitingCalls, 1);
+                }
                 let fault = self.majority_lost_with_peers();
                 return open.answer(Err(fault.unwrap_or_else(|| self.standby_fault())));
             }
@@ -141,7 +151,7 @@ impl<E: Env> Node<E> {
                 return open.answer(Err(fault));
             }
             let hint = self.role.active_hint(now, &self.config.name);
-            if standby_read && reads_namespace && self.edit_log.current_until.get() < Some(now) {
+            if standby_read && reads_namespace && !self.is_current(now) {
                 let message = format!(
                     "{} cannot confirm with the journal that its namespace is current; use the active NameNode",
                     self.config.name
@@ -222,6 +232,20 @@ impl<E: Env> Node<E> {
             .as_ref()
             .is_some_and(|namesystem| namesystem.state() == HaState::Standby);
         self.role.is_handing_over() || standby && self.role.controller.read().is_candidate()
+    }
+
+    /// Returns whether this NameNode follows the journal closely enough to serve reads.
+    fn is_current(&self, now: Tick) -> bool {
+        // The tail asks one JournalNode at a time, so the controller notices a cut sooner.
+        let is_cut_off = self.role.controller.read().lacks_grantors(now);
+        self.edit_log.current_until.get() >= Some(now)
+            && self.edit_log.behind_ms(now) <= READ_LAG_MAX_MS
+            && !is_cut_off
+    }
+
+    /// See [`hadal_failover::Controller::is_suspended`].
+    fn is_suspended(&self) -> bool {
+        self.role.controller.read().is_suspended(self.env.now())
     }
 
     /// Returns whether this NameNode is a standby or observer and has loaded its namespace.
@@ -309,13 +333,20 @@ impl<E: Env> Node<E> {
                     action: admin::SafeModeAction::ForceExit
                 }
         );
+        if edits && self.is_suspended() {
+            return self.queue_admin_call(shard, request, responder);
+        }
         if edits && !self.may_edit(namesystem) {
             return responder.answer(Err(self.leaving_fault()));
         }
         let ticket = self.calls.ticket();
         self.calls.wait(ticket, shard, Waiting::Admin(responder));
         self.env.name_work(request.name());
+        let is_about_safe_mode = matches!(request, admin::Request::SafeMode { .. });
         namesystem.handle_admin(self.env.now(), self.env.wall_ms(), ticket, request);
+        if is_about_safe_mode {
+            self.report_safe_mode(namesystem);
+        }
         self.kick();
     }
 
@@ -460,6 +491,9 @@ impl<E: Env> Node<E> {
             ..*self.activity.counters()
         });
         stats.promotions = self.role.promotions();
+        stats.elections = self.role.elections.get();
+        stats.lease_lapses = self.role.controller.read().lease_lapses();
+        stats.namespace_reloads = self.role.reloads.get();
         stats.ranger_policy_version = self.policies.state().version;
         self.calls.add_stats(&mut stats);
         admin::Response::NamenodeStats { stats }
@@ -498,16 +532,32 @@ pub(crate) fn serve_queues<E: Env>(node: &Rc<Node<E>>) {
     let (env, [datanodes, reports, admin]) = (&node.env, [node; 3].map(Rc::clone));
     env.spawn("namenode datanode calls", async move {
         let (node, queue) = (&datanodes, &datanodes.calls.queues.datanodes);
-        queue.serve(&node.env, |it| node.datanode_event(*it)).await;
+        queue
+            .serve(
+                &node.env,
+                || node.is_suspended(),
+                |it| node.datanode_event(*it),
+            )
+            .await;
     });
     env.spawn("namenode block reports", async move {
         let (node, queue) = (&reports, &reports.calls.queues.reports);
-        queue.serve(&node.env, |it| node.datanode_event(*it)).await;
+        queue
+            .serve(
+                &node.env,
+                || node.is_suspended(),
+                |it| node.datanode_event(*it),
+            )
+            .await;
     });
     env.spawn("namenode queued admin calls", async move {
         let (node, queue) = (&admin, &admin.calls.queues.admin);
         queue
-            .serve(&node.env, |it| node.admin_call(it.0, it.1, it.2))
+            .serve(
+                &node.env,
+                || node.is_suspended(),
+                |it| node.admin_call(it.0, it.1, it.2),
+            )
             .await;
     });
 }
@@ -515,7 +565,7 @@ pub(crate) fn serve_queues<E: Env>(node: &Rc<Node<E>>) {
 /// Processes the waiting calls once the role change has finished, whether or not this NameNode
 /// became active.
 pub(crate) fn release_waiting_calls<E: Env>(node: &Rc<Node<E>>) {
-    if node.calls.awaiting_role.is_empty() || node.is_changing_role() {
+    if node.calls.awaiting_role.is_empty() || node.is_changing_role() || node.is_suspended() {
         return;
     }
     let until = node.env.now() + TIME_SLICE;

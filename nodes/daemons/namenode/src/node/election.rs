@@ -50,6 +50,8 @@ pub(crate) fn turn<E: Env>(node: &Rc<Node<E>>) -> bool {
             Output::CommandDone { command, outcome } => finish(node, command, outcome),
             output @ (Output::Call { .. }
             | Output::CallPeer { .. }
+            | Output::CheckPeer { .. }
+            | Output::Resumed { .. }
             | Output::ElectionFailed { .. }) => {
                 unreachable!("the lease keeper executes {output:?}")
             }
@@ -60,6 +62,9 @@ pub(crate) fn turn<E: Env>(node: &Rc<Node<E>>) -> bool {
 /// Tells the controller whether this NameNode may currently become active. If it may not, returns
 /// the reason.
 fn report_barred<E: Env>(node: &Rc<Node<E>>) -> Option<String> {
+    if let Some(namesystem) = node.namesystem.borrow().as_ref() {
+        node.report_safe_mode(namesystem);
+    }
     let reason = node.barred();
     let mut controller = node.role.controller.update();
     controller.handle_barred(node.env.now(), reason.clone());
@@ -149,6 +154,11 @@ pub(crate) async fn probe<E: Env>(node: Rc<Node<E>>) {
             None => Condition::Failed(LOADING.into()),
         };
         node.role.controller.update().handle_health(now, condition);
+        let are_most_silent = node.are_most_datanodes_silent(now);
+        node.role
+            .controller
+            .update()
+            .handle_datanode_loss(now, are_most_silent);
         report_barred(&node);
         node.kick();
         let is_late = lags_during_interval(&node.env, now).await;

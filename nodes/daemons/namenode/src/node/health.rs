@@ -8,7 +8,7 @@ use super::Node;
 use crate::identity;
 use crate::journal::member::Member;
 use hadal_env::{Disk, DiskError, Env, LOOKUP_TIMEOUT_MS, within};
-use hadal_failover::{Condition, LeaseFit, takeover_obstacle};
+use hadal_failover::{Condition, LeaseFit, SafeMode, takeover_obstacle};
 use hadal_namesystem::Namesystem;
 use hadal_proto::admin::{Diagnosis, Problem};
 use hadal_proto::ha::Health;
@@ -178,7 +178,7 @@ impl<E: Env> Node<E> {
         Findings(found)
     }
 
-    /// Returns the number of live DataNodes that are not stale, once the namespace is loaded.
+    /// Returns the number of live DataNodes that are not silent, once the namespace is loaded.
     pub(crate) fn responsive_datanodes(&self) -> Option<u64> {
         Some(
             self.namesystem
@@ -187,6 +187,17 @@ impl<E: Env> Node<E> {
                 .blocks()
                 .responsive_datanodes(),
         )
+    }
+
+    /// Returns whether more than half of the live DataNodes, and at least two, are silent.
+    pub(crate) fn are_most_datanodes_silent(&self, now: Tick) -> bool {
+        self.namesystem.borrow().as_ref().is_some_and(|namesystem| {
+            let blocks = namesystem.blocks();
+            let live = blocks.live_datanodes();
+            live > 1
+                && (2 * blocks.responsive_datanodes() < live
+                    || blocks.datanodes_if_all_silent(now) > 0)
+        })
     }
 
     /// Describes the problem if this NameNode seems to be cut off from the DataNodes.
@@ -281,12 +292,26 @@ impl<E: Env> Node<E> {
             HaState::Standby | HaState::Initializing => takeover_obstacle(&health),
         };
         Diagnosis {
+            availability_zone: self.config.availability_zone.clone(),
             problems: loading
                 .into_iter()
                 .chain(findings.problems().cloned())
                 .collect(),
             not_ready: obstacle.unwrap_or_default(),
         }
+    }
+
+    /// Tells the controller whether this NameNode is in safe mode.
+    pub(crate) fn report_safe_mode(&self, namesystem: &Namesystem) {
+        let safe_mode = if !namesystem.in_safe_mode() {
+            SafeMode::Off
+        } else if namesystem.blocks().safe_mode_ends_automatically() {
+            SafeMode::Startup
+        } else {
+            SafeMode::Held
+        };
+        let mut controller = self.role.controller.update();
+        controller.handle_safe_mode(self.env.now(), safe_mode);
     }
 
     /// Returns the reason this NameNode must not become active, if it is in safe mode and

@@ -75,6 +75,9 @@ impl<E: Env> Node<E> {
                         self.calls.note_lease_recovered();
                     }
                     NamesystemEvent::BytesLost { bytes, .. } => self.calls.note_lost_bytes(*bytes),
+                    NamesystemEvent::SingleReplica { .. } => {
+                        self.calls.single_replica_pipelines.update(|it| it + 1);
+                    }
                     NamesystemEvent::LimitReached { limit, count } => {
                         self.calls.limits.reached(self.env.now(), *limit, *count);
                     }
@@ -168,6 +171,14 @@ fn log_event(event: &NamesystemEvent, limit: &LogLimit, now: Tick) {
             "{path:?} has lost its last {bytes} bytes: no DataNode has an intact copy of the end of \
              {block}; restore the file from its source"
         ),
+        NamesystemEvent::SingleReplica { path } => {
+            if let Some(suppressed) = limit.admit(now) {
+                tracing::warn!(
+                    "{path:?} is being written with a single replica; check the other DataNodes \
+                     and the network between them{suppressed}"
+                );
+            }
+        }
         NamesystemEvent::TrashDeleted { path } => {
             tracing::info!("deleted trash checkpoint {path:?}")
         }
@@ -216,6 +227,9 @@ fn log_block_event(event: &BlockEvent) {
                 "DataNode {name} registered {address}, which is also the address of DataNode \
                  {other}; unless {other} has stopped or moved, give each its own address"
             );
+        }
+        BlockEvent::HealthChanged { name, health } => {
+            tracing::info!("the health of DataNode {name} is now {}", health.label());
         }
         BlockEvent::Dead {
             datanode,

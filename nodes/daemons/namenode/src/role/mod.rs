@@ -12,6 +12,7 @@ use crate::format_check::check_namespace;
 use crate::node::Node;
 use catch_up::catch_up;
 use futures_util::future::{Either, select};
+use hadal_blocks::SafeModeHistory;
 use hadal_env::{Env, next_turn, until};
 use hadal_failover::StepDownReason;
 use hadal_namesystem::Namesystem;
@@ -48,9 +49,9 @@ enum NamespaceState {
 
 /// Cycles between following and serving forever. Returns only on error.
 pub(crate) async fn run_roles<E: Env>(node: &Rc<Node<E>>) -> Result<(), RunError> {
-    let mut datanodes = None;
+    let mut history = None;
     loop {
-        let mut digest = load(node, datanodes).await?;
+        let mut digest = load(node, history).await?;
         node.role
             .controller
             .update()
@@ -64,15 +65,15 @@ pub(crate) async fn run_roles<E: Env>(node: &Rc<Node<E>>) -> Result<(), RunError
                 Err(error) => return Err(error),
             }
         };
-        datanodes = discard_namespace(node, &reason).await;
+        history = Some(discard_namespace(node, &reason).await);
     }
 }
 
-/// Withdraws from any election and frees the namespace. Returns how many DataNodes the next
-/// namespace can expect.
-async fn discard_namespace<E: Env>(node: &Rc<Node<E>>, reason: &str) -> Option<u64> {
+/// Withdraws from any election and frees the namespace.
+async fn discard_namespace<E: Env>(node: &Rc<Node<E>>, reason: &str) -> SafeModeHistory {
     tracing::warn!("reloading the namespace: {reason}");
     node.env.count_event("namespace reloads");
+    node.role.reloads.update(|count| count + 1);
     // A lease that was just won must not be held while loading, nor acted on afterward.
     node.role
         .controller
@@ -92,22 +93,24 @@ async fn discard_namespace<E: Env>(node: &Rc<Node<E>>, reason: &str) -> Option<u
         node.env.yield_now().await;
         node.turn();
     }
-    let datanodes = namesystem.blocks().datanodes_to_expect();
+    let history = namesystem.blocks().safe_mode_history();
     // Freeing millions of inodes is slow, so do it on another core. Wait for it, because the host
     // may not have room for two namespaces.
     node.env.compute(move || drop(namesystem)).await;
-    datanodes
+    history
 }
 
 /// Loads the newest image, or an empty namespace. Returns the journal's running digest at the
-/// image's txid. See [`Namesystem::expect_datanodes`] for `datanodes`.
+/// image's txid. `history` is set for a reload.
 pub(crate) async fn load<E: Env>(
     node: &Rc<Node<E>>,
-    datanodes: Option<u64>,
+    history: Option<SafeModeHistory>,
 ) -> Result<LogDigest, RunError> {
     let (mut namesystem, digest) = checkpoint::load(node).await?;
     let now = node.env.now();
-    namesystem.expect_datanodes(datanodes);
+    if let Some(history) = history {
+        namesystem.restore_safe_mode(history);
+    }
     // This visits every group and open file.
     let begun = node.env.compute(move || {
         namesystem.begin(now);
@@ -138,6 +141,8 @@ pub(crate) async fn load<E: Env>(
     namesystem.set_hosts(node.env.now(), hosts);
     tracing::info!("namespace loaded at txid {}", namesystem.applied());
     node.policies.install(&mut namesystem);
+    // The controller may stand for election before the next health check.
+    node.report_safe_mode(&namesystem);
     *node.namesystem.borrow_mut() = Some(namesystem);
     Ok(digest)
 }
@@ -576,6 +581,9 @@ fn leave<E: Env>(node: &Rc<Node<E>>) -> NamespaceState {
     controller.handle_resigned(now);
     drop(controller);
     node.role.set_handing_over(false);
+    if let Some(audit) = &node.config.audit {
+        audit.give_up_if_stuck();
+    }
     node.turn();
     fail_held(node);
     if dirty {

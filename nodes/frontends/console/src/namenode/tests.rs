@@ -47,6 +47,7 @@ pub(crate) fn datanode(name: &str, state: &str) -> DatanodeStatus {
         held_up: Vec::new(),
         shards: 1,
         slow: Vec::new(),
+        health: None,
         impairments: Vec::new(),
         replicas: 0,
     }
@@ -128,9 +129,11 @@ fn snapshot(state: HaState) -> Snapshot {
         peers: vec![PollResult {
             member: member("nn2", 8021),
             reply: Err("timed out".into()),
+            diagnosis: None,
         }],
         journalnodes: vec![PollResult {
             member: member("jn1", 8485),
+            diagnosis: None,
             reply: Ok(JournalStats {
                 has_writer: true,
                 promised: Epoch(4),
@@ -343,6 +346,7 @@ async fn health_checks_and_metrics_name_the_cause() {
     let waiting = diagnosed(Diagnosis {
         problems: Vec::new(),
         not_ready: "it is in safe mode".into(),
+        availability_zone: None,
     });
     assert_eq!(fetch(waiting.clone(), "/healthz").await.0, 200);
     let (status, text) = fetch(waiting, "/readyz").await;
@@ -351,6 +355,7 @@ async fn health_checks_and_metrics_name_the_cause() {
     let sick = diagnosed(Diagnosis {
         problems: vec![Problem::new("audit_log", "the audit log is stuck")],
         not_ready: "the audit log is stuck".into(),
+        availability_zone: None,
     });
     let (status, text) = fetch(sick.clone(), "/healthz").await;
     assert_eq!((status, text.trim()), (503, "the audit log is stuck"));
@@ -467,6 +472,22 @@ async fn the_handbook_lists_every_metric() {
         }
     }
     expect_file!["../../../../docs/handbook/reference/metrics.md"].assert_eq(&page);
+}
+
+#[tokio::test]
+async fn unknown_outcomes_of_a_zone_loss_have_no_series() {
+    let mut snapshot = snapshot(HaState::Active);
+    let local = snapshot.local.as_mut().unwrap();
+    (local.stats.is_zone_aware, local.stats.zone_exposure) = (true, Some(0));
+    local.diagnosis.availability_zone = Some("/a".into());
+    let nodes = &mut Arc::make_mut(&mut snapshot.report).nodes;
+    for (node, rack) in nodes.iter_mut().zip(["/a/1", "/b/1"]) {
+        (node.rack, node.state) = (rack.into(), DatanodeState::Live);
+    }
+    let (_, text) = fetch(snapshot, "/metrics").await;
+    assert!(text.contains("zone_loss{part=\"data\"} 1"), "{text}");
+    assert!(text.contains("zone_loss{part=\"namenode\"} 0"), "{text}");
+    assert!(!text.contains("zone_loss{part=\"quorum\"}"), "{text}");
 }
 
 #[test]

@@ -57,6 +57,7 @@ impl Isolation {
             // The filer is HDFS's, so one NameNode runs alone and has nobody to fence.
             cluster.shared_edits_dir = self.dir.join("edits");
             cluster.namenodes.truncate(1);
+            config.ha.observers.clear();
             config.fence.command = "true".into();
         }
         config.ha.not_become_active_in_safe_mode = false;

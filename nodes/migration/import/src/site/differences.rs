@@ -62,7 +62,8 @@ const DEFAULTS: &[HdfsDefault] = &[
 ];
 
 const ACLS: &str = "dfs.namenode.acls.enabled";
-const PLACEMENT: &str = "Hadal has one placement policy, which spreads a block's replicas over at least two racks. It will not keep to this one";
+const REPLICATOR: &str = "dfs.block.replicator.classname";
+const PLACEMENT: &str = "Hadal will not keep to this policy. It spreads a block's replicas over availability zones and at least two racks. See namenode.placement";
 const QUEUE: &str =
     "Hadal does not use Hadoop's call queues, so these priorities and limits no longer apply";
 const TLS: &str = "Hadal serves HTTPS only if security.https is set, and then offers TLS 1.2 and 1.3 with its own cipher suites";
@@ -100,7 +101,7 @@ const DIFFERENCES: &[(&str, &[&str], Impact, &str)] = &[
     ("dfs.data.transfer.protection", &[], Security, "without Kerberos, this is not carried over, and clients that require SASL may fail"),
     ("hadoop.security.auth_to_local", &["DEFAULT"], Security, "without Kerberos, Hadal applies no rules to user names"),
 
-    ("dfs.block.replicator.classname", &["*.BlockPlacementPolicyDefault"], Durability, PLACEMENT),
+    (REPLICATOR, &["*.BlockPlacementPolicyDefault"], Durability, PLACEMENT),
     ("dfs.block.placement.ec.classname", &["*.BlockPlacementPolicyRackFaultTolerant"], Durability, "Hadal always spreads a striped group over the racks"),
     ("net.topology.impl", &["*.NetworkTopology"], Durability, PLACEMENT),
     ("net.topology.nodegroup.aware", &["false"], Durability, PLACEMENT),
@@ -133,7 +134,6 @@ const DIFFERENCES: &[(&str, &[&str], Impact, &str)] = &[
     ("fs.trash.classname", &["*.TrashPolicyDefault"], Clients, "Hadal empties the trash as Hadoop's default policy does"),
     ("dfs.namenode.delegation.token.always-use", &["false"], Clients, "without Kerberos, clients get no tokens unless you set security.placeholder_tokens"),
     ("dfs.namenode.rpc-address.auxiliary-ports*", &[], Clients, "nothing will listen on these ports"),
-    ("dfs.namenode.observer.enabled", &["false"], Clients, "run `hadal haadmin -transitionToObserver` after each start of an observer"),
     ("dfs.ha.allow.stale.reads", &["false"], Clients, "standbys reject reads. Use an observer instead"),
     ("dfs.namenode.file.close.num-committed-allowed", &["0"], Clients, "closing a file waits until its blocks have their minimum replication"),
     ("dfs.datanode.max.locked.memory", &["0"], Clients, "Hadal has no centralized cache"),
@@ -245,6 +245,26 @@ pub(super) fn keep_defaults(
         );
     } else if site.raw(checkpoints).is_none() {
         site.replace(checkpoints, "0");
+    }
+}
+
+/// Carries over the placement policies that Hadal has, and reports the others.
+pub(super) fn translate_placement(site: &Properties, output: &mut Output) {
+    let expanded = site.get(REPLICATOR).ok().flatten();
+    let Some(class) = expanded.as_deref().or(site.raw(REPLICATOR)) else {
+        return;
+    };
+    let weighs_space = matches(
+        "*.AvailableSpaceRackFaultTolerantBlockPlacementPolicy",
+        class,
+    );
+    if weighs_space || matches("*.BlockPlacementPolicyRackFaultTolerant", class) {
+        output.set("namenode.placement", "rack_fault_tolerant");
+    } else if compare(REPLICATOR, class, "", output) == Some(false) {
+        output.harmless.push(REPLICATOR.into());
+    }
+    if weighs_space {
+        output.differ(Operations, REPLICATOR, "carried over as namenode.placement = rack_fault_tolerant, but without HDFS's preference for emptier DataNodes. Run the balancer instead");
     }
 }
 

@@ -543,6 +543,7 @@ pub(super) fn addresses(
     }
 
     admin_ports(site, nameservices, output)?;
+    observers(site, nameservices, output)?;
     let listen = listen_address(site, nameservices, output)?;
     output.set("hadoop.listen", listen);
     let http_key = format!("dfs.datanode.{scheme}.address");
@@ -564,6 +565,28 @@ pub(super) fn addresses(
             output.warn(key, format!("{address} applies to one host only, so each DataNode will register the address from which it reaches the NameNodes. To override this, set {setting} on that host"));
         }
         output.set(setting, Address::from((listen, port)));
+    }
+    Ok(())
+}
+
+/// HDFS reads this property from each NameNode's own files, but all hosts share `ha.observers`.
+fn observers(site: &Properties, nameservices: &[Nameservice], output: &mut Output) -> Result<()> {
+    const KEY: &str = "dfs.namenode.observer.enabled";
+    if site.flag(KEY)? == Some(true) {
+        output.warn(KEY, "this host's files do not say which other NameNodes are observers. List all of their IDs in ha.observers, or they start as standbys");
+        return Ok(());
+    }
+    let mut ids = Vec::new();
+    for Namenode { id, suffixes, .. } in all_namenodes(nameservices) {
+        if site
+            .get_for(KEY, suffixes)?
+            .is_some_and(|it| it.eq_ignore_ascii_case("true"))
+        {
+            ids.push(id.clone());
+        }
+    }
+    if !ids.is_empty() {
+        output.set("ha.observers", ids);
     }
     Ok(())
 }

@@ -2,7 +2,7 @@
 
 use super::properties::{HOUR_MS, MINUTE_MS, SECOND_MS};
 use super::{Output, Properties, Result};
-use hadal_config::hadoop_clients::{BACKOFF, FAILOVER};
+use hadal_config::hadoop_clients::{BACKOFF, DATANODES, FAILOVER};
 use hadal_config::{Config, Duration, Notation, Size, Umask};
 use toml::Value;
 
@@ -22,6 +22,7 @@ pub(super) fn translate(site: &Properties, output: &mut Output) -> Result<()> {
         }
     }
     keep_sync_on_close(site, output);
+    super::differences::translate_placement(site, output);
     limit_failed_volumes(site, output);
     replace_zeros(output);
     let heartbeat = site.duration("dfs.heartbeat.interval", SECOND_MS)?;
@@ -188,11 +189,12 @@ pub(super) fn recommend_for_clients(site: &Properties, output: &mut Output) {
     let missing: Vec<String> = BACKOFF
         .iter()
         .chain(FAILOVER)
+        .chain(DATANODES)
         .filter(|(key, value)| site.raw(key) != Some(value))
         .map(|(key, value)| format!("{key}={value}"))
         .collect();
     if !missing.is_empty() {
         let missing = missing.join(", ");
-        output.warn("client failover", format!("clients can wait minutes for a NameNode that is frozen or unplugged. After the import, set these in their hdfs-site.xml, as `hadal client-config` does: {missing}"));
+        output.warn("client failover", format!("clients can wait minutes for a node that is frozen or unplugged. After the import, set these in their hdfs-site.xml, as `hadal client-config` does: {missing}"));
     }
 }

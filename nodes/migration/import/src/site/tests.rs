@@ -385,8 +385,11 @@ fn haadmin_keeps_its_ports() {
         dfs.namenode.shared.edits.dir=qjournal://192.0.2.1/lake
         dfs.namenode.servicerpc-address.lake.a=192.0.2.1:8022
         dfs.ha.automatic-failover.enabled.lake=true
-        dfs.ha.zkfc.port.lake.b=8018";
-    let hadoop = run(-66, site, "").unwrap().config.hadoop;
+        dfs.ha.zkfc.port.lake.b=8018
+        dfs.namenode.observer.enabled.lake.b=true";
+    let config = run(-66, site, "").unwrap().config;
+    assert_eq!(config.ha.observers, ["b"]);
+    let hadoop = config.hadoop;
     let ports = |id| hadoop.admin_ports_of(id).map(|it| (it.service, it.zkfc));
     assert_eq!(ports("a"), Some((Some(8022), Some(8019))));
     assert_eq!(ports("b"), Some((None, Some(8018))));
@@ -423,6 +426,30 @@ fn misspelled_service_acls_are_noticed() {
             is_unknown,
             "{key}"
         );
+    }
+}
+
+#[test]
+fn fault_tolerant_rack_policies_are_carried_over() {
+    use hadal_config::config::Placement::{AvailabilityZones, RackFaultTolerant};
+    let key = "dfs.block.replicator.classname";
+    for (class, placement, warns) in [
+        ("BlockPlacementPolicyDefault", AvailabilityZones, false),
+        (
+            "BlockPlacementPolicyRackFaultTolerant",
+            RackFaultTolerant,
+            false,
+        ),
+        (
+            "AvailableSpaceRackFaultTolerantBlockPlacementPolicy",
+            RackFaultTolerant,
+            true,
+        ),
+    ] {
+        let site = format!("fs.defaultFS=hdfs://192.0.2.1\n{key}=org.{class}");
+        let found = run(-67, &site, "").unwrap();
+        assert_eq!(found.config.namenode.placement, placement);
+        assert_eq!(found.warnings.iter().any(|it| it.subject == key), warns);
     }
 }
 

@@ -40,7 +40,7 @@ pub(crate) enum Nodes {
     },
     /// Put DataNodes back in service
     Recommission(Selection),
-    /// Remove stopped, decommissioned DataNodes from the cluster, which frees their IDs
+    /// Remove DataNodes that are stopped and decommissioned, or that the NameNode has not seen since it started
     Forget(Selection),
 }
 

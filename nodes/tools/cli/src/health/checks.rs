@@ -12,7 +12,9 @@ use hadal_proto::admin::{
 };
 use hadal_proto::client::FsStats;
 use hadal_proto::import::ImportPhase;
+use hadal_proto::nodes::Health;
 use hadal_quic::identity::RENEW_DAYS;
+use hadal_types::HaState;
 use std::collections::BTreeSet;
 
 /// Clock skew above this many milliseconds is reported as a warning.
@@ -25,6 +27,8 @@ const SKEW_ERROR_MS: u64 = 5 * 60_000;
 const URGENT_DAYS: i64 = 7;
 /// A DataNode is reported after this many missed heartbeats, which is well before it is stale.
 const MISSED_HEARTBEATS: u64 = 3;
+/// This many elections in ten minutes are more than a start and a rolling restart account for.
+const FREQUENT_ELECTIONS: usize = 4;
 
 /// The remedy for [`Failure::Forbidden`].
 pub(super) const USE_ANOTHER_CERTIFICATE: &str =
@@ -58,14 +62,17 @@ pub(crate) fn all(survey: &Survey, config: &Config) -> Vec<Finding> {
             Some(Ok(report)) => {
                 own.extend(report.safe_mode.as_deref().map(safe_mode));
                 own.extend(blocks(&report.stats));
-                own.push(liveness(&report.datanodes, silence_max_ms));
+                own.push(liveness(report, silence_max_ms));
                 own.extend(shortage(report, config.namenode.replication));
                 own.extend(datanode_conditions(&report.datanodes));
                 own.extend(capacity(&report.stats));
                 own.extend(import(report));
             }
         }
+        own.extend(missing_standby(nameservice));
         own.extend(upgrade(nameservice));
+        own.extend(elections(nameservice));
+        own.extend(availability_zones(nameservice));
         own.extend(nameservice.nodes().flat_map(|it| node(it, is_up)));
         findings.extend(own.into_iter().map(|finding| Finding {
             check: survey.qualify(nameservice, &finding.check),
@@ -140,8 +147,53 @@ fn quorum(nameservice: &Nameservice) -> Option<Finding> {
     })
 }
 
+fn is_observer(node: &Node) -> bool {
+    node.stats().is_some_and(|it| it.state == HaState::Observer)
+}
+
+fn make_standby(observer: &Node) -> String {
+    format!(
+        "start another NameNode, or run `hadal haadmin -transitionToStandby {}'",
+        observer.id
+    )
+}
+
+/// Reports a nameservice that has several NameNodes, but cannot fail over by design.
+fn missing_standby(nameservice: &Nameservice) -> Option<Finding> {
+    let all = &nameservice.namenodes;
+    let observer = all.iter().find(|it| is_observer(it))?;
+    (all.iter().filter(|it| !is_observer(it)).count() == 1).then(|| {
+        let detail = "there is none, and observers never become active";
+        Finding::new("standby NameNode", Poor, detail, make_standby(observer))
+    })
+}
+
+fn elections(nameservice: &Nameservice) -> Option<Finding> {
+    let mut count = 0;
+    for reply in nameservice.namenodes.iter().flat_map(|it| &it.reply) {
+        let since_ms = reply.status.wall_ms.saturating_sub(10 * 60_000);
+        let promotions = reply.stats.iter().flat_map(|it| &it.promotions);
+        count += promotions.filter(|it| it.at_ms >= since_ms).count();
+    }
+    (count >= FREQUENT_ELECTIONS).then(|| {
+        let detail = format!("at least {count} elections in the last ten minutes");
+        let remedy = "unless operators requested them, search the NameNodes' logs for `active in epoch' and `active role' to find the cause";
+        Finding::new("elections", Poor, detail, remedy)
+    })
+}
+
 fn missing_active(nameservice: &Nameservice) -> Option<Finding> {
-    let standby = nameservice.namenodes.iter().find(|it| it.reply.is_ok())?;
+    let responding = nameservice.namenodes.iter().filter(|it| it.reply.is_ok());
+    let standby = responding.min_by_key(|it| is_observer(it))?;
+    if is_observer(standby) {
+        let detail = "only observers are responding, and they never become active";
+        return Some(Finding::new(
+            "active NameNode",
+            Bad,
+            detail,
+            make_standby(standby),
+        ));
+    }
     Some(Finding::new(
         "active NameNode",
         Bad,
@@ -210,9 +262,10 @@ pub(super) fn label(state: DatanodeState) -> &'static str {
 }
 
 /// Reports the DataNodes that are out of service, unless an operator took them out.
-fn liveness(nodes: &[DatanodeStatus], silence_max_ms: u64) -> Finding {
+fn liveness(report: &Report, silence_max_ms: u64) -> Finding {
     use DatanodeState::{Dead, DeadInMaintenance, Decommissioned, InMaintenance, Refused, Stale};
-    let (check, total) = ("DataNodes", nodes.len());
+    let (nodes, absent) = (&report.datanodes, &report.absent);
+    let (check, total) = ("DataNodes", nodes.len() + absent.len());
     let remedy = "start them (`systemctl start hadal-datanode@ID') or read their logs; `hadal dfsadmin -report' has details";
     if total == 0 {
         return Finding::new(check, Degraded, "none has registered", remedy);
@@ -222,7 +275,13 @@ fn liveness(nodes: &[DatanodeStatus], silence_max_ms: u64) -> Finding {
         DeadInMaintenance | InMaintenance | Decommissioned => None,
         _ => (node.last_contact_ms > silence_max_ms).then(|| format!("{} is silent", node.name)),
     };
-    let down: Vec<_> = nodes.iter().filter_map(describe).collect();
+    let mut down: Vec<_> = nodes.iter().filter_map(describe).collect();
+    down.extend(absent.iter().map(|name| format!("{name} is down")));
+    let remedy = if absent.is_empty() {
+        remedy
+    } else {
+        "start them (`systemctl start hadal-datanode@ID'), or run `hadal nodes forget ID' for those that are gone for good or were retired through the hosts files"
+    };
     if down.is_empty() {
         return Finding::good(check, format!("{total} registered, none unexpectedly down"));
     }
@@ -247,7 +306,6 @@ fn shortage(report: &Report, replication: u16) -> Option<Finding> {
             "run `hadal nodes recommission ID'",
         )
     } else if (1..usize::from(replication)).contains(&count) && report.stats.under_replicated > 0 {
-        // A NameNode does not know the DataNodes that have been down since before it started.
         (
             format!("{count} registered, for a replication of {replication}"),
             "start the other DataNodes, or lower namenode.replication and run `hadal dfs -setrep'",
@@ -265,6 +323,7 @@ fn datanode_conditions(nodes: &[DatanodeStatus]) -> impl Iterator<Item = Finding
         (!ids.is_empty()).then(|| Finding::new(check, verdict, ids, remedy))
     };
     let details = "`hadal dfsadmin -report' has details";
+    let delayed = "start them, or wait: their blocks are re-replicated once the NameNode has processed the other dead DataNodes";
     let replace = "find the disk with `hadal dfsadmin -getVolumeReport ID', and replace it";
     [
         find("failed volumes", Degraded, replace, |it| {
@@ -272,6 +331,9 @@ fn datanode_conditions(nodes: &[DatanodeStatus]) -> impl Iterator<Item = Finding
         }),
         find("hung or isolated DataNodes", Degraded, details, |it| {
             !it.impairments.is_empty()
+        }),
+        find("DataNodes not yet declared dead", Degraded, delayed, |it| {
+            it.health == Some(Health::Overdue)
         }),
         find("slow DataNodes", Poor, details, |it| !it.slow.is_empty()),
         find("decommissioning", Poor, details, |it| {
@@ -312,6 +374,15 @@ fn import(report: &Report) -> Option<Finding> {
         ),
     };
     Some(Finding::new("import", verdict, detail, remedy))
+}
+
+/// These are notices, because the cluster serves, and one with two zones can never clear them all.
+fn availability_zones(nameservice: &Nameservice) -> impl Iterator<Item = Finding> {
+    let risks = nameservice
+        .zone_outlook()
+        .into_iter()
+        .flat_map(|it| it.risks);
+    risks.map(|it| Finding::new("availability zones", Poor, it.detail, it.remedy))
 }
 
 fn upgrade(nameservice: &Nameservice) -> Option<Finding> {

@@ -12,8 +12,9 @@ use anyhow::{Result, ensure};
 use clap::Args;
 use hadal_client_core::Dfs;
 use hadal_config::Config;
-use hadal_failover::stop_check::{Obstacle, Survivor, check_journalnodes, check_namenodes};
+use hadal_failover::stop_check::{Obstacle, check_journalnodes, check_namenodes};
 use hadal_proto::admin::{DatanodeState, Request, Response, StopCursor, StopStep};
+use hadal_proto::topology::availability_zone;
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -25,8 +26,11 @@ const HEARTBEAT_TRANSIT: Duration = Duration::from_millis(200);
 #[derive(Args, Clone, Debug)]
 pub(crate) struct OkToStopArgs {
     /// IDs of the NameNodes, JournalNodes and DataNodes that would be down at the same time
-    #[arg(required = true, value_name = "ID")]
+    #[arg(required_unless_present = "availability_zone", value_name = "ID")]
     ids: Vec<String>,
+    /// Also count all nodes of this availability zone as down
+    #[arg(long, value_name = "ZONE")]
+    availability_zone: Option<String>,
     #[command(flatten)]
     wait: WaitArg,
 }
@@ -35,17 +39,23 @@ pub(crate) struct OkToStopArgs {
 pub(crate) fn run(global: &Global, console: &Console, args: &OkToStopArgs) -> Result<i32> {
     let config = &global.load(console)?.config;
     let mut wait = args.wait.start();
-    let reasons = super::with_login(config, async |dfs| {
+    let zone = args.availability_zone.as_deref();
+    let zone = zone.map(|it| format!("/{}", it.trim_matches('/')));
+    let (all_ids, reasons) = super::with_login(config, async |dfs| {
         loop {
-            let reasons = obstacles(dfs, config, &args.ids).await?;
+            let (ids, reasons) = match &zone {
+                Some(zone) => zone_obstacles(dfs, config, zone, &args.ids).await?,
+                None => (args.ids.clone(), obstacles(dfs, config, &args.ids).await?),
+            };
             if reasons.is_empty() || !wait.retry(console, &reasons.join("; ")).await {
-                return Ok(reasons);
+                return Ok((ids, reasons));
             }
         }
     })?;
-    let ids = abridge(&args.ids);
+    let zone = zone.map(|it| format!("availability zone {it}"));
+    let ids = abridge(zone.iter().chain(&args.ids));
     if console.json {
-        console.json(&json!({ "ok": reasons.is_empty(), "ids": args.ids, "reasons": reasons }));
+        console.json(&json!({ "ok": reasons.is_empty(), "ids": all_ids, "reasons": reasons }));
     } else if reasons.is_empty() {
         console.line(format!("ok to stop {ids}"));
     } else {
@@ -62,7 +72,64 @@ pub(crate) fn run(global: &Global, console: &Console, args: &OkToStopArgs) -> Re
 /// is unknown or the user has no access.
 pub(crate) async fn obstacles(dfs: &Dfs, config: &Config, ids: &[String]) -> Result<Vec<String>> {
     let began = Instant::now();
-    let mut survey = Survey::take(dfs, config).await;
+    check(dfs, config, Survey::take(dfs, config).await, began, ids).await
+}
+
+/// Like [`obstacles`], for all nodes of an availability zone and `others`. Also returns their IDs.
+async fn zone_obstacles(
+    dfs: &Dfs,
+    config: &Config,
+    zone: &str,
+    others: &[String],
+) -> Result<(Vec<String>, Vec<String>)> {
+    let began = Instant::now();
+    let survey = Survey::take(dfs, config).await;
+    let members = survey
+        .nodes()
+        .map(|it| (&it.id, it.availability_zone(), it.responds()));
+    let datanodes = survey
+        .datanodes()
+        .map(|it| (&it.name, availability_zone(&it.rack), it.state.is_alive()));
+    let nodes: BTreeSet<_> = members.chain(datanodes).collect();
+    let zones: BTreeSet<_> = nodes.iter().filter_map(|it| it.1).collect();
+    let knows_all = survey.nameservices.iter().all(|it| it.report().is_some());
+    ensure!(
+        zones.contains(zone) || !knows_all,
+        "unknown availability zone {zone}: the nodes' /ZONE/RACK names give [{}]",
+        abridge(&zones)
+    );
+    let running_in = |wanted: Option<&str>| {
+        let found = nodes
+            .iter()
+            .filter(|(_, zone, is_up)| *is_up && *zone == wanted);
+        Vec::from_iter(found.map(|it| it.0.clone()))
+    };
+    let (mut ids, unplaced) = (running_in(Some(zone)), running_in(None));
+    ids.extend_from_slice(others);
+    // Any node whose zone is unknown could be in this one, including those that we cannot reach.
+    let silent = survey.nodes().filter(|it| !it.responds()).map(|it| &it.id);
+    let stopping = Vec::from_iter(ids.iter().chain(&unplaced).chain(silent).cloned());
+    let mut reasons = check(dfs, config, survey, began, &stopping).await?;
+    if !knows_all {
+        reasons
+            .push("the zone's DataNodes are unknown, because no active NameNode lists them".into());
+    }
+    if !reasons.is_empty() && !unplaced.is_empty() {
+        reasons.push(format!(
+            "nodes whose zone is unknown count as stopped: {}; set datanode.rack to /ZONE/RACK on their hosts",
+            abridge(&unplaced)
+        ));
+    }
+    Ok((ids, reasons))
+}
+
+async fn check(
+    dfs: &Dfs,
+    config: &Config,
+    mut survey: Survey,
+    began: Instant,
+    ids: &[String],
+) -> Result<Vec<String>> {
     ensure!(
         !survey.is_forbidden(),
         "access denied: {USE_ANOTHER_CERTIFICATE}"
@@ -86,7 +153,11 @@ pub(crate) async fn obstacles(dfs: &Dfs, config: &Config, ids: &[String]) -> Res
             check_journalnodes(ready.len(), nameservice.journalnodes.len())
         });
         let namenodes = check_members(&nameservice.namenodes, ids, |ready| {
-            check_namenodes(ready.iter().filter_map(|node| survivor(node, config)))
+            check_namenodes(
+                ready
+                    .iter()
+                    .filter_map(|node| node.survivor(config.ha.automatic)),
+            )
         });
         let found = journal.into_iter().chain(namenodes);
         reasons.extend(found.map(|it| survey.qualify(nameservice, &it)));
@@ -112,15 +183,6 @@ fn select_datanodes<'a>(survey: &Survey, ids: &'a [String]) -> Result<BTreeSet<&
         abridge(unknown)
     );
     Ok(selected)
-}
-
-fn survivor<'a>(node: &'a Node, config: &Config) -> Option<Survivor<'a>> {
-    let stats = node.stats()?;
-    Some(Survivor {
-        id: &node.id,
-        state: stats.state,
-        is_automatic: stats.automatic_failover.unwrap_or(config.ha.automatic),
-    })
 }
 
 /// If some of `nodes` are to stop, applies `check` to the ready ones that remain. Returns the

@@ -9,6 +9,7 @@ use crate::common::humanize::{binary, plural};
 use crate::common::wait::WaitArg;
 use anyhow::Result;
 use hadal_config::Config;
+use hadal_failover::zone_check::ZoneOutlook;
 use hadal_proto::admin::DatanodeState;
 use hadal_types::HaState;
 use serde_json::{Map, Value, json};
@@ -179,6 +180,11 @@ fn datanode_counts(report: &Report) -> impl Iterator<Item = (DatanodeState, usiz
             .iter()
             .filter(|it| it.state == state)
             .count()
+            + if state == DatanodeState::Stale {
+                report.absent.len()
+            } else {
+                0
+            }
     };
     DatanodeState::ALL
         .map(|state| (state, count(state)))
@@ -228,7 +234,43 @@ fn summary(nameservice: &Nameservice) -> Vec<(&'static str, String)> {
             format!("{inodes}, {}", plural(stats.blocks, "block")),
         ),
     ]);
+    rows.extend(
+        nameservice
+            .zone_outlook()
+            .map(|it| ("Availability", describe_zones(&it))),
+    );
     rows
+}
+
+fn describe_zones(outlook: &ZoneOutlook<'_>) -> String {
+    let zones = abridge(outlook.losses.iter().map(|it| it.zone));
+    let verdict = match outlook.survives() {
+        Some(true) => "survives the loss of any one",
+        Some(false) => "at risk if one is lost",
+        None => "unknown whether it survives the loss of one",
+    };
+    format!("zones {zones}; {verdict}")
+}
+
+fn zones_json(nameservice: &Nameservice, outlook: &ZoneOutlook<'_>) -> Value {
+    let zones = outlook.losses.iter().map(|loss| {
+        let members = nameservice
+            .nodes()
+            .filter(|it| it.availability_zone() == Some(loss.zone));
+        json!({
+            "name": loss.zone,
+            "members": Vec::from_iter(members.map(|it| &it.id)),
+            "quorum_survives": loss.keeps_quorum,
+            "namenode_survives": loss.keeps_namenode,
+        })
+    });
+    let stats = nameservice.active().and_then(Node::stats);
+    json!({
+        "survives": outlook.survives(),
+        "data_survives": outlook.keeps_data,
+        "blocks_at_risk": stats.and_then(|it| it.zone_exposure),
+        "zones": Value::from_iter(zones),
+    })
 }
 
 fn node_json(node: &Node) -> Value {
@@ -258,7 +300,7 @@ fn nameservice_json(nameservice: &Nameservice) -> Value {
     });
     let entry =
         |(state, count): (DatanodeState, usize)| (state.name().replace(' ', "_"), json!(count));
-    json!({
+    let mut value = json!({
         "name": nameservice.name,
         "active": active.map(|it| &it.id),
         "safe_mode": namenode.map(|it| it.safe_mode),
@@ -274,5 +316,9 @@ fn nameservice_json(nameservice: &Nameservice) -> Value {
         "datanodes": report.map(|it| Map::from_iter(datanode_counts(it).map(entry))),
         "namenodes": Value::from_iter(nameservice.namenodes.iter().map(node_json)),
         "journalnodes": Value::from_iter(nameservice.journalnodes.iter().map(node_json)),
-    })
+    });
+    if let Some(outlook) = nameservice.zone_outlook() {
+        value["availability_zones"] = zones_json(nameservice, &outlook);
+    }
+    value
 }

@@ -8,6 +8,8 @@ use hadal_client_core::{ClientError, Dfs, FaultClass};
 use hadal_config::Config;
 use hadal_config::config::{Cluster, Member};
 use hadal_env::{Address, Expect};
+use hadal_failover::stop_check::Survivor;
+use hadal_failover::zone_check::{self, Duty, ZoneOutlook};
 use hadal_proto::admin::{
     DatanodeStatus, Diagnosis, NamenodeStats, NodeStatus, Request, Response, SafeModeAction,
 };
@@ -153,6 +155,21 @@ impl Node {
         self.reply.as_ref().ok()?.stats.as_deref()
     }
 
+    pub(super) fn availability_zone(&self) -> Option<&str> {
+        let reply = self.reply.as_ref().ok()?;
+        reply.diagnosis.availability_zone.as_deref()
+    }
+
+    /// Describes a NameNode. `is_automatic` applies if it does not report its `ha.automatic`.
+    pub(super) fn survivor(&self, is_automatic: bool) -> Option<Survivor<'_>> {
+        let stats = self.stats()?;
+        Some(Survivor {
+            id: &self.id,
+            state: stats.state,
+            is_automatic: stats.automatic_failover.unwrap_or(is_automatic),
+        })
+    }
+
     /// Returns why the cluster cannot rely on this node, or `None` if it is healthy and ready.
     pub(super) fn obstacle(&self) -> Option<String> {
         match &self.reply {
@@ -180,6 +197,8 @@ impl Node {
 pub(super) struct Report {
     pub(super) stats: FsStats,
     pub(super) datanodes: Vec<DatanodeStatus>,
+    /// The IDs of the DataNodes that have been down since before the NameNode started.
+    pub(super) absent: Vec<String>,
     /// Why safe mode is on, if it is.
     pub(super) safe_mode: Option<String>,
 }
@@ -203,6 +222,11 @@ impl Report {
                 (state, _) => state,
             };
         }
+        let is_refused = |name: &String| datanodes.iter().any(|it| it.name == *name);
+        let absent = entries
+            .into_iter()
+            .filter(|it| it.is_absent() && !is_refused(&it.name));
+        let absent = absent.map(|it| it.name).collect();
         let request = Request::SafeMode {
             action: SafeModeAction::Get,
         };
@@ -210,6 +234,7 @@ impl Report {
         Ok(Self {
             stats,
             datanodes,
+            absent,
             safe_mode,
         })
     }
@@ -286,6 +311,28 @@ impl Nameservice {
         let active = all.filter(|(_, stats)| stats.state == HaState::Active);
         // A deposed NameNode may not have noticed yet.
         Some(active.max_by_key(|(_, stats)| stats.epoch)?.0)
+    }
+
+    /// Returns `None` if there are no availability zones, or no active NameNode to ask.
+    pub(super) fn zone_outlook(&self) -> Option<ZoneOutlook<'_>> {
+        let members = self.nodes().map(|node| {
+            let is_ready = node.obstacle().is_none();
+            zone_check::Member {
+                id: &node.id,
+                zone: node.availability_zone(),
+                duty: match node.role {
+                    Role::Journalnode => Duty::Journalnode(is_ready),
+                    _ => Duty::Namenode(node.survivor(false).filter(|_| is_ready)),
+                },
+            }
+        });
+        let datanodes = self.report()?.datanodes.iter();
+        ZoneOutlook::new(
+            self.active()?.stats()?,
+            &Vec::from_iter(members),
+            datanodes.map(|it| (it.rack.as_str(), it.state)),
+            !self.report()?.absent.is_empty(),
+        )
     }
 
     pub(super) fn report(&self) -> Option<&Report> {

@@ -52,6 +52,7 @@ fn datanode(number: usize, state: DatanodeState) -> DatanodeStatus {
         held_up: Vec::new(),
         shards: 1,
         slow: Vec::new(),
+        health: None,
         replicas: 0,
         impairments: Vec::new(),
     }
@@ -259,5 +260,46 @@ fn refused_rules_and_callers_are_explained_in_full() {
         "configured ACL",
     ] {
         assert!(screen.contains(part), "{screen}");
+    }
+}
+
+#[test]
+fn availability_zones_appear_only_if_there_are_several() {
+    let status = |racks: [&str; 2]| {
+        let survey = survey(|it| {
+            let stats = nn1(it).stats.as_mut().unwrap();
+            (stats.is_zone_aware, stats.zone_exposure) = (true, Some(0));
+            for (node, rack) in report(it).datanodes.iter_mut().zip(racks) {
+                node.rack = rack.into();
+            }
+        });
+        let status = Status::new(survey, &Config::default());
+        assert!(status.problems.is_empty());
+        format!("{}\n{}", status.lines().join("\n"), status.to_json())
+    };
+    assert!(!status(["/a/1", "/a/2"]).contains("zone"));
+    let text = status(["/a/1", "/b/1"]);
+    for part in [
+        "zones /a, /b; unknown",
+        "jn3 is unknown",
+        "\"survives\":null",
+    ] {
+        assert!(text.contains(part), "{part:?} not found in: {text}");
+    }
+}
+
+#[test]
+fn only_recent_frequent_elections_are_reported() {
+    let elect = |it: &mut Nameservice, count: usize, minutes_ago: u64| {
+        nn1(it).stats.as_mut().unwrap().promotions = vec![Default::default(); count];
+        nn1(it).status.wall_ms = minutes_ago * 60_000;
+    };
+    expect("elections", Poor, |it| elect(it, 4, 9));
+    for (count, minutes_ago) in [(3, 9), (4, 11)] {
+        let all = checks::all(
+            &survey(|it| elect(it, count, minutes_ago)),
+            &Config::default(),
+        );
+        assert!(!all.iter().any(|it| it.check.starts_with("elections")));
     }
 }

@@ -8,8 +8,8 @@ use crate::common::uri;
 use crate::viewers::escaped;
 use anyhow::{Context, Result, bail};
 use clap::Args;
-use hadal_config::config::Config;
-use hadal_config::{hadoop_clients, hadoop_site};
+use hadal_config::config::{Config, ReadFrom};
+use hadal_config::{Period, hadoop_clients, hadoop_site};
 use std::fmt::Write;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -146,6 +146,13 @@ fn hdfs_site(config: &Config) -> Properties {
         ("dfs.blocksize".into(), namenode.block_size.0.to_string()),
     ];
     properties.extend(hadoop_site::namenodes(config));
+    let owned = |&(name, value): &(&str, &str)| (name.into(), value.into());
+    properties.extend(hadoop_clients::DATANODES.iter().map(owned));
+    let minimum = config.client.replace_datanode_min_replication;
+    properties.push((hadoop_clients::MIN_REPLICATION.into(), minimum.to_string()));
+    if config.client.replace_datanode_best_effort {
+        properties.push((hadoop_clients::BEST_EFFORT.into(), "true".into()));
+    }
     if config.client.use_datanode_hostname {
         let name = Config::hadoop_name("client.use_datanode_hostname");
         properties.push((name.into(), "true".into()));
@@ -153,7 +160,6 @@ fn hdfs_site(config: &Config) -> Properties {
     if cluster.nameservice.is_empty() {
         return properties;
     }
-    let owned = |&(name, value): &(&str, &str)| (name.into(), value.into());
     properties.extend(hadoop_clients::BACKOFF.iter().map(owned));
     if cluster
         .nameservice_views()
@@ -161,8 +167,27 @@ fn hdfs_site(config: &Config) -> Properties {
         .any(|view| view.namenodes.len() > 1)
     {
         properties.extend(hadoop_clients::FAILOVER.iter().map(owned));
+        // Having observers is not enough, because their readers can miss other clients' changes,
+        // and Hadoop's client never leaves a silent observer.
+        if config.client.read_from != ReadFrom::Active {
+            properties.extend(hadoop_clients::OBSERVERS.iter().map(owned));
+            read_from_observers(config, &mut properties);
+        }
     }
     properties
+}
+
+fn read_from_observers(config: &Config, properties: &mut Properties) {
+    const PROVIDER: &str = "org.apache.hadoop.hdfs.server.namenode.ha.ObserverReadProxyProvider";
+    for nameservice in config.cluster.nameservice_names() {
+        let name = format!("dfs.client.failover.proxy.provider.{nameservice}");
+        properties.retain(|it| it.0 != name);
+        properties.push((name, PROVIDER.into()));
+        if let Period::Every(period) = config.client.auto_msync_period {
+            let name = format!("dfs.client.failover.observer.auto-msync-period.{nameservice}");
+            properties.push((name, format!("{}ms", period.0)));
+        }
+    }
 }
 
 fn short_circuit(config: &Config, uses_shared_memory: bool) -> Properties {
@@ -267,6 +292,28 @@ mod tests {
         ] {
             assert!(properties.contains(&(name.into(), value.into())), "{name}");
         }
+    }
+
+    #[test]
+    fn writers_continue_on_two_datanodes_but_not_on_one() {
+        let properties = hdfs_site(&config("", 1));
+        for (name, value) in [
+            hadoop_clients::DATANODES[0],
+            (hadoop_clients::MIN_REPLICATION, "2"),
+        ] {
+            assert!(properties.contains(&(name.into(), value.into())), "{name}");
+        }
+        assert!(!document(properties).contains(hadoop_clients::BEST_EFFORT));
+    }
+
+    #[test]
+    fn clients_read_from_observers_only_on_request() {
+        let mut config = config("lake", 3);
+        config.ha.observers = vec!["nn3".into()];
+        assert!(!document(hdfs_site(&config)).contains("ObserverRead"));
+        config.client.read_from = ReadFrom::Observer;
+        let text = document(hdfs_site(&config));
+        assert!(text.contains("ObserverRead") && !text.contains("ConfiguredFailover"));
     }
 
     #[test]

@@ -53,7 +53,11 @@ struct Testbed {
 }
 
 fn tune_datanode<const RACKS: usize>(index: usize, config: &mut DatanodeConfig) {
-    config.rack = format!("/rack{}", index % RACKS);
+    let rack = index % RACKS;
+    config.rack = match RACKS {
+        2 => format!("/rack{rack}"),
+        _ => format!("/zone{}/rack{rack}", rack % 2),
+    };
     config.dirs = VOLUMES.map(Into::into).into();
     config.failed_volumes_tolerated = 1;
     // The ledger reads every extent at each fault.

@@ -125,9 +125,10 @@ const VALID_DAYS: u32 = 180;
 const RENEWAL_DAYS: u32 = 10;
 
 /// The faults to inject at random. None of them loses data in the page cache.
-const FAULTS: [Fault; 11] = [
+const FAULTS: [Fault; 12] = [
     Fault::Kill,
     Fault::Pause,
+    Fault::Hiccup,
     Fault::Isolate,
     Fault::OneWay,
     Fault::Partial,

@@ -2,6 +2,7 @@
 //! messages, or pause the active NameNode and resume it later.
 
 use super::Scene;
+use crate::nemesis::hiccup;
 use crate::node::Crash;
 use crate::rng::Rng;
 use std::time::Duration;
@@ -19,9 +20,10 @@ const TAKE_OVER_MS: u64 = 3_000;
 pub(super) async fn run(scene: Scene, rng: Rng, end: Duration) {
     let mut roles = Roles { scene, rng };
     while roles.scene.handle.now() < end {
-        match roles.rng.below(4) {
+        match roles.rng.below(5) {
             0 => roles.cut_off_candidate().await,
             1 | 2 => roles.paused_actives().await,
+            3 => roles.hiccups().await,
             _ => roles.crash().await,
         }
         roles.scene.calm(&mut roles.rng).await;
@@ -58,6 +60,8 @@ impl Roles {
         // that it was deposed.
         self.write_to(other);
         let candidate = scene.namenodes[other];
+        // Otherwise, the candidate would wait out the grace period for a silent NameNode.
+        scene.handle.reject(candidate, scene.namenodes[active]);
         for journalnode in scene.journalnodes.iter() {
             scene.handle.cut_one_way(*journalnode, candidate);
         }
@@ -108,6 +112,22 @@ impl Roles {
         scene.handle.resume(second);
         scene.handle.restart(second);
         scene.wait(&mut self.rng, 50, 500).await;
+    }
+
+    /// Gives the active NameNode hiccups that may run into each other, so that it returns just
+    /// before or just after its peer has stopped waiting.
+    async fn hiccups(&mut self) {
+        let scene = self.scene.clone();
+        let active = scene.namenodes[self.pair().0];
+        scene.handle.count("schedule hiccups", 1);
+        for writers in scene.writers.iter() {
+            writers.set(super::WRITERS);
+        }
+        for _ in 0..4 {
+            hiccup(&scene.handle, &[active], &mut self.rng);
+            scene.wait(&mut self.rng, 300, 900).await;
+        }
+        scene.wait(&mut self.rng, 600, 900).await;
     }
 
     /// Restarts JournalNodes so that they forget the leases they granted, then kills or partitions

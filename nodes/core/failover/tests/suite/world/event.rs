@@ -70,6 +70,10 @@ pub(super) enum Event {
         nn: usize,
         process: u64,
     },
+    PeerGone {
+        nn: usize,
+        process: u64,
+    },
     AtPeer {
         from: usize,
         process: u64,
@@ -102,6 +106,7 @@ impl Event {
             Self::Reply { nn, process, .. }
             | Self::CallFailed { nn, process, .. }
             | Self::Resigned { nn, process }
+            | Self::PeerGone { nn, process }
             | Self::FromPeer { nn, process, .. } => Some((*nn, Some(*process))),
             Self::State { id, .. }
             | Self::Promised { id, .. }

@@ -10,7 +10,7 @@ use event::{ClaimId, Event};
 use hadal_failover::controller::{CallTag, Jn};
 use hadal_failover::{
     Command, CommandId, Condition, Controller, ControllerConfig, Grantor, GrantorConfig, Output,
-    StepDownReason, Voter,
+    SafeMode, StepDownReason, Voter,
 };
 use hadal_proto::ha;
 use hadal_types::{Epoch, HaState, Principal, Role, Tick};
@@ -153,6 +153,11 @@ pub struct World {
     pub outcomes: Vec<(CommandId, Result<(), String>)>,
     pub ready: [Result<(), &'static str>; 2],
     pub healthy: [bool; 2],
+    pub safe_mode: [SafeMode; 2],
+    /// Whether a firewall makes each NameNode's ports look closed while it is running.
+    pub rejects: [bool; 2],
+    /// The number of times that a NameNode has resumed after its lease had lapsed.
+    pub resumptions: u64,
     /// Whether each NameNode reports itself as impaired. Ignored if the NameNode has failed
     /// altogether.
     pub impaired: [bool; 2],
@@ -220,6 +225,9 @@ impl World {
             outcomes: Vec::new(),
             ready: [Ok(()); 2],
             healthy: [true; 2],
+            safe_mode: [SafeMode::Off; 2],
+            rejects: [false; 2],
+            resumptions: 0,
             impaired: [false; 2],
             last_failed_election: None,
             stuck: [false; 2],
@@ -496,6 +504,12 @@ impl World {
                     self.at(after, Event::Resigned { nn, process });
                 }
                 Output::ElectionFailed { reason } => self.last_failed_election = Some(reason),
+                Output::CheckPeer { .. } => {
+                    if !self.is_up(1 - nn) || self.rejects[1 - nn] {
+                        self.send(Event::PeerGone { nn, process });
+                    }
+                }
+                Output::Resumed { .. } => self.resumptions += 1,
                 Output::Follow { .. } => {}
                 Output::CommandDone { command, outcome } => {
                     let outcome = outcome.map_err(|error| error.to_string());
@@ -668,6 +682,9 @@ impl World {
                 let peer = names()[1 - nn];
                 self.with(nn, |it, now| it.handle_peer_reply(now, peer, id, outcome));
             }
+            Event::PeerGone { nn, .. } => {
+                self.with(nn, |it, now| it.handle_peer_gone(now, names()[1 - nn]));
+            }
             Event::Probe { nn } => {
                 let condition = match (self.healthy[nn], self.impaired[nn]) {
                     (true, false) => Condition::Healthy,
@@ -675,6 +692,8 @@ impl World {
                     (false, _) => Condition::Failed("disk full".into()),
                 };
                 if !self.stuck[nn] {
+                    let safe_mode = self.safe_mode[nn];
+                    self.with(nn, |it, now| it.handle_safe_mode(now, safe_mode));
                     self.with(nn, |it, now| it.handle_health(now, condition));
                 }
                 self.at(1000 * MS, Event::Probe { nn });
@@ -701,7 +720,7 @@ impl World {
                     state: controller.state(),
                     healthy: controller.is_healthy() && !self.impaired[nn],
                     reason: controller.health_reason().into(),
-                    ready: self.ready[nn].is_ok(),
+                    ready: self.ready[nn].is_ok() && self.safe_mode[nn] == SafeMode::Off,
                     not_ready: self.ready[nn].err().unwrap_or_default().into(),
                     ..ha::Health::default()
                 },

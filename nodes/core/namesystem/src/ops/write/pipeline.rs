@@ -1,6 +1,6 @@
 //! The operations that let a writer continue after a DataNode has failed.
 
-use super::targets::usable_targets;
+use super::targets::{note_pipeline, usable_targets};
 use super::{
     OpenFile, ReportedTargets, Targets, block_is_complete, check_lease, display_block,
     file_by_block, located,
@@ -171,6 +171,7 @@ pub(crate) fn update_pipeline(
         // Without a pipeline, the block would stop counting toward quotas at its full size.
         pipeline = tx.state().leases().pipeline(open.inode).to_vec();
     }
+    note_pipeline(tx, &open, pipeline.len());
     let op = EditOp::UpdatePipeline {
         inode: open.inode,
         block: stable_prefix(open.policy, new),
@@ -226,6 +227,9 @@ pub(crate) fn get_additional_datanode(
         let found = known.iter().find(|it| it.datanode == node.datanode);
         found.unwrap_or(node).clone()
     });
-    let block = added.map(|added| located(last, offset, current.chain(added).collect()));
+    // Hadoop's client adopts this order, and waits longest for a silent first node.
+    let mut current: Vec<_> = current.collect();
+    current.sort_by_key(|it| !tx.blocks.is_responsive(it.datanode));
+    let block = added.map(|added| located(last, offset, [current, added].concat()));
     Ok(Response::LocatedBlock { block })
 }

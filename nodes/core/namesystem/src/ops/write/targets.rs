@@ -2,6 +2,7 @@
 
 use super::{OpenFile, Preferences, located};
 use crate::ops::locations::with_group;
+use crate::output::Event;
 use crate::transaction::Transaction;
 use crate::transaction::reader::Reader;
 use alloc::format;
@@ -79,6 +80,9 @@ pub(super) fn choose_targets(
             members.map(|members| Targets::Group(policy, members))
         }
     };
+    if let Ok(Targets::Pipeline(nodes)) = &chosen {
+        note_pipeline(tx, open, nodes.len());
+    }
     chosen.map_err(|error| {
         let class = if error.is_transient() {
             FaultClass::Retry
@@ -87,6 +91,14 @@ pub(super) fn choose_targets(
         };
         Fault::new(class, format!("File {path} {error}"))
     })
+}
+
+/// Has the driver log and count a pipeline that has no redundancy left.
+pub(super) fn note_pipeline(tx: &mut Transaction<'_>, open: &OpenFile, nodes: usize) {
+    if nodes == 1 && open.replication > 1 && open.policy.is_none() {
+        let path = tx.tree().path_of(open.inode);
+        tx.event(Event::SingleReplica { path });
+    }
 }
 
 /// Returns the recorded targets of a file's last block, except those that have failed since.

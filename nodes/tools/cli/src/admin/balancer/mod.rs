@@ -13,7 +13,7 @@ use anyhow::{Context, Result};
 use clap::{Args, ValueEnum};
 use hadal_balancer::{NodeUsage, PlanOptions, Policy, plan};
 use hadal_env::Address;
-use hadal_proto::admin::{DatanodeState, DatanodeStatus};
+use hadal_proto::admin::DatanodeStatus;
 use hadal_proto::import::ImportPhase;
 use hadal_proto::storage::StorageType;
 use hadal_quic::host;
@@ -151,7 +151,7 @@ impl Selection {
 
     fn allows(&self, node: &DatanodeStatus) -> bool {
         let is_included = self.include.0.is_empty() || self.include.name(node);
-        node.state == DatanodeState::Live && is_included && !self.exclude.name(node)
+        !node.is_avoided() && is_included && !self.exclude.name(node)
     }
 }
 

@@ -8,6 +8,7 @@ use hadal_proto::client::FsStats;
 use hadal_proto::datanode::StorageReport;
 use hadal_proto::erasure::GroupStats;
 use hadal_proto::import::ImportSummary;
+use hadal_proto::nodes::Health;
 use serde_json::{Value, json};
 
 /// Selects which DataNodes to show. If no flag is set, all are shown.
@@ -257,6 +258,8 @@ fn node_lines(node: &DatanodeStatus, now_ms: u64) -> Vec<String> {
             .iter()
             .map(|reason| format!("{label}: {reason}")),
     );
+    let health = node.health.filter(|it| *it != Health::Good);
+    lines.extend(health.map(|it| format!("Health: {}", it.label())));
     lines.extend(node.impairments.iter().map(|it| format!("Unhealthy: {it}")));
     lines.extend(node.slow.iter().map(|slow| format!("Slow {slow}")));
     lines
@@ -277,6 +280,7 @@ fn node_json(node: &DatanodeStatus) -> Value {
         "software": node.software,
         "held_up": node.held_up,
         "slow": node.slow,
+        "health": node.health.map(|it| it.label()),
         "unhealthy": node.impairments.iter().map(ToString::to_string).collect::<Vec<_>>(),
         "storages": node.storages.iter().map(storage_json).collect::<Vec<_>>(),
     })
@@ -327,6 +331,7 @@ pub(crate) mod tests {
             held_up: Vec::new(),
             shards: 1,
             slow: Vec::new(),
+            health: None,
             impairments: Vec::new(),
             replicas: 0,
         }
@@ -360,6 +365,7 @@ pub(crate) mod tests {
         refused.held_up = vec!["its storage is a copy".into()];
         let mut live = node("dn1", "live");
         live.slow = vec!["disk: DS-1 takes 400 ms".into()];
+        (live.health, leaving.health) = (Some(Health::Silent), Some(Health::Good));
         let nodes = [live, node("dn2", "dead"), leaving, refused];
         let text = lines(&stats, &nodes, ALL, 10_000).join("\n");
         for part in [
@@ -383,6 +389,7 @@ pub(crate) mod tests {
                 "expected {part}\nin the report:\n{text}"
             );
         }
+        assert!(text.contains("\nHealth: silent\n") && !text.contains("Health: good"));
         assert!(!text.contains("Decommissioning datanodes"));
     }
 

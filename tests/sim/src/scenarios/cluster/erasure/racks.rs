@@ -15,7 +15,12 @@ pub fn layout_of(seed: u64) -> usize {
 
 /// Returns the rack of the DataNode with the given index.
 pub fn rack_name(layout: usize, datanode: usize) -> String {
-    format!("/rack{}", char::from(LAYOUTS[layout][datanode]))
+    let rack = char::from(LAYOUTS[layout][datanode]);
+    match layout {
+        // With one rack in each availability zone, the checks for racks also apply to zones.
+        0 => format!("/zone{rack}/rack{rack}"),
+        _ => format!("/rack{rack}"),
+    }
 }
 
 /// Where a group's members are stored.

@@ -698,7 +698,11 @@ public class MiniDFSCluster implements AutoCloseable {
     if (args.length > 0) {
       throw new ServerInternals("NameNode " + String.join(" ", args));
     }
-    restartNameNode(nameNode, settings(getConfiguration(nameNode)), waitActive);
+    Map<String, String> settings = new HashMap<>(settings(getConfiguration(nameNode)));
+    if (getConfiguration(nameNode).getBoolean("dfs.namenode.observer.enabled", false)) {
+      settings.put("ha.observers", "[\"" + nameNodes.get(nameNode).id + "\"]");
+    }
+    restartNameNode(nameNode, settings, waitActive);
   }
 
   /** Hadal cannot change the limits at run time, so this restarts the NameNode. */

@@ -72,7 +72,8 @@ final class RemoteNameNode {
 
   ClientProtocol connect(UserGroupInformation user) throws IOException {
     // Tests turn this on to inspect a standby. Hadal's standbys serve only the reads that carry a state ID.
-    ClientGSIContext stateId = HAUtil.shouldAllowStandbyReads(conf) ? new ClientGSIContext(new LongAccumulator(Math::max, 0)) : null;
+    boolean sendsStateId = HAUtil.shouldAllowStandbyReads(conf) || conf.getBoolean("dfs.namenode.state.context.enabled", false);
+    ClientGSIContext stateId = sendsStateId ? new ClientGSIContext(new LongAccumulator(Math::max, 0)) : null;
     return NameNodeProxiesClient.createProxyWithAlignmentContext(address(), ADMIN_CONF, user, false, null, stateId);
   }
 
