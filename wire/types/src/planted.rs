@@ -274,6 +274,8 @@ faults! {
     AckBeforeDownstream,
     /// The block scanner does not report the corrupt replicas that it finds.
     SilentScanner,
+    /// A DataNode drops the block recoveries that it cannot start at once.
+    DropRecoveries,
     /// A replica changes before its removal from the restart index is durable.
     SkipIndexSync,
     /// As in HDFS, a block gets no new generation stamp on append unless the writer requests one.

@@ -7,8 +7,11 @@
 
 #[cfg(test)]
 mod model;
+mod queue;
 mod salvage;
 mod striped;
+
+pub use queue::RecoveryQueue;
 
 use alloc::string::String;
 use alloc::vec::Vec;

@@ -51,23 +51,37 @@ pub(crate) fn plan_recovery(
     source: Option<BlockId>,
 ) -> Result<Plan, RecoveryError> {
     let entry = incomplete_entry(reader.map, block)?;
-    let known = entry.block();
-    let open = reader.map.open(block);
-    let running = open.and_then(|open| open.recovery.as_ref());
-    let (now, timeout_ms) = (
-        reader.status.now(),
-        reader.status.config().recovery_timeout_ms,
-    );
-    if let Some(recovery) = running
-        && now.ms_since(recovery.started) < timeout_ms
-        // If the primary is dead, do not wait for its result.
-        && recovery.tried.last().is_some_and(|primary| reader.nodes.node(*primary).alive)
+    let plan = plan_attempt(reader, entry, source);
+    let (nodes, status) = (reader.nodes, reader.status);
+    // A primary that merely looks unresponsive may still finish, so only a better one replaces it.
+    let keeps_role = |primary: &u32| {
+        let primary = nodes.node(*primary);
+        let mut candidates = plan.iter().flat_map(|it| &it.candidates);
+        primary.is_responsive()
+            || primary.alive && !candidates.any(|it| nodes.owner(*it).is_responsive())
+    };
+    if let Some(recovery) = reader.map.open(block).and_then(|it| it.recovery.as_ref())
+        && status.now().ms_since(recovery.started) < status.config().recovery_timeout_ms
+        && recovery.tried.last().is_some_and(keeps_role)
     {
         return Err(RecoveryError::Running {
             block,
             running: recovery.id,
         });
     }
+    plan
+}
+
+/// Plans the next attempt, whether or not one is running.
+fn plan_attempt(
+    reader: Reader<'_>,
+    entry: &Entry,
+    source: Option<BlockId>,
+) -> Result<Plan, RecoveryError> {
+    let known = entry.block();
+    let block = known.id;
+    let open = reader.map.open(block);
+    let running = open.and_then(|open| open.recovery.as_ref());
     let pipeline = open.map_or(&[][..], |open| &open.pipeline);
     let reported = || {
         let open = open.into_iter();
@@ -289,6 +303,7 @@ pub(crate) fn send_recovery(
         .min_by_key(|node| {
             let entry = editor.nodes.node(*node);
             (
+                !entry.is_responsive(),
                 plan.tried.contains(node),
                 entry.health(),
                 core::cmp::Reverse(entry.last_heartbeat),
@@ -297,7 +312,7 @@ pub(crate) fn send_recovery(
         })
         .ok_or(RecoveryError::NoReplica(block))?;
     if plan.tried.contains(&primary) {
-        // Every candidate has been tried, so start over.
+        // Every responsive candidate has been tried, so start over.
         plan.tried.clear();
     }
     plan.tried.push(primary);

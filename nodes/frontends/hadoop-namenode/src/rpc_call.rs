@@ -14,7 +14,7 @@ use hadal_hadoop::{exception, meta_info};
 use hadal_namenode::LocalStream;
 use hadal_proto::client::{ClientCall, ProxiedUser, Reply, Request, Response};
 use hadal_proto::{Fault, FaultClass, admin};
-use hadal_types::{CallId, ClientId, TxId};
+use hadal_types::{CallId, ClientId, Tick, TxId};
 use prost::Message;
 use std::cell::Cell;
 use std::fmt::Display;
@@ -44,6 +44,8 @@ pub(crate) struct Session {
     pub(crate) kerberos: Option<KerberosUser>,
     /// The delegation token that the client logged in with, if any.
     pub(crate) token: Option<ValidToken>,
+    /// When `recoverLease` was last answered for a file that had to be recovered.
+    pub(crate) last_recovery: Cell<Option<Tick>>,
 }
 
 impl Session {
@@ -58,6 +60,7 @@ impl Session {
             stream: front_end.namenode.stream(),
             kerberos: None,
             token: None,
+            last_recovery: Cell::new(None),
         }
     }
 }

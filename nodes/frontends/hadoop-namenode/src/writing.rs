@@ -458,8 +458,16 @@ impl<E: Sockets> RpcCall<'_, E> {
             path: args.src.clone(),
         };
         let recovered = self.forward_as_writer(&args.client_name, request).await?;
-        let is_done = parts!(recovered, Response::Flag { value } => value);
-        let result = is_done || self.wait_until_closed(&args.src).await;
+        let mut result = parts!(recovered, Response::Flag { value } => value);
+        if !result {
+            // A client that loops over many files must not wait for each recovery in turn.
+            let (env, last) = (&self.front_end.env, &self.session.last_recovery);
+            let is_looping = last
+                .get()
+                .is_some_and(|it| env.now().since(it) < RETRY_WINDOW);
+            result = !is_looping && self.wait_until_closed(&args.src).await;
+            last.set(Some(env.now()));
+        }
         response(&FlagProto { result })
     }
 

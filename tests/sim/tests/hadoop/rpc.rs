@@ -354,3 +354,29 @@ fn http_request_to_rpc_port_returns_404() {
         );
     });
 }
+
+#[test]
+fn client_that_recovers_many_leases_does_not_wait_for_each() {
+    use hadal_env::Clock;
+    use hadal_hadoop::client::{FlagProto, RecoverLeaseRequestProto};
+    run(1, async |scene| {
+        let paths = || (0..10).map(|index| format!("/log{index}"));
+        for path in paths() {
+            let mut file = scene.dfs.create(&path, &Default::default()).await.unwrap();
+            file.write_all(b"entry").await.unwrap();
+            file.hflush().await.unwrap();
+        }
+        let (env, world) = (&scene.env, scene.env.world());
+        env.sleep_until(env.now().after_ms(3_000)).await;
+        world.pause(world.node("dn1").unwrap());
+        let (mut java, started) = (scene.java("ann"), env.now());
+        for src in paths() {
+            scene.dfs.set_permission(&src, 0o666).await.unwrap();
+            let client_name = "recoverer".into();
+            let request = RecoverLeaseRequestProto { src, client_name };
+            let closed: FlagProto = java.call("recoverLease", &request).await.unwrap();
+            assert!(!closed.result);
+        }
+        assert!(env.now().ms_since(started) < 4_000);
+    });
+}

@@ -2,6 +2,7 @@
 //! tests shorten those intervals.
 
 use super::*;
+use futures_util::future::{join_all, try_join_all};
 use hadal_blockpool::ActorConfig;
 use hadal_blocks::BlockConfig;
 
@@ -109,4 +110,54 @@ fn thousands_of_small_blocks_are_restored_within_seconds() {
         scene.wait(2 * SETTLE_MS).await;
         assert!(scene.read("/f").await == bytes);
     });
+}
+
+/// Opens `count` files, silences a DataNode, and has their leases recovered after `delay_ms`. Returns
+/// how many are still open 15 s later.
+fn open_after_host_failure(count: usize, victim: usize, delay_ms: u64) -> usize {
+    let cluster = start(93, 3);
+    let paths = move || (0..count).map(|index| format!("/log{index}"));
+    cluster.run(|scene| async move {
+        for path in paths() {
+            let mut file = scene.create(&path, None).await;
+            file.write_all(path.as_bytes())
+                .await
+                .expect("write the file");
+            file.hflush().await.expect("flush the file");
+        }
+    });
+    cluster.run(|scene| async move {
+        scene.env.world().pause(scene.datanodes[victim]);
+        scene.wait(delay_ms).await;
+        let deadline = scene.env.now().after_ms(15_000);
+        let recover = async |path: String| scene.dfs.recover_lease(&path).await;
+        try_join_all(paths().map(recover))
+            .await
+            .expect("recover the leases");
+        scene.env.sleep_until(deadline).await;
+        // The NameNode learns the length only when the file is closed.
+        let is_open = async |path: String| scene.length(&path).await != path.len() as u64;
+        let open = join_all(paths().map(is_open)).await;
+        open.into_iter().filter(|it| *it).count()
+    })
+}
+
+#[test]
+fn open_files_of_a_dead_host_close_within_seconds() {
+    assert_eq!(open_after_host_failure(1_000, 0, 10_000), 0);
+    // The NameNode has not noticed yet, so it makes one of these victims the primary.
+    for victim in 0..3 {
+        assert_eq!(
+            open_after_host_failure(100, victim, 0),
+            0,
+            "victim {victim}"
+        );
+    }
+}
+
+#[cfg(planted_faults)]
+#[test]
+fn planted_dropped_recoveries_are_detected() {
+    let _planted = hadal_types::plant(&[hadal_types::Planted::DropRecoveries]);
+    assert!(open_after_host_failure(200, 0, 10_000) > 0);
 }

@@ -11,8 +11,11 @@ use hadal_types::{Block, Epoch, Tick, TxId};
 /// Maximum number of transfer and recovery commands waiting for their edits to be committed. Any
 /// more are dropped, and the NameNode reissues them after a timeout.
 const WAITING_MAX: usize = 65_536;
-/// Maximum number of transfers per command.
-const TRANSFERS_MAX: usize = 64;
+/// Maximum number of transfers or recoveries per command.
+const BATCH_MAX: usize = 64;
+/// Maximum number of replica locations in merged recoveries. [`SENT_MAX`] commands must fit in one
+/// frame, even with wide groups and long host names, or no heartbeat response would get through.
+const LOCATIONS_MAX: usize = 256;
 /// Maximum number of commands sent but not yet executed.
 const SENT_MAX: usize = 16;
 
@@ -104,18 +107,38 @@ impl Outbox {
                 .is_some_and(|(cause, _)| *cause <= committed)
             && let Some((_, mut action)) = self.waiting.pop_front()
         {
-            // Merge transfers, because the number of outstanding commands is limited.
-            while let Action::Transfer { work } = &mut action
-                && let Some((cause, Action::Transfer { work: more })) = self.waiting.front_mut()
+            // The number of outstanding commands is limited, so fill each one.
+            while let Some((cause, next)) = self.waiting.front_mut()
                 && *cause <= committed
-                && work.len() + more.len() <= TRANSFERS_MAX
+                && merge(&mut action, next)
             {
-                work.append(more);
                 self.waiting.pop_front();
             }
             self.send(action);
         }
         self.sent.iter().cloned().collect()
+    }
+}
+
+/// Moves the work of `next` into `action` and returns `true`, if one command can carry both.
+fn merge(action: &mut Action, next: &mut Action) -> bool {
+    fn append<T>(work: &mut Vec<T>, more: &mut Vec<T>) -> bool {
+        let fits = work.len() + more.len() <= BATCH_MAX;
+        if fits {
+            work.append(more);
+        }
+        fits
+    }
+    match (action, next) {
+        (Action::Transfer { work }, Action::Transfer { work: more }) => append(work, more),
+        (Action::RecoverBlock { work }, Action::RecoverBlock { work: more }) => {
+            let locations = work.iter().chain(more.iter()).map(|it| {
+                it.locations.len() + it.group.as_ref().map_or(0, |group| group.members.len())
+            });
+            let count: usize = locations.sum();
+            count <= LOCATIONS_MAX && append(work, more)
+        }
+        _ => false,
     }
 }
 
@@ -334,10 +357,14 @@ mod tests {
     /// never reissued must still be accepted.
     #[test]
     fn full_outbox_accepts_one_shot_commands() {
-        let recovery = || Action::RecoverBlock { work: Vec::new() };
+        let work = hadal_proto::datanode::TransferWork {
+            block: block(1),
+            targets: Vec::new(),
+        };
         let mut outbox = Outbox::default();
         for _ in 0..2 * WAITING_MAX {
-            outbox.push(TxId(1), recovery());
+            let work = alloc::vec![work.clone()];
+            outbox.push(TxId(1), Action::Transfer { work });
         }
         for round in 1..=3 {
             outbox.push(TxId(1), Action::ReportNow);
@@ -350,8 +377,10 @@ mod tests {
             outbox.acknowledge(Epoch(0), last.sequence);
             sent.extend(commands.into_iter().map(|command| command.action));
         }
-        assert_eq!(sent.len(), WAITING_MAX + 2);
-        assert_eq!(sent[WAITING_MAX..], [Action::ReportNow, bandwidth(3)]);
+        assert_eq!(
+            sent[WAITING_MAX / BATCH_MAX..],
+            [Action::ReportNow, bandwidth(3)]
+        );
     }
 
     #[test]

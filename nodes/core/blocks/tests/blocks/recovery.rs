@@ -109,7 +109,7 @@ fn recovery_does_not_wait_for_a_dead_primary() {
     let open = open_block_on(&mut w, &[0, 1]);
     start(&mut w, open.id).unwrap();
     let dead = recovery_commands(&mut w)[0].0;
-    for _ in 0..100 {
+    for _ in 0..2 {
         w.advance(3_000);
         (0..3).filter(|dn| *dn != dead).for_each(|dn| {
             w.heartbeat(dn);
@@ -120,7 +120,9 @@ fn recovery_does_not_wait_for_a_dead_primary() {
             "the primary may just be slow"
         );
     }
-    w.pass(340_000, &[1 - dead]);
+    w.pass(3_000, &[1 - dead]);
+    assert_eq!(w.m.check_start(w.now, open.id), Ok(()), "it is silent");
+    w.pass(640_000, &[1 - dead]);
     assert_eq!(w.m.check_start(w.now, open.id), Ok(()));
     start(&mut w, open.id).unwrap();
     let found = recovery_commands(&mut w);

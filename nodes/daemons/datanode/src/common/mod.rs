@@ -48,8 +48,6 @@ pub(crate) struct Common {
     pub(crate) parity_checks: Semaphore,
     /// Balancer moves.
     pub(crate) moves: Counter,
-    /// Block recoveries that this node is coordinating.
-    pub(crate) recoveries: Counter,
     pub(crate) balance: Arc<BalanceBudget>,
     pub(crate) background: Arc<Background>,
     pub(crate) keys: Keys,
@@ -80,7 +78,6 @@ impl Common {
             rebuilds: Semaphore::new(GROUPS_PER_DISK * config.dirs.len().max(1)),
             parity_checks: Semaphore::new(GROUPS_PER_DISK * config.dirs.len().max(1)),
             moves: Counter::default(),
-            recoveries: Counter::default(),
             balance: Arc::new(BalanceBudget::new(config.balance_bytes_per_s)),
             background: Arc::new(Background::new(config.background_percent)),
             keys: Keys::new(config.block_tokens),
@@ -108,7 +105,6 @@ impl Common {
             rebuilds: self.rebuilds.clone(),
             parity_checks: self.parity_checks.clone(),
             moves: self.moves.clone(),
-            recoveries: self.recoveries.clone(),
             balance: Arc::clone(&self.balance),
             background: Arc::clone(&self.background),
             keys: Keys::new(config.block_tokens),

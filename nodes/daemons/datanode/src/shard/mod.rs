@@ -24,6 +24,7 @@ use crate::config::{DatanodeConfig, volume_dir};
 use crate::volumes::dir::Device;
 use deletions::Deletions;
 use hadal_blockpool::group::SilentPeers;
+use hadal_blockpool::recovery::RecoveryQueue;
 use hadal_blockpool::{BlockScanner, WorkClass};
 use hadal_env::{Env, Net, Notify, Runtime, WatchedDisk};
 use hadal_proto::client::BlockToken;
@@ -104,6 +105,7 @@ pub(crate) struct Shard<E: Env> {
     pub(crate) pausing_peers: ConnectionPool<E>,
     pub(crate) liveness: Liveness<E>,
     pub(crate) silent_peers: RefCell<SilentPeers>,
+    pub(crate) recoveries: RefCell<RecoveryQueue>,
     log_limit: LogLimit,
 }
 
@@ -140,6 +142,7 @@ impl<E: Env> Shard<E> {
             pausing_peers: ConnectionPool::new(env.clone(), PEERS_MAX),
             liveness: Liveness::new(env.clone()),
             silent_peers: RefCell::default(),
+            recoveries: RefCell::new(RecoveryQueue::new(config.shards)),
             log_limit: LogLimit::default(),
             env,
             config,

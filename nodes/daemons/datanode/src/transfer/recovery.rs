@@ -2,12 +2,13 @@
 //! `hadal_blockpool::recovery` decides which replicas participate and what the block's final length
 //! is.
 
+use super::kept_stamp::call_active;
 use super::truncate_copy::init_copy;
 use crate::error::fault_of;
 use crate::shard::Shard;
 use crate::shard::copy_up::copy_up;
 use bytes::Bytes;
-use futures_util::future::join_all;
+use futures_util::future::{join_all, select};
 use hadal_blockpool::recovery::{
     LocationResponse, Participant, RecoveryError, conclude, locations, plan,
 };
@@ -23,43 +24,46 @@ use hadal_types::{
     Block, BlockId, BlockPoolId, GenerationStamp, Planted, Role, StorageUuid, TxId, shard_of,
 };
 use std::ops::Range;
+use std::pin::pin;
 use std::rc::Rc;
 use store_replica::ReadPart;
 
-/// The maximum number of recoveries that this node coordinates at once. Additional commands are
-/// ignored, and the NameNode reissues them.
-const RECOVERIES_MAX: u32 = 64;
+/// How long a call may take before its DataNode is probed, and the interval between probes.
+const PROBE_INTERVAL_MS: u64 = 500;
+/// How long a DataNode may take to answer a probe. This outlasts a hiccup and QUIC's backoff after it.
+const PROBE_TIMEOUT_MS: u64 = 2_500;
+/// The same for a DataNode that was silent moments ago. Every recovery in a backlog pays this.
+const REPROBE_TIMEOUT_MS: u64 = 200;
 
 /// Handles the RECOVERBLOCK command by coordinating the block's recovery in a separate task.
 pub(crate) fn recover<E: Env>(shard: &Rc<Shard<E>>, work: RecoveryWork) {
-    let Some(guard) = shard.common.recoveries.try_increment(RECOVERIES_MAX) else {
-        tracing::warn!(
-            "not recovering {} now: {RECOVERIES_MAX} recoveries are already running",
-            work.block
-        );
+    let mut next = shard.recoveries.borrow_mut().admit(work);
+    if next.is_none() {
         return;
-    };
+    }
     let primary = Rc::clone(shard);
     shard.env.spawn("datanode recovery", async move {
-        match coordinate_recovery(&primary, &work).await {
-            Ok(()) => primary.env.count_event("block recoveries"),
-            Err(Failure::Recovery(error @ RecoveryError::Preempted { .. })) => {
-                tracing::info!("{error}");
+        while let Some(work) = next {
+            match coordinate_recovery(&primary, &work).await {
+                Ok(()) => primary.env.count_event("block recoveries"),
+                Err(Failure::Recovery(error @ RecoveryError::Preempted { .. })) => {
+                    tracing::info!("{error}");
+                }
+                Err(Failure::Recovery(error)) => tracing::warn!("{error}"),
+                Err(Failure::Commit(reason)) => tracing::warn!(
+                    "recovery {} of {} was not committed: {reason}",
+                    work.recovery_id,
+                    work.block
+                ),
             }
-            Err(Failure::Recovery(error)) => tracing::warn!("{error}"),
-            Err(Failure::Commit(reason)) => tracing::warn!(
-                "recovery {} of {} was not committed: {reason}",
-                work.recovery_id,
-                work.block
-            ),
+            next = primary.recoveries.borrow_mut().finish();
         }
-        drop(guard);
     });
 }
 
 enum Failure {
     Recovery(RecoveryError),
-    Commit(String),
+    Commit(Fault),
 }
 
 async fn coordinate_recovery<E: Env>(
@@ -98,9 +102,10 @@ async fn coordinate_recovery<E: Env>(
         delete: done.delete,
         members: done.members,
     };
-    commit_to_active(shard, commit)
+    // The NameNode rejects the result unless this is the latest recovery that it has started itself.
+    call_active(shard, commit)
         .await
-        .map_err(Failure::Commit)?;
+        .map_err(|error| Failure::Commit(error.fault))?;
     tracing::info!(
         "recovered {} with length {} and generation stamp {}",
         work.block,
@@ -110,25 +115,15 @@ async fn coordinate_recovery<E: Env>(
     Ok(())
 }
 
-/// Reports the result to the currently active NameNode, which may not be the one that requested the
-/// recovery. The NameNode rejects the result if it has since started another recovery.
-async fn commit_to_active<E: Env>(
-    shard: &Rc<Shard<E>>,
-    commit: datanode::Request,
-) -> Result<(), String> {
-    match with_timeout(shard, shard.notices.call_active(commit)).await {
-        Some(response) => response.map(drop).map_err(|fault| fault.to_string()),
-        None => Err("the NameNode is not responding".into()),
-    }
-}
-
 /// Returns the result of `call`, or `None` after the stream timeout. An unresponsive DataNode must
 /// not stall the recovery.
 async fn with_timeout<E: Env, T>(shard: &Rc<Shard<E>>, call: impl Future<Output = T>) -> Option<T> {
     shard.within(shard.config.stream_timeout_ms, call).await
 }
 
-/// Makes a single call to another DataNode.
+/// Makes a single call to another DataNode. A busy DataNode gets the whole stream timeout, but the
+/// call fails within seconds if the DataNode does not even answer probes. This gives up sooner than a
+/// pipeline does, because a mistake costs only a copy, and other recoveries are waiting.
 pub(super) async fn call<E: Env>(
     shard: &Rc<Shard<E>>,
     target: &ReplicaTarget,
@@ -140,7 +135,7 @@ pub(super) async fn call<E: Env>(
         .address_for(id)
         .ok_or_else(|| retry_fault(format!("malformed address {}", target.address)))?;
     let expect = Expect::node(Role::Datanode, target.name.clone());
-    let exchange = async {
+    let exchange = async |request: &Request| {
         let conn = shard
             .peers
             .connect(address, &expect)
@@ -152,9 +147,31 @@ pub(super) async fn call<E: Env>(
             None => retry_fault(error.to_string()),
         })
     };
-    with_timeout(shard, exchange)
-        .await
-        .unwrap_or_else(|| Err(retry_fault("timed out waiting for a response".into())))
+    let env = &shard.env;
+    let is_silent_for = async |ms| {
+        let probe = Box::pin(exchange(&Request::GetDatanodeInfo));
+        shard.within(ms, probe).await.is_none()
+    };
+    let silence = async {
+        let peers = &shard.silent_peers;
+        let was_silent = peers.borrow().contains(env.now(), target.datanode);
+        // A short probe does not renew the entry, or a distant DataNode would stay listed forever.
+        if !was_silent || !is_silent_for(REPROBE_TIMEOUT_MS).await {
+            loop {
+                env.sleep_until(env.now().after_ms(PROBE_INTERVAL_MS)).await;
+                if is_silent_for(PROBE_TIMEOUT_MS).await {
+                    break;
+                }
+            }
+            peers.borrow_mut().insert(env.now(), target.datanode);
+        }
+        Err(retry_fault("the DataNode is not responding".into()))
+    };
+    let (response, silence) = (pin!(exchange(request)), pin!(silence));
+    match with_timeout(shard, select(response, silence)).await {
+        Some(first) => first.factor_first().0,
+        None => Err(retry_fault("timed out waiting for a response".into())),
+    }
 }
 
 fn pool_of<E: Env>(shard: &Rc<Shard<E>>) -> BlockPoolId {
