@@ -5,6 +5,7 @@ use crate::plan::{Plan, Task};
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::string::String;
 use alloc::vec::Vec;
+use hadal_proto::topology::{Distance, availability_zone};
 use hadal_types::{Block, BlockId, DatanodeUuid};
 
 /// After this many consecutive failed moves, a DataNode is skipped for the rest of the iteration.
@@ -65,6 +66,8 @@ impl Source {
 pub struct Dispatch {
     limits: Limits,
     racks: BTreeMap<DatanodeUuid, String>,
+    /// Whether the NameNode spreads data over several availability zones.
+    has_zones: bool,
     sources: BTreeMap<DatanodeUuid, Source>,
     /// The sources that need more candidates.
     to_fetch: VecDeque<DatanodeUuid>,
@@ -114,7 +117,13 @@ impl Dispatch {
         for task in &plan.tasks {
             sources.entry(task.source).or_default().tasks.push(*task);
         }
+        let zones: BTreeSet<&str> = racks
+            .values()
+            .filter_map(|it| availability_zone(it))
+            .collect();
+        let has_zones = zones.len() > 1;
         Self {
+            has_zones,
             limits: Limits {
                 moves_per_node: limits.moves_per_node.max(1),
                 moves_max: limits.moves_max.max(1),
@@ -136,6 +145,11 @@ impl Dispatch {
             failed: 0,
             too_large: 0,
         }
+    }
+
+    /// Allows any move between availability zones, for a cluster whose placement ignores them.
+    pub fn ignore_availability_zones(&mut self) {
+        self.has_zones = false;
     }
 
     /// Returns the next source whose block list must be fetched. Pass the result to
@@ -232,7 +246,7 @@ impl Dispatch {
             let occupied = [&candidate.holders[..], &candidate.siblings].concat();
             if candidate.holders.contains(&id) && !self.moved.contains(&moved_key(block.id)) {
                 for (index, task) in source.tasks.iter().enumerate() {
-                    if !self.may_move(&occupied, task) {
+                    if !self.may_move(&occupied, task) || !self.keeps_zone_spread(candidate, task) {
                         continue;
                     }
                     let levels = &self.levels;
@@ -310,16 +324,39 @@ impl Dispatch {
         after.len() >= before.len() && on_rack.is_some_and(|count| *count <= max_per_rack)
     }
 
-    /// Chooses the DataNode that sends the data. Prefers an available node on the target's rack,
-    /// then the least busy node.
+    /// Returns whether a move leaves a block or group spread at least as evenly over the
+    /// availability zones.
+    fn keeps_zone_spread(&self, candidate: &Candidate, task: &Task) -> bool {
+        let zone = |node| self.rack(node).and_then(availability_zone);
+        let (from, to) = (zone(task.source), zone(task.target));
+        if !self.has_zones || from == to || from.is_none() {
+            return true;
+        }
+        let load = |of| {
+            candidate
+                .holders
+                .iter()
+                .chain(&candidate.siblings)
+                .filter(|it| zone(**it) == of)
+                .count()
+        };
+        match to {
+            Some(_) => load(to) < load(from),
+            // A rack that names no zone could be in any.
+            None => candidate.siblings.is_empty() && load(from) > 1,
+        }
+    }
+
+    /// Chooses the DataNode that sends the data. Prefers the available node that is nearest to the
+    /// target, then the least busy node.
     fn proxy(&self, holders: &[DatanodeUuid], target: DatanodeUuid) -> Option<DatanodeUuid> {
         let eligible = holders.iter().copied();
         eligible
             .filter(|node| self.is_free(*node) && !self.reached_failure_limit(*node))
             .min_by_key(|node| {
-                let is_off_rack = self.rack(*node) != self.rack(target);
+                let racks = self.rack(*node).zip(self.rack(target));
                 (
-                    is_off_rack,
+                    racks.map_or(Distance::Remote, |(from, to)| Distance::between(from, to)),
                     self.busy.get(node).copied().unwrap_or_default(),
                     *node,
                 )
@@ -470,6 +507,29 @@ mod tests {
         dispatch.handle_done(BlockId(12), true);
         assert!(dispatch.is_finished());
         assert_eq!((dispatch.bytes_moved, dispatch.moves), (100, 1));
+    }
+
+    #[test]
+    fn move_keeps_the_spread_over_availability_zones() {
+        let racks = [
+            (1, "/a/1"),
+            (2, "/a/2"),
+            (3, "/b/1"),
+            (4, "/b/2"),
+            (5, "/c/1"),
+        ];
+        let proxy = |holders: &[u64], ignores_zones| {
+            let mut dispatch = dispatch(&racks, &[(1, 4, 1000)], 10);
+            if ignores_zones {
+                dispatch.ignore_availability_zones();
+            }
+            dispatch.handle_blocks(id(1), [candidate(10, 100, holders)], false);
+            dispatch.poll_move().map(|it| it.proxy)
+        };
+        assert_eq!(proxy(&[1, 3], false), None);
+        assert_eq!(proxy(&[1, 3, 5], false), None);
+        assert_eq!(proxy(&[1, 2, 3], false), Some(id(3)));
+        assert_eq!(proxy(&[1, 3], true), Some(id(3)));
     }
 
     #[test]

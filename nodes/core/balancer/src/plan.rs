@@ -5,6 +5,7 @@ use crate::levels::Levels;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::string::String;
 use alloc::vec::Vec;
+use hadal_proto::topology::{Distance, availability_zone};
 use hadal_types::DatanodeUuid;
 
 /// How a DataNode's used space is measured.
@@ -102,8 +103,8 @@ fn percent_to_bytes(percent: f64, total: u64) -> u64 {
 ///
 /// Overutilized nodes are paired with underutilized nodes first, then with other nodes below the
 /// average. Underutilized nodes are then paired with other nodes above the average. Pairing happens
-/// within each rack first, then across racks. No node sends or receives more data than it needs to
-/// reach the average.
+/// within each rack first, then within each availability zone, then anywhere. No node sends or
+/// receives more data than it needs to reach the average.
 #[must_use]
 pub fn plan(nodes: &[NodeUsage], options: &PlanOptions) -> Plan {
     let used = |node: &NodeUsage| match options.policy {
@@ -167,30 +168,39 @@ pub fn plan(nodes: &[NodeUsage], options: &PlanOptions) -> Plan {
     for nodes in [&mut over, &mut above, &mut below, &mut under] {
         nodes.sort_by(|a, b| deviation(b).total_cmp(&deviation(a)));
     }
-    for same_rack in [true, false] {
-        pair(&mut over, &mut under, same_rack, &mut plan.tasks);
-        pair(&mut over, &mut below, same_rack, &mut plan.tasks);
-        pair(&mut above, &mut under, same_rack, &mut plan.tasks);
+    for reach in [Distance::SameRack, Distance::SameZone, Distance::Remote] {
+        pair(&mut over, &mut under, reach, &mut plan.tasks);
+        pair(&mut over, &mut below, reach, &mut plan.tasks);
+        pair(&mut above, &mut under, reach, &mut plan.tasks);
     }
     plan
 }
 
-/// Pairs sources with targets. If `same_rack` is set, pairs only nodes on the same rack.
+/// Returns a name that the nodes within `reach` of each other share.
+fn domain(node: &NodeUsage, reach: Distance) -> Option<&str> {
+    match reach {
+        Distance::SameRack => Some(&node.rack),
+        Distance::SameZone => availability_zone(&node.rack),
+        Distance::Remote => None,
+    }
+}
+
+/// Pairs sources with the targets that are within `reach`.
 fn pair(
     sources: &mut [NodeBudget<'_>],
     targets: &mut [NodeBudget<'_>],
-    same_rack: bool,
+    reach: Distance,
     tasks: &mut Vec<Task>,
 ) {
     let mut queues: BTreeMap<_, VecDeque<_>> = BTreeMap::new();
     for target in targets {
-        let rack = same_rack.then_some(&target.node.rack);
-        queues.entry(rack).or_default().push_back(target);
+        queues
+            .entry(domain(target.node, reach))
+            .or_default()
+            .push_back(target);
     }
     for source in sources {
-        let queue = queues
-            .entry(same_rack.then_some(&source.node.rack))
-            .or_default();
+        let queue = queues.entry(domain(source.node, reach)).or_default();
         while source.available > 0
             && let Some(target) = queue.front_mut()
         {

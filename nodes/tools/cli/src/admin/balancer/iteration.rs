@@ -6,6 +6,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use hadal_balancer::{Candidate, Dispatch, Limits, Move, Plan};
 use hadal_client_core::{ClientError, FaultClass};
+use hadal_config::config::Placement;
 use hadal_proto::admin::{BlocksPage, DatanodeStatus, Request, Response};
 use hadal_proto::client::ReplicaTarget;
 use hadal_proto::storage::StorageType;
@@ -122,6 +123,19 @@ impl<'a> Mover<'a> {
         }
     }
 
+    fn dispatch(
+        &self,
+        plan: &Plan,
+        racks: BTreeMap<DatanodeUuid, String>,
+        moved: BTreeSet<BlockId>,
+    ) -> Dispatch {
+        let mut dispatch = Dispatch::new(plan, racks, moved, self.limits());
+        if self.operator.config.namenode.placement == Placement::Racks {
+            dispatch.ignore_availability_zones();
+        }
+        dispatch
+    }
+
     fn limits(&self) -> Limits {
         let settings = &self.operator.config.balancer;
         Limits {
@@ -155,8 +169,7 @@ impl<'a> Mover<'a> {
         let from_start = moved_before.is_empty()
             && sources.all(|source| self.cursors.get(&source).copied().flatten().is_none());
         let mut smallest = u64::MAX;
-        let racks = nodes.racks.clone();
-        let mut dispatch = Dispatch::new(plan, racks, moved_before.clone(), self.limits());
+        let mut dispatch = self.dispatch(plan, nodes.racks.clone(), moved_before.clone());
         let (mut pages, mut copies) = (FuturesUnordered::new(), FuturesUnordered::new());
         let deadline = tokio::time::sleep(Duration::from_millis(settings.max_iteration_time.0));
         let mut deadline = std::pin::pin!(deadline);
@@ -242,8 +255,7 @@ impl<'a> Mover<'a> {
             return Ok(false);
         }
         let nodes = self.nodes().await?;
-        let racks = nodes.racks.clone();
-        let mut dispatch = Dispatch::new(plan, racks, BTreeSet::new(), self.limits());
+        let mut dispatch = self.dispatch(plan, nodes.racks.clone(), BTreeSet::new());
         let mut progress: BTreeMap<DatanodeUuid, (usize, Option<u64>)> = BTreeMap::new();
         while let Some(source) = dispatch.poll_source() {
             let (pages, after) = progress.get(&source).copied().unwrap_or_default();
