@@ -1,6 +1,7 @@
 //! Checks the health of a file's blocks.
 
 use crate::args::FsckArgs;
+use crate::availability_zones::{Dependence, ZoneTotals};
 use crate::group;
 use crate::policies::PolicySummary;
 use hadal_client_core::{FileStatus, LocatedBlock, LocatedBlocks};
@@ -38,6 +39,8 @@ pub(crate) struct ClusterState {
     /// The racks that have live DataNodes.
     pub(crate) racks: Names,
     states: BTreeMap<String, DatanodeState>,
+    /// Whether there are several availability zones, and the NameNode spreads blocks over them.
+    pub(crate) spreads_over_zones: bool,
 }
 
 impl ClusterState {
@@ -46,6 +49,7 @@ impl ClusterState {
         Self {
             racks: live.clone().map(|node| node.rack.clone()).collect(),
             states: live.map(|node| (node.name.clone(), node.state)).collect(),
+            spreads_over_zones: false,
         }
     }
 
@@ -113,6 +117,9 @@ pub(crate) struct BlockCheck {
     pub(crate) condition: Condition,
     /// The rack that has all replicas, or more of the block's group than the group can lose.
     pub(crate) overloaded_rack: Option<String>,
+    pub(crate) dependence: Dependence,
+    /// Whether the block depends on one availability zone, although placement tries to avoid that.
+    pub(crate) lacks_zones: bool,
 }
 
 impl BlockCheck {
@@ -140,8 +147,22 @@ impl BlockCheck {
                 .filter(|_| replication > 1 && cluster.racks.len() > 1)
                 .cloned(),
         };
+        let dependence = match condition {
+            Condition::Open | Condition::Missing | Condition::Corrupt => Dependence::default(),
+            _ => Dependence::of(&located, |node| {
+                use DatanodeState::{Decommissioned, InMaintenance, Stale};
+                !matches!(
+                    cluster.state_of(node),
+                    Some(Decommissioned | InMaintenance | Stale)
+                )
+            }),
+        };
         Self {
             overloaded_rack,
+            lacks_zones: cluster.spreads_over_zones
+                && expected > 1
+                && !dependence.zones().is_empty(),
+            dependence,
             located,
             replicas,
             expected,
@@ -151,6 +172,10 @@ impl BlockCheck {
 
     pub(crate) fn group(&self) -> Option<&LocatedGroup> {
         self.located.group.as_deref()
+    }
+
+    pub(crate) fn is_badly_distributed(&self) -> bool {
+        self.overloaded_rack.is_some() || self.lacks_zones
     }
 
     /// Returns whether some of the block's data is unreadable.
@@ -235,7 +260,7 @@ impl FileCheck {
         !self.has_lost_bytes
             && self.blocks.iter().all(|block| {
                 matches!(block.condition, Condition::Healthy | Condition::Open)
-                    && block.overloaded_rack.is_none()
+                    && !block.is_badly_distributed()
             })
     }
 
@@ -282,6 +307,7 @@ pub(crate) struct Tally {
     pub(crate) replicated: Totals,
     pub(crate) coded: Totals,
     pub(crate) policies: PolicySummary,
+    pub(crate) availability_zones: ZoneTotals,
 }
 
 /// The totals for either replicated blocks or erasure coding groups. A group counts as one block.
@@ -330,7 +356,7 @@ impl Totals {
         });
         self.unverified += u64::from(health == Some(GroupHealth::Unverified));
         self.unverifiable += u64::from(health == Some(GroupHealth::Unverifiable));
-        self.badly_distributed += u64::from(block.overloaded_rack.is_some());
+        self.badly_distributed += u64::from(block.is_badly_distributed());
         self.under += u64::from(block.condition == Condition::UnderReplicated);
         self.over += u64::from(block.condition == Condition::OverReplicated);
         self.corrupt += u64::from(block.condition == Condition::Corrupt);
@@ -383,6 +409,7 @@ impl Tally {
         }
         for blocks in file.by_group() {
             self.totals(blocks[0].group().is_some()).add(blocks);
+            self.availability_zones.add(&blocks[0].dependence);
         }
         // Blocks in the trash stay where they are, so no policy applies to them.
         let is_in_trash = file.is_in_trash();
@@ -500,6 +527,7 @@ pub(crate) mod tests {
         ClusterState {
             racks: Names::new(),
             states: states.into(),
+            spreads_over_zones: false,
         }
     }
 
@@ -519,6 +547,27 @@ pub(crate) mod tests {
                 .overloaded_rack
                 .is_none()
         );
+    }
+
+    #[test]
+    fn replicas_must_be_known_to_be_in_two_availability_zones() {
+        let mut block = file("/f", &[2], false).blocks.remove(0).located;
+        block.locations[0].rack = "/a/1".into();
+        let only_a = || Dependence::Zones(["/a".into()].into());
+        for (name, rack, expected) in [
+            ("dn1", "/b/1", Dependence::default()),
+            ("dn1", "/a/2", only_a()),
+            ("dn1", "/default-rack", Dependence::Unknown),
+            // This node is decommissioned.
+            ("dn8", "/b/1", only_a()),
+        ] {
+            let other = &mut block.locations[1];
+            (other.name, other.rack) = (name.into(), rack.into());
+            assert_eq!(
+                BlockCheck::new(block.clone(), 2, &cluster()).dependence,
+                expected
+            );
+        }
     }
 
     #[test]

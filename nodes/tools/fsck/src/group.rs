@@ -255,6 +255,21 @@ mod tests {
     }
 
     #[test]
+    fn group_that_cannot_lose_an_availability_zone_is_counted() {
+        for (zones, count) in [("aabbcc", 0), ("aaabcb", 1)] {
+            let mut file = coded(true, &[0, 1, 2, 3, 4, 4], GroupHealth::Verified);
+            let mut located = file.blocks.remove(0).located;
+            let members = &mut located.group.as_mut().unwrap().members;
+            for (member, zone) in members.iter_mut().zip(zones.chars()) {
+                member.target.rack = format!("/{zone}/{}", member.index);
+            }
+            file.blocks
+                .push(BlockCheck::new(located, 3, &ClusterState::default()));
+            assert_output(&file, &[&format!("without /a:\t{count}"), "without /b:\t0"]);
+        }
+    }
+
+    #[test]
     fn conversion_is_not_damage() {
         let replicas = [0, 0, 0, 1, 1, 1, 2, 2, 2];
         assert!(coded(false, &replicas, GroupHealth::Unverified).has_no_problems());

@@ -5,6 +5,7 @@
 #![forbid(unsafe_code)]
 
 mod args;
+mod availability_zones;
 mod block;
 mod check;
 mod corrupt;

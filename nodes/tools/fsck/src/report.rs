@@ -120,6 +120,12 @@ fn findings(file: &FileCheck, pool: &str, args: &FsckArgs) -> Vec<String> {
                 " Replica placement policy is violated for {id}. {reason}."
             ));
         }
+        if block.lacks_zones {
+            findings.push(format!(
+                " {id} would not survive the loss of availability zone {}.",
+                block.dependence.zones().join(" or ")
+            ));
+        }
     }
     findings
 }
@@ -233,6 +239,19 @@ pub(crate) fn summary(tally: &Tally) -> Vec<String> {
         format!(" Unverified block groups:\t{}", tally.coded.unverified),
         format!(" Unverifiable block groups:\t{}", tally.coded.unverifiable),
     ]);
+    if let Some(counts) = tally.availability_zones.by_zone(&tally.racks) {
+        lines.extend([String::new(), "Availability Zones:".into()]);
+        for (zone, count) in counts {
+            lines.push(format!(
+                " Blocks and groups unreadable without {zone}:\t{count}"
+            ));
+        }
+        if let count @ 1.. = tally.availability_zones.unknown {
+            lines.push(format!(
+                " Blocks and groups that rely on racks without a zone:\t{count}"
+            ));
+        }
+    }
     lines
 }
 
@@ -349,7 +368,7 @@ fn section(totals: &Totals, wording: &Wording, replicated: Option<&Tally>) -> Ve
 /// Returns the summary as JSON. The counters for blocks include the groups.
 pub(crate) fn summary_json(tally: &Tally) -> Value {
     let (replicated, coded) = (&tally.replicated, &tally.coded);
-    json!({
+    let mut value = json!({
         "datanodes": tally.datanodes.len(),
         "racks": tally.racks.len(),
         "total_directories": tally.directories,
@@ -378,7 +397,13 @@ pub(crate) fn summary_json(tally: &Tally) -> Value {
             "unverified": coded.unverified,
             "unverifiable": coded.unverifiable,
         },
-    })
+    });
+    let zones = &tally.availability_zones;
+    if let Some(counts) = zones.by_zone(&tally.racks) {
+        value["availability_zones"] =
+            json!({ "unreadable_without": counts, "unknown": zones.unknown });
+    }
+    value
 }
 
 fn group_json(located: &LocatedGroup) -> Value {
@@ -398,7 +423,7 @@ fn group_json(located: &LocatedGroup) -> Value {
 /// Returns one file's results as JSON.
 pub(crate) fn file_json(file: &FileCheck, blocks: bool) -> Value {
     let count = |condition| file.count(condition).0;
-    let badly_distributed = file.by_group().filter(|it| it[0].overloaded_rack.is_some());
+    let badly_distributed = file.by_group().filter(|it| it[0].is_badly_distributed());
     let mut value = json!({
         "path": file.path,
         "length": file.length,

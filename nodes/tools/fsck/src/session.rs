@@ -1,6 +1,7 @@
 //! The inputs and outputs of one check.
 
 use crate::args::FsckArgs;
+use crate::availability_zones::zones_of;
 use crate::check::ClusterState;
 use anyhow::{Result, anyhow, bail};
 use hadal_client_core::{ClientError, Dfs, FaultClass, NamenodeAddress};
@@ -80,10 +81,16 @@ impl Fsck {
     }
 
     pub(crate) async fn cluster_state(&self) -> Result<ClusterState> {
-        match self.admin(Request::DatanodeReport).await? {
-            Response::Datanodes { nodes, .. } => Ok(ClusterState::new(&nodes)),
+        let mut cluster = match self.admin(Request::DatanodeReport).await? {
+            Response::Datanodes { nodes, .. } => ClusterState::new(&nodes),
             other => bail!("unexpected response {}", other.name()),
+        };
+        if zones_of(&cluster.racks).len() > 1
+            && let Response::NamenodeStats { stats } = self.admin(Request::NamenodeStats).await?
+        {
+            cluster.spreads_over_zones = stats.is_zone_aware;
         }
+        Ok(cluster)
     }
 }
 

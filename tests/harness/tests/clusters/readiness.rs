@@ -61,6 +61,55 @@ fn nodes_may_stop_only_while_the_rest_can_serve() {
 }
 
 #[test]
+fn tools_say_whether_the_cluster_can_lose_an_availability_zone() {
+    let _turn = take_turn();
+    let cluster = TestCluster::start_with(2, 2);
+    let place =
+        |id: &str, zone: &str| cluster.reconfigure(id, &[("rack", &format!("\"/{zone}/r1\""))]);
+    let await_output =
+        |line: &str, parts: &[&str]| await_text(parts, || cluster.hadal(line).stdout);
+    for (ids, zone) in [(["nn1", "jn1", "dn1"], "a"), (["nn2", "jn2", "dn2"], "b")] {
+        ids.into_iter().for_each(|id| place(id, zone));
+    }
+    cluster.write_local("data", "content");
+    cluster.await_put("data", "/file");
+    let stop_a = "ok-to-stop --availability-zone a";
+    await_output(
+        "status",
+        &["zones /a, /b; unknown", "the zone of jn3 is unknown"],
+    );
+    await_output(stop_a, &["lose its quorum", "count as stopped: jn3;"]);
+
+    place("jn3", "a");
+    await_output("status", &["without /a, the journal would have no quorum"]);
+
+    place("jn3", "c");
+    await_output("status", &["zones /a, /b, /c; survives"]);
+    await_output("fsck /", &["without /a:\t0", "without /b:\t0"]);
+    let verdict = cluster
+        .hadal(&format!("{stop_a} --wait 1m --json"))
+        .ok()
+        .json();
+    assert_eq!(verdict["ids"], serde_json::json!(["dn1", "jn1", "nn1"]));
+    await_text(&["unknown availability zone /d"], || {
+        cluster.hadal("ok-to-stop --availability-zone d").stderr
+    });
+    let client = TestClient::new(&cluster);
+    let (active, _) = Roles::new(&cluster, &client).settled();
+    expect(
+        &cluster,
+        &active,
+        "/metrics",
+        200,
+        "zone_loss{part=\"quorum\"} 1",
+    );
+
+    place("dn2", "a");
+    await_output("status", &["fewer than two zones have live DataNodes"]);
+    await_output(stop_a, &["files would become unavailable", "/file"]);
+}
+
+#[test]
 fn files_of_every_nameservice_keep_a_datanode_running() {
     let _turn = take_turn();
     let cluster = TestCluster::start_federated(2, 1, 1);

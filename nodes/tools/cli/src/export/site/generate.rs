@@ -4,8 +4,10 @@ use super::{Properties, Site};
 use crate::setup::client_config::document;
 use crate::setup::hadoop_security;
 use anyhow::Result;
+use hadal_config::config::Placement;
 use hadal_config::{Config, hadoop_site};
 use hadal_export::plan::hdfs_name;
+use hadal_proto::topology::availability_zone;
 use std::path::Path;
 
 /// Written even if Hadal has its default, because HDFS's differs in some versions.
@@ -52,6 +54,13 @@ fn tunables(config: &Config) -> Properties {
     }
     if config.namenode.trash_interval.0.is_none() && config.import.namenode_dirs.is_empty() {
         set(&mut all, "fs.trash.interval", 24 * 60);
+    }
+    if config.namenode.placement == Placement::RackFaultTolerant {
+        set(
+            &mut all,
+            "dfs.block.replicator.classname",
+            "org.apache.hadoop.hdfs.server.blockmanagement.BlockPlacementPolicyRackFaultTolerant",
+        );
     }
     let datanode = &config.datanode;
     if is_set(&datanode.rack_script) {
@@ -276,6 +285,7 @@ pub(super) fn advice(config: &Config, is_dev: bool) -> Vec<String> {
         (is_ha, "automatic failover needs ZooKeeper, and is off. Run `hdfs haadmin -transitionToActive` once HDFS is up, and `-transitionToObserver` for any observers"),
         (is_ha && ports_differ, "the JournalNodes have different ports. Correct dfs.journalnode.rpc-address on each"),
         (!is_dev && has_host_lists, "Hadal's host lists are not carried over. Set dfs.hosts and dfs.hosts.exclude"),
+        (availability_zone(&datanode.rack).is_some(), "HDFS spreads replicas over racks, but not over availability zones. To keep them in several zones, make each zone one rack"),
         (datanode.rack != "/default-rack" && !has_topology, "HDFS looks racks up on its NameNodes. Put each host's datanode.rack into net.topology.table.file.name"),
     ];
     rows.into_iter()
