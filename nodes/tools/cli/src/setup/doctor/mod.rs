@@ -41,6 +41,7 @@ pub(crate) fn run(global: &Global, console: Arc<Console>, args: &DoctorArgs) -> 
     let cluster = cluster::Cluster::query(config)?;
     let mut findings = machine::check();
     findings.extend(network::buffers());
+    findings.extend(network::hadoop_send_buffer());
     findings.extend(interface::check(config));
     findings.extend(storage::check(&storage::directories(config, &args.dirs)));
     findings.extend(storage::disks(config));

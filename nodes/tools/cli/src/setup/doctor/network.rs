@@ -1,8 +1,8 @@
-//! Checks UDP buffer sizes and the ports that this host's nodes need.
+//! Checks socket buffer sizes and the ports that this host's nodes need.
 
 use super::cluster::Cluster;
 use super::finding::{Finding, Verdict};
-use hadal_config::{Address, Config};
+use hadal_config::{Address, Config, hadoop_clients};
 use hadal_quic::host;
 use hadal_shard::udp;
 use std::fmt::{self, Display, Formatter};
@@ -43,6 +43,35 @@ pub(super) fn buffers() -> Vec<Finding> {
             ),
         )
     }]
+}
+
+/// Checks that Hadoop's clients get the send buffer that `hadal client-config` sets. [`buffers`]
+/// does not show this, because a privileged process may exceed the limit.
+pub(super) fn hadoop_send_buffer() -> Option<Finding> {
+    // Older kernels hide this file from containers.
+    let limit = std::fs::read_to_string("/proc/sys/net/core/wmem_max").ok()?;
+    Some(judge_send_buffer(limit.trim().parse().ok()?))
+}
+
+fn judge_send_buffer(limit: u64) -> Finding {
+    let (check, name) = ("TCP send buffer", "dfs.client.socket.send.buffer.size");
+    let setting = hadoop_clients::DATANODES.iter().find(|it| it.0 == name);
+    let wanted: u64 = setting
+        .and_then(|it| it.1.parse().ok())
+        .expect("the generated settings include a size");
+    let detail = format!("net.core.wmem_max is {limit}");
+    if limit >= wanted {
+        return Finding::good(check, detail);
+    }
+    Finding::new(
+        check,
+        Verdict::Poor,
+        format!("{detail}, which caps the generated {name} of {wanted}"),
+        format!(
+            "Hadoop clients on this host may write slowly, and wait minutes for a silent DataNode: run `sysctl -w net.core.wmem_max={}'",
+            udp::BUFFER_BYTES
+        ),
+    )
 }
 
 /// The transport protocol of a port.
@@ -226,5 +255,11 @@ mod tests {
         assert_eq!(verdict(address, None), Verdict::Skipped);
         assert!(!is_local_address(&address.into()));
         assert!(is_local_address(&"localhost:8020".parse().unwrap()));
+    }
+
+    #[test]
+    fn capped_send_buffer_is_reported() {
+        assert_eq!(judge_send_buffer(212_992).verdict, Verdict::Poor);
+        assert_eq!(judge_send_buffer(4 << 20).verdict, Verdict::Good);
     }
 }
