@@ -48,6 +48,7 @@ mod staging;
 mod staging_model;
 mod stale_metadata;
 mod standby_reads;
+mod standby_safe_mode;
 mod striped;
 mod support;
 mod trash;
