@@ -16,11 +16,17 @@ initialize: true
 # Hadal's settings, by section, as in {namenode: {block_size: 256MiB}}.
 settings: {}
 # More files for /etc/hadal, by name, such as krb5.conf or hadoop-policy.xml. Changing one does not
-# restart any pod.
+# restart any pod. A file named client-racks gives the NameNodes the /ZONE/RACK of client subnets.
 files: {}
 
 namenode:
   replicas: 2
+  # How many of the replicas are observers, which serve reads and never become active. They are the
+  # pods with the highest numbers. For failover, leave at least two others.
+  observers: 0
+  # Gives each NameNode a ClusterIP Service for Hadoop's clients, which are slow to notice that a pod
+  # has a new address. Has no effect with Kerberos, whose principals name the pods.
+  stableAddresses: true
   # Also holds the audit log, which takes up to 5.3 GiB. An empty class selects the default one.
   storage: {size: 20Gi, storageClass: ""}
   # The remaining values exist for all three roles.
@@ -58,6 +64,9 @@ datanode:
   # The host name in block locations, with the same variables as in `env`. The default is the pod's
   # DNS name, or $(NODE_NAME) with `hostNetwork`.
   hostname: ""
+  # A directory on each machine's tmpfs for write buffers, which speed up `hflush`. It must exist,
+  # belong to `runAsUser` and have mode 0700. Mounting it needs the `privileged` policy.
+  writeBufferHostPath: ""
   resources:
     requests: {cpu: 100m, memory: 256Mi}
 
@@ -81,6 +90,18 @@ admin:
 # Whether pods of one role must run on different machines (`required`) or merely should
 # (`preferred`). Use `required` in production: DataNodes that share a machine fail together.
 antiAffinity: preferred
+
+availabilityZones:
+  # Gives each node the rack /ZONE/RACK from its machine's labels, and spreads the pods over the zones.
+  enabled: false
+  zoneLabel: topology.kubernetes.io/zone
+  # If this is empty, each machine counts as a rack.
+  rackLabel: ""
+  # Whether JournalNodes and NameNodes must be spread evenly (`required`) or merely should
+  # (`preferred`). A role's own `topologySpreadConstraints` replace the chart's.
+  spread: preferred
+  # Lets the ServiceAccount RELEASE-topology `get` Nodes, which takes a cluster administrator.
+  createClusterRole: true
 
 # Puts NameNodes and DataNodes on their machines' network. The `restricted` policy forbids this.
 hostNetwork: false

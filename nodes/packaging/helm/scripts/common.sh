@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Sourced by the Jobs, which edit a Secret or a ConfigMap as a directory with one file per entry.
+# Sourced by all scripts. The Jobs edit a Secret or a ConfigMap as a directory with one file per entry.
 set -euo pipefail
 shopt -s nullglob inherit_errexit
 trap 'exit 143' TERM
@@ -14,12 +14,15 @@ fail() { echo "error: $*" >&2; exit 1; }
 
 # api METHOD PATH [CURL OPTION...]: calls the Kubernetes API. A GET prints {} for a missing object.
 api() {
-  local group=api/v1 status
-  [[ $2 != statefulsets/* ]] || group=apis/apps/v1
+  local scope=api/v1/namespaces/$namespace status
+  case $2 in
+    statefulsets/*) scope=apis/apps/v1/namespaces/$namespace ;;
+    nodes/*) scope=api/v1 ;;
+  esac
   status=$(curl --silent --show-error --max-time 30 --retry 3 --retry-connrefused --request "$1" \
     --cacert $account/ca.crt --header @<(echo "Authorization: Bearer $(<$account/token)") \
     --output response --write-out '%{http_code}' "${@:3}" \
-    "https://$KUBERNETES_SERVICE_HOST:$KUBERNETES_SERVICE_PORT/$group/namespaces/$namespace/$2")
+    "https://$KUBERNETES_SERVICE_HOST:$KUBERNETES_SERVICE_PORT/$scope/$2")
   case $1,$status in
     *,2??) cat response ;;
     GET,404) echo '{}' ;;

@@ -144,6 +144,11 @@ publish_client_config() {
   local dir=/etc/hadal-client
   load configmaps client
   hadal client-config --hadoop --dir $dir
+  # Each Service is named after its pod. HTTPS keeps the pods' own names, which the certificates list.
+  if [ "$(new .stableAddresses)" = true ]; then
+    jq -Rr 'if test("dfs.namenode.rpc-address") then sub("(?<pod><value>[^.]+)[.][^.]+"; .pod) else . end' $dir/hdfs-site.xml >hdfs-site.xml
+    cp hdfs-site.xml $dir
+  fi
   cp /etc/hadal/hadal.toml $dir
   save configmaps client $dir
 }

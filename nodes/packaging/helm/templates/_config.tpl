@@ -7,6 +7,16 @@
 {{ .Values.nameservice | default .Release.Name }}
 {{- end }}
 
+{{/* The IDs of the observers, as a JSON list. */}}
+{{- define "hadal.observers" -}}
+{{- $values := .Values.namenode }}
+{{- $ids := list }}
+{{- range untilStep (sub $values.replicas $values.observers | int) (int $values.replicas) 1 }}
+  {{- $ids = printf "%s-namenode-%d" $.Release.Name . | append $ids }}
+{{- end }}
+{{- toJson $ids }}
+{{- end }}
+
 {{- define "hadal.ports" -}}
 namenode: {rpc: 8020, http: 9870}
 journalnode: {rpc: 8485, http: 8480}
@@ -39,6 +49,15 @@ datanode:
   hostname: ""
   # A pod has no lasting storage besides its disks, and does not start until they are mounted.
   state_dir: ""
+  {{- if .Values.datanode.writeBufferHostPath }}
+  write_buffer_dir: /run/hadal-buffers
+  {{- end }}
+  {{- if (.Values.availabilityZones).enabled }}
+  # Each pod sets its own rack in the environment.
+  rack: null
+  rack_table: null
+  rack_script: null
+  {{- end }}
   dirs:
     {{- range .Values.datanode.disks }}
     - "[{{ .type | default "DISK" }}]/data/{{ .name }}/hadal"
@@ -47,7 +66,9 @@ datanode:
 hadoop: {listen: 0.0.0.0, domain_socket: ""}
 s3: {listen: "0.0.0.0:9878", admin_listen: "0.0.0.0:9879"}
 console: {enabled: true}
-ha: {automatic: true}
+ha:
+  automatic: true
+  observers: {{ if .Values.namenode.observers }}{{ include "hadal.observers" . }}{{ end }}
 audit: {dir: /var/lib/hadal/audit}
 security: {keytab: /etc/hadal-keytab/keytab}
 tls:

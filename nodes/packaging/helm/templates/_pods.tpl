@@ -30,7 +30,7 @@ metadata:
   {{- $annotations := dict "hadal/config" (include "hadal.toml" .) }}
   annotations: {{ merge $annotations ($values.podAnnotations | default dict) | toJson }}
 spec:
-  # Only the Jobs call the Kubernetes API.
+  # Only the Jobs get a token in every container.
   automountServiceAccountToken: {{ ne $component $role }}
   enableServiceLinks: false
   securityContext: {{ toJson $.Values.podSecurityContext }}
@@ -63,6 +63,10 @@ spec:
       {{- end }}
     {{- with $values.keytabSecret }}
     - {name: hadal-keytab, secret: {secretName: {{ quote . }}, defaultMode: 288}}
+    {{- end }}
+    {{- with $values.writeBufferHostPath }}
+    # An emptyDir would take flushed bytes with it when the pod is deleted.
+    - {name: hadal-buffers, hostPath: {path: {{ quote . }}, type: Directory}}
     {{- end }}
     # The Jobs keep keys here, which should not reach a disk.
     - name: hadal-tmp
@@ -103,6 +107,9 @@ env:
   # krb5.conf may name a kernel keyring or a KCM daemon, which a container lacks.
   - {name: KRB5CCNAME, value: "MEMORY:gateway"}
   {{- end }}
+  {{- if and (eq $role "namenode") (hasKey $.Values.files "client-racks") }}
+  - {name: HADAL_DATANODE__RACK_TABLE, value: /etc/hadal/client-racks}
+  {{- end }}
   {{- if eq $role "datanode" }}
   {{- $podHost := printf "$(POD_NAME).%s" (include "hadal.domain" $) }}
   - name: HADAL_DATANODE__HOSTNAME
@@ -119,9 +126,35 @@ volumeMounts:
   {{- if $values.keytabSecret }}
   - {name: hadal-keytab, mountPath: /etc/hadal-keytab, readOnly: true}
   {{- end }}
+  {{- if $values.writeBufferHostPath }}
+  - {name: hadal-buffers, mountPath: /run/hadal-buffers}
+  {{- end }}
   {{- range $values.disks }}
   - {name: {{ quote .name }}, mountPath: /data/{{ .name }}}
   {{- end }}
+{{- end }}
+
+{{- define "hadal.zoneSpread" -}}
+{{- $ := first . }}
+{{- $zones := $.Values.availabilityZones }}
+{{- $labels := include "hadal.labels" . | fromYaml | toJson }}
+{{- $observers := and (eq (last .) "namenode") (include "hadal.observers" $ | fromJsonArray) }}
+{{- /* Scaling down can leave the DataNodes uneven, and their volumes cannot follow them to another zone. */}}
+{{- $isRequired := and (eq $zones.spread "required") (ne (last .) "datanode") }}
+- topologyKey: {{ quote $zones.zoneLabel }}
+  maxSkew: 1
+  whenUnsatisfiable: {{ ternary "DoNotSchedule" "ScheduleAnyway" $isRequired }}
+  # Otherwise, a zone that is down would count as empty, and keep pods from restarting in the others.
+  nodeTaintsPolicy: Honor
+  labelSelector:
+    matchLabels: {{ $labels }}
+    {{- with $observers }}
+    # Observers cannot take over, so the other NameNodes must be apart without counting them.
+    matchExpressions: [{key: statefulset.kubernetes.io/pod-name, operator: NotIn, values: {{ toJson . }}}]
+    {{- end }}
+{{- if and $observers $isRequired }}
+- {topologyKey: {{ quote $zones.zoneLabel }}, maxSkew: 1, whenUnsatisfiable: ScheduleAnyway, labelSelector: {matchLabels: {{ $labels }}}}
+{{- end }}
 {{- end }}
 
 {{- define "hadal.nodePod" -}}
@@ -129,7 +162,21 @@ volumeMounts:
 {{- $role := last . }}
 {{- $values := get $.Values $role }}
 {{- $ports := get (include "hadal.ports" $ | fromYaml) $role }}
+{{- /* After `--reuse-values`, the values may be those of a chart without this section. */}}
+{{- $hasZones := ($.Values.availabilityZones).enabled }}
 {{- include "hadal.pod" . }}
+  {{- if $hasZones }}
+    - name: hadal-account
+      projected:
+        sources:
+          - serviceAccountToken: {path: token, expirationSeconds: 600}
+          - configMap: {name: kube-root-ca.crt}
+          - downwardAPI: {items: [{path: namespace, fieldRef: {fieldPath: metadata.namespace}}]}
+  serviceAccountName: {{ $.Release.Name }}-topology
+  {{- if not $values.topologySpreadConstraints }}
+  topologySpreadConstraints: {{- include "hadal.zoneSpread" . | trim | nindent 4 }}
+  {{- end }}
+  {{- end }}
   # A node exits within 30 seconds of SIGTERM.
   terminationGracePeriodSeconds: {{ ternary 1 (add $.Values.safeStopSeconds 60) ($values.idle | default false) }}
   {{- if and $.Values.hostNetwork (ne $role "journalnode") }}
@@ -145,11 +192,22 @@ volumeMounts:
       {{- else }}
       preferredDuringSchedulingIgnoredDuringExecution: [{weight: 100, podAffinityTerm: {{ $term }}}]
       {{- end }}
-  {{- if and (eq $role "namenode") (not $values.idle) }}
+  {{- if and (or $hasZones (eq $role "namenode")) (not $values.idle) }}
   initContainers:
+    {{- if $hasZones }}
+    - name: rack
+      {{- with $.Values.availabilityZones }}
+      command: [bash, /etc/hadal/rack.sh, {{ quote .zoneLabel }}, {{ .rackLabel | default "kubernetes.io/hostname" | quote }}]
+      {{- end }}
+      {{- include "hadal.container" . | nindent 6 }}
+        # The node itself never sees the token.
+        - {name: hadal-account, mountPath: /var/run/secrets/kubernetes.io/serviceaccount, readOnly: true}
+    {{- end }}
+    {{- if eq $role "namenode" }}
     - name: first-start
       command: [hadal, namenode, -firstStart, --id, $(POD_NAME)]
       {{- include "hadal.container" . | nindent 6 }}
+    {{- end }}
   {{- end }}
   containers:
     - name: {{ $role }}
@@ -157,7 +215,11 @@ volumeMounts:
       {{- if $values.idle }}
       command: [sleep, infinity]
       {{- else }}
+      {{- if $hasZones }}
+      command: [bash, -c, 'read -r rack </tmp/rack && HADAL_DATANODE__RACK=$rack exec hadal {{ $role }} --id "$POD_NAME"']
+      {{- else }}
       command: [hadal, {{ $role }}, --id, $(POD_NAME)]
+      {{- end }}
       ports:
         - {name: quic, containerPort: {{ $ports.rpc }}, protocol: UDP}
         - {name: http, containerPort: {{ $ports.http }}}

@@ -9,6 +9,7 @@ which GitOps tools use, and is not evaluated for a rollback. */}}
 nameservice: {{ include "hadal.nameservice" . | quote }}
 domain: {{ include "hadal.domain" . }}
 kerberos: {{ dig "security" "kerberos" false .Values.settings }}
+stableAddresses: {{ include "hadal.stableAddresses" . }}
 externalCa: {{ not (empty .Values.tls.volumes) }}
 gateways: {{ .Values.gateway.replicas }}
 s3Domains: {{ dig "s3" "domains" list .Values.settings | toJson }}

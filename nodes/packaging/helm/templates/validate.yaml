@@ -20,6 +20,10 @@
   {{- end }}
 {{- end }}
 
+{{- if ge (int .Values.namenode.observers) (int .Values.namenode.replicas) }}
+  {{- fail "namenode.observers leaves no NameNode that can become active: raise namenode.replicas, which includes the observers" }}
+{{- end }}
+
 {{- $datanodes := int .Values.datanode.replicas }}
 {{- $replication := dig "namenode" "replication" 3 $settings | int }}
 {{- if gt $replication $datanodes }}

@@ -19,13 +19,18 @@ hadal_settings: {}
 hadal_namenode: ""
 hadal_journalnode: ""
 hadal_datanode: ""
+# Makes the host's NameNode an observer, which serves reads and never becomes active.
+hadal_observer: false
 # The ID of the host's S3 gateway. Its settings, including its ports, are in the section `s3`.
 hadal_s3_gateway: ""
 # Required. The absolute path of the .deb or the RPM on the control machine.
 hadal_package: ""
 # Required for DataNodes. One directory per disk, as in `datanode.dirs`.
 hadal_data_dirs: []
+# As in /rack1.
 hadal_rack: ""
+# As in eu-west-1a. Set it for all hosts that have nodes, or for none. The rack becomes /ZONE/RACK.
+hadal_availability_zone: ""
 # The name or IP address at which nodes and clients reach the host. The default is `ansible_host`,
 # or else the host's name in the inventory.
 hadal_address: ""

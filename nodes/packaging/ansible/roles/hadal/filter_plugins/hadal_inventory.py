@@ -17,7 +17,7 @@ NAME = re.compile(r"(?!(ca|crl|.*-key)$)[A-Za-z0-9][A-Za-z0-9_.-]{0,63}$")
 #: Settings that the role derives from other variables, or does not support.
 RESERVED = re.compile(
     r"cluster\.(nameservices?|namenodes|journalnodes|shared_edits_dir)$|datanode\.dirs$"
-    r"|tls\.(dir|name|.*_file)$"
+    r"|tls\.(dir|name|.*_file)$|ha\.observers$"
 )
 #: The units' sandbox hides these directories, or makes them read-only or temporary.
 SANDBOXED = re.compile(r"/(boot|dev|etc|home|root|tmp|usr|var/tmp)(/|$)")
@@ -39,6 +39,15 @@ class Host:
     @property
     def ports(self):
         return {**DEFAULTS["hadal_ports"], **self["ports"]}
+
+    @property
+    def is_observer(self):
+        return str(self["observer"]).lower() == "true"
+
+    @property
+    def rack(self):
+        zone = self["availability_zone"]
+        return f"/{zone}{self['rack'] or '/default-rack'}" if zone else self["rack"]
 
     def endpoint(self, service):
         address = self.address
@@ -178,6 +187,14 @@ def value_problems(host):
             yield f"hadal_hdfs_control is {host['hdfs_control']}, which needs hadal_{key}."
     if host["rack"] and not host["rack"].startswith("/"):
         yield f"hadal_rack must start with a slash, as in /{host['rack']}."
+    if host["availability_zone"]:
+        if "/" in host["availability_zone"] or not re.fullmatch(r"(/[^/\s]+){2}", host.rack):
+            yield f"hadal_availability_zone and hadal_rack must add up to /ZONE/RACK, not {host.rack}."
+        for key in ("datanode.rack", "datanode.rack_table", "datanode.rack_script"):
+            if host.overrides.get(key):
+                yield f"{key} would override hadal_availability_zone. Set it to null."
+    if host.is_observer and not host["namenode"]:
+        yield "hadal_observer needs hadal_namenode, the observer's ID."
     for key in filter(RESERVED.match, host.merge("settings", "host_settings")):
         yield f"The role does not let you set {key}. See roles/hadal/defaults/main.yml."
     directories = [os.path.normpath(it) for it in sum(host.directories.values(), [])]
@@ -212,6 +229,11 @@ def cluster_problems(hosts):
             yield f"No host has hadal_{role}. A cluster needs at least one."
     if counts["journalnode"] and counts["journalnode"] % 2 == 0 and not first["imported_settings"]:
         yield f"Use an odd number of JournalNodes, usually 3, not {counts['journalnode']}."
+    if counts["namenode"] and all(host.is_observer for host in hosts if host["namenode"]):
+        yield "Every NameNode has hadal_observer, so none could become active."
+    unzoned = [host.name for host in hosts if host.nodes and not host["availability_zone"]]
+    if unzoned and any(host["availability_zone"] for host in hosts):
+        yield f"{', '.join(unzoned)}: hadal_availability_zone is required, because other hosts have it."
     gateways = filter(None, (host["s3_gateway"] for host in hosts))
     for name in duplicates([first.superuser, *gateways, *(node["id"] for node in nodes)]):
         yield f"The ID {name} is used twice. Each node, and the superuser, needs its own."
@@ -234,6 +256,7 @@ def hadal_cluster(names, hostvars):
     return {
         "problems": [],
         "members": members,
+        "observers": sorted(host["namenode"] for host in hosts if host.is_observer),
         "admin": hosts[0]["admin_host"] or namenode["host"],
         "has_gateways": any(host["s3_gateway"] for host in hosts),
         "packages": sorted({host["package"] for host in hosts}),
@@ -252,8 +275,10 @@ def settings_of(host, cluster):
     settings["datanode.http"] = host.endpoint("datanode_http")
     if host["data_dirs"]:
         settings["datanode.dirs"] = host["data_dirs"]
-    if host["rack"]:
-        settings["datanode.rack"] = host["rack"]
+    if host.rack:
+        settings["datanode.rack"] = host.rack
+    if cluster["observers"]:
+        settings["ha.observers"] = cluster["observers"]
     if host["client_networks"] or host["kerberos_realm"]:
         settings["hadoop.listen"] = "::" if ":" in host.address else "0.0.0.0"
         settings["hadoop.networks"] = host["client_networks"]

@@ -10,5 +10,7 @@
   changed_when: true
   when: _hadal_nameservice_status.active == _hadal_ids and _hadal_standbys | length > 0
   vars:
+    # A NameNode that the inventory has just made an observer is a standby until it restarts.
     _hadal_standbys: >-
-      {{ _hadal_nameservice_status.namenodes | selectattr('state', 'eq', 'standby') | sort(attribute='ready', reverse=true) }}
+      {{ _hadal_nameservice_status.namenodes | selectattr('state', 'eq', 'standby')
+         | rejectattr('id', 'in', _hadal.settings['ha.observers'] | default([])) | sort(attribute='ready', reverse=true) }}
