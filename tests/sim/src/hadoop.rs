@@ -6,6 +6,7 @@ mod connection;
 mod settings;
 mod writer;
 
+pub(crate) use client::Contacts;
 pub use client::{CLIENT_PROTOCOL, Client};
 pub use connection::{Connection, Error, JAVA_CHECKSUM, header_of, write_request};
 pub use settings::Settings;

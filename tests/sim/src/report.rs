@@ -41,6 +41,8 @@ pub enum Invariant {
     P16,
     /// Objects change atomically, running reads finish, and dead writers leak nothing.
     P17,
+    /// Under any single fault, applications see a pause of seconds and no error.
+    P18,
 }
 
 impl fmt::Display for Invariant {

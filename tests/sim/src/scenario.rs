@@ -182,6 +182,7 @@ pub fn registry() -> &'static [&'static dyn Scenario] {
         &crate::scenarios::cluster::StaleMetadata,
         &crate::scenarios::cluster::Year,
         &crate::scenarios::cluster::Liveness,
+        &crate::scenarios::cluster::Availability,
         &crate::scenarios::cluster::Erasure,
         &crate::scenarios::cluster::Tokens,
         &crate::scenarios::cluster::Zones,

@@ -130,6 +130,40 @@ fn calls_succeed_while_one_node_is_dead_or_sick() {
     assert_sweep_passes("liveness", 12, 4, &[]);
 }
 
+#[test]
+fn cluster_that_could_serve_does_serve() {
+    assert_sweep_passes("availability", 51, 1, &[]);
+}
+
+/// Each check must fail in its own right, not only after another one would have.
+#[cfg(planted_faults)]
+#[test]
+fn planted_faults_trip_each_availability_check() {
+    let scenario = find(Some("availability")).expect("the scenario exists");
+    // Every 51st seed has the same fault and layout as the first.
+    let cases = [
+        ("require-full-pipelines", 35, "failed to replace"),
+        ("wait-for-silent-namenode", 3, "takes longer than"),
+        ("long-lease", 3, "has not been replaced"),
+        ("step-down-on-lapse", 0, "hiccups caused elections"),
+        ("no-grace-for-silence", 0, "namespace reloads"),
+        ("keep-role-in-safe-mode", 15, "takes longer than"),
+        ("never-probe", 5, "takes longer than"),
+        ("ignore-silence", 1, "placement still chooses"),
+        ("keep-silence", 3, "placement still avoids"),
+        ("place-ignoring-zones", 0, "is badly spread"),
+        ("drop-recoveries", 50, "stayed open"),
+    ];
+    let is_missed = |(bug, first, message): &(&str, u64, &str)| {
+        !(*first..).step_by(51).take(12).any(|seed| {
+            let mut run = Run::new(scenario.name(), seed, 1, Some(bug));
+            run_caught(scenario, &mut run).is_err_and(|it| it.detail.contains(message))
+        })
+    };
+    let missed: Vec<_> = cases.into_iter().filter(is_missed).collect();
+    assert!(missed.is_empty(), "planted bugs not found: {missed:?}");
+}
+
 /// The cluster upholds its invariants, and the sweep triggers the events that the checks depend on.
 #[test]
 fn cluster_upholds_invariants() {

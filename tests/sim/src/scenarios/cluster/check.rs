@@ -168,7 +168,7 @@ pub(super) fn wait_until_healthy(
     healthy.get()
 }
 
-async fn stats_of(dfs: &Dfs, index: usize) -> Result<NamenodeStats, ClientError> {
+pub(super) async fn stats_of(dfs: &Dfs, index: usize) -> Result<NamenodeStats, ClientError> {
     let expect = Expect::node(Role::Namenode, namenode_name(index));
     match dfs
         .admin(namenode_address(index), &expect, &Request::NamenodeStats)

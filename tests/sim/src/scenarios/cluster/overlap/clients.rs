@@ -1,20 +1,17 @@
 //! Writers of both protocols, readers that tail their files, and lease recovery.
 
 use super::super::model::content;
-use super::super::workload::node_name;
+use super::super::output::{Outcome, Output};
 use super::ledger::File;
 use super::{BLOCK_BYTES, Testbed, WARM_UP};
 use crate::daemons::{self, Dfs, namenode_address};
-use crate::env::SimEnv;
 use crate::hadoop;
 use crate::node::NodeId;
 use crate::report::Invariant;
 use crate::rng::Rng;
-use hadal_client_core::{AppendOptions, CreateOptions, DfsOutputStream, SyncOptions};
+use hadal_client_core::{AppendOptions, CreateOptions, SyncOptions};
 use std::ops::Range;
 use std::rc::Rc;
-
-type Outcome<T = ()> = Result<T, Box<dyn std::error::Error>>;
 
 const DIR: &str = "/files";
 /// The maximum lengths of the files that are closed before the first fault.
@@ -40,42 +37,6 @@ enum Pace {
     /// Is silent until after the first fault, and for almost as long as Java's client can be
     /// without sending a heartbeat.
     Idle,
-}
-
-enum Output<'a> {
-    Native(Box<DfsOutputStream<SimEnv>>),
-    Java(Box<hadoop::Writer<'a>>),
-}
-
-impl Output<'_> {
-    async fn write(&mut self, bytes: &[u8]) -> Outcome {
-        match self {
-            Self::Native(stream) => Ok(stream.write_all(bytes).await?),
-            Self::Java(writer) => Ok(writer.write(bytes).await?),
-        }
-    }
-
-    async fn flush(&mut self, sync: Option<SyncOptions>) -> Outcome {
-        match (self, sync) {
-            (Self::Native(stream), Some(options)) => Ok(stream.hsync_with(options).await?),
-            (Self::Native(stream), None) => Ok(stream.hflush().await?),
-            (Self::Java(writer), _) => Ok(writer.flush(sync.is_some()).await?),
-        }
-    }
-
-    async fn close(self) -> Outcome {
-        match self {
-            Self::Native(mut stream) => Ok(stream.close().await?),
-            Self::Java(writer) => Ok(writer.close().await?),
-        }
-    }
-
-    fn pipeline(&self) -> Vec<String> {
-        match self {
-            Self::Native(stream) => stream.pipeline_nodes(),
-            Self::Java(writer) => writer.pipeline().iter().map(node_name).collect(),
-        }
-    }
 }
 
 struct Writer {
