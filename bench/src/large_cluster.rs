@@ -4,7 +4,7 @@
 //! From the top layer to the bottom:
 //!
 //! * `hdfs` repeats some of the events on Apache HDFS.
-//! * `events` acts on the `testbed`, which ties everything else together.
+//! * `events` and `outages` act on the `testbed`, which ties everything else together.
 //! * `recorder`, `timeline` and `results` measure and publish.
 //! * `clients` and `probe` are the load, and speak `rpc`.
 //! * `links`, `fleet` and `disks` are the DataNodes' connections, behavior and contents.
@@ -18,6 +18,7 @@ pub mod hdfs;
 mod image;
 mod layout;
 mod links;
+mod outages;
 mod probe;
 mod recorder;
 mod results;

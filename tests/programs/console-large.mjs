@@ -34,11 +34,11 @@ try {
   await check('the overview', () => page.goto(url), 'text=hdfs://large');
   await check('the DataNodes', click('link', 'DataNodes'), 'text=1 to 50 of 5,000 DataNodes');
   await check('sort by rack', click('button', 'Rack'), 'th[aria-sort=ascending]:has-text("Rack")');
-  await check('the next page', click('button', 'Next'), first('dn50'));
-  await check('reverse the order', click('button', 'Rack'), first('dn4980'));
+  await check('the next page', click('button', 'Next'), first('dn130'));
+  await check('reverse the order', click('button', 'Rack'), first('dn4960'));
   await check('search', () => page.getByRole('searchbox').fill('dn4321'), first('dn4321'));
   await check('clear the search', click('link', 'Show all 5,000'), 'text=of 5,000 DataNodes');
-  await check('filter by rack', () => page.getByLabel('Filter by rack').selectOption('/rack1'), '.pager:text-matches("^20 DataNodes")');
+  await check('filter by rack', () => page.getByLabel('Filter by rack').selectOption('/zone1/rack1'), '.pager:text-matches("^20 DataNodes")');
   await check('reload with the filter', () => page.reload(), '.pager:text-matches("^20 DataNodes")');
   await check('space by directory', click('link', 'Space'), first('warehouse'));
   await check('drill down', click('link', 'warehouse/'), 'tbody .remark');

@@ -2,7 +2,7 @@
 
 use super::disks::storage_of;
 use super::image::WORK;
-use super::layout::{Area, REPLICATION, directory_path, file_path};
+use super::layout::{Area, DISKS, EC_POLICY, REPLICATION, directory_path, file_path};
 use super::links::SharedFleet;
 use super::rpc::Rpc;
 use crate::image::BLOCK_BYTES;
@@ -17,7 +17,7 @@ use hadal_hadoop::hdfs::{ExtendedBlockProto, FsPermissionProto, parse_storage};
 use hadal_proto::datanode::ChangeKind;
 use hadal_types::{Block, BlockId, GenerationStamp, Random};
 use std::net::SocketAddr;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
 /// Hadoop's first pauses before it retries a call, and before it tries again to close a file.
@@ -51,7 +51,10 @@ impl Client {
     pub(super) async fn run(mut self, period: Duration, record: impl Fn(Result<()>)) {
         sleep(period * self.random.below(1 << 16) as u32 / (1 << 16)).await;
         loop {
+            let started = Instant::now();
             record(self.operate().await);
+            let longest = self.fleet.borrow().work.longest_operation;
+            self.fleet.borrow_mut().work.longest_operation = longest.max(started.elapsed());
             sleep(period).await;
         }
     }
@@ -86,10 +89,20 @@ impl Client {
                 };
                 let response: GetBlockLocationsResponseProto =
                     self.rpc.call("getBlockLocations", request).await?;
-                let mut blocks = response.locations.iter().flat_map(|it| &it.blocks);
+                let blocks = response.locations.iter().flat_map(|it| &it.blocks);
+                let reachable = blocks
+                    .flat_map(|it| &it.storage_ids)
+                    .filter_map(|it| parse_storage(it))
+                    .filter(|it| !self.fleet.borrow().is_silent(storage_of(*it) / DISKS))
+                    .count();
+                let needed = if area == Area::Striped {
+                    EC_POLICY.data().into()
+                } else {
+                    1_usize
+                };
                 ensure!(
-                    blocks.any(|it| !it.locs.is_empty()),
-                    "{path} has no locations"
+                    reachable >= needed,
+                    "{path} has only {reachable} reachable locations"
                 );
             }
             85..95 => {
@@ -187,9 +200,10 @@ impl Client {
         };
         for storage in &located.storage_ids {
             let storage = parse_storage(storage).context("malformed storage ID")?;
-            self.fleet
-                .borrow_mut()
-                .change(storage_of(storage), block, kind, None);
+            let (storage, fleet) = (storage_of(storage), &mut *self.fleet.borrow_mut());
+            fleet.work.last_chosen[fleet.disks.layout.zone_of(storage / DISKS)] =
+                Some(Instant::now());
+            fleet.change(storage, block, kind, None);
         }
         Ok((
             path,

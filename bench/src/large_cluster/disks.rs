@@ -268,7 +268,7 @@ impl Disks {
         let [high, low] = (node as u16).to_be_bytes();
         Registration {
             address: ([127, 1, high, low], port).into(),
-            rack: format!("/rack{}", node / self.layout.rack_nodes()),
+            rack: self.layout.rack_name(node),
             ..fake_datanode::registration(node, &self.info, self.usage(node))
         }
     }

@@ -3,6 +3,7 @@
 
 use super::disks::storages_of;
 use super::layout::{Area, DISKS, file_path};
+use super::outages;
 use super::servers::{NAMENODES, run};
 use super::testbed::Testbed;
 use crate::fake_datanode::node_name;
@@ -10,7 +11,7 @@ use anyhow::{Result, bail, ensure};
 use clap::ValueEnum;
 use futures_util::future::{join_all, try_join_all};
 use hadal_blockpool::Actor;
-use hadal_proto::admin::{DatanodeState, NamenodeStats, Request, Response};
+use hadal_proto::admin::{DatanodeState, NamenodeStats};
 use hadal_proto::datanode::ChangeKind;
 use hadal_types::Random;
 use rustix::process::{Resource, getrlimit};
@@ -44,11 +45,13 @@ pub(super) enum Event {
     Scrapes,
     PlannedFailover,
     Kill,
+    Hiccups,
     Checkpoint,
     Bootstrap,
     BlockReports,
     DeadDisk,
     DeadRack,
+    LostZone,
     ExcessFailover,
     Decommission,
     FullTier,
@@ -72,11 +75,13 @@ impl Event {
             Self::Scrapes => scrapes(bed).await,
             Self::PlannedFailover => planned_failover(bed).await,
             Self::Kill => kill(bed).await,
+            Self::Hiccups => outages::hiccups(bed).await,
             Self::Checkpoint => checkpoint(bed).await,
             Self::Bootstrap => bootstrap(bed).await,
             Self::BlockReports => block_reports(bed).await,
             Self::DeadDisk => dead_disk(bed).await,
             Self::DeadRack => dead_rack(bed).await,
+            Self::LostZone => outages::lost_zone(bed).await,
             Self::ExcessFailover => excess_failover(bed).await,
             Self::Decommission => decommission(bed).await,
             Self::FullTier => full_tier(bed).await,
@@ -310,12 +315,7 @@ async fn decommission(bed: &Testbed) -> Result<()> {
     bed.settle().await?;
     let copied = Instant::now();
     loop {
-        let report = bed
-            .servers
-            .ask_namenode(bed.active().await?.0, &Request::DatanodeReport);
-        let Response::Datanodes { nodes, .. } = report.await? else {
-            bail!("unexpected response to DatanodeReport")
-        };
+        let nodes = bed.datanode_report().await?;
         let done = nodes
             .iter()
             .filter(|it| it.state == DatanodeState::Decommissioned)

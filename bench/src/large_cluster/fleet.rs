@@ -2,7 +2,7 @@
 //! which NameNode they obey. This module has no sockets, and carries out commands on [`Disks`].
 
 use super::disks::{Disks, storage_of, storage_uuid, storages_of};
-use super::layout::DISKS;
+use super::layout::{DISKS, ZONES};
 use crate::fake_datanode::{digest_request, report_header, uuid_of};
 use crate::image::BLOCK_BYTES;
 use hadal_blockpool::{Actor, ActorConfig, ActorOutput, Admission, OfferService};
@@ -18,7 +18,7 @@ use hadal_types::{Block, DatanodeUuid, Epoch, Tick};
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::rc::Rc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
 /// A node's state for one NameNode.
@@ -53,6 +53,10 @@ pub(super) struct Work {
     pub(super) moves: usize,
     /// The replicas in full reports.
     pub(super) reported: usize,
+    /// When a client was last told to write to each zone.
+    pub(super) last_chosen: [Option<Instant>; ZONES],
+    /// The longest time that a client needed for an operation, which may be several calls.
+    pub(super) longest_operation: Duration,
 }
 
 pub(super) struct Fleet {
@@ -60,6 +64,8 @@ pub(super) struct Fleet {
     pub(super) work: Work,
     /// Makes the nodes lose their orders to delete, as if they had restarted.
     pub(super) ignores_deletions: bool,
+    /// The zone whose nodes are cut off. They keep their replicas.
+    pub(super) silent_zone: Option<usize>,
     config: ActorConfig,
     port: u16,
     nodes: Vec<Node>,
@@ -73,6 +79,7 @@ impl Fleet {
             disks,
             work: Work::default(),
             ignores_deletions: false,
+            silent_zone: None,
             config,
             port,
             nodes: Vec::new(),
@@ -86,6 +93,10 @@ impl Fleet {
 
     pub(super) fn is_up(&self, node: usize) -> bool {
         !self.nodes[node].links.is_empty()
+    }
+
+    pub(super) fn is_silent(&self, node: usize) -> bool {
+        self.silent_zone == Some(self.disks.layout.zone_of(node))
     }
 
     pub(super) fn running(&self) -> impl Iterator<Item = usize> {

@@ -10,6 +10,8 @@ use std::ops::Range;
 /// The disks in each DataNode. The first one is an SSD.
 pub(super) const DISKS: usize = 12;
 pub(super) const REPLICATION: usize = 3;
+/// The availability zones. Racks are dealt out to them in turn.
+pub(super) const ZONES: usize = 3;
 pub(super) const FILES_PER_DIR: usize = 100;
 /// RS-6-3.
 pub(super) const EC_POLICY: EcPolicy = EcPolicy::SYSTEM[0];
@@ -87,6 +89,18 @@ impl Layout {
         self.datanodes / self.rack_nodes()
     }
 
+    pub(super) fn zone_of(self, node: usize) -> usize {
+        node / self.rack_nodes() % ZONES
+    }
+
+    pub(super) fn rack_name(self, node: usize) -> String {
+        format!(
+            "/zone{}/rack{}",
+            self.zone_of(node),
+            node / self.rack_nodes()
+        )
+    }
+
     pub(super) fn nodes_of(self, racks: Range<usize>) -> Range<usize> {
         racks.start * self.rack_nodes()..racks.end * self.rack_nodes()
     }
@@ -133,40 +147,35 @@ impl Layout {
     }
 
     /// Calls `place` with the block number and the storage of every replica, in block order. The
-    /// placement is random, and satisfies the rack and storage policies.
+    /// placement is random, and satisfies the zone, rack and storage policies.
     pub(super) fn place_all(self, mut place: impl FnMut(usize, usize)) {
         let mut random = Random::new(1);
         let (racks, size, hot) = (self.racks(), self.rack_nodes(), self.files(Area::Hot));
-        let other = |random: &mut Random, than: usize, count: usize| {
-            (than + 1 + random.below(count - 1)) % count
+        let mut zones: [Vec<usize>; ZONES] =
+            std::array::from_fn(|zone| (zone..racks).step_by(ZONES).collect());
+        let storage_in = |random: &mut Random, rack: usize, is_ssd: bool| {
+            let disk = if is_ssd {
+                0
+            } else {
+                1 + random.below(DISKS - 1)
+            };
+            (rack * size + random.below(size)) * DISKS + disk
         };
         for number in 0..self.replicated() {
-            let first = random.below(self.datanodes);
-            let rack = other(&mut random, first / size, racks) * size;
-            let second = random.below(size);
-            for node in [
-                first,
-                rack + second,
-                rack + other(&mut random, second, size),
-            ] {
-                let is_ssd = node == first && hot.contains(&number);
-                place(
-                    number,
-                    node * DISKS
-                        + if is_ssd {
-                            0
-                        } else {
-                            other(&mut random, 0, DISKS)
-                        },
-                );
+            for replica in 0..REPLICATION {
+                let zone = &zones[(number + replica) % ZONES];
+                let rack = zone[random.below(zone.len())];
+                let is_ssd = replica == 0 && hot.contains(&number);
+                place(number, storage_in(&mut random, rack, is_ssd));
             }
         }
-        let mut racks: Vec<usize> = (0..racks).collect();
         for group in (self.replicated()..self.blocks).step_by(GROUP_WIDTH) {
-            random.shuffle(&mut racks);
-            for (number, rack) in (group..).zip(&racks[..GROUP_WIDTH]) {
-                let node = rack * size + random.below(size);
-                place(number, node * DISKS + other(&mut random, 0, DISKS));
+            for zone in &mut zones {
+                random.shuffle(zone);
+            }
+            for member in 0..GROUP_WIDTH {
+                let rack = zones[member % ZONES][member / ZONES];
+                place(group + member, storage_in(&mut random, rack, false));
             }
         }
     }

@@ -183,6 +183,9 @@ impl Link {
         loop {
             // A real DataNode waits as long before it redials.
             sleep(Duration::from_millis(250 + random.next_u64() % 500)).await;
+            if self.fleet.borrow().is_silent(self.node) {
+                continue;
+            }
             let turn = dials.acquire().await;
             let dialed = CallClient::dial(&net, &member.address, &expect).await;
             drop(turn);
@@ -204,6 +207,13 @@ impl Link {
         let wake = fleet.borrow().wake(node, namenode);
         let mut calls = FuturesUnordered::new();
         loop {
+            if fleet.borrow().is_silent(node) {
+                // Closing the connection now would tell the NameNode, which an outage does not.
+                while fleet.borrow().is_silent(node) {
+                    sleep(Duration::from_millis(500)).await;
+                }
+                return;
+            }
             let outputs = std::iter::from_fn(|| fleet.borrow_mut().poll_output(node, namenode));
             calls.extend(outputs.map(|exchange| perform(client, exchange)));
             let due = fleet.borrow().poll_timeout(node, namenode);

@@ -108,6 +108,7 @@ impl Recorder {
                 self.outcome.pause_ms = self.outcome.pause_ms.max(bound);
             }
         }
+        self.outcome.reloads += new.namespace_reloads - old.namespace_reloads;
         // A NameNode starts these counts over if it reloads its namespace.
         let growth = |new: u64, old| new.checked_sub(old).unwrap_or(new);
         self.outcome.block_visits += growth(new.block_visits, old.block_visits);

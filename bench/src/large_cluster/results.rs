@@ -40,10 +40,13 @@ pub(super) struct Outcome {
     pub(super) first_failure: String,
     /// The elections beyond those that the event asked for.
     pub(super) elections: i64,
+    #[serde(default)]
+    pub(super) reloads: u64,
     /// Seconds from when the NameNode knew of the loss until a DataNode was told to repair it.
     pub(super) repair_delay: Option<f64>,
     pub(super) repairs: u64,
-    /// The mean and the highest number of repaired replicas that an eligible node received.
+    /// The mean and the highest number of repaired replicas that an eligible node received, in the
+    /// zone of the node that received the most.
     pub(super) share: (f64, u32),
     pub(super) block_visits: u64,
     pub(super) placement_probes: u64,
@@ -65,6 +68,10 @@ impl Outcome {
             (
                 self.elections > 0,
                 format!("unplanned elections: {}", self.elections),
+            ),
+            (
+                self.reloads > 0,
+                format!("namespace reloads: {}", self.reloads),
             ),
             (
                 self.failures > 0,

@@ -11,17 +11,19 @@ use hadal_env::Expect;
 use hadal_proto::admin::{NamenodeStats, Request, Response};
 use hadal_types::{NamespaceInfo, Role};
 use harness::{Ports, Reaper};
+use rustix::process::{Pid, Signal, kill_process};
 use std::cell::RefCell;
 use std::collections::HashMap;
 use std::fs::{self, File};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 use tempfile::TempDir;
 use tokio::task::spawn_blocking;
 
 pub(super) const NAMENODES: [&str; 2] = ["nn1", "nn2"];
-const JOURNALNODES: [&str; 3] = ["jn1", "jn2", "jn3"];
+pub(super) const JOURNALNODES: [&str; 3] = ["jn1", "jn2", "jn3"];
 /// Offsets from the base port. The NameNodes come first.
 const JOURNAL_PORTS: u16 = 2;
 const HTTP_PORTS: u16 = 10;
@@ -166,6 +168,30 @@ impl Servers {
 
     pub(super) fn pid(&self, id: &str) -> Option<i32> {
         self.processes.borrow().get(id).map(Process::pid)
+    }
+
+    fn running(&self, id: &str) -> Result<Pid> {
+        let pid = self.pid(id).and_then(Pid::from_raw);
+        pid.with_context(|| format!("{id} is not running"))
+    }
+
+    pub(super) fn signal(&self, id: &str, signal: Signal) -> Result<()> {
+        Ok(kill_process(self.running(id)?, signal)?)
+    }
+
+    /// Stops processes for a while, from another thread so that the load cannot prolong the pause.
+    pub(super) async fn pause(&self, ids: &[&str], length: Duration) -> Result<()> {
+        let pids: Vec<Pid> = ids
+            .iter()
+            .map(|id| self.running(id))
+            .collect::<Result<_>>()?;
+        let pausing = spawn_blocking(move || {
+            let send = |signal| pids.iter().try_for_each(|pid| kill_process(*pid, signal));
+            send(Signal::STOP)?;
+            std::thread::sleep(length);
+            send(Signal::CONT)
+        });
+        Ok(pausing.await??)
     }
 
     /// Fails if a process has exited by itself.

@@ -10,9 +10,9 @@ use super::recorder::Recorder;
 use super::results::Outcome;
 use super::servers::{NAMENODES, Servers, run};
 use crate::memory::resident;
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
 use hadal_blockpool::ActorConfig;
-use hadal_proto::admin::NamenodeStats;
+use hadal_proto::admin::{DatanodeStatus, NamenodeStats, Request, Response};
 use hadal_types::HaState;
 use nix::unistd::Pid;
 use std::cell::RefCell;
@@ -211,6 +211,18 @@ impl Testbed {
         .await
     }
 
+    pub(super) async fn datanode_report(&self) -> Result<Vec<DatanodeStatus>> {
+        let (active, _) = self.active().await?;
+        match self
+            .servers
+            .ask_namenode(active, &Request::DatanodeReport)
+            .await?
+        {
+            Response::Datanodes { nodes, .. } => Ok(nodes),
+            other => bail!("unexpected response to DatanodeReport: {}", other.name()),
+        }
+    }
+
     /// Runs `hadal` as the superuser.
     pub(super) async fn hadal(&self, words: &[&str]) -> Result<()> {
         run(self.servers.client(words)).await
@@ -297,15 +309,24 @@ impl Testbed {
         );
         let (outcome, received) = (take(&mut recorder.outcome), take(&mut fleet.work).repairs);
         let repairs: u64 = received.iter().map(|it| u64::from(*it)).sum();
+        // A replica is replaced within its zone, so only the nodes of one zone are comparable.
+        let busiest = (0..received.len())
+            .max_by_key(|it| received[*it])
+            .unwrap_or(0);
+        let is_peer = |node: &usize| self.layout.zone_of(*node) == self.layout.zone_of(busiest);
+        let in_zone: u32 = (0..received.len())
+            .filter(is_peer)
+            .map(|it| received[it])
+            .sum();
         let eligible = fleet
             .running()
-            .filter(|it| fleet.disks.is_in_service(*it))
+            .filter(|it| is_peer(it) && fleet.disks.is_in_service(*it))
             .count();
         Ok(Outcome {
             seconds: recorder.started.elapsed().as_secs_f64() - outcome.start,
             repairs,
             share: (
-                repairs as f64 / eligible as f64,
+                f64::from(in_zone) / eligible as f64,
                 received.into_iter().fold(0, u32::max),
             ),
             ..outcome
