@@ -61,6 +61,7 @@ jobs:
           - large_cluster large_ui
           - faults faults_kerberos soak addresses packages image
           - seed_loops combinations combinations_hdfs
+          - events events_hdfs
           - ansible hosts round_trips migration
           - s3 s3_control s3_comparison s3_memory
     steps:
@@ -81,4 +82,5 @@ jobs:
             tests/RUNS.md
             tests/FIGURES.md
             tests/faults/RESULTS.md
+            tests/faults/events.svg
             bench/results

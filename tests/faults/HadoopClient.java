@@ -82,6 +82,7 @@ public final class HadoopClient {
   private String call(String operation, Path path, String argument) throws IOException {
     switch (operation) {
       case "create" -> out = fs.create(path, false);
+      case "create-unreplicated" -> out = fs.create(path, (short) 1);
       case "append" -> out = fs.append(path);
       case "write" -> write(argument);
       case "hflush" -> write(argument).hflush();

@@ -6,6 +6,7 @@ import sys
 from . import faults, report, resources, rollouts, sandbox
 from .cluster import Cluster
 from .combined import command as combined
+from .events import command as events
 from .experiment import Experiment
 from .faults import KINDS, Case, Target
 from .system import WORK, HarnessError, log
@@ -76,14 +77,22 @@ def _parse_arguments() -> argparse.Namespace:
         metavar="N[-M],...",
         help="overlap two or three faults, as in these entries of the seed's schedule",
     )
-    combined.add_options(parser.add_argument_group("options for --combinations"))
+    add(
+        "--events",
+        type=events.selection,
+        metavar="all|NAME,...",
+        help="measure single events with production timers; `--events all --list` names them",
+    )
+    combined.add_options(parser.add_argument_group("options for --combinations and --events"))
+    events.add_options(parser.add_argument_group("options for --events"))
     options = parser.parse_args()
-    if options.combinations and (options.kerberos or options.minutes or options.at_least):
-        parser.error("--combinations does not support --kerberos, --minutes or --at-least")
-    if not options.combinations and (
-        options.hdfs or options.kinds or options.resume or options.list
-    ):
-        parser.error("--hdfs, --kinds, --resume and --list require --combinations")
+    is_comparison = options.combinations or options.events
+    if is_comparison and (options.kerberos or options.minutes or options.at_least):
+        parser.error("--combinations and --events exclude --kerberos, --minutes and --at-least")
+    if not is_comparison and (options.hdfs or options.resume or options.list):
+        parser.error("--hdfs, --resume and --list require --combinations or --events")
+    if options.kinds and not options.combinations:
+        parser.error("--kinds requires --combinations")
     return options
 
 
@@ -102,6 +111,8 @@ def main() -> int:
     options = _parse_arguments()
     if options.combinations:
         return combined.main(options)
+    if options.events:
+        return events.main(options)
     sandbox.enter()
     if options.rollouts:
         rollouts.run(options.rollouts, options.kerberos)

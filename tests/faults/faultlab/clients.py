@@ -123,8 +123,7 @@ class Jvm:
         self._command = host.command(
             *JAVA,
             *options,
-            # By default, the JVM caches a host's address for 30 s.
-            *("-Dsun.net.inetaddr.ttl=1", f"-DHADOOP_USER_NAME={USER}"),
+            f"-DHADOOP_USER_NAME={USER}",
             f"-Djava.security.krb5.conf={KRB5_CONF}",
             f"-Dlog4j.configuration=file:{SOURCE}/log4j.properties",
             *("-cp", f"{self.CONFIG}:{TOOLS}:{TOOLS}/jars/*", "HadoopClient", _socket_of(name)),
@@ -179,6 +178,10 @@ class HadoopClient:
         """Returns the IP addresses of the open file's DataNodes, or nothing between blocks."""
         return set(self._call("pipeline", "/").split())
 
+    def first_datanode(self) -> str:
+        """Returns the IP address to which the client sends the open file's data."""
+        return self._call("pipeline", "/").split()[0]
+
     def locate(self, path: str) -> list[set[str]]:
         """Returns the IP addresses of each block's DataNodes."""
         return [set(block.split()) for block in self._call("locate", path).split(",")]
@@ -222,6 +225,10 @@ class HadoopClient:
 
     def write(self, path: str, data: bytes, append: bool) -> None:
         self.open(path, append)
+        self.send(path, data, "close")
+
+    def write_unreplicated(self, path: str, data: bytes) -> None:
+        self._call("create-unreplicated", path)
         self.send(path, data, "close")
 
     def open(self, path: str, append: bool) -> None:

@@ -103,6 +103,30 @@ class Network:
         self._slow_path.delay, self._slow_path.loss = delay, loss
         return _diverted(links, f"table {_SlowPath.TABLE}")
 
+    @contextlib.contextmanager
+    def throttled(self, host: Host, megabits: int):
+        """Limits the rate at which the host receives."""
+        root = ("dev", host.name, "root")
+        bucket = ("rate", f"{megabits}mbit", "burst", "32k", "latency", "200ms")
+        run("tc", "qdisc", "add", *root, "tbf", *bucket)
+        yield
+        run("tc", "qdisc", "delete", *root)
+
+    @contextlib.contextmanager
+    def rejecting(self, host: Host, port: int, allowed: Iterable[Host]):
+        """Makes the host answer packets for the port as if no process were listening."""
+        match = f"iifname eth0 ip saddr != {{ {', '.join(it.address for it in allowed)} }}"
+        rules = f"""table ip faults {{
+            chain input {{
+                type filter hook input priority 0
+                {match} tcp dport {port} reject with tcp reset
+                {match} udp dport {port} reject
+            }}
+        }}"""
+        run(*host.command("nft", "-f", "-"), stdin=rules + "\n")
+        yield
+        run(*host.command("nft", "delete table ip faults"))
+
     def _publish_names(self) -> None:
         lines = [f"{'127.0.0.1':15} localhost {socket.gethostname()}\n"]
         lines += [f"{it.address:15} {it.domain_name} {it.name}\n" for it in self.hosts.values()]

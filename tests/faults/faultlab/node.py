@@ -46,6 +46,7 @@ class Daemon(abc.ABC):
     def __init__(self, role: Role, host: Host, name: str):
         self.role, self.host, self.name = role, host, name
         self.disks = [Disk(f"{name}-{n + 1}") for n in range(role.disks)]
+        self.audit_disk = Disk(f"{name}-audit") if role is NAMENODE else None
         self.log = Log(WORK / f"{name}.log")
         #: The exit codes of the processes that ended without being told to.
         self.exits: list[int] = []
@@ -122,6 +123,9 @@ class Daemon(abc.ABC):
             connection.close()
 
     @abc.abstractmethod
+    def is_in_safe_mode(self) -> bool: ...
+
+    @abc.abstractmethod
     def accept_empty(self, disks: list[Disk]) -> None:
         """Does what an operator must do before the node can start with replaced disks."""
 
@@ -134,7 +138,6 @@ class Node(Daemon):
 
     def __init__(self, role: Role, host: Host, host_name: bool, fake_clock: bool):
         super().__init__(role, host, host.name)
-        self.audit_disk = Disk(f"{self.name}-audit") if role is NAMENODE else None
         self.configured_host = host.domain_name if host_name else str(host.address)
         #: Overrides for this node alone, as `KEY=VALUE`.
         self.settings: list[str] = []
@@ -155,6 +158,9 @@ class Node(Daemon):
         elif self.role is DATANODE:
             for disk in disks:
                 self.administer("-acceptVolume", disk.directory)
+
+    def is_in_safe_mode(self) -> bool:
+        return "reported blocks" in self.get("/readyz")[1]
 
     @contextlib.contextmanager
     def clock_shifted(self, seconds: int):

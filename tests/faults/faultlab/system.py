@@ -21,6 +21,9 @@ CONFIG = WORK / "config"
 JAVA = (
     *("java", "-Xmx512m", "-Xmn48m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"),
     *("-XX:-UsePerfData", "-XX:MetaspaceSize=128m"),
+    *("-XX:+UnlockDiagnosticVMOptions", "-XX:-BytecodeVerificationRemote"),
+    # By default, the JVM caches a host's address for 30 s.
+    "-Dsun.net.inetaddr.ttl=1",
 )
 
 _STARTED = time.monotonic()

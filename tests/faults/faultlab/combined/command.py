@@ -51,8 +51,8 @@ def add_options(group) -> None:
     add = group.add_argument
     add("--hdfs", action="store_true", help="run Apache HDFS instead of Hadal")
     add("--kinds", type=_kinds, metavar="KIND,...", help=f"combine only these: {', '.join(KINDS)}")
-    add("--list", action="store_true", help="print the combinations, and run nothing")
-    add("--resume", action="store_true", help="skip the combinations that have an outcome")
+    add("--list", action="store_true", help="print the selection, and run nothing")
+    add("--resume", action="store_true", help="skip what already has an outcome")
     add(
         "--outcomes",
         type=Path,
@@ -114,10 +114,10 @@ def main(options: argparse.Namespace) -> int:
 
     if next_pending():
         sandbox.enter()
-        cluster = systems.Hdfs() if options.hdfs else systems.hadal()
+        cluster = systems.hdfs() if options.hdfs else systems.hadal()
         cluster.start()
         run(*cluster.command("dfs", "-chown", USER, "/"))
-        clients, build = Clients(cluster), options.build or _default_build(options.hdfs)
+        clients, build = Clients(cluster), options.build or default_build(options.hdfs)
         while combination := next_pending():
             log(f"combination {combination.number} on {system}: {combination}")
             trial = Trial(cluster, clients, combination, build)
@@ -137,7 +137,7 @@ def main(options: argparse.Namespace) -> int:
     return int(any(not it.is_measured if options.hdfs else it.problems for it in outcomes))
 
 
-def _default_build(is_hdfs: bool) -> str:
+def default_build(is_hdfs: bool) -> str:
     if is_hdfs:
         return next(TOOLS.glob("jars/hadoop-common-*.jar")).stem.rpartition("-")[2]
     return report.current_commit()

@@ -2,6 +2,7 @@
 
 import json
 import shutil
+from collections.abc import Iterable
 from pathlib import Path
 
 from ..cluster import BLOCK_SIZE, METADATA_ROLES, RECOVERY_LIMIT, BaseCluster, Cluster
@@ -28,11 +29,7 @@ _SETTINGS = {
     f"datanode.stream_timeout={STREAM_TIMEOUT}s": CLIENT_TIMEOUTS,
     "datanode.heartbeat_interval=1s": {"dfs.heartbeat.interval": "1s"},
     "datanode.failed_volumes_tolerated=1": {"dfs.datanode.failed.volumes.tolerated": 1},
-    "namenode.stale_interval=10s": {
-        "dfs.namenode.stale.datanode.interval": 10_000,
-        "dfs.namenode.avoid.read.stale.datanode": "true",
-        "dfs.namenode.avoid.write.stale.datanode": "true",
-    },
+    "namenode.stale_interval=10s": {"dfs.namenode.stale.datanode.interval": 10_000},
     # HDFS waits for two rechecks and ten heartbeats.
     "namenode.dead_interval=30s": {"dfs.namenode.heartbeat.recheck-interval": 10_000},
     "namenode.pending_timeout=20s": {"dfs.namenode.reconstruction.pending.timeout-sec": 20},
@@ -58,6 +55,10 @@ def hadal() -> Cluster:
     return cluster
 
 
+def hdfs() -> "Hdfs":
+    return Hdfs(RACKS, {key: it[key] for it in _SETTINGS.values() for key in it})
+
+
 _ZKFC, _ZOOKEEPER = Role("zkfc"), Role("zookeeper")
 _CLASSES = {
     "namenode": "org.apache.hadoop.hdfs.server.namenode.NameNode",
@@ -75,9 +76,9 @@ _DIRECTORY_KEYS = {
 }
 
 
-def _java(program: str, *arguments: object) -> list[object]:
+def _java(program: str, *arguments: object, options: Iterable[str] = ()) -> list[object]:
     return [
-        *(*JAVA, NATIVE_LIBRARY, "--add-opens=java.base/java.lang=ALL-UNNAMED"),
+        *(*JAVA, *options, NATIVE_LIBRARY, "--add-opens=java.base/java.lang=ALL-UNNAMED"),
         *(f"-Dlog4j.configuration=file:{SOURCE}/log4j.properties", f"-Djava.io.tmpdir={WORK}"),
         *("-Dzookeeper.admin.enableServer=false", "-cp", f"{CONFIG}:{TOOLS}/jars/*"),
         *(_CLASSES[program], *arguments),
@@ -87,6 +88,9 @@ def _java(program: str, *arguments: object) -> list[object]:
 class _HdfsNode(Daemon):
     def accept_empty(self, disks: list[Disk]) -> None:
         assert self.role is DATANODE, "only a DataNode formats an empty directory by itself"
+
+    def is_in_safe_mode(self) -> bool:
+        return self.bean("FSNamesystemState").get("FSState") == "safeMode"
 
     def bean(self, name: str) -> dict:
         """Returns a JMX bean's attributes, or nothing if the node does not respond."""
@@ -103,7 +107,10 @@ class _HdfsNode(Daemon):
         if self.name == LOCAL_DATANODE:
             own |= {"dfs.client.read.shortcircuit": "true", "dfs.domain.socket.path": DOMAIN_SOCKET}
         words = [f"-D{key}={value}" for key, value in own.items()]
-        return self.host.command(*_java(self.role.name, *words, *options))
+        audit = []
+        if self.audit_disk:
+            audit = ["-Daudit.logger=INFO,audit", f"-Daudit.file={self.audit_disk.directory}/log"]
+        return self.host.command(*_java(self.role.name, *words, *options, options=audit))
 
 
 class Hdfs(BaseCluster):
@@ -111,8 +118,8 @@ class Hdfs(BaseCluster):
 
     name = "HDFS"
 
-    def __init__(self):
-        roles = METADATA_ROLES | dict.fromkeys(RACKS, DATANODE) | {"zk": _ZOOKEEPER}
+    def __init__(self, racks: dict[str, str], properties: dict[str, object]):
+        roles = METADATA_ROLES | dict.fromkeys(racks, DATANODE) | {"zk": _ZOOKEEPER}
         self.network = Network([*roles, "client"])
         hosts = self.network.hosts
         self.client_host = hosts["client"]
@@ -125,10 +132,10 @@ class Hdfs(BaseCluster):
             (CONFIG / "webapps" / name).mkdir(parents=True)
         table = (
             f"{hosts[it].address} {rack}\n{hosts[it].domain_name} {rack}\n"
-            for it, rack in RACKS.items()
+            for it, rack in racks.items()
         )
         (CONFIG / "racks").write_text("".join(table))
-        _write_site(CONFIG, self._server_site())
+        _write_site(CONFIG, self._server_site() | properties)
 
     def start(self) -> None:
         journalnodes, (first, second) = self.with_role(JOURNALNODE), self.with_role(NAMENODE)
@@ -154,7 +161,7 @@ class Hdfs(BaseCluster):
             "dfs.client.failover.sleep.base.millis": 50,
             "dfs.client.failover.sleep.max.millis": 1000,
             "dfs.client.failover.max.attempts": 60,
-            "ipc.client.connect.timeout": 2500,
+            "ipc.client.connect.timeout": 500,
             "ipc.client.rpc-timeout.ms": 10_000,
         }
         _write_site(directory, self._common_site() | failover)
@@ -171,12 +178,12 @@ class Hdfs(BaseCluster):
         for node in self.with_role(NAMENODE):
             for kind, port in (("rpc", 8020), ("http", NAMENODE.http_port)):
                 key = f"dfs.namenode.{kind}-address.faults.{node.name}"
-                site[key] = f"{node.host.address}:{port}"
+                site[key] = f"{node.host.domain_name}:{port}"
         return site
 
     def _server_site(self) -> dict[str, object]:
         journal = ";".join(f"{node.host.address}:8485" for node in self.with_role(JOURNALNODE))
-        site = self._common_site() | {
+        return self._common_site() | {
             "dfs.namenode.shared.edits.dir": f"qjournal://{journal}/faults",
             "dfs.ha.automatic-failover.enabled": "true",
             "dfs.ha.fencing.methods": "shell(true)",
@@ -187,12 +194,11 @@ class Hdfs(BaseCluster):
             "dfs.ha.tail-edits.period": "1s",
             "net.topology.node.switch.mapping.impl": "org.apache.hadoop.net.TableMapping",
             "net.topology.table.file.name": CONFIG / "racks",
+            "dfs.namenode.avoid.read.stale.datanode": "true",
+            "dfs.namenode.avoid.write.stale.datanode": "true",
             # In a nearly idle cluster, a few streams would make a DataNode look overloaded.
             "dfs.namenode.redundancy.considerLoad": "false",
         }
-        for properties in _SETTINGS.values():
-            site |= properties
-        return site
 
     def _problems(self, node: _HdfsNode) -> list[str]:
         if node.role is not NAMENODE:
@@ -200,7 +206,7 @@ class Hdfs(BaseCluster):
             return [] if is_up else [f"{node.name} does not respond"]
         expected = {
             "FSState": "Operational",
-            "NumLiveDataNodes": len(RACKS),
+            "NumLiveDataNodes": len(self.with_role(DATANODE)),
             "NumStaleDataNodes": 0,
             "VolumeFailuresTotal": 0,
         }

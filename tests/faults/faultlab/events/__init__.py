@@ -1,0 +1,1 @@
+"""Single events with production timers, on Hadal and on Apache HDFS."""
