@@ -47,7 +47,7 @@ struct Call {
     first_node: Option<String>,
 }
 
-struct Client {
+struct Application {
     bed: Rc<Testbed>,
     node: NodeId,
     job: Job,
@@ -56,7 +56,7 @@ struct Client {
     call: RefCell<Option<Call>>,
 }
 
-impl Client {
+impl Application {
     /// Ends the previous call, and starts timing the next.
     fn begin(&self, name: &str, id: usize, pipeline: &[String]) {
         self.contacts.take();
@@ -215,7 +215,7 @@ impl Testbed {
                     .add_client(&format!("{protocol}-{job:?}").to_lowercase());
                 self.clients.borrow_mut().push(node);
                 let java = self.java(node);
-                let client = Rc::new(Client {
+                let client = Rc::new(Application {
                     bed: Rc::clone(self),
                     node,
                     job,
