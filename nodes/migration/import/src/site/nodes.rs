@@ -572,16 +572,17 @@ pub(super) fn addresses(
 /// HDFS reads this property from each NameNode's own files, but all hosts share `ha.observers`.
 fn observers(site: &Properties, nameservices: &[Nameservice], output: &mut Output) -> Result<()> {
     const KEY: &str = "dfs.namenode.observer.enabled";
-    if site.flag(KEY)? == Some(true) {
+    let is_enabled = |suffixes: &[String]| -> Result<bool> {
+        let value = site.get_for(KEY, suffixes)?;
+        Ok(value.is_some_and(|it| it.eq_ignore_ascii_case("true")))
+    };
+    if is_enabled(&[])? {
         output.warn(KEY, "this host's files do not say which other NameNodes are observers. List all of their IDs in ha.observers, or they start as standbys");
         return Ok(());
     }
     let mut ids = Vec::new();
     for Namenode { id, suffixes, .. } in all_namenodes(nameservices) {
-        if site
-            .get_for(KEY, suffixes)?
-            .is_some_and(|it| it.eq_ignore_ascii_case("true"))
-        {
+        if is_enabled(suffixes)? {
             ids.push(id.clone());
         }
     }
