@@ -56,10 +56,10 @@ async fn populated_store(options: StoreOptions) -> (MemDisk, Store) {
 fn replica_with_missing_file_is_reported_until_the_file_returns() {
     block_on(async {
         let (disk, store) = populated_store(files_only()).await;
-        let saved = disk.content(&file(2));
+        let saved = disk.content(file(2));
         disk.remove(&file(2));
         assert_eq!(compare(&store).await.incomplete, [id(2)]);
-        disk.put(&file(2), saved);
+        disk.put(file(2), saved);
         assert_eq!(compare(&store).await.incomplete, []);
         assert_eq!(read_all(&store, 2).await, Ok(content(2, 9_000)));
     });
