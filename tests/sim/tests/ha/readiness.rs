@@ -109,6 +109,8 @@ fn restarted_standby_waits_for_the_datanodes_but_not_for_the_extension() {
         let cluster = Cluster::start(seed, &setup);
         let (world, standby) = (&cluster.world, 1 - cluster.elected());
         (0..3).for_each(|dn| cluster.await_ready(Datanode, dn));
+        // The standby takes its count from the active, which must have finished starting itself.
+        world.run_for(Duration::from_secs(3));
         if has_blocks {
             let dfs = cluster.dfs.clone();
             world.block_on(cluster.admin, async move {

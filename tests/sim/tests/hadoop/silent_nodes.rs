@@ -230,9 +230,14 @@ fn append_keeps_two_nodes_if_the_namenodes_hear_only_one() {
             world.cut(namenode, nodes[1]);
         }
         world.sleep(Duration::from_secs(15)).await;
-        let mut file = File::Native(Box::new(
-            scene.dfs.append("/f", &Default::default()).await.unwrap(),
-        ));
+        // A DataNode reopens a replica only after asking the NameNode, so the cut has to end.
+        let heal = async {
+            world.sleep(Duration::from_secs(1)).await;
+            world.heal();
+        };
+        let options = Default::default();
+        let (file, ()) = futures_util::future::join(scene.dfs.append("/f", &options), heal).await;
+        let mut file = File::Native(Box::new(file.unwrap()));
         in_time(scene, LIMIT_MS, file.sync_record()).await.unwrap();
         let pipeline = file.nodes(&world);
         assert_eq!((pipeline.len(), pipeline[0]), (2, nodes[2]));

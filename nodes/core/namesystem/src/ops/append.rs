@@ -180,7 +180,7 @@ fn append_response(
 }
 
 /// Removes the nodes that could cost an appender a timeout, as far as its pipeline can spare them.
-/// A silent node may be cut off only from the NameNode.
+/// A silent node may be back before the pipeline gives up on it.
 fn drop_unresponsive(ns: Reader<'_>, nodes: &mut Vec<ReplicaTarget>, replication: u16) {
     if nodes.iter().any(|it| !it.is_restarting) {
         nodes.retain(|it| !it.is_restarting);
