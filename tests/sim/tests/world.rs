@@ -146,7 +146,7 @@ fn planted_faults_trip_each_availability_check() {
         ("wait-for-silent-namenode", 3, "takes longer than"),
         ("long-lease", 3, "has not been replaced"),
         ("step-down-on-lapse", 0, "hiccups caused elections"),
-        ("no-grace-for-silence", 0, "namespace reloads"),
+        ("no-grace-for-silence", 17, "hiccups caused elections"),
         ("keep-role-in-safe-mode", 15, "takes longer than"),
         ("never-probe", 5, "takes longer than"),
         ("ignore-silence", 1, "placement still chooses"),

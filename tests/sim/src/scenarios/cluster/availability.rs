@@ -11,7 +11,7 @@ use super::images::Images;
 use super::liveness::HungLogs;
 use super::nodes::{BLOCK_BYTES, Cluster, Dfs, Settings};
 use super::output::Outcome;
-use super::tempo::{PRODUCTION, QUICK};
+use super::tempo::{LONG_LEASE, QUICK};
 use super::workload::node_name;
 use crate::daemons::await_datanodes;
 use crate::hadoop;
@@ -145,7 +145,7 @@ impl Scenario for Availability {
         let (racks, hung_logs) = (LAYOUTS[layout], HungLogs::default());
         // Of these intervals, only the lease is not replaced with its default.
         let tempo = if run.is_planted("long-lease") {
-            PRODUCTION
+            LONG_LEASE
         } else {
             QUICK
         };

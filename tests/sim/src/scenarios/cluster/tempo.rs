@@ -53,6 +53,12 @@ pub(super) const PRODUCTION: Intervals = Intervals {
     ..QUICK
 };
 
+/// A lease that outlasts the time in which a silent active NameNode must be replaced.
+pub(super) const LONG_LEASE: Intervals = Intervals {
+    lease_ttl_ms: 6_000,
+    ..PRODUCTION
+};
+
 impl Intervals {
     /// Chooses the intervals for a run. Long runs get random intervals. Short runs and runs with a
     /// planted fault get the shortest ones, because longer intervals would leave too little time to
