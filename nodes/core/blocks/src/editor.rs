@@ -202,6 +202,7 @@ impl<'a> Editor<'a> {
                     });
                 }
             }
+            Effect::Report { storage } => self.send(self.nodes.node_of(storage), Action::ReportNow),
             Effect::Unknown { storage, block } => {
                 // The map bounds all other deletions, but a node can report any number of orphans.
                 let pending = self.nodes.node(self.nodes.node_of(storage)).deletions.len();

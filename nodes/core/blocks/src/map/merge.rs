@@ -199,7 +199,7 @@ impl Partition {
         for &key in holdings.others.range(report.keys.0..=report.keys.1) {
             if self.corrupt.contains_key(&key) && !report.is_newer(key) && !report.contains(key) {
                 self.change_block(key, |partition| {
-                    partition.forget_corrupt(key, cx.view, |replica| replica.storage != storage);
+                    partition.drop_unlisted_corrupt(key, storage, cx);
                 });
             }
         }

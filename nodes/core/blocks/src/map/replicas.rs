@@ -201,10 +201,17 @@ impl Partition {
 
     /// Drops a non-FINALIZED corrupt replica in a range whose digests matched. If it still exists,
     /// it is listed in the report and will be recorded again.
-    pub(crate) fn drop_open_corrupt(&mut self, key: u64, storage: u32) {
+    pub(crate) fn drop_open_corrupt(&mut self, key: u64, storage: u32, cx: &mut Context<'_>) {
         if self.believed_replica(key, storage).is_none() {
-            self.drop_corrupt(key, |it| it.storage != storage);
+            self.drop_unlisted_corrupt(key, storage, cx);
         }
+    }
+
+    /// Drops a corrupt replica that a block report does not list as FINALIZED.
+    pub(super) fn drop_unlisted_corrupt(&mut self, key: u64, storage: u32, cx: &mut Context<'_>) {
+        self.forget_corrupt(key, cx.view, |it| it.storage != storage);
+        // The DataNode may be the only possible target for a good replica.
+        self.reconsider(key, cx);
     }
 
     /// Handles corrupt data found by a reader or scanner. Returns `true` if the corruption was not
@@ -283,6 +290,18 @@ impl Partition {
         };
         let is_older = |replica: &CorruptReplica| replica.block.generation_stamp.0 < stamp;
         let is_obsolete = |it: &CorruptReplica| is_older(it) && (it.finalized || is_member);
+        for it in corrupt.iter().filter(|it| it.deleting && is_older(it)) {
+            let (storage, block) = (it.storage, it.block);
+            // A DataNode has one pending deletion per block, so another may have displaced this.
+            if !cx.view.is_deleting(key, storage) {
+                cx.effects.push(Effect::Delete { storage, block });
+            }
+            // A DataNode discards an open replica when it rejoins the pipeline. Nothing but a
+            // report then confirms the deletion, and lets the node store the block again.
+            if placement_failed && !it.finalized && !nodes.owner(storage).has_hung_volume() {
+                cx.effects.push(Effect::Report { storage });
+            }
+        }
         let mut frees_target = placement_failed && corrupt.iter().all(|it| !it.deleting);
         // A node that is leaving cannot be a target. Stop counting once there are clearly enough.
         let alive = cx.view.nodes.alive().iter();

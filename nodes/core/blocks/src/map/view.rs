@@ -67,6 +67,8 @@ pub(crate) enum Effect {
     /// Keep an excess replica that turned out to be needed, unless the deletion command has already
     /// been sent.
     Keep { storage: u32, block: Block },
+    /// Ask the storage's DataNode for a block report.
+    Report { storage: u32 },
     /// The replica belongs to no known block. Delete it now, or have it reported again once
     /// deletion is allowed.
     Unknown { storage: u32, block: Block },

@@ -284,8 +284,8 @@ fn forget_unlisted(editor: &mut Editor<'_>, storage: u32, session: &DigestSessio
     };
     for key in editor.map().other_keys(storage) {
         if !editor.map().corrupt(unmix(key)).is_empty() && is_in_matching_leaf(key) {
-            editor.with(unmix(key), |partition, _| {
-                partition.drop_open_corrupt(key, storage)
+            editor.with(unmix(key), |partition, cx| {
+                partition.drop_open_corrupt(key, storage, cx)
             });
         }
     }

@@ -1,7 +1,10 @@
 //! Tests for what writers are offered while DataNodes restart.
 
-use crate::world::{World, config, sorted_names};
+use crate::digest::{Disk, digest, finalized, open};
+use crate::world::{World, block, config, sorted_names};
 use hadal_blocks::PlacementRequest;
+use hadal_proto::datanode::{Action, ChangeKind};
+use hadal_types::{ReplicaState, StorageUuid, mix};
 
 fn announce(w: &mut World, dn: usize) {
     w.dns[dn].is_restarting = true;
@@ -77,4 +80,63 @@ fn new_active_briefly_waits_for_a_second_node_during_a_rollout() {
     w.advance(10_000);
     w.heartbeat(1);
     assert_eq!(w.m.choose_targets(&request).unwrap().len(), 1);
+}
+
+/// A DataNode drops out of a pipeline, and discards its replica when it rejoins. The new replica is
+/// on another volume, or never arrives. The DataNode then drops out again.
+#[test]
+fn node_that_left_a_pipeline_twice_gets_the_closed_block() {
+    for second in [None, Some(ReplicaState::Rbw), Some(ReplicaState::Finalized)] {
+        for uses_digests in [false, true] {
+            let mut w = World::active(config(), &["/a"; 3]);
+            w.dns[2].storages.push(StorageUuid(7));
+            w.register(2);
+            w.heartbeat(2);
+            // Every helper uses a node's first storage.
+            let report = |w: &mut World, disk: &Disk| {
+                for disk in [disk, &Disk::new()] {
+                    if uses_digests {
+                        digest(w, 2, disk);
+                    } else {
+                        w.report_with(2, &finalized(disk), open(disk));
+                    }
+                    w.dns[2].storages.reverse();
+                }
+            };
+            let mut disk = Disk::new();
+            report(&mut w, &disk);
+
+            let first = w.allocate(3);
+            w.change_now(2, ChangeKind::Receiving, first);
+            w.dns[2].storages.reverse();
+            let rejoined = block(first.id.0, w.new_stamp(), 10);
+            w.update(rejoined);
+            if let Some(state) = second {
+                disk.insert(mix(first.id), (rejoined, state));
+                report(&mut w, &disk);
+            }
+            let closed = block(first.id.0, w.new_stamp(), 20);
+            w.update(closed);
+            w.received(0, closed);
+            w.received(1, closed);
+            w.complete(closed);
+
+            let mut is_copied = false;
+            for _ in 0..10 {
+                w.round();
+                is_copied |= (0..2).any(|dn| !w.transfers(dn).is_empty());
+                for action in w.execute(2) {
+                    match action {
+                        Action::ReportNow => report(&mut w, &disk),
+                        Action::Invalidate { blocks } if blocks.contains(&rejoined) => {
+                            disk.clear();
+                            w.deleted(2, rejoined);
+                        }
+                        _ => {}
+                    }
+                }
+            }
+            assert!(is_copied && disk.is_empty(), "{second:?}, {uses_digests}");
+        }
+    }
 }
