@@ -19,6 +19,8 @@ pub const STALL_MS: u64 = 1_000;
 const PROBE_MS: u64 = 2_500;
 /// One miss proves nothing, because this process may have been paused itself.
 const MISSES_MIN: u64 = 2;
+/// The timeout of a probe that only checks whether a suspect is back.
+const REPROBE_MS: u64 = 200;
 /// How long misses count after the last probe. This spans the steps of a pipeline recovery.
 const REMEMBER_MS: u64 = 10_000;
 /// How often a stream checks the result of another stream's probe.
@@ -51,12 +53,12 @@ impl Probes {
     }
 
     /// Returns the next step for a stream that has been stalled `since`.
-    fn poll(&mut self, now: Tick, since: Tick, timeout_ms: u64) -> Step {
+    fn poll(&mut self, now: Tick, since: Tick, misses_max: u64) -> Step {
         if !self.is_recent(now) {
             *self = Self::NONE;
         }
         // Earlier misses alone are not enough, because the node may be back.
-        if self.misses >= MISSES_MIN.max(timeout_ms / PROBE_MS) && self.last_miss > since {
+        if self.misses >= misses_max && self.last_miss > since {
             return Step::GiveUp;
         }
         if now < self.next_at {
@@ -106,6 +108,13 @@ impl<R: Runtime> Liveness<R> {
         self.peers().get(address).is_some_and(is_suspect)
     }
 
+    /// Records that the node at `address` has responded, to a probe or to anything else.
+    pub fn note_response(&self, address: &Address) {
+        if let Some(probes) = self.peers().get_mut(address) {
+            probes.misses = 0;
+        }
+    }
+
     /// Returns the output of `work`, or `None` if it stalls and [`Self::silence`] resolves.
     pub async fn unless_silent<T>(
         &self,
@@ -131,29 +140,47 @@ impl<R: Runtime> Liveness<R> {
         else {
             return pending().await;
         };
+        let misses_max = MISSES_MIN.max(timeout_ms / PROBE_MS);
         // The other nodes are never blamed from here. But they often share a rack with the first,
         // and probing them now saves time when they come first in the rebuilt pipeline.
         let mut others = Vec::new();
         for address in rest {
-            others.push(self.watch(address, timeout_ms));
+            others.push(self.watch(address, misses_max));
         }
         let others = pin!(join(join_all(others), pending::<()>()));
-        select(others, pin!(self.watch(first, timeout_ms))).await;
+        select(others, pin!(self.watch(first, misses_max))).await;
     }
 
-    async fn watch(&self, address: &Address, timeout_ms: u64) {
+    /// Resolves once the node misses a single probe. This is for calls where giving up by mistake
+    /// costs little, and where a backlog of them may be waiting for the same node.
+    pub async fn first_miss(&self, address: &Address) {
+        let after_ms = |ms| self.runtime.now().after_ms(ms);
+        // A short probe is not recorded as a miss, or a distant node would stay a suspect forever.
+        if self.is_suspect(address) && !self.probe(address, after_ms(REPROBE_MS)).await {
+            return;
+        }
+        self.runtime.sleep_until(after_ms(STALL_MS / 2)).await;
+        self.watch(address, 1).await;
+    }
+
+    async fn watch(&self, address: &Address, misses_max: u64) {
         let since = self.runtime.now();
         loop {
             let now = self.runtime.now();
-            match self.with_probes(address, |it| it.poll(now, since, timeout_ms)) {
-                Step::Probe => self.probe(address, now.after_ms(PROBE_MS)).await,
+            match self.with_probes(address, |it| it.poll(now, since, misses_max)) {
+                Step::Probe => {
+                    if !self.probe(address, now.after_ms(PROBE_MS)).await {
+                        self.with_probes(address, |it| it.handle_miss(self.runtime.now()));
+                    }
+                }
                 Step::Wait => self.runtime.sleep_until(now.after_ms(POLL_MS)).await,
                 Step::GiveUp => return,
             }
         }
     }
 
-    async fn probe(&self, address: &Address, deadline: Tick) {
+    /// Waits until `deadline`, and returns whether the node has responded.
+    async fn probe(&self, address: &Address, deadline: Tick) -> bool {
         let (runtime, expect) = (&self.runtime, Expect::role(Role::Datanode));
         let dialed = until(runtime, deadline, runtime.net().connect(address, &expect)).await;
         let has_responded = match &dialed {
@@ -163,13 +190,11 @@ impl<R: Runtime> Liveness<R> {
             None => false,
         };
         if has_responded {
-            self.with_probes(address, |it| it.misses = 0);
+            self.note_response(address);
         }
         // The connection stays open meanwhile, so that the peer can finish its handshake.
         runtime.sleep_until(deadline).await;
-        if !has_responded {
-            self.with_probes(address, |it| it.handle_miss(runtime.now()));
-        }
+        has_responded
     }
 }
 
@@ -181,16 +206,16 @@ mod tests {
     fn streams_share_probes_and_give_up_only_after_a_fresh_miss() {
         let (mut probes, at) = (Probes::NONE, Tick::from_ms);
         for start in [0, PROBE_MS] {
-            assert_eq!(probes.poll(at(start), at(0), 0), Step::Probe);
-            assert_eq!(probes.poll(at(start + 1), at(0), 0), Step::Wait);
+            assert_eq!(probes.poll(at(start), at(0), 2), Step::Probe);
+            assert_eq!(probes.poll(at(start + 1), at(0), 2), Step::Wait);
             probes.handle_miss(at(start + PROBE_MS));
         }
-        assert_eq!(probes.poll(at(5_000), at(0), 0), Step::GiveUp);
-        assert_eq!(probes.poll(at(6_000), at(6_000), 0), Step::Probe);
+        assert_eq!(probes.poll(at(5_000), at(0), 2), Step::GiveUp);
+        assert_eq!(probes.poll(at(6_000), at(6_000), 2), Step::Probe);
         probes.handle_miss(at(8_500));
-        assert_eq!(probes.poll(at(8_500), at(6_000), 0), Step::GiveUp);
+        assert_eq!(probes.poll(at(8_500), at(6_000), 2), Step::GiveUp);
 
-        assert_eq!(probes.poll(at(60_000), at(60_000), 0), Step::Probe);
+        assert_eq!(probes.poll(at(60_000), at(60_000), 2), Step::Probe);
         assert_eq!(probes.misses, 0, "old misses are forgotten");
     }
 }

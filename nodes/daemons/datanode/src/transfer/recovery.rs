@@ -28,13 +28,6 @@ use std::pin::pin;
 use std::rc::Rc;
 use store_replica::ReadPart;
 
-/// How long a call may take before its DataNode is probed, and the interval between probes.
-const PROBE_INTERVAL_MS: u64 = 500;
-/// How long a DataNode may take to answer a probe. This outlasts a hiccup and QUIC's backoff after it.
-const PROBE_TIMEOUT_MS: u64 = 2_500;
-/// The same for a DataNode that was silent moments ago. Every recovery in a backlog pays this.
-const REPROBE_TIMEOUT_MS: u64 = 200;
-
 /// Handles the RECOVERBLOCK command by coordinating the block's recovery in a separate task.
 pub(crate) fn recover<E: Env>(shard: &Rc<Shard<E>>, work: RecoveryWork) {
     let mut next = shard.recoveries.borrow_mut().admit(work);
@@ -135,39 +128,28 @@ pub(super) async fn call<E: Env>(
         .address_for(id)
         .ok_or_else(|| retry_fault(format!("malformed address {}", target.address)))?;
     let expect = Expect::node(Role::Datanode, target.name.clone());
-    let exchange = async |request: &Request| {
+    let exchange = async {
         let conn = shard
             .peers
             .connect(address, &expect)
             .await
             .map_err(|error| retry_fault(error.to_string()))?;
         let response = CallClient::<TransferProtocol>::call_once(&conn, request).await;
+        if response.is_ok() {
+            shard.liveness.note_response(&address.into());
+        }
         response.map_err(|error| match error.fault() {
             Some(fault) => fault.clone(),
             None => retry_fault(error.to_string()),
         })
     };
-    let env = &shard.env;
-    let is_silent_for = async |ms| {
-        let probe = Box::pin(exchange(&Request::GetDatanodeInfo));
-        shard.within(ms, probe).await.is_none()
-    };
     let silence = async {
-        let peers = &shard.silent_peers;
-        let was_silent = peers.borrow().contains(env.now(), target.datanode);
-        // A short probe does not renew the entry, or a distant DataNode would stay listed forever.
-        if !was_silent || !is_silent_for(REPROBE_TIMEOUT_MS).await {
-            loop {
-                env.sleep_until(env.now().after_ms(PROBE_INTERVAL_MS)).await;
-                if is_silent_for(PROBE_TIMEOUT_MS).await {
-                    break;
-                }
-            }
-            peers.borrow_mut().insert(env.now(), target.datanode);
-        }
+        Box::pin(shard.liveness.first_miss(&address.into())).await;
+        let now = shard.env.now();
+        shard.silent_peers.borrow_mut().insert(now, target.datanode);
         Err(retry_fault("the DataNode is not responding".into()))
     };
-    let (response, silence) = (pin!(exchange(request)), pin!(silence));
+    let (response, silence) = (pin!(exchange), pin!(silence));
     match with_timeout(shard, select(response, silence)).await {
         Some(first) => first.factor_first().0,
         None => Err(retry_fault("timed out waiting for a response".into())),
