@@ -33,7 +33,10 @@ pub const REPORT_PART_MAX: usize = 100_000;
 pub const ROUND_TRIPS_MAX: usize = 32;
 
 /// The maximum number of peers that a DataNode probes to test its network.
-pub const PROBED_PEERS_MAX: usize = 8;
+///
+/// The number is odd, because a DataNode also counts itself. With an even number, both halves of an
+/// evenly split cluster would see themselves as the majority.
+pub const PROBED_PEERS_MAX: usize = 7;
 
 /// A disk or link with a latency below this many microseconds is never considered slow.
 pub const SLOW_FLOOR_US: u32 = 20_000;

@@ -139,6 +139,7 @@ pub(crate) struct Datanode {
     suspects: BTreeMap<u64, Block>,
     /// When the node last died or restarted with transfers outstanding. Those will never finish.
     pub(crate) interrupted_at: Option<Tick>,
+    peer_sample: health::PeerSample,
     /// See [`HostLists::aliases`].
     aliases: [String; 3],
     summary: Summary,
@@ -411,6 +412,7 @@ impl Registry {
                     deletions: Deletions::default(),
                     suspects: BTreeMap::new(),
                     interrupted_at: None,
+                    peer_sample: health::PeerSample::default(),
                     aliases: Default::default(),
                     summary: Summary::default(),
                 });

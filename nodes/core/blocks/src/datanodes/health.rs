@@ -7,9 +7,10 @@ use crate::events::Events;
 use crate::schedule::Schedule;
 use crate::status::Status;
 use alloc::vec::Vec;
+use core::iter::once;
 use hadal_proto::datanode::{Heartbeat, Impairment, PROBED_PEERS_MAX, Peer, StorageReport};
 use hadal_proto::edit::PipelineMember;
-use hadal_types::{Planted, Tick};
+use hadal_types::{BlockId, Planted, Tick, mix};
 
 /// The number of checks per heartbeat interval, which is also the unit of the limits below.
 const CHECKS: u64 = 6;
@@ -22,9 +23,11 @@ const SILENT_CHECKS: u64 = CHECKS + DEAF_CHECKS + 1;
 const SUSPECTED_CHECKS: u64 = CHECKS + 2;
 /// The approximate number of heartbeats over which their lateness is averaged.
 const LATENESS_SAMPLES: u64 = 16;
-/// The maximum number of candidate nodes examined when choosing each peer. This bounds the cost of
-/// a heartbeat.
-const CANDIDATES_MAX: usize = 8;
+/// How many substitutes for a peer are drawn from the whole cluster. After that, the next few nodes
+/// are tried in order, so that none is overlooked in a small cluster.
+const DRAWS_MAX: usize = 4;
+/// How long a node keeps a sample in which healthy peers are unreachable. This outlasts a verdict.
+const DIVIDED_MS_MAX: u64 = 12_000;
 /// The maximum number of isolated nodes that a heartbeat response lists.
 const ISOLATED_LISTED_MAX: usize = 16;
 
@@ -47,6 +50,26 @@ pub(super) struct Reception {
     last_heartbeat: Tick,
     /// The moving average of how late heartbeats are, which grows if the NameNode is overloaded.
     lateness_ms: u64,
+}
+
+/// Selects the peers that a DataNode probes.
+///
+/// By chance, all nodes on both sides of a partition may find a majority in their samples. Such
+/// samples are redrawn until one side gives way.
+#[derive(Debug, Default)]
+pub(super) struct PeerSample {
+    redraws: u16,
+    /// Since when several peers have been unreachable although they are in service.
+    divided_since: Option<Tick>,
+}
+
+impl PeerSample {
+    fn update(&mut self, now: Tick, is_divided: bool) {
+        let since = self.divided_since.unwrap_or(now);
+        let is_stuck = is_divided && now.ms_since(since) >= DIVIDED_MS_MAX;
+        self.redraws = self.redraws.wrapping_add(is_stuck.into());
+        self.divided_since = (is_divided && !is_stuck).then_some(since);
+    }
 }
 
 impl Datanode {
@@ -155,13 +178,16 @@ impl Registry {
             entry.contact = Contact::Current;
         }
         if entry.is_isolated() {
-            return;
+            return entry.peer_sample.update(now, false);
         }
+        let mut in_service = 0;
         for peer in heartbeat.unreachable.iter().take(PROBED_PEERS_MAX) {
             if let Some(peer) = self.find(*peer) {
                 self.lose_contact(peer, Contact::Suspected);
+                in_service += usize::from(self.node(peer).is_responsive());
             }
         }
+        self.node_mut(node).peer_sample.update(now, in_service > 1);
     }
 
     pub(crate) fn next_health_check(&self, now: Tick) -> Tick {
@@ -276,10 +302,25 @@ impl Registry {
                 && !entry.disconnected
                 && !entry.restart.is_announced
         };
+        let redraws = self.node(node).peer_sample.redraws;
+        let seed = u64::from(node) << 16 | u64::from(redraws);
         let mut chosen: Vec<u32> = Vec::new();
-        for part in 0..PROBED_PEERS_MAX {
-            let start = own + 1 + part * alive.len() / PROBED_PEERS_MAX;
-            let candidates = start..start + CANDIDATES_MAX.min(alive.len());
+        for part in 0..PROBED_PEERS_MAX.min(alive.len()) {
+            // The draws are repeatable, because a verdict takes several probes of the same peers.
+            let draw = |attempt: usize| {
+                let seed = seed << 16 | (part << 8 | attempt) as u64;
+                ((mix(BlockId(seed)) >> 32) as usize * alive.len()) >> 32
+            };
+            // Even steps could put all peers in one zone, if the zones' nodes registered in turns.
+            // Some steps start out even, so that every node is probed by a few others.
+            let is_even = redraws == 0 && part % 2 == 1;
+            let jitter = if is_even { 0 } else { draw(0) };
+            let start = own + 1 + (part * alive.len() + jitter) / PROBED_PEERS_MAX;
+            // Substitutes come from anywhere. Once some nodes of one side of a partition have
+            // given way, the rest of them are then outnumbered too.
+            let candidates = once(start)
+                .chain((1..=DRAWS_MAX).map(draw))
+                .chain(start + 1..=start + PROBED_PEERS_MAX);
             let found = candidates.map(|at| alive[at % alive.len()]).find(|other| {
                 is_peer(other) && !isolated.contains(*other) && !chosen.contains(other)
             });

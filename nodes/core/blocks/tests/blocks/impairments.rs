@@ -1,8 +1,10 @@
 //! Tests for DataNodes that report a hung volume or unreachable peers.
 
 use crate::world::{World, config, sorted_names};
+use hadal_blockpool::isolation::{Isolation, Outcome};
 use hadal_blocks::{HostLists, PlacementRequest};
-use hadal_proto::datanode::{Impairment, Response};
+use hadal_proto::datanode::{Impairment, PROBED_PEERS_MAX, Response};
+use std::time::Duration;
 
 fn isolate(w: &mut World, dn: usize) {
     w.dns[dn].impairments = vec![Impairment::Isolated { peers: Vec::new() }];
@@ -77,22 +79,70 @@ fn peers_are_spread_over_the_cluster_and_isolated_ones_come_last() {
     let Response::Heartbeat { peers, .. } = w.heartbeat_response(0) else {
         panic!("expected a heartbeat response");
     };
-    let peers: Vec<_> = peers
-        .iter()
-        .map(|it| (it.name.as_str(), it.is_isolated))
-        .collect();
-    let expected = [
-        ("dn2", false),
-        ("dn4", false),
-        ("dn7", false),
-        ("dn10", false),
-        ("dn13", false),
-        ("dn16", false),
-        ("dn19", false),
-        ("dn22", false),
-        ("dn1", true),
-    ];
-    assert_eq!(peers, expected);
+    let (probed, isolated) = peers.split_at(PROBED_PEERS_MAX);
+    assert!(probed.iter().all(|it| !it.is_isolated));
+    for third in w.dns.chunks(8) {
+        assert!(
+            third
+                .iter()
+                .any(|dn| probed.iter().any(|it| it.uuid == dn.uuid))
+        );
+    }
+    assert!(matches!(isolated, [it] if it.name == "dn1" && it.is_isolated));
+}
+
+/// Runs the DataNodes' probes until all of one side, and no other node, has stayed in service for
+/// several heartbeats. Returns the size of that side.
+fn settle(w: &mut World, nodes: &mut [Isolation], sides: &[bool]) -> Option<usize> {
+    let mut stable_rounds = 0;
+    for _ in 0..40 {
+        w.advance(config().heartbeat_interval_ms);
+        for (dn, node) in nodes.iter_mut().enumerate() {
+            w.dns[dn].impairments = Vec::from_iter(node.impairment());
+            w.dns[dn].unreachable = node.unreachable();
+            let Response::Heartbeat { peers, .. } = w.heartbeat_response(dn) else {
+                panic!("expected a heartbeat response");
+            };
+            node.handle_peers(w.now, peers);
+            while let Some(probe) = node.poll_probe(w.now) {
+                let peer = (probe.peer.uuid.0 - w.dns[0].uuid.0) as usize;
+                let outcome = match sides[peer] == sides[dn] {
+                    true => Outcome::Responded(Duration::ZERO),
+                    false => Outcome::Failed,
+                };
+                node.handle_probe(w.now, &probe, outcome);
+            }
+        }
+        let in_service = Vec::from_iter(nodes.iter().map(|it| it.impairment().is_none()));
+        let is_decided = in_service == sides || in_service.iter().zip(sides).all(|(a, b)| a != b);
+        stable_rounds = if is_decided { stable_rounds + 1 } else { 0 };
+        if stable_rounds == 5 {
+            return Some(in_service.iter().filter(|it| **it).count());
+        }
+    }
+    None
+}
+
+#[test]
+fn exactly_one_side_of_a_partition_stays_in_service() {
+    let mut undecided = Vec::new();
+    for size in (5..=24).chain([42, 64, 100]) {
+        for (period, cut) in [(size, size / 2), (size, size / 3), (2, 1), (3, 1), (4, 2)] {
+            let sides = Vec::from_iter((0..size).map(|dn| dn % period < cut));
+            let mut w = World::active(config(), &vec!["/a"; size]);
+            let nodes = w
+                .dns
+                .iter()
+                .map(|it| Isolation::new(it.name.clone(), 3_000, 3_000));
+            let mut nodes = Vec::from_iter(nodes);
+            if settle(&mut w, &mut nodes, &sides).is_none_or(|left| left * 5 < size * 2) {
+                undecided.push((size, period, cut));
+            }
+            let healed = vec![true; size];
+            assert_eq!(settle(&mut w, &mut nodes, &healed), Some(size));
+        }
+    }
+    assert_eq!(undecided, []);
 }
 
 #[test]
