@@ -238,6 +238,8 @@ faults! {
     /// Replica changes on other shards are not forwarded to the first shard, which reports them to
     /// the NameNodes.
     LoseNotices,
+    /// A disk serves streams in order of arrival, whoever their users are.
+    IgnoreDiskTurns,
     /// A DataNode takes block token keys only at registration and ignores those in heartbeat
     /// responses.
     ForgetNewKeys,
