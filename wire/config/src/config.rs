@@ -218,6 +218,8 @@ section! {
         /// superuser.
         #[hadoop("fs.protected.directories", List)]
         pub protected_directories: Vec<String> = Vec::new(),
+        /// Users who get ten times the default weight, unless `hadal share` sets another.
+        pub service_users: Vec<String> = Vec::new(),
         /// Also protect every subdirectory of the protected directories.
         #[hadoop("dfs.protected.subdirectories.enable", Flag)]
         pub protect_subdirectories: bool = false,

@@ -1,22 +1,24 @@
 //! AdminProtocol: the requests that operators and cluster tests can send to any node.
 
+mod access;
+
 use crate::activity::NamenodeActivity;
-use crate::client::{Audit, FsStats, ReplicaTarget};
+use crate::client::{FsStats, ReplicaTarget};
 use crate::datanode::{HttpAddress, Impairment, StorageReport};
 use crate::erasure::GroupStats;
 use crate::nodes::{NodeAction, NodeEntry};
 use crate::protocol::{Protocol, ProtocolId};
+use crate::sharing::{NodeShortage, ShareChange, TopReport, UserShares};
 use crate::upgrade::{OpenUpgrade, UpgradeAction, UpgradeStatus};
 use crate::usage::{Capacity, LoadWindow, Traffic};
-use crate::{Fault, FaultClass, wire_enum, wire_struct};
+use crate::{wire_enum, wire_struct};
 use alloc::boxed::Box;
-use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 use hadal_types::{
     Block, BlockId, BlockPoolId, DatanodeUuid, Epoch, FormatVersion, HaState, NamespaceInfo,
-    Principal, ReplicaState, Role, StorageUuid, TxId,
+    ReplicaState, StorageUuid, TxId,
 };
 
 pub use crate::nodes::DatanodeState;
@@ -66,6 +68,12 @@ wire_enum! {
         6 => NamenodeStats,
         /// NameNode: report the users who have made the most calls recently.
         @since(7) 190 => TopUsers,
+        /// NameNode: report calls, bytes, streams and open files by user, host and caller context.
+        @since(8) 220 => Top,
+        /// Active NameNode: list the users who have their own weight or limit.
+        @since(8) 221 => ListShares,
+        /// Active NameNode: change a user's weight or limit.
+        @since(8) 222 => ChangeShare { user: String, change: ShareChange },
         /// NameNode: report the digest of the tree and the txid that it reflects.
         7 => NamespaceDigest,
         /// JournalNode: report segments and epochs.
@@ -151,78 +159,6 @@ wire_enum! {
     }
 }
 
-impl Request {
-    /// Checks whether `caller` may send this request. Any node may check the cluster's health, so
-    /// that a host does not need the superuser's key to restart safely.
-    ///
-    /// # Errors
-    /// Returns a `Forbidden` fault.
-    pub fn authorize(&self, caller: &Principal) -> Result<(), Fault> {
-        let is_allowed = match caller.role {
-            // A NameNode serves requests from Hadoop's admin tools by calling itself.
-            Role::Admin | Role::Namenode => true,
-            Role::Datanode | Role::Journalnode => matches!(
-                self,
-                Self::GetStatus
-                    | Self::Diagnose
-                    | Self::NamenodeStats
-                    | Self::JournalStats
-                    | Self::DatanodeReport
-                    | Self::ListNodes
-                    | Self::CheckStop { .. }
-                    | Self::SafeMode {
-                        action: SafeModeAction::Get
-                    }
-            ),
-            Role::Client | Role::Gateway => false,
-        };
-        is_allowed.then_some(()).ok_or_else(|| {
-            let message = format!(
-                "{caller} may not send {}; use the superuser's certificate",
-                self.name()
-            );
-            Fault::new(FaultClass::Forbidden, message)
-        })
-    }
-
-    /// Returns how the NameNode's audit log records this request.
-    #[must_use]
-    pub fn audit(&self) -> Audit {
-        Audit::always(match self {
-            Self::SafeMode { action } => match action {
-                SafeModeAction::Get => "safemode_get",
-                SafeModeAction::Enter => "safemode_enter",
-                SafeModeAction::Leave => "safemode_leave",
-                SafeModeAction::ForceExit => "safemode_force_exit",
-            },
-            Self::RollingUpgrade { action } => match action {
-                UpgradeAction::Query => "queryRollingUpgrade",
-                UpgradeAction::Prepare => "startRollingUpgrade",
-                UpgradeAction::Finalize => "finalizeRollingUpgrade",
-            },
-            Self::ChangeNodes {
-                action,
-                dry_run: false,
-                ..
-            } => match action {
-                NodeAction::Decommission { .. } => "decommissionNodes",
-                NodeAction::Maintenance { .. } => "startMaintenance",
-                NodeAction::Recommission => "recommissionNodes",
-                NodeAction::Forget => "forgetNodes",
-            },
-            Self::RollEdits => "rollEditLog",
-            Self::SaveNamespace => "saveNamespace",
-            Self::DatanodeReport => "datanodeReport",
-            Self::RefreshNodes => "refreshNodes",
-            Self::SetBalancerBandwidth { .. } => "setBalancerBandwidth",
-            Self::RefreshUserToGroupsMappings => "refreshUserToGroupsMappings",
-            Self::RefreshServiceAcl => "refreshServiceAcl",
-            Self::RefreshProxyUsers => "refreshSuperUserGroupsConfiguration",
-            other => return Audit::denials(other.name()),
-        })
-    }
-}
-
 wire_enum! {
     /// A safe mode command.
     #[derive(Copy)]
@@ -260,6 +196,10 @@ wire_enum! {
         5 => NamenodeStats { stats: Box<NamenodeStats> },
         /// Response to `TopUsers`, with the shortest window first.
         @since(7) 190 => TopUsers { windows: Vec<LoadWindow> },
+        /// Response to `Top`.
+        @since(8) 220 => Top { report: Box<TopReport> },
+        /// Response to `ListShares` and `ChangeShare`.
+        @since(8) 221 => Shares { shares: UserShares },
         /// Response to `NamespaceDigest`.
         6 => Digest { txid: TxId, digest: [u8; 16] },
         /// Response to `JournalStats`.
@@ -607,6 +547,8 @@ wire_struct! {
         @since(8, 0) pub lease_lapses: u64,
         /// How often this NameNode has discarded and reloaded its namespace since startup.
         @since(8, 0) pub namespace_reloads: u64,
+        /// What this NameNode is short of and, if it is active, what the DataNodes are.
+        @since(8, Vec::new()) pub shortages: Vec<NodeShortage>,
         /// Requests since startup, broken down by the shard that accepted them.
         pub requests: Vec<ShardRequests>,
         /// Audit log lines lost since startup.

@@ -9,6 +9,7 @@ use crate::erasure::{
 };
 use crate::import::AdoptedReplicas;
 use crate::protocol::{Protocol, ProtocolId};
+use crate::sharing::{NodeUsage, UserShares};
 use crate::storage::StorageType;
 pub use crate::upgrade::RolledBack;
 use crate::usage::Traffic;
@@ -192,6 +193,8 @@ wire_enum! {
             @since(7, 0) early_gap_ms: u64,
             /// The blocks whose writers are about to set up a pipeline that includes this DataNode.
             @since(7, Vec::new()) awaited: Vec<Block>,
+            /// Sent by the active NameNode if [`Heartbeat::shares_digest`] is out of date.
+            @since(8, None) shares: Option<UserShares>,
         },
         /// Response to full and incremental reports.
         3 => Reported {
@@ -392,6 +395,10 @@ wire_struct! {
         @since(7, Traffic::default()) pub traffic: Traffic,
         /// The peers that failed their latest probe, at most [`PROBED_PEERS_MAX`].
         @since(8, Vec::new()) pub unreachable: Vec<DatanodeUuid>,
+        /// The [`UserShares::digest`] of the shares that the DataNode has from this nameservice.
+        @since(8, 0) pub shares_digest: u64,
+        /// Who uses the DataNode, and what it is short of.
+        @since(8, None) pub usage: Option<Box<NodeUsage>>,
     }
 }
 

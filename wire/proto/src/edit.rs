@@ -17,6 +17,7 @@ use crate::import::ImportPhase;
 use crate::nodes::NodeRecord;
 use crate::object::{Header, ObjectMetadata};
 use crate::quota::{Amount, Quota};
+use crate::sharing::UserShare;
 use crate::staging::edits::{NewDirectories, NewStagedFile, Publication, UploadSpec};
 use crate::staging::{DirectoryKind, PartInfo, UploadId};
 use crate::storage::StoragePolicy;
@@ -267,6 +268,8 @@ wire_enum! {
         @since(7) 160 => LowerCharge { inode: InodeId, holder: u32, charge: Amount },
         /// Replaces the record for each of these DataNode IDs.
         @since(7) 190 => SetNodeState { names: Vec<String>, record: NodeRecord },
+        /// Replaces or removes a user's weight and limit.
+        @since(8) 180 => SetUserShare { user: String, share: Option<UserShare> },
         /// Creates an open file that is in no directory.
         @since(7) 210 => Stage { file: Box<NewStagedFile> },
         /// Closes or joins staged files, and links the result into the tree.

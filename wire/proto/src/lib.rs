@@ -42,6 +42,7 @@ pub mod protocol;
 mod proxied_user;
 pub mod qjournal;
 pub mod quota;
+pub mod sharing;
 pub mod snapshot;
 pub mod staging;
 pub mod storage;

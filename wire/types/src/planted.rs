@@ -132,6 +132,8 @@ faults! {
     ForgetRevocationsOnReplay,
     /// Replay skips edits that take DataNodes out of service.
     ForgetNodeStatesOnReplay,
+    /// A NameNode skips the edits that set users' weights and limits when it replays the journal.
+    ForgetSharesOnReplay,
     /// Replay drops the keys of new encrypted files.
     ForgetKeysOnReplay,
     /// A replaced key is dropped even though delegation tokens still use it.

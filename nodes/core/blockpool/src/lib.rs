@@ -25,6 +25,7 @@ pub mod recent_latency;
 pub mod recovery;
 pub mod scanner;
 pub mod schedule;
+pub mod sharing;
 
 pub use actor::{Actor, ActorConfig, ActorOutput, Failure};
 pub use background::{DiskTime, WorkClass};

@@ -183,6 +183,14 @@ impl View {
         &self.tree.node_records
     }
 
+    /// Iterates over the open files, each with its owner and any user who reopened it to append.
+    pub fn open_file_users(&self) -> impl Iterator<Item = (InodeId, &str, Option<&str>)> {
+        self.open.range(0).filter_map(|(id, lease)| {
+            let (owner, _) = self.tree.owner(self.tree.inode(id)?);
+            Some((InodeId(id), owner, lease.appender.as_deref()))
+        })
+    }
+
     /// Iterates over the converted groups, oldest first, along with their files and phases.
     pub fn converted_groups(
         &self,

@@ -35,6 +35,7 @@ use hadal_proto::import::{HdfsNode, ImportInfo};
 use hadal_proto::object::{
     Digests, ETag, FileVersion, HEADER_XATTR_PREFIX, Header, ObjectMetadata,
 };
+use hadal_proto::sharing::UserShares;
 use hadal_types::{InodeId, Planted};
 use node_records::NodeRecords;
 use owners::Owners;
@@ -104,6 +105,7 @@ pub struct Tree {
     pub(crate) tokens: TokenTable,
     pub(crate) access_keys: AccessKeys,
     pub(crate) node_records: NodeRecords,
+    pub(crate) shares: UserShares,
     pub(crate) import: Option<ImportInfo>,
     pub(crate) hdfs_nodes: Arc<Vec<HdfsNode>>,
     pub(crate) features: FeatureCounts,
@@ -142,6 +144,11 @@ impl Tree {
     /// Returns what `hadal nodes` has recorded about DataNodes.
     pub fn node_records(&self) -> &NodeRecords {
         &self.node_records
+    }
+
+    /// Returns what `hadal share` has recorded about users.
+    pub fn shares(&self) -> &UserShares {
+        &self.shares
     }
 
     /// Returns the access keys, including their secrets.

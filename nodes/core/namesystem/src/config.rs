@@ -51,6 +51,8 @@ pub struct NamesystemConfig {
     /// Canonical paths of directories that cannot be deleted or renamed unless they are empty
     /// (`fs.protected.directories`).
     pub protected_directories: BTreeSet<String>,
+    /// The users whose weight is higher by default.
+    pub service_users: BTreeSet<String>,
     /// Whether subdirectories of protected directories are also protected
     /// (`dfs.protected.subdirectories.enable`).
     pub protect_subdirectories: bool,
@@ -181,6 +183,7 @@ impl Default for NamesystemConfig {
             max_xattrs_per_inode: 32,
             max_xattr_size: 16 << 10,
             protected_directories: BTreeSet::new(),
+            service_users: BTreeSet::new(),
             protect_subdirectories: false,
             kerberos: false,
             tokens: TokenConfig::default(),

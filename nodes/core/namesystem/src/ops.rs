@@ -31,6 +31,7 @@ pub(crate) mod read;
 pub(crate) mod reclaim;
 pub(crate) mod recovery;
 pub(crate) mod rename;
+pub(crate) mod shares;
 mod snapshots;
 pub(crate) mod staging;
 mod storage_policy;

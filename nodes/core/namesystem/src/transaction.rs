@@ -312,6 +312,7 @@ fn planted_replay(edit: &Edit) -> Cow<'_, Edit> {
         | EditOp::SetTimes { .. }
         | EditOp::SetReplication { .. } => Planted::ForgetAttributesOnReplay.is_on(),
         EditOp::SetNodeState { .. } => Planted::ForgetNodeStatesOnReplay.is_on(),
+        EditOp::SetUserShare { .. } => Planted::ForgetSharesOnReplay.is_on(),
         EditOp::RemoveTokens { .. } => Planted::ForgetCancellationsOnReplay.is_on(),
         EditOp::RemoveAccessKey { .. } => Planted::ForgetRevocationsOnReplay.is_on(),
         _ => false,

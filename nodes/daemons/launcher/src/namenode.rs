@@ -149,6 +149,7 @@ fn namesystem_config(config: &Config) -> Result<NamesystemConfig> {
     let waiting_calls = positive("max_waiting_calls", section.max_waiting_calls)?;
     Ok(NamesystemConfig {
         protected_directories: protected.collect::<Result<_>>()?,
+        service_users: section.service_users.iter().cloned().collect(),
         protect_subdirectories: section.protect_subdirectories,
         kerberos: config.security.kerberos,
         key_provider_uri: config.kms.uri.clone(),

@@ -80,6 +80,8 @@ pub enum Problem {
     AccessKey,
     #[error("HDFS has no buckets, so only their directories are kept")]
     Bucket,
+    #[error("HDFS's image does not record the weights and limits of users")]
+    UserShare,
     #[error("HDFS's image does not record which DataNodes are decommissioned or in maintenance")]
     DatanodeState,
 }
@@ -101,6 +103,7 @@ impl Problem {
                 | Self::DelegationToken
                 | Self::AccessKey
                 | Self::Bucket
+                | Self::UserShare
                 | Self::DatanodeState
         )
     }
@@ -164,6 +167,7 @@ impl Problem {
             }
             Self::DelegationToken => "restart the jobs that hold one",
             Self::AccessKey | Self::Bucket => "move the clients that use S3 to another protocol",
+            Self::UserShare => "configure FairCallQueue if you rely on them",
             Self::DatanodeState => {
                 "check that HDFS's host files list the nodes that are out of service"
             }

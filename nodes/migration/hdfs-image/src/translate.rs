@@ -87,6 +87,7 @@ fn check_cluster(Encoder { view, findings, .. }: &mut Encoder<'_>) {
     findings.add_count(Problem::DelegationToken, view.tree().tokens().count());
     findings.add_count(Problem::AccessKey, view.tree().access_keys().count());
     findings.add_count(Problem::Bucket, view.tree().buckets().count());
+    findings.add_count(Problem::UserShare, view.tree().shares().iter().len());
     let out_of_service = view.node_records().iter().filter(|it| it.1.is_in_effect());
     findings.add_count(Problem::DatanodeState, out_of_service.count());
 }

@@ -234,6 +234,7 @@ impl BlockManager {
                     peers: Vec::new(),
                     early_gap_ms: 0,
                     awaited: Vec::new(),
+                    shares: None,
                 });
             }
         };
@@ -271,6 +272,7 @@ impl BlockManager {
             peers: self.nodes.peers_for(&self.status, node),
             early_gap_ms: self.nodes.early_gap_ms(),
             awaited: self.nodes.take_awaited(heartbeat.uuid),
+            shares: None,
         })
     }
 

@@ -240,6 +240,8 @@ impl World {
             set_aside: it.set_aside.clone(),
             adopted: it.adopted,
             traffic: Default::default(),
+            shares_digest: 0,
+            usage: None,
             impairments: it.impairments.clone(),
             unreachable: it.unreachable.clone(),
         };

@@ -23,6 +23,7 @@ use hadal_proto::erasure::{PolicyInfo, Verification};
 use hadal_proto::import::{HdfsNode, ImportInfo};
 use hadal_proto::nodes::NodeRecord;
 use hadal_proto::object::Digests;
+use hadal_proto::sharing::UserShare;
 use hadal_proto::staging::edits::{StagedFile, UploadSpec};
 use hadal_proto::staging::{PartInfo, Receipt, UploadId};
 use hadal_proto::{Input, Output, Wire, wire_enum};
@@ -80,6 +81,8 @@ wire_enum! {
         @since(7) 212 => Part { upload: UploadId, part: PartInfo },
         /// Stored for the root, for each bucket.
         @since(7) 230 => Bucket { record: BucketRecord },
+        /// Stored for the root, for each user who has their own weight or limit.
+        @since(8) 180 => Share { user: String, share: UserShare },
     }
 }
 
@@ -98,6 +101,7 @@ pub(super) fn is_used(tree: &Tree) -> bool {
         || tree.tokens.newest_key().is_some()
         || tree.access_keys.count() > 0
         || tree.import.is_some()
+        || tree.shares.iter().next().is_some()
         || tree.node_records.iter().next().is_some()
 }
 
@@ -243,6 +247,10 @@ impl<'a> FeatureWriter<'a> {
                 let name = name.clone();
                 self.put(id, &Fact::Node { name, record });
             }
+            for (user, share) in self.tree.shares.iter() {
+                let user = user.into();
+                self.put(id, &Fact::Share { user, share });
+            }
             for record in self.tree.buckets.starting_at("").cloned() {
                 self.put(id, &Fact::Bucket { record });
             }
@@ -336,6 +344,7 @@ pub(super) fn load(
             Fact::Import { info } => tree.import = Some(info),
             Fact::HdfsNode { node } => Arc::make_mut(&mut tree.hdfs_nodes).push(node),
             Fact::Node { name, record } => tree.node_records.put(&[name], record),
+            Fact::Share { user, share } if share.is_valid() => tree.shares.set(&user, Some(share)),
             Fact::LastToken { sequence } => tree.tokens.last_sequence = sequence,
             Fact::TokenKey { key } => tree.tokens.insert_key(key),
             Fact::Token { token } if tree.tokens.can_insert(&token) => tree.tokens.insert(token),

@@ -56,6 +56,7 @@ impl State {
             | EditOp::KeepOlder { .. }
             | EditOp::RollBack { .. } => self.apply_to_history(op, time_ms),
             EditOp::SetNodeState { names, record } => self.tree.node_records.put(names, *record),
+            EditOp::SetUserShare { user, share } => self.tree.shares.set(user, *share),
             EditOp::PutBucket { record } => self.tree.buckets.put((**record).clone()),
             EditOp::RemoveBucket { name } => self.tree.buckets.remove(name),
             EditOp::WriteOff { block } => self.history.write_off(*block),

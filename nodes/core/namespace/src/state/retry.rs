@@ -252,6 +252,7 @@ pub fn outcome_of(edit: &Edit) -> Option<Outcome> {
         // These edits never result from a client call.
         EditOp::StartSegment { .. }
         | EditOp::SetNodeState { .. }
+        | EditOp::SetUserShare { .. }
         | EditOp::WriteOff { .. }
         | EditOp::LowerCharge { .. }
         | EditOp::EndSegment

@@ -6,6 +6,7 @@ use crate::ops::admin::{
 };
 use crate::ops::history::{discard_newer_history, force_exit, roll_back};
 use crate::ops::nodes::{change_nodes, list_nodes};
+use crate::ops::shares::{change_share, effective_shares, list_shares};
 use crate::ops::unsupported;
 use crate::ops::upgrade::{rolling_upgrade, upgrade_status};
 use alloc::boxed::Box;
@@ -13,9 +14,10 @@ use alloc::format;
 use alloc::string::String;
 use hadal_namespace::state::View;
 use hadal_proto::admin::{NamenodeStats, NodeStatus, Request, Response, SafeModeAction};
+use hadal_proto::sharing::UserShares;
 use hadal_proto::upgrade::{OpenUpgrade, UpgradeStatus};
 use hadal_proto::{Fault, FaultClass};
-use hadal_types::{Epoch, FormatVersion, Tick, TxId};
+use hadal_types::{Epoch, FormatVersion, InodeId, Tick, TxId};
 
 /// Object counts and heap usage, excluding allocator overhead.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -79,6 +81,10 @@ impl Namesystem {
                 nodes: datanode_report(self.reader(), now),
             }),
             Request::ListNodes => list_nodes(self.reader()),
+            Request::ListShares => list_shares(self.reader()),
+            Request::ChangeShare { user, change } => {
+                change_share(&mut self.transaction(now, wall_ms), user, change)
+            }
             Request::ChangeNodes {
                 names,
                 action,
@@ -109,6 +115,7 @@ impl Namesystem {
             | Request::RefreshServiceAcl
             | Request::RefreshProxyUsers
             | Request::TopUsers
+            | Request::Top
             | Request::MetaSave { .. }
             | Request::Transition { .. }
             | Request::Failover { .. }
@@ -132,6 +139,24 @@ impl Namesystem {
                 format!("{} is not supported on a NameNode", request.name()),
             )),
         }
+    }
+
+    /// Returns the weights and limits that are in force.
+    #[must_use]
+    pub fn shares(&self) -> UserShares {
+        effective_shares(self.reader())
+    }
+
+    /// Returns a number that changes whenever [`Self::shares`] does, and is cheaper to get.
+    #[must_use]
+    pub fn shares_mark(&self) -> u64 {
+        self.state.tree().shares().digest()
+    }
+
+    /// Returns the open file with the lowest ID that is at least `from`.
+    #[must_use]
+    pub fn next_open_file(&self, from: InodeId) -> Option<InodeId> {
+        self.state.leases().open_from(from).next().map(|it| it.0)
     }
 
     /// Returns one part of the `dfsadmin -metasave` output. Parts are numbered from 0, and the

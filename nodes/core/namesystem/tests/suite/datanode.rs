@@ -134,6 +134,8 @@ impl Node {
             set_aside: Vec::new(),
             adopted: None,
             traffic: Default::default(),
+            shares_digest: 0,
+            usage: None,
             impairments: Vec::new(),
             unreachable: Vec::new(),
         };

@@ -1,6 +1,6 @@
 //! Builds the registrations and heartbeats sent to NameNodes, including the state of the volumes.
 
-use super::{ActorSlot, BlockPoolService, advertised, hung_volumes, import};
+use super::{ActorSlot, BlockPoolService, advertised, hung_volumes, import, sharing};
 use hadal_blockpool::Isolation;
 use hadal_env::{Conn, Env, Net};
 use hadal_proto::datanode::{
@@ -83,6 +83,8 @@ pub(crate) async fn heartbeat<E: Env>(
         newest,
         registered_epoch,
         round_trips: round_trips(service),
+        shares_digest: service.shares.borrow().digest(),
+        usage: Some(Box::new(sharing::usage(service))),
         traffic: Traffic {
             read: activity.bytes_read,
             written: activity.bytes_written,

@@ -19,6 +19,7 @@ pub(crate) mod peer_probes;
 mod reconfiguration;
 pub(crate) mod reports;
 pub(crate) mod responses;
+mod sharing;
 pub(crate) mod shutdown;
 pub(crate) mod trash;
 
@@ -36,11 +37,13 @@ use epoch_record::EpochRecord;
 use futures_util::future::join_all;
 use futures_util::lock::Mutex;
 use hadal_blockpool::fingerprints::FingerprintQueue;
+use hadal_blockpool::sharing::RecentUsage;
 use hadal_blockpool::{Actor, OfferService};
 use hadal_env::{Env, Notify};
 use hadal_proto::admin::Reconfiguration;
 use hadal_proto::client::BadReplica;
 use hadal_proto::datanode::{ChangeKind, DatanodeProtocol, Newest, ReplicaChange};
+use hadal_proto::sharing::UserShares;
 use hadal_proto::{Fault, FaultClass};
 use hadal_quic::CallClient;
 use hadal_types::{
@@ -125,6 +128,10 @@ pub(crate) struct BlockPoolService<E: Env> {
     /// A lock that is held while restoring replicas from the trash.
     pub(crate) restore_lock: Mutex<()>,
     is_finalizing_import: Cell<bool>,
+    /// The weights and limits that this nameservice has set.
+    shares: RefCell<UserShares>,
+    /// The first nameservice's service keeps this for all of them.
+    recent_usage: RefCell<RecentUsage>,
     /// Reloads the list of NameNodes from the configuration.
     namenodes: Option<NamenodeList>,
     /// Tickets for short-circuit reads, if enabled.
@@ -180,6 +187,8 @@ impl<E: Env> BlockPoolService<E> {
             reconfiguration: RefCell::default(),
             restore_lock: Mutex::default(),
             is_finalizing_import: Cell::new(false),
+            shares: RefCell::default(),
+            recent_usage: RefCell::default(),
             namenodes,
             local,
             env,

@@ -1,6 +1,6 @@
 //! Handles NameNode responses to the requests sent by [`crate::service::actors`].
 
-use super::{ActorSlot, BlockPoolService, DISK_WAIT_MS, commands, epoch_record, trash};
+use super::{ActorSlot, BlockPoolService, DISK_WAIT_MS, commands, epoch_record, sharing, trash};
 use crate::error::{EXIT_REFUSED, EXIT_VOLUMES_FAILED, RunError};
 use hadal_blockpool::{Actor, ClaimOutcome, Failure};
 use hadal_env::Env;
@@ -138,7 +138,11 @@ async fn handle_response<E: Env>(
             peers,
             early_gap_ms,
             awaited,
+            shares,
         })) => {
+            if let Some(shares) = shares {
+                sharing::handle_shares(service, shares);
+            }
             for block in awaited {
                 service.common.awaited().insert(now, block);
             }

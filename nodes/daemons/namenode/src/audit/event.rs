@@ -186,6 +186,7 @@ impl AuditEvent {
         let mut event = Self::begin(&audit_user, command, "");
         let source = match request {
             admin::Request::ChangeNodes { names, .. } => Paths::Many(names),
+            admin::Request::ChangeShare { user, .. } => Paths::One(user),
             _ => Paths::None,
         };
         event.put_paths(source, Paths::None);

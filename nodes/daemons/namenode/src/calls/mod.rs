@@ -14,6 +14,7 @@ pub(crate) mod queues;
 pub(crate) mod responses;
 pub(crate) mod tokens;
 pub(crate) mod top_users;
+pub(crate) mod usage;
 
 use crate::config::NamenodeConfig;
 use awaiting_role::AwaitingRole;
@@ -41,8 +42,13 @@ use top_users::TopUsers;
 /// The responder for an outstanding call. Each such call is identified by a ticket number.
 pub(crate) enum Waiting {
     Client(Box<OpenCall>),
-    /// A block report also has the time when its processing began.
-    Datanode(Responder<DatanodeProtocol>, Option<Tick>),
+    Datanode {
+        responder: Responder<DatanodeProtocol>,
+        /// When the call began, if it is a block report.
+        began: Option<Tick>,
+        /// Whether the call is a heartbeat from a DataNode whose user shares are out of date.
+        needs_shares: bool,
+    },
     Admin(Responder<AdminProtocol>),
 }
 

@@ -1,5 +1,6 @@
 //! Counts each user's recent calls by operation, like HDFS's `nntop`.
 
+use hadal_proto::sharing::shortened;
 use hadal_proto::usage::{CallCount, Load, LoadBreakdown, LoadWindow, RANKING_MAX};
 use hadal_types::Tick;
 use std::cmp::Reverse;
@@ -10,8 +11,6 @@ const WINDOWS_MS: [u64; 3] = [60_000, 300_000, 1_500_000];
 const BUCKETS: usize = 10;
 /// The maximum number of pairs of a user and an operation. Each takes about 500 bytes.
 const COUNTERS_MAX: usize = 4_096;
-/// Without Kerberos, clients choose their names. Longer ones are cut to this many characters.
-const NAME_MAX: usize = 256;
 
 /// A ring of buckets for each window.
 #[derive(Default)]
@@ -170,14 +169,6 @@ fn sum(loads: impl IntoIterator<Item = Load>) -> Load {
     let mut sum = Load::default();
     loads.into_iter().for_each(|load| sum += load);
     sum
-}
-
-fn shortened(name: &str) -> &str {
-    if name.len() <= NAME_MAX {
-        return name;
-    }
-    let end = name.char_indices().nth(NAME_MAX);
-    end.map_or(name, |(end, _)| &name[..end])
 }
 
 #[cfg(test)]

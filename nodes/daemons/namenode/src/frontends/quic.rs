@@ -495,6 +495,7 @@ fn admin_call<E: Env>(
             let refreshed = async move { responder.answer(task_node.refresh_nodes().await) };
             node.env.spawn("namenode refresh", refreshed);
         }
+        Request::Top => node.report_usage(responder),
         Request::TopUsers => {
             let windows = node.calls.top_users.borrow_mut().report(node.env.now());
             responder.answer(Ok(Response::TopUsers { windows }));

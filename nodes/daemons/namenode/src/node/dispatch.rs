@@ -194,6 +194,11 @@ impl<E: Env> Node<E> {
             client::Request::CreateAccessKey { .. } => namesystem.supply_access_key(random),
             _ => {}
         }
+        let operation = open.notes.user_operation().filter(|_| !is_state_query);
+        let mut usage = self.sharing.calls.borrow_mut();
+        if operation.is_some() {
+            usage.begin(now, &caller.user, open.notes.address, &call);
+        }
         namesystem.handle_client(now, wall_ms, caller.at(open.notes.address), ticket, call);
         if let Some(trace) = trace.filter(|it| it.is_sampled && namesystem.applied() > before) {
             self.edit_log.writer.trace(namesystem.applied(), trace);
@@ -205,7 +210,12 @@ impl<E: Env> Node<E> {
         let audited = self.config.audit.is_some();
         let audited = audited.then_some((&*namesystem, newest_before));
         open.notes.note_evaluated(now, evaluated, wall_ms, audited);
-        if let Some(operation) = open.notes.user_operation().filter(|_| !is_state_query) {
+        if let Some(operation) = operation {
+            usage.end(now, evaluated);
+            let newest = namesystem.newest_inode();
+            if newest > newest_before {
+                usage.created(newest_before, newest, |it| namesystem.next_open_file(it));
+            }
             let mut top_users = self.calls.top_users.borrow_mut();
             top_users.record(open.user(), operation, now, evaluated);
         }
@@ -279,7 +289,7 @@ impl<E: Env> Node<E> {
     fn datanode_call(
         &self,
         peer: &DatanodePeer,
-        request: datanode::Request,
+        mut request: datanode::Request,
         responder: Responder<DatanodeProtocol>,
     ) {
         // Process new commits first. The response includes the last committed txid, and commands
@@ -296,6 +306,13 @@ impl<E: Env> Node<E> {
         }
         let ticket = self.calls.ticket();
         let (now, wall_ms) = (self.env.now(), self.env.wall_ms());
+        let needs_shares = match &mut request {
+            datanode::Request::Heartbeat { heartbeat } => {
+                self.sharing
+                    .note_heartbeat(now, &peer.principal.name, heartbeat)
+            }
+            _ => false,
+        };
         let began = match request {
             datanode::Request::BlockReport { .. } | datanode::Request::DigestReport { .. } => {
                 Some(now)
@@ -306,8 +323,15 @@ impl<E: Env> Node<E> {
             }
             _ => None,
         };
-        self.calls
-            .wait(ticket, peer.shard, Waiting::Datanode(responder, began));
+        self.calls.wait(
+            ticket,
+            peer.shard,
+            Waiting::Datanode {
+                responder,
+                began,
+                needs_shares,
+            },
+        );
         namesystem.handle_datanode(now, wall_ms, &peer.principal, peer.origin, ticket, request);
         self.kick();
     }
@@ -328,6 +352,7 @@ impl<E: Env> Node<E> {
             request,
             admin::Request::RollEdits
                 | admin::Request::ChangeNodes { .. }
+                | admin::Request::ChangeShare { .. }
                 | admin::Request::RollingUpgrade { .. }
                 | admin::Request::SafeMode {
                     action: admin::SafeModeAction::ForceExit
@@ -446,7 +471,20 @@ impl<E: Env> Node<E> {
                 }
                 CompletedCall::Client(open, outcome)
             }
-            (Waiting::Datanode(responder, began), Answer::Datanode(outcome)) => {
+            (
+                Waiting::Datanode {
+                    responder,
+                    began,
+                    needs_shares,
+                },
+                Answer::Datanode(mut outcome),
+            ) => {
+                if let Ok(datanode::Response::Heartbeat { claim, shares, .. }) = &mut outcome
+                    && needs_shares
+                    && claim.state == HaState::Active
+                {
+                    *shares = Some(self.sharing.shares.borrow().clone());
+                }
                 if let Some(began) = began {
                     let elapsed = self.env.now().since(began);
                     self.activity.counters().block_reports.record(elapsed);
@@ -492,6 +530,7 @@ impl<E: Env> Node<E> {
         });
         stats.promotions = self.role.promotions();
         stats.elections = self.role.elections.get();
+        stats.shortages = self.worst_shortages(stats.state);
         stats.lease_lapses = self.role.controller.read().lease_lapses();
         stats.namespace_reloads = self.role.reloads.get();
         stats.ranger_policy_version = self.policies.state().version;

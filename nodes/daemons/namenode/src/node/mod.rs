@@ -12,6 +12,7 @@ mod keys;
 pub(crate) mod pauses;
 pub(crate) mod policies;
 pub(crate) mod segments;
+mod sharing;
 pub(crate) mod takeover;
 pub(crate) mod turn;
 
@@ -55,6 +56,7 @@ pub(crate) struct Node<E: Env> {
     pub(crate) calls: Calls,
     activity: activity::Activity,
     feed: feed::Feed,
+    sharing: sharing::Sharing,
     key_queues: RefCell<KeyQueues>,
     pub(crate) upgrade: Upgrade,
     pub(crate) policies: policies::Policies,
@@ -86,6 +88,7 @@ impl<E: Env> Node<E> {
             calls: Calls::new(&env, &config),
             activity: activity::Activity::new(env.now()),
             feed: feed::Feed::default(),
+            sharing: sharing::Sharing::default(),
             key_queues: RefCell::new(KeyQueues::new(config.kms.queue_len, config.kms.expiry_ms)),
             upgrade: Upgrade::default(),
             policies: policies::Policies::new(config.refreshes.policies.clone()),

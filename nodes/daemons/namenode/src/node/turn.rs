@@ -15,6 +15,7 @@ impl<E: Env> Node<E> {
     pub(crate) fn turn(self: &Rc<Self>) {
         self.activity
             .observe(&self.env, self.namesystem.borrow().as_ref());
+        self.observe_shares();
         // Outside the loop, which would otherwise run until no call is left waiting.
         dispatch::release_waiting_calls(self);
         loop {

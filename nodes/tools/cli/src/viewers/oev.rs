@@ -24,6 +24,7 @@ use hadal_proto::encryption::WrappedKey;
 use hadal_proto::import::ImportPhase;
 use hadal_proto::nodes::NodeRecord;
 use hadal_proto::quota::{Amount, Quota, TypeQuota};
+use hadal_proto::sharing::UserShare;
 use hadal_proto::storage::StoragePolicy;
 use hadal_proto::{DecodeError, decode_versioned};
 use hadal_types::{
@@ -192,6 +193,12 @@ impl Render for Block {
 impl Render for PipelineMember {
     fn render(&self) -> Value {
         json!(self.name)
+    }
+}
+
+impl Render for UserShare {
+    fn render(&self) -> Value {
+        json!({ "WEIGHT": self.weight, "LIMIT_PERCENT": self.limit_percent })
     }
 }
 
@@ -388,6 +395,7 @@ fn fields(record: &Record, edit: &Edit) -> (&'static str, Fields) {
         BeginRestore "OP_BEGIN_RESTORE" { group "BLOCK_ID" }
         DissolveGroup "OP_DISSOLVE_GROUP" { group "BLOCK_ID" }
         SetNodeState "OP_SET_NODE_STATE" { names "DATANODE", record "STATE" }
+        SetUserShare "OP_SET_USER_SHARE" { user "USER", share "SHARE" }
         PutBucket "OP_PUT_BUCKET" { record "BUCKET" }
         RemoveBucket "OP_REMOVE_BUCKET" { name "NAME" }
         WriteOff "OP_WRITE_OFF" { block "BLOCK_ID" }

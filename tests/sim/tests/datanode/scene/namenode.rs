@@ -153,6 +153,7 @@ impl Namenode {
                     peers: Vec::new(),
                     early_gap_ms: 0,
                     awaited: Vec::new(),
+                    shares: None,
                 }
             }
             Request::IncrementalReport { report } => Response::Reported {

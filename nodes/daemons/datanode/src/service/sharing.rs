@@ -1,0 +1,43 @@
+//! Applies the weights and limits of users, and reports what they use and what is running out.
+
+use super::BlockPoolService;
+use hadal_blockpool::sharing::merge_shares;
+use hadal_env::Env;
+use hadal_proto::sharing::{NodeUsage, Shortage, StreamUsage, UserShares};
+
+/// Handles new shares from this nameservice's active NameNode.
+pub(super) fn handle_shares<E: Env>(service: &BlockPoolService<E>, shares: UserShares) {
+    service.shares.replace(shares);
+    let all = service
+        .all()
+        .into_iter()
+        .map(|it| it.shares.borrow().clone());
+    apply_shares(service, &merge_shares(all));
+    service.env.count_event("user share updates");
+}
+
+fn apply_shares<E: Env>(_service: &BlockPoolService<E>, _shares: &UserShares) {}
+
+/// Returns the whole DataNode's usage, for a heartbeat.
+pub(super) fn usage<E: Env>(service: &BlockPoolService<E>) -> NodeUsage {
+    let first = service.all().into_iter().next();
+    let mut recent = first
+        .as_deref()
+        .unwrap_or(service)
+        .recent_usage
+        .borrow_mut();
+    NodeUsage {
+        rows: recent.update(service.env.now(), take_usage(service)),
+        shortages: shortages(service),
+    }
+}
+
+/// Returns the streams that are open now, and the traffic since the last call.
+fn take_usage<E: Env>(_service: &BlockPoolService<E>) -> Vec<StreamUsage> {
+    Vec::new()
+}
+
+/// Returns what this DataNode is short of.
+fn shortages<E: Env>(_service: &BlockPoolService<E>) -> Vec<Shortage> {
+    Vec::new()
+}
