@@ -234,6 +234,9 @@ section! {
         /// other than that on paths. Lowering it does not affect existing names.
         #[hadoop("dfs.namenode.fs-limits.max-component-length", Number)]
         pub max_component_length: u32 = 255,
+        /// Maximum number of entries in a directory. 0 means no limit.
+        #[hadoop("dfs.namenode.fs-limits.max-directory-items", Number)]
+        pub max_directory_items: u32 = 0,
         /// Maximum number of `user` and `trusted` extended attributes per file or directory, up to
         /// 128.
         #[hadoop("dfs.namenode.fs-limits.max-xattrs-per-inode", UpTo(128))]

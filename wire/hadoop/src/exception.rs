@@ -66,6 +66,9 @@ fn name(exception: JavaException) -> &'static str {
         JavaException::InvalidPath => INVALID_PATH,
         JavaException::Assertion => "java.lang.AssertionError",
         JavaException::AccessControl => ACCESS_CONTROL,
+        JavaException::MaxDirectoryItems => {
+            "org.apache.hadoop.hdfs.protocol.FSLimitException$MaxDirectoryItemsExceededException"
+        }
         JavaException::PathComponentTooLong => {
             "org.apache.hadoop.hdfs.protocol.FSLimitException$PathComponentTooLongException"
         }

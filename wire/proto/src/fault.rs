@@ -144,6 +144,8 @@ wire_enum! {
         @since(7) 200 => UnknownCryptoProtocolVersion,
         /// `ObserverRetryOnActiveException`, after which the client skips the other observers.
         @since(8) 201 => ObserverRetryOnActive,
+        /// `MaxDirectoryItemsExceededException`.
+        @since(8) 220 => MaxDirectoryItems,
     }
 }
 

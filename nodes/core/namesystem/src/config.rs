@@ -42,6 +42,8 @@ pub struct NamesystemConfig {
     /// Maximum length of a new name in bytes, or 0 for no limit
     /// (`dfs.namenode.fs-limits.max-component-length`).
     pub max_component_length: usize,
+    /// The number of entries at which a directory accepts no more, or 0 for no limit.
+    pub max_directory_items: usize,
     /// Maximum number of `user` and `trusted` extended attributes per inode
     /// (`dfs.namenode.fs-limits.max-xattrs-per-inode`).
     pub max_xattrs_per_inode: usize,
@@ -180,6 +182,7 @@ impl Default for NamesystemConfig {
             permissions_enabled: true,
             posix_acl_inheritance: true,
             max_component_length: hadal_proto::client::NAME_LEN_MAX,
+            max_directory_items: 0,
             max_xattrs_per_inode: 32,
             max_xattr_size: 16 << 10,
             protected_directories: BTreeSet::new(),

@@ -174,6 +174,7 @@ fn namesystem_config(config: &Config) -> Result<NamesystemConfig> {
         permissions_enabled: section.permissions_enabled,
         posix_acl_inheritance: section.posix_acl_inheritance,
         max_component_length: section.max_component_length as usize,
+        max_directory_items: section.max_directory_items as usize,
         max_xattrs_per_inode: at_most(
             "max_xattrs_per_inode",
             section.max_xattrs_per_inode.into(),

@@ -83,10 +83,30 @@ fn changed(old: Option<u64>, change: QuotaChange) -> Result<Option<u64>, Fault> 
     }
 }
 
-// The checks that precede an edit. Each returns immediately if no directory has a quota.
+// The checks that precede an edit. Each is cheap if no directory has a quota.
 
 fn tree_with_quotas<'t>(tx: &'t mut Transaction<'_>) -> Option<&'t mut Tree> {
     Some(tx.tree_for_usage()).filter(|tree| tree.has_quotas())
+}
+
+/// Applies `namenode.max_directory_items` to an entry that may replace an existing one.
+pub(super) fn check_directory_items(
+    tx: &Transaction<'_>,
+    parent: InodeId,
+    replaced: Option<InodeId>,
+) -> Result<(), Fault> {
+    let limit = tx.config.max_directory_items;
+    if limit == 0 || replaced.is_some() {
+        return Ok(());
+    }
+    let items = tx.tree().expect_inode(parent).child_count();
+    if items < limit {
+        return Ok(());
+    }
+    let path = tx.tree().path_of(parent);
+    let message =
+        format!("The directory item limit of {path} is exceeded: limit={limit} items={items}");
+    Err(Fault::new(FaultClass::QuotaExceeded, message).thrown_as(JavaException::MaxDirectoryItems))
 }
 
 /// Checks that `parent` has room for a new inode, which may replace an existing one.
@@ -95,6 +115,7 @@ pub(super) fn check_new_inode_quota(
     parent: InodeId,
     replaced: Option<InodeId>,
 ) -> Result<(), Fault> {
+    check_directory_items(tx, parent, replaced)?;
     let Some(tree) = tree_with_quotas(tx) else {
         return Ok(());
     };
@@ -107,6 +128,9 @@ pub(super) fn check_new_directories_quota(
     parent: InodeId,
     count: usize,
 ) -> Result<(), Fault> {
+    if count > 0 {
+        check_directory_items(tx, parent, None)?;
+    }
     let Some(tree) = tree_with_quotas(tx) else {
         return Ok(());
     };
@@ -123,6 +147,7 @@ pub(super) fn check_publish_quota(
     new: &Publication,
     bytes: u64,
 ) -> Result<(), Fault> {
+    check_directory_items(tx, new.parent, new.replaced)?;
     let Some(tree) = tree_with_quotas(tx).filter(|it| is_under_quota(it, new.parent)) else {
         return Ok(());
     };

@@ -2,7 +2,7 @@
 //! `false` in cases where `rename2` returns an error.
 
 use super::namespace::{Subtree, check_unprotected, inspect_subtree};
-use super::quota::{check_rename_quota, is_under_quota};
+use super::quota::{check_directory_items, check_rename_quota, is_under_quota};
 use super::reclaim::edit_and_reclaim;
 use super::snapshots::{check_snapshots_for_rename, require_no_snapshots};
 use super::zones::check_same_zone;
@@ -172,6 +172,9 @@ fn finish_rename(
     // Only the trash emptier has no client ID. A full quota must not keep it from freeing space.
     if context.raw_client_id != ClientId::default() {
         let tree = tx.tree();
+        if tree.expect_inode(inode).parent() != to_parent.0 {
+            check_directory_items(tx, to_parent, replaced)?;
+        }
         if is_under_quota(tree, InodeId(tree.expect_inode(inode).parent()))
             && let Some(holder) = tree.holder_of_location(inode)
         {

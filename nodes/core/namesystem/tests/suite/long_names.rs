@@ -1,7 +1,10 @@
-//! Tests for `namenode.max_component_length`.
+//! Tests for `namenode.max_component_length` and `namenode.max_directory_items`.
 
 use crate::snapshots::{create_snapshot, take_snapshot, throws};
-use crate::support::{World, config, create, delete, list, load, mkdirs, move_to, reload, rename};
+use crate::staging::{put, put_directory};
+use crate::support::{
+    World, config, create, delete, list, load, mkdirs, move_to, overwrite, reload, rename,
+};
 use hadal_namesystem::NamesystemConfig;
 use hadal_proto::JavaException;
 use hadal_proto::client::{COMPONENT_LEN_MAX, Request};
@@ -83,4 +86,34 @@ fn long_names_shorten_the_pages_of_a_listing() {
     let rest = world.listing(list("/", &first.entries.last().unwrap().name, 0));
     assert_eq!((first.entries.len(), first.remaining), (125, 75));
     assert_eq!((rest.entries.len(), rest.remaining), (75, 0));
+}
+
+#[test]
+fn full_directory_accepts_only_changes_that_add_no_entry() {
+    let world = &mut World::with(NamesystemConfig {
+        max_directory_items: 2,
+        ..config()
+    });
+    for path in ["/d/a", "/d/b", "/e/f"] {
+        world.touch(path);
+    }
+    for request in [
+        mkdirs("/d/c/deep"),
+        create("/d/c"),
+        put_directory("/d/c"),
+        rename("/e/f", "/d/c", false),
+        move_to("/e/f", "/d"),
+    ] {
+        let message = throws(world, request, JavaException::MaxDirectoryItems);
+        assert!(
+            message.ends_with("/d is exceeded: limit=2 items=2"),
+            "{message}"
+        );
+    }
+    put(world, "/d/a");
+    world.ok(overwrite("/d/a"));
+    world.ok(rename("/d/b", "/d/c", false));
+    world.ok(rename("/e/f", "/d/c", true));
+    world.ok(delete("/d/c", false));
+    world.ok(create("/d/new"));
 }

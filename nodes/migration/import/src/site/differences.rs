@@ -57,6 +57,8 @@ const DEFAULTS: &[HdfsDefault] = &[
         impact: Security, effect: "the umask also applies under a default ACL" },
     HdfsDefault { key: "dfs.namenode.fs-limits.max-blocks-per-file", since: Release(3, 0), old: "1048576", new: "10000", hadal: "10000",
         impact: Clients, effect: "files can grow as large as before" },
+    HdfsDefault { key: "dfs.namenode.fs-limits.max-directory-items", since: Release(3, 0), old: "1048576", new: "1048576", hadal: "0",
+        impact: Clients, effect: "a directory can have no more entries than before" },
     HdfsDefault { key: "dfs.namenode.lease-hard-limit-sec", since: Release(3, 3), old: "3600", new: "1200", hadal: "3600",
         impact: Clients, effect: "the files of a crashed writer are closed as soon as before" },
 ];
@@ -64,8 +66,7 @@ const DEFAULTS: &[HdfsDefault] = &[
 const ACLS: &str = "dfs.namenode.acls.enabled";
 const REPLICATOR: &str = "dfs.block.replicator.classname";
 const PLACEMENT: &str = "Hadal will not keep to this policy. It spreads a block's replicas over availability zones and at least two racks. See namenode.placement";
-const QUEUE: &str =
-    "Hadal does not use Hadoop's call queues, so these priorities and limits no longer apply";
+const QUEUE: &str = "Hadal always shares its time fairly among users, without priority levels. Service users are carried over, and `hadal share` sets other weights";
 const TLS: &str = "Hadal serves HTTPS only if security.https is set, and then offers TLS 1.2 and 1.3 with its own cipher suites";
 
 /// Each pattern, the values with which HDFS behaves as Hadal does, and the effect of any other.
@@ -121,7 +122,6 @@ const DIFFERENCES: &[(&str, &[&str], Impact, &str)] = &[
     ("dfs.namenode.xattrs.enabled", &["true"], Clients, "extended attributes are always enabled"),
     ("dfs.support.append", &["true"], Clients, "appending is always allowed"),
     ("dfs.quota.by.storage.type.enabled", &["true"], Clients, "quotas by storage type are always enabled"),
-    ("dfs.namenode.fs-limits.max-directory-items", &[], Clients, "a directory can have any number of entries. Use a name quota to limit them"),
     ("dfs.namenode.max.objects", &["0"], Clients, "there is no such limit. Set a name quota on / instead"),
     ("dfs.namenode.snapshot.capture.openfiles", &["true"], Clients, "a snapshot always fixes the length of open files"),
     ("dfs.namenode.snapshot.*.limit", &["65536"], Clients, "the limit on snapshots cannot be configured"),
@@ -156,7 +156,6 @@ const DIFFERENCES: &[(&str, &[&str], Impact, &str)] = &[
 const UNCONFIGURABLE_DEFAULTS: &[(&str, &str)] = &[
     ("dfs.block.access.token.enable", "false"),
     ("dfs.bytes-per-checksum", "512"),
-    ("dfs.namenode.fs-limits.max-directory-items", "1048576"),
     ("dfs.namenode.snapshot.capture.openfiles", "false"),
     ("dfs.storage.policy.satisfier.mode", "none"),
 ];

@@ -4,6 +4,7 @@ use super::properties::{HOUR_MS, MINUTE_MS, SECOND_MS};
 use super::{Output, Properties, Result};
 use hadal_config::hadoop_clients::{BACKOFF, DATANODES, FAILOVER};
 use hadal_config::{Config, Duration, Notation, Size, Umask};
+use std::collections::BTreeSet;
 use toml::Value;
 
 /// The kernel's default limit on a listener's backlog, since Linux 5.4.
@@ -22,6 +23,7 @@ pub(super) fn translate(site: &Properties, output: &mut Output) -> Result<()> {
         }
     }
     keep_sync_on_close(site, output);
+    keep_service_users(site, output);
     super::differences::translate_placement(site, output);
     limit_failed_volumes(site, output);
     replace_zeros(output);
@@ -70,6 +72,24 @@ pub(super) fn translate(site: &Properties, output: &mut Output) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// FairCallQueue exempts its service users. Here they get a high weight.
+fn keep_service_users(site: &Properties, output: &mut Output) {
+    let mut users = BTreeSet::new();
+    // The keys can contain a port, and clients may use several.
+    let keys = site
+        .keys()
+        .filter(|it| it.starts_with("ipc.") && it.ends_with(".decay-scheduler.service-users"));
+    for key in keys {
+        match site.list(key) {
+            Ok(names) => users.extend(names),
+            Err(error) => output.warn(key, format!("{error}. Set namenode.service_users by hand")),
+        }
+    }
+    if !users.is_empty() {
+        output.set("namenode.service_users", Vec::from_iter(users));
+    }
 }
 
 /// Corrects the limits for which 0 has a special meaning only in HDFS.

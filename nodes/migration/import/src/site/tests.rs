@@ -454,6 +454,19 @@ fn fault_tolerant_rack_policies_are_carried_over() {
 }
 
 #[test]
+fn service_users_and_the_directory_limit_are_carried_over() {
+    let site = "fs.defaultFS=hdfs://192.0.2.1
+        ipc.8020.decay-scheduler.service-users=hive, hbase
+        ipc.8021.decay-scheduler.service-users=hbase";
+    let namenode = run(-67, site, "").unwrap().config.namenode;
+    assert_eq!(namenode.service_users, ["hbase", "hive"]);
+    assert_eq!(namenode.max_directory_items, 1 << 20);
+    let site = format!("{site}\ndfs.namenode.fs-limits.max-directory-items=77");
+    let namenode = run(-67, &site, "").unwrap().config.namenode;
+    assert_eq!(namenode.max_directory_items, 77);
+}
+
+#[test]
 fn consequences_are_reported_one_by_one() {
     use super::Impact::{Clients, Durability, Operations, Security, Unknown};
     let site = "fs.defaultFS=hdfs://192.0.2.1
