@@ -18,6 +18,7 @@ mod old_formats;
 mod promotion;
 mod readiness;
 mod roles;
+mod shares;
 mod sickness;
 mod snapshot_data;
 mod stale_reads;

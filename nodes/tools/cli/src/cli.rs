@@ -14,8 +14,10 @@ use crate::admin::init::{self, InitArgs};
 use crate::admin::keys::{self, Keys};
 use crate::admin::mover::{self, MoverArgs};
 use crate::admin::nodes::{self, Nodes};
+use crate::admin::share::{self, ShareArgs};
 use crate::admin::snapshots::SnapshotTool;
 use crate::admin::storagepolicies::{self, Storagepolicies};
+use crate::admin::top::{self, TopArgs};
 use crate::common::console::Console;
 use crate::common::exit::USAGE;
 use crate::common::global::Global;
@@ -83,6 +85,10 @@ pub(crate) enum Command {
     /// List DataNodes, and take them out of service or put them back
     #[command(subcommand)]
     Nodes(Nodes),
+    /// Show calls, bytes, streams and open files by user, host and caller context
+    Top(TopArgs),
+    /// Set or list the weights and limits of users
+    Share(ShareArgs),
     /// Explain why a user may or may not access a path
     #[command(subcommand)]
     Access(Access),
@@ -446,6 +452,8 @@ pub(crate) fn run(cli: Cli) -> Result<i32> {
         Command::Access(verb) => access::run(&global, console, &verb),
         Command::Keys(verb) => keys::run(&global, console, &verb),
         Command::Nodes(verb) => nodes::run(&global, console, verb),
+        Command::Top(args) => top::run(&global, console, &args),
+        Command::Share(args) => share::run(&global, console, &args),
         Command::Debug(verb) => admin::debug::run(&global, console, verb),
         Command::Fsck(args) => fsck::run(&global, console, args),
         Command::Snapshots(tool) => admin::snapshots::run(&global, console, &tool),

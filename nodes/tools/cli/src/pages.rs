@@ -23,6 +23,8 @@ const GROUPS: [(&str, &[&str]); 6] = [
             "dfsadmin",
             "haadmin",
             "nodes",
+            "top",
+            "share",
             "access",
             "bucket",
             "keys",

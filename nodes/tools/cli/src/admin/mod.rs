@@ -13,6 +13,8 @@ pub(crate) mod init;
 pub(crate) mod keys;
 pub(crate) mod mover;
 pub(crate) mod nodes;
+pub(crate) mod share;
 pub(crate) mod snapshots;
 pub(crate) mod storagepolicies;
 pub(crate) mod tool;
+pub(crate) mod top;

@@ -56,16 +56,7 @@ pub(crate) struct Selection {
 
 pub(crate) fn run(global: &Global, console: Arc<Console>, verb: Nodes) -> Result<i32> {
     operator::run(global, console, |operator| async move {
-        let mut nameservices = operator.config.cluster.nameservice_views();
-        if global.fs.is_some() {
-            nameservices.truncate(1);
-        }
-        let mut session = Session {
-            operator,
-            nameservices,
-            timeout: None,
-            json: global.json,
-        };
+        let mut session = Session::new(global, operator);
         let (selection, action) = match verb {
             Nodes::List => return session.print_list().await.map(|()| 0),
             Nodes::Decommission { selection, force } => {
@@ -87,9 +78,10 @@ pub(crate) fn run(global: &Global, console: Arc<Console>, verb: Nodes) -> Result
     })
 }
 
-struct Session {
+/// A command that applies to every nameservice, unless `-fs` selects one.
+pub(super) struct Session {
     operator: Arc<Operator>,
-    nameservices: Vec<Cluster>,
+    pub(super) nameservices: Vec<Cluster>,
     /// The value of `--wait`.
     timeout: Option<Duration>,
     json: bool,
@@ -104,8 +96,21 @@ struct Listing {
 }
 
 impl Session {
+    pub(super) fn new(global: &Global, operator: Arc<Operator>) -> Self {
+        let mut nameservices = operator.config.cluster.nameservice_views();
+        if global.fs.is_some() {
+            nameservices.truncate(1);
+        }
+        Self {
+            operator,
+            nameservices,
+            timeout: None,
+            json: global.json,
+        }
+    }
+
     /// Calls a nameservice's active NameNode. All requests can be repeated after a failover.
-    async fn call(&self, nameservice: &Cluster, request: &Request) -> Result<Response> {
+    pub(super) async fn call(&self, nameservice: &Cluster, request: &Request) -> Result<Response> {
         let operator = &self.operator;
         let window = operator.config.client.retry_window;
         let mut wait = Wait::new(window.max(self.timeout.unwrap_or_default()));

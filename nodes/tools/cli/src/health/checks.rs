@@ -13,6 +13,7 @@ use hadal_proto::admin::{
 use hadal_proto::client::FsStats;
 use hadal_proto::import::ImportPhase;
 use hadal_proto::nodes::Health;
+use hadal_proto::sharing::{NodeShortage, Resource};
 use hadal_quic::identity::RENEW_DAYS;
 use hadal_types::HaState;
 use std::collections::BTreeSet;
@@ -72,6 +73,7 @@ pub(crate) fn all(survey: &Survey, config: &Config) -> Vec<Finding> {
         own.extend(missing_standby(nameservice));
         own.extend(upgrade(nameservice));
         own.extend(elections(nameservice));
+        own.extend(resources(nameservice));
         own.extend(availability_zones(nameservice));
         own.extend(nameservice.nodes().flat_map(|it| node(it, is_up)));
         findings.extend(own.into_iter().map(|finding| Finding {
@@ -165,6 +167,28 @@ fn missing_standby(nameservice: &Nameservice) -> Option<Finding> {
     (all.iter().filter(|it| !is_observer(it)).count() == 1).then(|| {
         let detail = "there is none, and observers never become active";
         Finding::new("standby NameNode", Poor, detail, make_standby(observer))
+    })
+}
+
+/// Names each resource that is running out, and its largest holder.
+fn resources(nameservice: &Nameservice) -> impl Iterator<Item = Finding> {
+    let stats = nameservice.namenodes.iter().filter_map(Node::stats);
+    let all = stats.flat_map(|it| &it.shortages);
+    let worst = NodeShortage::worst(all.map(|it| (it.node.as_str(), &it.shortage, it.other_nodes)));
+    worst.into_iter().map(|found| {
+        let it = &found.shortage;
+        // A user who has reached their own share must not hold up a rolling restart.
+        let verdict = match it.resource {
+            Resource::NamespaceMemory if it.is_exhausted => Degraded,
+            Resource::Streams if it.used >= it.limit => Degraded,
+            _ => Poor,
+        };
+        Finding::new(
+            it.resource.to_string(),
+            verdict,
+            found.to_string(),
+            it.resource.remedy(),
+        )
     })
 }
 

@@ -6,6 +6,7 @@ use super::status::Status;
 use super::survey::{Failure, Nameservice, Node, Reply, Report, Survey};
 use hadal_config::Config;
 use hadal_proto::admin::{DatanodeState, DatanodeStatus, NamenodeStats, NodeStatus, Problem};
+use hadal_proto::sharing::{Holder, NodeShortage, Resource, Shortage};
 use hadal_proto::upgrade::OpenUpgrade;
 use hadal_types::{BlockId, HaState, Role, TxId};
 
@@ -302,4 +303,46 @@ fn only_recent_frequent_elections_are_reported() {
         );
         assert!(!all.iter().any(|it| it.check.starts_with("elections")));
     }
+}
+
+#[test]
+fn shortage_names_the_worst_node_and_its_largest_holder() {
+    let short_of = |resource, is_exhausted| {
+        move |it: &mut Nameservice| {
+            let all = [("a", 200), ("b", 210)].map(|(node, used)| NodeShortage {
+                node: node.into(),
+                shortage: Shortage {
+                    resource,
+                    used,
+                    limit: 256,
+                    is_exhausted,
+                    holder: Some(Holder {
+                        user: "etl\n".into(),
+                        amount: 192,
+                    }),
+                },
+                other_nodes: 1,
+            });
+            nn1(it).stats.as_mut().unwrap().shortages = all.into();
+        }
+    };
+    expect(
+        "namespace memory",
+        Poor,
+        short_of(Resource::NamespaceMemory, false),
+    );
+    expect(
+        "namespace memory",
+        Degraded,
+        short_of(Resource::NamespaceMemory, true),
+    );
+    expect("streams", Poor, short_of(Resource::Streams, true));
+    let all = checks::all(
+        &survey(short_of(Resource::Streams, true)),
+        &Config::default(),
+    );
+    assert_eq!(
+        all.iter().find(|it| it.check == "streams").unwrap().detail,
+        "exhausted on b, with 210 of 256 in use, of which user etl\\n holds 192; 3 more nodes are affected"
+    );
 }
