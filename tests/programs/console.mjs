@@ -135,6 +135,8 @@ try {
   step('the activity page shows the busiest user, throughput and capacity');
   await files.getByRole('link', { name: 'Activity' }).click();
   await firstRow(files, 'flume');
+  await files.getByLabel('Group by').selectOption('hosts');
+  await files.locator('.current-usage tr[data-key$=" 127.0.0.1"]').first().waitFor();
   await files.getByLabel('Period').selectOption('month');
   await files.locator('.chart', { hasText: 'Throughput' }).locator('.y-max', { hasText: 'MiB/s' }).waitFor();
   await files.getByRole('img', { name: /^Capacity: used [\d.]+ MiB/ }).waitFor();

@@ -4,11 +4,13 @@ import { bar, el, show, showOptions } from './dom.js';
 import { chart } from './charts.js';
 import { bytes, count, duration, percent, rate } from './format.js';
 import { latestOnly, poll } from './source.js';
+import { usageCard } from './top.js';
 import { topUsers } from './topusers.js';
 
 const HOUR_MS = 3_600_000;
 
 export function activity(root, app) {
+  const usage = usageCard(app);
   const users = topUsers(app);
   const period = showOptions(el('select', { 'aria-label': 'Period' }), [['hour', 'Last hour'], ['day', 'Last 24 hours'], ['month', 'Last 30 days']]);
   const coverage = el('p', { class: 'note' });
@@ -16,7 +18,7 @@ export function activity(root, app) {
   const calls = el('tbody');
   const threads = el('tbody');
   root.append(
-    el('h1', null, 'Activity'), users.element,
+    el('h1', null, 'Activity'), usage.element, users.element,
     el('div', { class: 'toolbar' }, el('h2', null, 'Over time'), coverage, period), charts,
     el('section', { class: 'card wide' },
       el('h2', null, 'Recent thread activity'),
@@ -114,7 +116,7 @@ export function activity(root, app) {
   }
   async function refresh() {
     try {
-      await Promise.all([users.refresh(), refreshCharts()]);
+      await Promise.all([usage.refresh(), users.refresh(), refreshCharts()]);
       const loads = await app.source.get('threads');
       show(threads, loads.length === 0 ? el('tr', null, el('td', { colspan: 4 }, 'Collecting data. This takes up to 10 seconds.'))
         : loads.filter((thread) => thread.load >= 0.001 || thread.requests != null).map(threadRow));

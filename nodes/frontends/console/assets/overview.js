@@ -4,6 +4,7 @@ import { badge, bar, el, fact, show, svg } from './dom.js';
 import { bytes, count, date, duration, pageLink, percent, plural, timestamp } from './format.js';
 
 const majority = (nodes) => Math.floor(nodes.length / 2) + 1;
+const sentence = (text) => `${text[0].toUpperCase()}${text.slice(1)}.`;
 
 /** Returns the issues that an operator should know about, most severe first. */
 export function findIssues(state) {
@@ -30,6 +31,9 @@ export function findIssues(state) {
   if (state.trouble) add('bad', `${state.name} is unhealthy`, state.trouble);
   if (blocks?.missing > 0) {
     add('bad', plural(blocks.missing, 'missing block'), 'Parts of some files cannot be read because no valid replica is available. Blocks on a DataNode that is down become readable again when it returns.', ['#/missing', 'Show affected files']);
+  }
+  for (const { resource, detail, remedy } of state.shortages ?? []) {
+    add('warn', `Shortage of ${resource}`, `${sentence(detail)} ${sentence(remedy)}`, ['#/activity', 'Show usage']);
   }
   if (state.groups?.endangered > 0) {
     add('warn', `${plural(state.groups.endangered, 'block group')} without redundancy`, 'Losing one more block of such a group would lose data. Do not stop any DataNodes until the groups are rebuilt.');
@@ -59,7 +63,7 @@ export function findIssues(state) {
     add('warn', plural(blocks.underReplicated, 'under-replicated block'), progress);
   }
   for (const { detail, remedy } of state.availabilityZones?.risks ?? []) {
-    add('busy', `Availability zones: ${detail}`, `${remedy[0].toUpperCase()}${remedy.slice(1)}.`);
+    add('busy', `Availability zones: ${detail}`, sentence(remedy));
   }
   // The safe mode message already explains an abandoned import.
   if (state.import?.phase === 'open') {

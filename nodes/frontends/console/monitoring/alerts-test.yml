@@ -133,6 +133,19 @@ tests:
             exp_annotations:
               summary: /data/1 on dn1 is almost full
               description: A full volume gets no new replicas. Free some space, or run `hadal balancer`.
+  - name: one user exhausts the streams of one DataNode after another
+    interval: 15s
+    input_series:
+      - {series: 'hadal_namenode_resource_shortage{instance="nn1",resource="streams",node="dn1",state="exhausted",holder="etl"}', values: 1 1 1 stale}
+      - {series: 'hadal_namenode_resource_shortage{instance="nn1",resource="streams",node="dn2",state="exhausted",holder="etl"}', values: _ _ _ 1 1 1}
+    alert_rule_test:
+      - eval_time: 75s
+        alertname: HadalResourceExhausted
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: nn1, resource: streams, holder: etl}
+            exp_annotations:
+              summary: A node has run out of streams, and user etl holds the most
+              description: Run `hadal status` for the node and the remedy, and `hadal top` to find the job.
   - name: groups that stay without redundancy
     interval: 15s
     input_series:

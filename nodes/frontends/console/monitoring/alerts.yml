@@ -154,6 +154,21 @@ groups:
         annotations:
           summary: "{{ $labels.dir }} on {{ $labels.instance }} is almost full"
           description: A full volume gets no new replicas. Free some space, or run `hadal balancer`.
+      # The worst node can change with every scrape, which would restart the wait.
+      - alert: HadalResourceExhausted
+        expr: max without (node, state) (hadal_namenode_resource_shortage{state="exhausted"})
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "A node has run out of {{ $labels.resource }}{{ with $labels.holder }}, and user {{ . }} holds the most{{ end }}"
+          description: Run `hadal status` for the node and the remedy, and `hadal top` to find the job.
+      - alert: HadalNamespaceAlmostFull
+        expr: max without (state) (hadal_namenode_resource_shortage{resource="namespace_memory"})
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The namespace is outgrowing the memory of {{ $labels.node }}{{ with $labels.holder }}, and user {{ . }} owns the most{{ end }}"
+          description: A full namespace accepts no new files. Delete snapshots, delete files with -skipTrash, or give every NameNode more memory.
       - alert: HadalSlowCalls
         expr: histogram_quantile(0.99, sum by (le, instance) (rate(hadal_namenode_call_duration_seconds_bucket[5m]))) > 1
         for: 10m

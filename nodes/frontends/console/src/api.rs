@@ -4,6 +4,7 @@ use crate::history::{ThreadActivity, quantile};
 use crate::process::{FIRST_THREAD, uptime_ms};
 use crate::query::{Query, conditions};
 use crate::snapshot::{PollResult, Snapshot, count_dead, count_in};
+use crate::usage::shortages;
 use hadal_namesystem::{IMPORT_HOLDER, NAMENODE_HOLDER, TRUNCATE_HOLDER};
 use hadal_proto::admin::{CallTimes, DatanodeState, DatanodeStatus, JournalStats};
 use hadal_proto::client::OpenFile;
@@ -45,6 +46,7 @@ pub(crate) fn overview(snapshot: &Snapshot, now_ms: u64, has_webhdfs: bool) -> V
         "hasWebhdfs": has_webhdfs,
         "absent": snapshot.local.as_ref().err().map(|absent| absent.reason()),
         "trouble": local.and_then(|local| local.diagnosis.summary()),
+        "shortages": stats.map(|stats| shortages(&stats.shortages)),
         "uptimeMs": uptime_ms(),
         "diskIo": hadal_shard::IoBackend::describe(),
         "software": status.map(|status| &status.software),

@@ -36,6 +36,7 @@ const ASSETS: &[(&str, &str, &str)] = assets! {
     "source.js": SCRIPT,
     "space.js": SCRIPT,
     "style.css": "text/css; charset=utf-8",
+    "top.js": SCRIPT,
     "topusers.js": SCRIPT,
     "user.js": SCRIPT,
 };

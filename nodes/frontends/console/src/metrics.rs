@@ -95,6 +95,28 @@ fn build(out: &mut DescriptorEncoder<'_>, software: &str) -> fmt::Result {
     metric.encode_info(&[("version", software)])
 }
 
+fn shortages(out: &mut DescriptorEncoder<'_>, stats: &NamenodeStats) -> fmt::Result {
+    let help = "Nodes that are short of a `resource`. The labels give the worst `node`, its `state` (`low` or `exhausted`) and its largest `holder`. The active NameNode includes the DataNodes";
+    let mut family =
+        out.encode_descriptor("namenode_resource_shortage", help, None, MetricType::Gauge)?;
+    for found in &stats.shortages {
+        let it = &found.shortage;
+        let labels = [
+            ("resource", it.resource.label()),
+            ("node", found.node.as_str()),
+            ("state", it.state()),
+            (
+                "holder",
+                it.holder.as_ref().map_or("", |it| it.user.as_str()),
+            ),
+        ];
+        family
+            .encode_family(&labels)?
+            .encode_gauge(&(f64::from(found.other_nodes) + 1.0))?;
+    }
+    Ok(())
+}
+
 /// NameNode metrics.
 #[derive(Debug)]
 pub(crate) struct NamenodeMetrics(pub(crate) Snapshot);
@@ -139,6 +161,7 @@ impl Collector for NamenodeMetrics {
         availability_zones(out, snapshot)?;
         import(out, snapshot.report.stats.import.as_deref())?;
         journal(out, snapshot, &local.stats)?;
+        shortages(out, &local.stats)?;
         let limits = local.stats.limits.iter();
         let limits = limits.map(|limit| (limit.name.as_str(), limit.count as f64));
         metrics! { out;

@@ -72,6 +72,10 @@ fn routes<S: Source>(console: Console<S>) -> Router {
         .route("/api/samples", get(samples::<S>))
         .route("/api/calls", get(calls::<S>))
         .route("/api/top-users", get(top_users::<S>))
+        .route(
+            "/api/top",
+            for_superusers(get(top::<S>), console.is_superuser.clone()),
+        )
         .route("/api/space", get(space::<S>))
         .route("/api/threads", get(threads::<S>))
         .route(
@@ -164,6 +168,13 @@ async fn top_users<S: Source>(State(console): ConsoleState<S>) -> Response {
         Ok(windows) => {
             Json(windows.iter().map(usage::top_users).collect::<Value>()).into_response()
         }
+        Err(reason) => error_response(StatusCode::SERVICE_UNAVAILABLE, &reason),
+    }
+}
+
+async fn top<S: Source>(State(console): ConsoleState<S>) -> Response {
+    match console.source.top().await {
+        Ok(report) => Json(usage::top(&report)).into_response(),
         Err(reason) => error_response(StatusCode::SERVICE_UNAVAILABLE, &reason),
     }
 }
@@ -271,8 +282,17 @@ async fn broken_files<S: Source>(State(console): ConsoleState<S>, request: Reque
     }
 }
 
-async fn serve_metrics<S: Source>(State(console): ConsoleState<S>) -> Response {
-    let snapshot = console.source.snapshot().await;
+async fn serve_metrics<S: Source>(State(console): ConsoleState<S>, session: Session) -> Response {
+    let mut snapshot = console.source.snapshot().await;
+    // A client that is exempt from logging in must not learn the users' names.
+    if session.is_none()
+        && snapshot.profile.kerberos
+        && let Ok(local) = &mut snapshot.local
+    {
+        for found in &mut local.stats.shortages {
+            found.shortage.holder = None;
+        }
+    }
     metrics::reply(NamenodeMetrics(snapshot), console.source.transport())
 }
 

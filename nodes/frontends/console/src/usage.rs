@@ -1,6 +1,7 @@
 //! The web UI's data on what fills the cluster and who loads it.
 
 use hadal_proto::client::Request;
+use hadal_proto::sharing::{NodeShortage, TopReport, Usage, UsageRow};
 use hadal_proto::usage::{LoadWindow, SMALL_FILE_BYTES, SpaceOrder, SpaceTotals, SpaceUsage};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -88,4 +89,42 @@ pub(crate) fn top_users(window: &LoadWindow) -> Value {
         "calls": window.total.calls,
         "users": users.collect::<Value>(),
     })
+}
+
+/// Builds the tables of `hadal top`.
+pub(crate) fn top(report: &TopReport) -> Value {
+    let columns = |usage: &Usage, knows_transfers: bool| {
+        json!({
+            "calls": usage.calls,
+            "busyMs": usage.busy_ns as f64 / 1e6,
+            "read": knows_transfers.then_some(usage.read),
+            "written": knows_transfers.then_some(usage.written),
+            "streams": knows_transfers.then_some(usage.streams),
+            "openFiles": usage.open_files,
+        })
+    };
+    let table = |rows: &[UsageRow], is_by_context: bool| {
+        Value::from_iter(rows.iter().map(|row| {
+            let usage = columns(&row.usage, !is_by_context || row.usage.has_transfers());
+            json!({"user": row.user, "name": row.name, "usage": usage})
+        }))
+    };
+    json!({
+        "total": columns(&report.total, true),
+        "users": table(&report.users, false),
+        "hosts": table(&report.hosts, false),
+        "contexts": table(&report.contexts, true),
+        "missingDatanodes": report.missing_datanodes,
+    })
+}
+
+/// Describes the resources that are running out.
+pub(crate) fn shortages(all: &[NodeShortage]) -> Value {
+    Value::from_iter(all.iter().map(|it| {
+        json!({
+            "resource": it.shortage.resource.to_string(),
+            "detail": it.to_string(),
+            "remedy": it.shortage.resource.remedy(),
+        })
+    }))
 }

@@ -15,6 +15,7 @@ use hadal_proto::admin::{
 };
 use hadal_proto::client;
 use hadal_proto::nodes::{NodeEntry, ServiceState};
+use hadal_proto::sharing::TopReport;
 use hadal_proto::topology::availability_zone;
 use hadal_proto::usage::LoadWindow;
 use hadal_types::{HaState, Role};
@@ -72,6 +73,8 @@ pub(crate) trait Source: Send + Sync + 'static {
     fn samples(&self, period: Period, after_ms: u64) -> Vec<Sample>;
     /// Queries the NameNode for its busiest users.
     fn top_users(&self) -> impl Future<Output = Result<Vec<LoadWindow>, String>> + Send;
+    /// Queries the NameNode for the tables of `hadal top`.
+    fn top(&self) -> impl Future<Output = Result<TopReport, String>> + Send;
     /// Returns the activity of this NameNode's threads over the last few seconds.
     fn work(&self) -> ThreadActivity;
     /// Sends a query as the given user. Fails if that user lacks permission.
@@ -446,6 +449,13 @@ impl Source for Arc<Watch> {
 
     async fn state(&self) -> Result<HaState, ClientError> {
         Ok(self.dfs.service_state().await?.0)
+    }
+
+    async fn top(&self) -> Result<TopReport, String> {
+        match self.local(&Request::Top).await {
+            Ok(Response::Top { report }) => Ok(*report),
+            other => Err(unexpected(other)),
+        }
     }
 
     async fn top_users(&self) -> Result<Vec<LoadWindow>, String> {

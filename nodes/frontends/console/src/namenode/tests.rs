@@ -17,6 +17,7 @@ use hadal_proto::admin::{
 use hadal_proto::client::{FsStats, OpenFile};
 use hadal_proto::datanode::{HttpAddress, StorageReport};
 use hadal_proto::erasure::GroupStats;
+use hadal_proto::sharing::{Holder, NodeShortage, Resource, Shortage, TopReport};
 use hadal_proto::transfer::DatanodeInfo;
 use hadal_proto::usage::{CallCount, Load, LoadBreakdown, LoadWindow};
 use hadal_trace::{LogMode, init_logging, recent_log};
@@ -173,6 +174,10 @@ impl Source for FakeSource {
 
     async fn state(&self) -> Result<HaState, ClientError> {
         Ok(self.0.state())
+    }
+
+    async fn top(&self) -> Result<TopReport, String> {
+        Ok(TopReport::default())
     }
 
     async fn top_users(&self) -> Result<Vec<LoadWindow>, String> {
@@ -552,6 +557,31 @@ async fn top_users_use_the_nntop_format_and_are_hidden_from_anonymous_probes() {
     let mut secure = snapshot(HaState::Active);
     secure.profile.kerberos = true;
     assert_eq!(fetch(secure, path).await.0, 404);
+}
+
+#[tokio::test]
+async fn largest_holder_is_a_label_but_is_hidden_from_anonymous_probes() {
+    for (kerberos, holder) in [(false, "etl"), (true, "")] {
+        let mut snapshot = snapshot(HaState::Active);
+        snapshot.profile.kerberos = kerberos;
+        snapshot.local.as_mut().unwrap().stats.shortages = vec![NodeShortage {
+            node: "dn1".into(),
+            shortage: Shortage {
+                resource: Resource::Streams,
+                used: 3,
+                limit: 4,
+                is_exhausted: true,
+                holder: Some(Holder {
+                    user: "etl".into(),
+                    amount: 3,
+                }),
+            },
+            other_nodes: 1,
+        }];
+        let (_, text) = fetch(snapshot, "/metrics").await;
+        let expected = format!(r#"node="dn1",state="exhausted",holder="{holder}"}} 2"#);
+        assert!(text.contains(&expected), "{text}");
+    }
 }
 
 #[tokio::test]

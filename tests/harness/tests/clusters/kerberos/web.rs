@@ -12,7 +12,7 @@ pub(super) const AS_ALICE: [&str; 3] = ["--negotiate", "--user", ":"];
 
 /// The routes of all three kinds of node. Authentication precedes routing, so each node must refuse
 /// them all, as well as a route that does not exist yet.
-const ROUTES: [&str; 30] = [
+const ROUTES: [&str; 31] = [
     "/",
     "/api/broken-files",
     "/api/calls",
@@ -27,6 +27,7 @@ const ROUTES: [&str; 30] = [
     "/api/settings",
     "/api/space",
     "/api/threads",
+    "/api/top",
     "/api/top-users",
     "/assets/any.js",
     "/conf",
