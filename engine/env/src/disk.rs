@@ -24,7 +24,7 @@ pub enum DiskOp {
     /// Making written data or directory entries durable. Never retry a failed sync: the kernel may
     /// have dropped the data, and the next sync would succeed without saving it.
     Sync,
-    /// Reserving space.
+    /// Reserving space, or returning it.
     Allocate,
     /// Changing a file's length.
     Truncate,
@@ -238,6 +238,20 @@ pub struct Space {
     pub capacity: u64,
     /// The free space available to this process.
     pub available: u64,
+    /// The number of files that can still be created, if the file system limits it.
+    pub free_inodes: Option<u64>,
+}
+
+impl Space {
+    /// Returns the bytes that new files can use. The last few inodes are left for metadata.
+    #[must_use]
+    pub fn usable(&self) -> u64 {
+        const INODES_KEPT: u64 = 16;
+        match self.free_inodes {
+            Some(..INODES_KEPT) => 0,
+            _ => self.available,
+        }
+    }
 }
 
 /// An owned I/O buffer, aligned to [`ALIGN`]. `as_ref` and `as_mut` expose its full capacity. Use
@@ -354,6 +368,11 @@ pub trait Disk: Clone + 'static {
     /// Returns the capacity and free space of the file system that holds `path`.
     fn space(&self, path: &Path) -> impl Future<Output = Result<Space, DiskError>>;
 
+    /// Returns a number that is the same for directories that are known to share their free space.
+    fn file_system(&self, _dir: &Path) -> impl Future<Output = Result<Option<u64>, DiskError>> {
+        async { Ok(None) }
+    }
+
     /// Returns whether `path`, which must exist, is known to be on a spinning disk.
     fn is_rotational(&self, _path: &Path) -> impl Future<Output = Result<bool, DiskError>> {
         async { Ok(false) }
@@ -464,6 +483,13 @@ pub trait File: 'static {
             }
             Ok(())
         }
+    }
+
+    /// Returns the space of `range`, which must be aligned to [`ALIGN`], to the file system if that
+    /// is supported. The length stays the same. Each page then holds either zeros or its old bytes,
+    /// also after a crash.
+    fn punch_hole(&self, _range: Range<u64>) -> impl Future<Output = Result<(), DiskError>> {
+        async { Ok(()) }
     }
 
     /// Returns whether all of `range` is currently in the page cache, or `false` if that is

@@ -10,6 +10,7 @@
 #![forbid(unsafe_code)]
 
 mod address;
+mod ballast;
 mod compute;
 mod disk;
 mod formats;
@@ -25,6 +26,7 @@ mod watched_disk;
 mod write_buffers;
 
 pub use address::{Address, InvalidAddress};
+pub use ballast::Ballast;
 pub use compute::Compute;
 pub use disk::{
     ALIGN, Create, DirEntry, Disk, DiskBuf, DiskError, DiskOp, File, OpenOptions, Prefetch, Space,

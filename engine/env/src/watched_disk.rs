@@ -161,6 +161,10 @@ impl<D: Disk> Disk for WatchedDisk<D> {
         track(&self.watch, IoClass::Read, self.disk.space(path))
     }
 
+    fn file_system(&self, dir: &Path) -> impl Future<Output = Result<Option<u64>, DiskError>> {
+        track(&self.watch, IoClass::Read, self.disk.file_system(dir))
+    }
+
     fn is_rotational(&self, path: &Path) -> impl Future<Output = Result<bool, DiskError>> {
         track(&self.watch, IoClass::Read, self.disk.is_rotational(path))
     }
@@ -249,6 +253,10 @@ impl<F: File> File for WatchedFile<F> {
     fn reserve(&self, offset: u64, length: u64) -> impl Future<Output = Result<(), DiskError>> {
         let reserve = self.file.reserve(offset, length);
         track(&self.watch, IoClass::Write, reserve)
+    }
+
+    fn punch_hole(&self, range: Range<u64>) -> impl Future<Output = Result<(), DiskError>> {
+        track(&self.watch, IoClass::Write, self.file.punch_hole(range))
     }
 
     fn prefetch(&self, range: Range<u64>, when: Prefetch) -> LocalBoxFuture<'static, ()> {

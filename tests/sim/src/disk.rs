@@ -31,6 +31,7 @@
 //!   immediately.
 //! * **Whole-disk faults**: The disk can be full ([`SimDisk::set_capacity`]), slow
 //!   ([`SimDisk::set_slow`]), dead ([`SimDisk::set_dead`]) or hung ([`SimDisk::hang`]).
+//!   A full disk also refuses every new name, whether of a file, a directory or a rename.
 //! * **No preallocation** ([`SimDisk::refuse_reservations`]): The disk can reject space
 //!   reservations, as many network file systems do.
 //!
@@ -563,9 +564,17 @@ impl File for SimFile {
                 &self.path,
                 Request::Allocate {
                     inode: self.inode,
+                    start: offset,
                     end: offset + length,
                 },
             )
+            .await
+    }
+
+    async fn punch_hole(&self, range: Range<u64>) -> Result<(), DiskError> {
+        let inode = self.inode;
+        self.disk
+            .done(&self.path, Request::Punch { inode, range })
             .await
     }
 

@@ -282,6 +282,10 @@ faults! {
     DropRecoveries,
     /// A replica changes before its removal from the restart index is durable.
     SkipIndexSync,
+    /// A volume fails if its directory has no room for a rename.
+    FailOnFullRename,
+    /// A slot whose space was returned to the file system is used without allocating it again.
+    ReuseHoles,
     /// As in HDFS, a block gets no new generation stamp on append unless the writer requests one.
     AppendUnderOldStamp,
     /// A block token for writing also allows reading.

@@ -4,8 +4,10 @@
 use super::volume::{Volume, reading};
 use futures_util::stream::{self, TryStreamExt};
 use hadal_env::{DirEntry, DiskError, DiskOp};
+use nix::sys::statvfs::statvfs;
 use std::fs;
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::pin::pin;
 
@@ -52,6 +54,18 @@ fn is_denied_or_unsupported(error: &io::Error) -> bool {
         error.kind(),
         PermissionDenied | ReadOnlyFilesystem | InvalidInput | Unsupported
     )
+}
+
+/// Returns the device that holds `dir`, unless a project quota gives `dir` space of its own.
+pub(crate) fn file_system(dir: &Path) -> io::Result<Option<u64>> {
+    let dir = dir.canonicalize()?;
+    let device = dir.metadata()?.dev();
+    let is_on_device = |path: &&Path| path.metadata().is_ok_and(|it| it.dev() == device);
+    let root = dir.ancestors().take_while(is_on_device).last();
+    let (own, whole) = (statvfs(&dir)?, statvfs(root.unwrap_or(&dir))?);
+    // The size of a ZFS dataset varies a little from call to call.
+    let has_quota = own.blocks() < whole.blocks() / 100 * 99;
+    Ok((!has_quota).then_some(device))
 }
 
 /// Lists a directory, sorted by name.

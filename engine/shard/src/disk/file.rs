@@ -8,6 +8,8 @@ use crate::ShardBuf;
 use futures_util::future::{FutureExt, LocalBoxFuture, Shared};
 use hadal_env::{ALIGN, DiskBuf, DiskError, DiskOp, File, Prefetch, WriteAt, write_each};
 use nix::sys::stat::fstat;
+use rustix::fs::{FallocateFlags, fallocate};
+use rustix::io::retry_on_intr;
 use std::cell::RefCell;
 use std::io;
 use std::ops::Range;
@@ -264,6 +266,17 @@ impl File for ShardFile {
             .allocate(offset, length)
             .await
             .map_err(|source| self.error(DiskOp::Allocate, explain_unsupported(source)))
+    }
+
+    async fn punch_hole(&self, range: Range<u64>) -> Result<(), DiskError> {
+        let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
+        let punched = self.file.on(&self.volume().writes, move |file| {
+            retry_on_intr(|| fallocate(file, flags, range.start, range.end - range.start))
+        });
+        match punched.await.map_err(|it| explain_unsupported(it.into())) {
+            Err(source) if source.kind() == io::ErrorKind::Unsupported => Ok(()),
+            outcome => outcome.map_err(|source| self.error(DiskOp::Allocate, source)),
+        }
     }
 
     fn prefetch(&self, range: Range<u64>, when: Prefetch) -> LocalBoxFuture<'static, ()> {

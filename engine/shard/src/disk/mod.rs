@@ -175,7 +175,13 @@ impl Disk for ShardDisk {
         Ok(Space {
             capacity: bytes(stat.blocks()),
             available: bytes(stat.blocks_available()),
+            free_inodes: (stat.files() > 0).then(|| stat.files_available()),
         })
+    }
+
+    async fn file_system(&self, dir: &Path) -> Result<Option<u64>, DiskError> {
+        let found = reading(dir, directory::file_system).await;
+        found.map_err(|source| DiskError::new(DiskOp::Directory, dir, source))
     }
 
     async fn is_rotational(&self, path: &Path) -> Result<bool, DiskError> {

@@ -95,6 +95,7 @@ mod tests {
         first.set(Space {
             capacity: 1_000,
             available: 800,
+            free_inodes: None,
         });
         first.reserve(300);
         assert_eq!(second.remaining(100, u64::MAX, 0), 400);
@@ -111,6 +112,7 @@ mod tests {
         second.set(Space {
             capacity: 1_000,
             available: 500,
+            free_inodes: None,
         });
         assert_eq!(first.remaining(100, u64::MAX, 0), 400);
     }

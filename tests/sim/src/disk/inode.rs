@@ -3,7 +3,7 @@
 
 use super::content::{Content, PAGE, SECTOR, WriteOp};
 use crate::rng::Rng;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 
 /// A change that is not yet durable.
@@ -105,6 +105,8 @@ pub(crate) struct Inode {
     pub(crate) writeback_failed: bool,
     /// The offset up to which space has been reserved.
     pub(crate) reserved: u64,
+    /// The pages whose space was returned to the disk.
+    pub(crate) holes: BTreeSet<u64>,
     /// The number of open handles.
     pub(crate) opens: u32,
     /// Whether the file has a name that is visible to programs.
@@ -118,7 +120,7 @@ pub(crate) struct Inode {
 const WRITEBACK_OPS: usize = 512;
 const WRITEBACK_BYTES: u64 = 4 << 20;
 
-fn pages(bytes: &Range<u64>) -> Range<u64> {
+pub(super) fn pages(bytes: &Range<u64>) -> Range<u64> {
     bytes.start / PAGE as u64..bytes.end.div_ceil(PAGE as u64)
 }
 
@@ -147,6 +149,19 @@ impl Inode {
         self.written
             .range(pages(bytes))
             .any(|(_, was_direct)| *was_direct != direct)
+    }
+
+    /// Returns the space that the file would take with this length.
+    pub(crate) fn space_at(&self, length: u64) -> u64 {
+        length - (self.holes.range(..length / PAGE as u64).count() * PAGE) as u64
+    }
+
+    pub(crate) fn space(&self) -> u64 {
+        self.space_at(self.live.length())
+    }
+
+    pub(crate) fn is_reserved(&self, bytes: &Range<u64>) -> bool {
+        bytes.end <= self.reserved && self.holes.range(pages(bytes)).next().is_none()
     }
 
     pub(crate) fn begin_write(&mut self, bytes: &Range<u64>, direct: bool) {

@@ -68,7 +68,12 @@ pub(super) enum Request {
     },
     Allocate {
         inode: u64,
+        start: u64,
         end: u64,
+    },
+    Punch {
+        inode: u64,
+        range: Range<u64>,
     },
     Truncate {
         inode: u64,
@@ -94,7 +99,7 @@ impl Request {
             Self::Lock { .. } => DiskOp::Lock,
             Self::Read { .. } => DiskOp::Read,
             Self::Write { .. } => DiskOp::Write,
-            Self::Allocate { .. } => DiskOp::Allocate,
+            Self::Allocate { .. } | Self::Punch { .. } => DiskOp::Allocate,
             Self::Truncate { .. } => DiskOp::Truncate,
         }
     }

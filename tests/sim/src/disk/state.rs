@@ -3,7 +3,7 @@
 use super::buf::{Pool, SimBuf};
 use super::content::{PAGE, WriteOp};
 use super::faults::{DiskConfig, DiskCounters, DiskFault, FaultRates, Hang, Omissions};
-use super::inode::{Decision, Inode, Loss, LossTally};
+use super::inode::{Decision, Inode, Loss, LossTally, pages};
 use super::names::{Names, clean};
 use super::op::{OpKey, Ops, Reply, Request};
 use crate::node::NodeId;
@@ -11,6 +11,7 @@ use crate::rng::Rng;
 use hadal_env::Space;
 use std::collections::BTreeMap;
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use test_support::WriteMemory;
@@ -122,7 +123,9 @@ impl DiskState {
         let fault = match (fault, &request) {
             (Some(DiskFault::FullEvenIfReserved), _) => Some(DiskFault::Full),
             (Some(DiskFault::Full), Request::Write { inode, write, .. })
-                if write.end() <= self.inode(*inode)?.reserved =>
+                if self
+                    .inode(*inode)?
+                    .is_reserved(&(write.offset..write.end())) =>
             {
                 None
             }
@@ -166,6 +169,7 @@ impl DiskState {
                 Ok(Reply::Space(Space {
                     capacity,
                     available: capacity.saturating_sub(self.used),
+                    free_inodes: None,
                 }))
             }
             Request::Lock { path } => self.lock(&clean(&path), owner),
@@ -197,7 +201,23 @@ impl DiskState {
                 io::ErrorKind::Unsupported,
                 "the file system cannot reserve space",
             )),
-            Request::Allocate { inode, end } => {
+            Request::Punch { inode, range } => {
+                let entry = self.inode(inode)?;
+                let (before, end) = (entry.space(), range.end.min(entry.live.length()));
+                // Keep the zeros few, since most of an extent has never been written.
+                let written = end
+                    .min(entry.live.written_end())
+                    .saturating_sub(range.start);
+                entry.write(WriteOp::new(range.start, &vec![0; written as usize]));
+                entry.holes.extend(pages(&(range.start..end)));
+                let freed = before - entry.space();
+                if entry.charged {
+                    self.used -= freed;
+                }
+                Ok(Reply::Done)
+            }
+            Request::Allocate { inode, start, end } => {
+                self.fill_holes(inode, start..end)?;
                 let length = self.inode(inode)?.live.length();
                 if end > length {
                     self.charge(inode, end)?;
@@ -228,7 +248,7 @@ impl DiskState {
         let capacity = self.config.capacity;
         let used = self.used;
         let entry = self.inode(inode)?;
-        let old = entry.live.length();
+        let (old, length) = (entry.space(), entry.space_at(length));
         if !entry.charged {
             return Ok(());
         }
@@ -236,6 +256,23 @@ impl DiskState {
             return Err(full());
         }
         self.used = used + length - old;
+        Ok(())
+    }
+
+    /// Allocates the holes in `bytes`. Fails if the disk does not have enough room.
+    fn fill_holes(&mut self, inode: u64, bytes: Range<u64>) -> io::Result<()> {
+        let room = self.config.capacity.saturating_sub(self.used);
+        let entry = self.inode(inode)?;
+        let count = entry.holes.range(pages(&bytes)).count();
+        if (count * PAGE) as u64 > room {
+            return Err(full());
+        }
+        if count > 0 && entry.charged {
+            let before = entry.space();
+            entry.holes.retain(|page| !pages(&bytes).contains(page));
+            let taken = entry.space() - before;
+            self.used += taken;
+        }
         Ok(())
     }
 
@@ -326,6 +363,7 @@ impl DiskState {
     }
 
     fn charge_write(&mut self, inode: u64, write: &WriteOp) -> io::Result<()> {
+        self.fill_holes(inode, write.offset..write.end())?;
         if write.end() > self.inode(inode)?.live.length() {
             self.charge(inode, write.end())
         } else {
@@ -426,7 +464,7 @@ impl DiskState {
         for inode in linked {
             if let Some(entry) = self.inodes.get_mut(&inode) {
                 (entry.linked, entry.charged) = (true, true);
-                self.used += entry.live.length();
+                self.used += entry.space();
             }
         }
         self.sweep();

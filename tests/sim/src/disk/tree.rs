@@ -29,6 +29,14 @@ impl DiskState {
         }
     }
 
+    /// A new name can need a new directory block, so assume that it always does.
+    fn check_room(&self) -> io::Result<()> {
+        if self.used >= self.config.capacity {
+            return Err(full());
+        }
+        Ok(())
+    }
+
     pub(super) fn create_file(&mut self, path: &Path) -> io::Result<u64> {
         if !path
             .parent()
@@ -36,9 +44,7 @@ impl DiskState {
         {
             return Err(missing());
         }
-        if self.used >= self.config.capacity {
-            return Err(full());
-        }
+        self.check_room()?;
         let inode = self.next_inode;
         self.next_inode += 1;
         self.inodes.insert(inode, Inode::linked());
@@ -56,7 +62,10 @@ impl DiskState {
                 Some(Entry::File(_)) => {
                     return Err(fail(io::ErrorKind::NotADirectory, "not a directory"));
                 }
-                None => self.names.create_dir_durably(directory),
+                None => {
+                    self.check_room()?;
+                    self.names.create_dir_durably(directory);
+                }
             }
         }
         Ok(Reply::Done)
@@ -97,6 +106,9 @@ impl DiskState {
         }
         if self.names.is_dir(to) {
             return Err(fail(io::ErrorKind::IsADirectory, "is a directory"));
+        }
+        if self.names.get(to).is_none() {
+            self.check_room()?;
         }
         let mut changes = vec![(from.to_path_buf(), None), (to.to_path_buf(), Some(entry))];
         if entry == Entry::Dir {
@@ -165,7 +177,7 @@ impl DiskState {
             && !entry.is_open_or_linked()
         {
             entry.charged = false;
-            self.used -= entry.live.length();
+            self.used -= entry.space();
         }
     }
 

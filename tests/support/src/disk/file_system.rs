@@ -73,6 +73,8 @@ pub(super) struct Inode {
     pub(super) written: BTreeMap<usize, bool>,
     /// The pages within the file's length that were neither written nor reserved.
     holes: BTreeSet<usize>,
+    /// The holes that were made on purpose, which do not count as used space.
+    uncharged: BTreeSet<usize>,
 }
 
 fn pages(bytes: Range<usize>) -> Range<usize> {
@@ -85,9 +87,21 @@ impl Inode {
         self.fill_holes(bytes);
     }
 
+    pub(super) fn punch(&mut self, bytes: Range<usize>) {
+        self.change(Change::Write(bytes.start, vec![0; bytes.len()]), false);
+        self.holes.extend(pages(bytes.clone()));
+        self.uncharged.extend(pages(bytes));
+    }
+
+    fn used(&self) -> u64 {
+        let holes = self.uncharged.range(..self.visible.len() / ALIGN).count();
+        (self.visible.len() - holes * ALIGN) as u64
+    }
+
     fn fill_holes(&mut self, bytes: Range<usize>) {
         for page in pages(bytes) {
             self.holes.remove(&page);
+            self.uncharged.remove(&page);
         }
     }
 
@@ -101,6 +115,9 @@ impl Inode {
         change.apply(&mut self.visible);
         self.holes
             .extend(old_pages..self.visible.len().div_ceil(ALIGN));
+        if let Change::Truncate(length) = &change {
+            self.uncharged.extend(old_pages..length / ALIGN);
+        }
         if let Change::Write(offset, data) = &change {
             self.fill_holes(*offset..offset + data.len());
         }
@@ -207,7 +224,7 @@ impl FileSystem {
 
     pub(super) fn used(&self) -> u64 {
         let files = self.names.values().map(|inode| &self.inodes[*inode]);
-        files.map(|file| file.visible.len() as u64).sum()
+        files.map(Inode::used).sum()
     }
 
     pub(super) fn unsynced(&self) -> usize {

@@ -109,6 +109,7 @@ impl DiskState {
         let capacity = self.capacity.unwrap_or(1 << 40);
         Space {
             capacity,
+            free_inodes: None,
             available: if self.is_exhausted() {
                 0
             } else {
@@ -419,6 +420,11 @@ impl File for MemFile {
         self.disk
             .operate(DiskOp::Allocate, &self.path, extend)
             .await
+    }
+
+    async fn punch_hole(&self, range: Range<u64>) -> Result<()> {
+        let bytes = range.start as usize..range.end as usize;
+        self.apply(DiskOp::Allocate, |it| it.punch(bytes)).await
     }
 
     fn start_writeback(&self, range: Range<u64>) {
