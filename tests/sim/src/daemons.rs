@@ -192,6 +192,7 @@ pub fn datanode_config(index: usize, namenodes: usize) -> DatanodeConfig {
             block_bytes_max: 1 << 20,
             cached_replicas: index % 3,
             index_replicas_min: 0,
+            ballast_bytes: if index % 3 == 2 { 16 << 10 } else { 0 },
             ..StoreOptions::default()
         },
         scanner: ScannerConfig::default(),

@@ -8,7 +8,7 @@ use crate::kms::Kms;
 use crate::ranger::Ranger;
 use crate::s3::S3;
 use crate::security::Security;
-use crate::units::{AutoDuration, BindHost, Duration, Network, Period, Size, Umask};
+use crate::units::{AutoDuration, AutoSize, BindHost, Duration, Network, Period, Size, Umask};
 use crate::web_origin::WebOrigin;
 use hadal_env::Address;
 use serde::{Deserialize, Serialize};
@@ -541,9 +541,10 @@ section! {
         /// Percentage of each volume's disk time that background work (re-replication, balancing
         /// and scanning) can use while clients are active on this DataNode. 100 means no limit.
         pub background_share: u16 = 25,
-        /// Space to leave free on each volume for other uses.
+        /// Space to leave free on each volume for other uses. `auto` is 5% of its file system, up
+        /// to 2 GiB.
         #[hadoop("dfs.datanode.du.reserved", Bytes)]
-        pub reserved: Size = Size(0),
+        pub reserved: AutoSize = AutoSize(None),
         /// Maximum space to use on each volume, which is useful when several DataNodes share a
         /// disk. 0 means no limit.
         pub volume_capacity: Size = Size(0),

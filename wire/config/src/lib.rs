@@ -26,5 +26,5 @@ pub use declare::Notation;
 pub use hadal_env::Address;
 pub use load::{ConfigError, Loaded, Origin, load, nearest};
 pub use settings::{SectionInfo, Setting, SettingInfo};
-pub use units::{AutoDuration, BindHost, Duration, Network, Period, Size, Umask};
+pub use units::{AutoDuration, AutoSize, BindHost, Duration, Network, Period, Size, Umask};
 pub use web_origin::WebOrigin;

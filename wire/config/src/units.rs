@@ -153,35 +153,49 @@ impl FromStr for Umask {
     }
 }
 
-/// A duration, or `None` (written as `"auto"`) to let the node choose.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct AutoDuration(pub Option<Duration>);
+macro_rules! or_auto {
+    ($(#[$doc:meta])* $name:ident($inner:ty), $form:literal) => {
+        $(#[$doc])*
+        #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+        pub struct $name(pub Option<$inner>);
 
-impl Form for AutoDuration {
-    const FORM: &'static str = "a duration, or `auto`";
+        impl Form for $name {
+            const FORM: &'static str = $form;
+        }
+
+        impl FromStr for $name {
+            type Err = String;
+
+            fn from_str(text: &str) -> Result<Self, String> {
+                match text.trim() {
+                    "auto" => Ok(Self(None)),
+                    text => match text.parse() {
+                        Ok(value) => Ok(Self(Some(value))),
+                        Err(reason) => Err(format!("{reason}, or \"auto\"")),
+                    },
+                }
+            }
+        }
+
+        impl fmt::Display for $name {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                match self.0 {
+                    Some(value) => write!(f, "{value}"),
+                    None => f.write_str("auto"),
+                }
+            }
+        }
+    };
 }
 
-impl FromStr for AutoDuration {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        match text.trim() {
-            "auto" => Ok(Self(None)),
-            text => match text.parse() {
-                Ok(duration) => Ok(Self(Some(duration))),
-                Err(reason) => Err(format!("{reason}, or \"auto\"")),
-            },
-        }
-    }
+or_auto! {
+    /// A duration, or `None` (written as `"auto"`) to let the node choose.
+    AutoDuration(Duration), "a duration, or `auto`"
 }
 
-impl fmt::Display for AutoDuration {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.0 {
-            Some(duration) => write!(f, "{duration}"),
-            None => f.write_str("auto"),
-        }
-    }
+or_auto! {
+    /// A size, or `None` (written as `"auto"`) to let the node choose.
+    AutoSize(Size), "a size, or `auto`"
 }
 
 /// The IP address that a node listens on, or `None` to derive it from the node's address.
@@ -289,6 +303,7 @@ macro_rules! as_text {
 
 as_text!(
     AutoDuration,
+    AutoSize,
     BindHost,
     Duration,
     Size,

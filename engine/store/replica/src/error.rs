@@ -287,6 +287,14 @@ pub enum StoreError {
 }
 
 impl StoreError {
+    /// Returns whether the operation may succeed once space has been freed.
+    pub(crate) fn is_out_of_space(&self) -> bool {
+        match self {
+            Self::Disk(error) => error.is_full() && error.op != hadal_env::DiskOp::Sync,
+            other => matches!(other, Self::OutOfSpace { .. }),
+        }
+    }
+
     pub(crate) fn corrupt(id: BlockId, what: &'static str) -> Self {
         Self::Corrupt { id, what }
     }

@@ -91,15 +91,18 @@ pub struct VolumeStatus {
     pub storage: StorageUuid,
     /// The volume's data directory.
     pub dir: PathBuf,
-    /// Total size in bytes, minus the reserved space.
+    /// Total size in bytes, minus `min_free`. Volumes on one file system divide it, and their
+    /// remaining space, among them.
     pub capacity: u64,
     /// Bytes used by replicas across all block pools on the disk.
     pub used: u64,
     /// Bytes used by this store's replicas.
     pub pool_used: u64,
-    /// Bytes that can still be written. This is the file system's available space plus the free
-    /// slots, minus the configured reserve and the space that open replicas have reserved.
+    /// Bytes that can still be written. This is the file system's available space minus
+    /// `min_free` and the space that open replicas have reserved.
     pub remaining: u64,
+    /// Bytes that the store leaves free on the file system.
+    pub min_free: u64,
     /// Bytes that open replicas have reserved but not yet allocated.
     pub reserved: u64,
     /// Number of replicas on the volume.

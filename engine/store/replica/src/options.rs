@@ -23,8 +23,11 @@ pub struct StoreOptions {
     pub extent_bytes: u64,
     /// The maximum number of bytes that a replica file preallocates at a time. Defaults to 32 MiB.
     pub allocate_step: u64,
-    /// Bytes that the store leaves free on each volume for other uses.
-    pub reserved_bytes: u64,
+    /// Bytes that the store leaves free on each volume for other uses. `None` derives them from
+    /// the size of the disk. Defaults to 0.
+    pub reserved_bytes: Option<u64>,
+    /// The size of each volume's [`hadal_env::Ballast`]. Defaults to 0.
+    pub ballast_bytes: u64,
     /// Maximum number of bytes that replicas may use on each disk, including the replicas of other
     /// stores on that disk. Unlimited by default.
     pub capacity_bytes: u64,
@@ -52,7 +55,8 @@ impl Default for StoreOptions {
             slot_flushes: 2,
             extent_bytes: 64 << 20,
             allocate_step: 32 << 20,
-            reserved_bytes: 0,
+            reserved_bytes: Some(0),
+            ballast_bytes: 0,
             capacity_bytes: u64::MAX,
             block_bytes_max: 16 << 30,
             cached_replicas: 64,
@@ -100,8 +104,8 @@ pub struct CreateSpec {
     /// transferred. This much space is reserved on the volume. If the length is known to be small,
     /// the store also uses a small buffer.
     pub expected_length: u64,
-    /// The storage to place the replica on. If `None`, the store goes round-robin through the
-    /// volumes that have room.
+    /// The storage to place the replica on. If `None`, the store chooses a volume so that
+    /// all fill evenly.
     pub storage: Option<StorageUuid>,
 }
 

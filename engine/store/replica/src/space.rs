@@ -4,49 +4,84 @@ use hadal_env::Space;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-/// Tracks the space on one disk. A DataNode that serves several block pools has one store per pool,
-/// all on the same disks. The stores share clones of one `DiskSpace`, so that no two of them
-/// reserve the same space.
+/// The default reserve is one part in this many of the disk, up to [`DEFAULT_RESERVE_MAX`] bytes.
+const DEFAULT_RESERVE_PARTS: u64 = 20;
+const DEFAULT_RESERVE_MAX: u64 = 2 << 30;
+
+/// Tracks the space of one data directory. A DataNode that serves several block pools has one store
+/// per pool, all on the same disks. The stores share clones of one `DiskSpace`, so that no two of
+/// them reserve the same space.
 #[derive(Clone, Debug, Default)]
 pub struct DiskSpace(Arc<Account>);
 
 #[derive(Debug, Default)]
 struct Account {
     capacity: AtomicU64,
-    available: AtomicU64,
-    /// Bytes allocated since `available` was last read from the file system.
-    allocated: AtomicU64,
+    /// The value of [`Claims::allocated`] at which the file system will be full.
+    full_at: AtomicU64,
     used: AtomicU64,
+    reserved: AtomicU64,
+    claims: Arc<Claims>,
+}
+
+/// What all directories on one file system have taken from it, in bytes.
+#[derive(Debug, Default)]
+struct Claims {
+    /// Never decreases. Freed space shows when the file system is next queried.
+    allocated: AtomicU64,
     reserved: AtomicU64,
 }
 
 impl DiskSpace {
+    /// Returns an account for another directory on the same file system.
+    #[must_use]
+    pub fn sibling(&self) -> Self {
+        Self(Arc::new(Account {
+            claims: Arc::clone(&self.0.claims),
+            ..Account::default()
+        }))
+    }
+
+    pub(crate) fn is_shared_with(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0.claims, &other.0.claims)
+    }
+
     /// Records the capacity and available space reported by the file system.
     pub(crate) fn set(&self, space: Space) {
+        let allocated = self.0.claims.allocated.load(Relaxed);
         self.0.capacity.store(space.capacity, Relaxed);
-        self.0.available.store(space.available, Relaxed);
-        self.0.allocated.store(0, Relaxed);
+        self.0
+            .full_at
+            .store(allocated.saturating_add(space.usable()), Relaxed);
     }
 
     pub(crate) fn capacity(&self) -> u64 {
         self.0.capacity.load(Relaxed)
     }
 
+    pub(crate) fn default_reserve(&self) -> u64 {
+        (self.capacity() / DEFAULT_RESERVE_PARTS).min(DEFAULT_RESERVE_MAX)
+    }
+
+    /// Returns the file system's free bytes, including those that replicas have reserved.
+    pub(crate) fn free(&self) -> u64 {
+        let allocated = self.0.claims.allocated.load(Relaxed);
+        self.0.full_at.load(Relaxed).saturating_sub(allocated)
+    }
+
     /// Returns the number of bytes that replicas can still reserve.
     ///
     /// * `min_free`: the number of bytes that must stay free on the disk.
-    /// * `limit`: the maximum number of bytes that replicas may use.
-    /// * `free`: the number of bytes that are already allocated but unused.
-    pub(crate) fn remaining(&self, min_free: u64, limit: u64, free: u64) -> u64 {
-        let claimed = min_free + self.0.allocated.load(Relaxed) + self.reserved();
-        let unclaimed = self.0.available.load(Relaxed).saturating_sub(claimed);
+    /// * `limit`: the maximum number of bytes that replicas may use in this directory.
+    pub(crate) fn remaining(&self, min_free: u64, limit: u64) -> u64 {
+        let claimed = min_free.saturating_add(self.0.claims.reserved.load(Relaxed));
         let limit = limit.saturating_sub(self.used() + self.reserved());
-        (unclaimed + free).min(limit)
+        self.free().saturating_sub(claimed).min(limit)
     }
 
     /// Records that `bytes` bytes were allocated from the file system.
     pub(crate) fn took(&self, bytes: u64) {
-        self.0.allocated.fetch_add(bytes, Relaxed);
+        self.0.claims.allocated.fetch_add(bytes, Relaxed);
     }
 
     pub(crate) fn reserved(&self) -> u64 {
@@ -54,11 +89,13 @@ impl DiskSpace {
     }
 
     pub(crate) fn reserve(&self, bytes: u64) {
+        self.0.claims.reserved.fetch_add(bytes, Relaxed);
         self.0.reserved.fetch_add(bytes, Relaxed);
     }
 
+    /// Releases up to `bytes` of this directory's reservations.
     pub(crate) fn release(&self, bytes: u64) {
-        subtract(&self.0.reserved, bytes);
+        subtract(&self.0.claims.reserved, subtract(&self.0.reserved, bytes));
     }
 
     /// Bytes used by replicas.
@@ -75,11 +112,12 @@ impl DiskSpace {
     }
 }
 
-/// Subtracts `bytes`, saturating at zero.
-pub(crate) fn subtract(from: &AtomicU64, bytes: u64) {
+/// Subtracts `bytes`, saturating at zero. Returns how much it subtracted.
+pub(crate) fn subtract(from: &AtomicU64, bytes: u64) -> u64 {
     let decrement = |value: u64| Some(value.saturating_sub(bytes));
     // This cannot fail, because `decrement` always returns `Some`.
-    let _ = from.fetch_update(Relaxed, Relaxed, decrement);
+    let before = from.fetch_update(Relaxed, Relaxed, decrement);
+    before.unwrap_or(0).min(bytes)
 }
 
 #[cfg(test)]
@@ -98,14 +136,14 @@ mod tests {
             free_inodes: None,
         });
         first.reserve(300);
-        assert_eq!(second.remaining(100, u64::MAX, 0), 400);
+        assert_eq!(second.remaining(100, u64::MAX), 400);
         // Turn the reservation into an allocation.
         first.release(300);
         first.took(300);
         first.use_bytes(300);
-        assert_eq!(second.remaining(100, u64::MAX, 0), 400);
+        assert_eq!(second.remaining(100, u64::MAX), 400);
         assert_eq!(
-            second.remaining(100, 350, 0),
+            second.remaining(100, 350),
             50,
             "the limit applies to both stores combined"
         );
@@ -114,6 +152,6 @@ mod tests {
             available: 500,
             free_inodes: None,
         });
-        assert_eq!(first.remaining(100, u64::MAX, 0), 400);
+        assert_eq!(first.remaining(100, u64::MAX), 400);
     }
 }

@@ -147,7 +147,9 @@ fn actor_config(section: &Datanode) -> ActorConfig {
 
 pub(crate) fn store_options(section: &Datanode) -> StoreOptions {
     StoreOptions {
-        reserved_bytes: section.reserved.0,
+        reserved_bytes: section.reserved.0.map(|it| it.0),
+        // Enough for directory blocks, markers and a few slots.
+        ballast_bytes: 4 << 20,
         capacity_bytes: match section.volume_capacity.0 {
             0 => u64::MAX,
             bytes => bytes,

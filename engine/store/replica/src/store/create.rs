@@ -11,9 +11,35 @@ use hadal_env::Disk;
 use hadal_types::{BlockId, GenerationStamp, ReplicaState, StorageUuid};
 use std::rc::Rc;
 
+/// The virtual time between two replicas on the volume with the largest weight. It is coarse, so
+/// that nearly equal volumes simply take turns.
+const STRIDE_MIN: f64 = 8.0;
+/// Limits how long a nearly full volume is passed over after space has been freed on it.
+const STRIDE_MAX: f64 = 64.0 * STRIDE_MIN;
+/// A volume that is emptier than the fullest by [`CATCH_UP_LEAD`] of its size gets this many extra
+/// shares. With more, a new disk would become the node's bottleneck.
+const CATCH_UP_SHARES: f64 = 2.0;
+const CATCH_UP_LEAD: f64 = 0.1;
+
+/// Returns the virtual time until `chosen` gets its next replica (stride scheduling). Shares follow
+/// the remaining space, so that all volumes become full together, and emptier volumes catch up.
+fn stride<'a, D: Disk>(
+    chosen: &Volume<D>,
+    candidates: impl Iterator<Item = &'a Volume<D>> + Clone,
+) -> u32 {
+    let free_part = |it: &Volume<D>| it.remaining() as f64 / it.capacity().max(1) as f64;
+    let fullest = candidates.clone().map(free_part).fold(1.0, f64::min);
+    let weight = |it: &Volume<D>| {
+        let lead = ((free_part(it) - fullest) / CATCH_UP_LEAD).clamp(0.0, 1.0);
+        it.remaining().max(1) as f64 * (1.0 + CATCH_UP_SHARES * lead)
+    };
+    let ratio = candidates.map(weight).fold(1.0, f64::max) / weight(chosen);
+    (STRIDE_MIN * ratio).clamp(STRIDE_MIN, STRIDE_MAX).round() as u32
+}
+
 impl<D: Disk> ReplicaStore<D> {
-    /// Chooses the volume for a new replica: either the requested one, or the next one in
-    /// round-robin order that has room. A stalled disk is used only as a last resort.
+    /// Chooses the volume for a new replica: either the requested one, or the next one that
+    /// is due and has room. A stalled disk is used only as a last resort.
     fn choose_volume(&self, spec: &CreateSpec) -> Result<Rc<Volume<D>>, StoreError> {
         let wanted = spec.expected_length.max(1);
         if let Some(storage) = spec.storage {
@@ -46,17 +72,31 @@ impl<D: Disk> ReplicaStore<D> {
         if volumes.iter().all(|volume| volume.is_failed()) {
             return Err(StoreError::NoVolume);
         }
-        let (index, volume) = (0..volumes.len())
+        let candidates: Vec<_> = (0..volumes.len())
             .map(|step| (self.inner.next_volume.get() + step) % volumes.len())
             .map(|index| (index, &volumes[index]))
             .filter(|(_, volume)| is_allowed(volume.storage))
             .filter(|(_, volume)| !volume.is_failed() && volume.remaining() >= wanted)
-            .min_by_key(|(_, volume)| (volume.health(), volume.last_chosen.get()))
+            .collect();
+        let &(index, volume) = candidates
+            .iter()
+            .min_by_key(|(_, volume)| {
+                (
+                    volume.health(),
+                    volume.due_in.get(),
+                    volume.last_chosen.get(),
+                )
+            })
             .ok_or(StoreError::OutOfSpace { wanted })?;
         if volume.health().is_hung() {
             let dir = volume.dir.clone();
             return Err(StoreError::VolumeHung { dir });
         }
+        let (all, elapsed) = (candidates.iter().map(|it| &**it.1), volume.due_in.get());
+        for other in all.clone() {
+            other.due_in.update(|it| it.saturating_sub(elapsed));
+        }
+        volume.due_in.set(stride(volume, all));
         self.inner.next_volume.set(index + 1);
         volume.last_chosen.set(self.inner.next_instance.get());
         Ok(volume.clone())

@@ -295,6 +295,8 @@ impl<D: Disk> ReplicaStore<D> {
         old.shared
             .fail(|| "its disk was taken out of service".into());
         self.forget_failed();
+        // Other directories on the file system can use what the writers here had reserved.
+        old.shared.release(u64::MAX);
         let closed = Volume::new(
             &old.disk,
             old.parts(),

@@ -209,7 +209,7 @@ impl<D: Disk> ReplicaStore<D> {
         self.forget_failed();
         let volumes = self.inner.volumes.borrow();
         let listed = volumes.iter().filter(|it| !it.is_removed.get());
-        listed.map(|volume| volume.status()).collect()
+        listed.map(|volume| volume.status(&volumes)).collect()
     }
 
     /// Records the namespace's format version on every volume. From then on, a release that cannot

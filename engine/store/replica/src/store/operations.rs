@@ -462,6 +462,11 @@ impl<D: Disk> ReplicaStore<D> {
             });
         }
         replica.take_over();
+        let volume = &replica.volume;
+        if volume.is_exhausted() {
+            // Closing the file needs a little space.
+            volume.check(Box::pin(volume.ballast().release_if_full()).await)?;
+        }
         if let Some(body) = guard.as_mut()
             && let Err(error) = body.flush(&replica).await
         {

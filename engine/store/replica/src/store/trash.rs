@@ -226,6 +226,7 @@ impl<D: Disk> ReplicaStore<D> {
         if trash.is_empty() {
             return Ok(0);
         }
+        volume.check(volume.ballast().release_if_full().await)?;
         volume.restores.set(volume.restores.get() + 1);
         let unreadable = &Unreadable::default();
         let mut restored = 0;
@@ -328,7 +329,13 @@ impl<D: Disk> ReplicaStore<D> {
                 remove(volume, trashed).await?;
                 return Ok(false);
             }
-            self.purge_replica(&live).await?;
+            match self.purge_replica(&live).await {
+                Err(StoreError::OutOfSpace { .. }) => {
+                    volume.shared.add_trash(trashed);
+                    return Ok(false);
+                }
+                other => other?,
+            }
         }
         Ok(true)
     }
@@ -454,7 +461,17 @@ async fn remove_all<D: Disk>(
     Ok(())
 }
 
+/// Removes a replica from the trash. If the disk is too full for that, the replica stays, and the
+/// NameNode repeats its command.
 async fn remove<D: Disk>(volume: &Rc<Volume<D>>, trashed: Trashed) -> Result<(), StoreError> {
+    match free(volume, trashed).await {
+        Err(StoreError::OutOfSpace { .. }) => volume.shared.add_trash(trashed),
+        other => other?,
+    }
+    Ok(())
+}
+
+async fn free<D: Disk>(volume: &Rc<Volume<D>>, trashed: Trashed) -> Result<(), StoreError> {
     volume.alive()?;
     match trashed.place {
         TrashPlace::Adopted(block) => {

@@ -18,7 +18,7 @@ pub const UPKEEP_INTERVAL_MS: u64 = 5_000;
 /// How long a replica that was closed without a sync is left alone. Linux writes it back within 35
 /// seconds, after which a sync costs little.
 pub(crate) const WRITEBACK_ROUNDS: u64 = 45_000 / UPKEEP_INTERVAL_MS;
-/// How often to look for empty extents.
+/// How often to look for empty extents and a missing ballast file.
 pub(crate) const EXTENT_ROUNDS: u64 = 30_000 / UPKEEP_INTERVAL_MS;
 /// The number of replicas to examine between pauses.
 const BATCH_SIZE: usize = if cfg!(test) { 8 } else { 512 };
@@ -45,6 +45,9 @@ impl<'a, D: Disk> Upkeep<'a, D> {
         backlog.round.set(backlog.round.get() + 1);
         if backlog.round.get().is_multiple_of(EXTENT_ROUNDS) {
             self.remove_empty_extents().await?;
+        }
+        if self.volume.shard == 0 && backlog.round.get() % EXTENT_ROUNDS == 1 {
+            self.volume.check(self.volume.ballast().restore().await)?;
         }
         LentChecksums(&self.volume)
             .sweep(|id| self.store.owns(id))

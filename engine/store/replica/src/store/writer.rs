@@ -136,6 +136,13 @@ impl<D: Disk> ReplicaWriter<D> {
         shares: bool,
     ) -> Result<Option<Vec<Bytes>>, StoreError> {
         let mut guard = self.hold().await?;
+        // A writer that flushes keeps only a small reservation, so many of them could fill the disk.
+        if self.replica.meta.borrow().reservation == 0
+            && self.replica.volume.is_exhausted()
+            && data.iter().any(|it| !it.is_empty())
+        {
+            return Err(StoreError::OutOfSpace { wanted: 0 });
+        }
         self.body(&mut guard)
             .write(
                 &self.replica,

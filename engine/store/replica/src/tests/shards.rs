@@ -209,10 +209,6 @@ fn shards_share_the_last_free_slots() {
         let extents = disk.files().iter().filter(|path| used(path)).count();
         assert_eq!(extents, 1);
         disk.set_room(0);
-        store.0[0].refresh_space().await;
-        let status = &store.0[1].volumes()[0];
-        let slots = status.remaining / 8192;
-        assert!(slots >= 3, "{} bytes are left in slots", status.remaining);
         for n in second.iter().take(3).copied() {
             put(store.store_for(n), n, 10, &content(n, 900), chunk(512)).await;
         }

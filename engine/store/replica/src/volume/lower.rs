@@ -290,10 +290,9 @@ impl<D: Disk> Volume<D> {
         self.alive()?;
         let bytes: Vec<u8> = records.into_iter().flat_map(Record::encode).collect();
         let file = self.log_file().await?;
-        let mut buf = self.disk.buf(bytes.len()).await;
-        buf.as_mut()[..bytes.len()].copy_from_slice(&bytes);
         let offset = self.lower().log_end.fetch_add(bytes.len() as u64, Relaxed);
-        self.check(file.write_at(buf, 0..bytes.len(), offset).await.0)?;
+        self.with_ballast(async || self.write_bytes(file, &bytes, offset).await)
+            .await?;
         let flush = || async {
             self.alive()?;
             self.counters.update(|c| c.syncs += 1);
@@ -326,7 +325,8 @@ impl<D: Disk> Volume<D> {
     pub(crate) async fn mark_finalized(&self) -> Result<(), StoreError> {
         if !self.lower().is_finalized.load(SeqCst) {
             let path = self.dir.join(FINALIZED_FILE);
-            let marker = self.check(self.disk.open(&path, OpenOptions::create()).await)?;
+            let create = async || self.check(self.disk.open(&path, OpenOptions::create()).await);
+            let marker = self.with_ballast(create).await?;
             self.check(marker.sync_data().await)?;
             self.check(self.disk.sync_dir(&self.dir).await)?;
             self.lower().is_finalized.store(true, SeqCst);

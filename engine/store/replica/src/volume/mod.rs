@@ -16,14 +16,14 @@ pub(crate) mod write_queue;
 
 use crate::layout::geometry::{PAGE, SlotClass};
 use crate::layout::identity::{self, VolumeIdentity};
-use crate::{StoreError, StoreIdentity, StoreOptions, VolumeSpec, VolumeStatus};
+use crate::{DiskSpace, StoreError, StoreIdentity, StoreOptions, VolumeSpec, VolumeStatus};
 use backlog::Backlog;
 use counters::Counters;
 use extent::Extent;
 use futures_util::lock::Mutex;
 use group_sync::GroupSync;
-use hadal_env::{Disk, DiskError, DiskHealth, DiskOp, File};
-use hadal_types::{BlockId, DigestKey, DigestTree, FormatVersion, StorageUuid, TxId};
+use hadal_env::{Ballast, Disk, DiskError, DiskHealth, DiskOp, File};
+use hadal_types::{BlockId, DigestKey, DigestTree, FormatVersion, Planted, StorageUuid, TxId};
 use index::IndexHandle;
 use loans::Loans;
 use lower::TombstoneLog;
@@ -58,6 +58,14 @@ pub(crate) struct VolumeParts {
 /// The extents that were used recently, by class and number.
 type Extents<D> = BTreeMap<(SlotClass, u32), Rc<Extent<D>>>;
 
+fn ballast<'a, D>(disk: &'a D, dir: &'a Path, options: &StoreOptions) -> Ballast<'a, D> {
+    Ballast {
+        disk,
+        dir,
+        bytes_max: options.ballast_bytes,
+    }
+}
+
 /// An open data directory.
 pub(crate) struct Volume<D: Disk> {
     pub(crate) disk: D,
@@ -81,6 +89,8 @@ pub(crate) struct Volume<D: Disk> {
     /// The instance number of the last replica for which this volume was chosen. This keeps the
     /// rotation fair when successive replicas are restricted to different volumes.
     pub(crate) last_chosen: Cell<u64>,
+    /// The virtual time until this volume is due for another replica.
+    pub(crate) due_in: Cell<u32>,
     index: IndexHandle<D>,
     pub(crate) backlog: Backlog,
     /// The number of unfinished restores from the trash. Their replicas are in the map before they
@@ -106,6 +116,8 @@ impl<D: Disk> Volume<D> {
     ) -> Result<Rc<Self>, StoreError> {
         disk.create_dir_all(&spec.dir).await?;
         let lock = disk.lock(&spec.dir.join(LOCK)).await?;
+        // Recovery and replay can need space.
+        ballast(disk, &spec.dir, &options).release_if_full().await?;
         let expected = VolumeIdentity {
             format: identity.formats.oldest,
             datanode: identity.datanode,
@@ -174,6 +186,7 @@ impl<D: Disk> Volume<D> {
             editing_lent: Mutex::new(()),
             tombstones: TombstoneLog::default(),
             last_chosen: Cell::new(0),
+            due_in: Cell::new(0),
             index: IndexHandle::default(),
             backlog: Backlog::default(),
             restores: Cell::new(0),
@@ -189,7 +202,8 @@ impl<D: Disk> Volume<D> {
         let found = identity::read(&self.disk, &self.dir).await?;
         if let Some(found) = found.filter(|found| found.format < format) {
             let identity = VolumeIdentity { format, ..found };
-            identity::write(&self.disk, &self.dir, &identity).await?;
+            let write = async || Ok(identity::write(&self.disk, &self.dir, &identity).await?);
+            self.with_ballast(write).await?;
         }
         // Releases that know nothing of write buffers now reject the volume.
         if format >= FormatVersion::V8 {
@@ -314,7 +328,9 @@ impl<D: Disk> Volume<D> {
     /// data has been lost.
     pub(crate) fn check<T>(&self, result: Result<T, DiskError>) -> Result<T, StoreError> {
         result.map_err(|error| {
-            if error.is_full() && error.op != DiskOp::Sync {
+            let is_fatal = error.op == DiskOp::Sync
+                || (error.op == DiskOp::Rename && Planted::FailOnFullRename.is_on());
+            if error.is_full() && !is_fatal {
                 return StoreError::OutOfSpace { wanted: 0 };
             }
             // Running out of file descriptors is not the disk's fault.
@@ -399,33 +415,86 @@ impl<D: Disk> Volume<D> {
         Ok(())
     }
 
-    /// Returns the number of bytes that replicas can still reserve.
-    pub(crate) fn remaining(&self) -> u64 {
-        let StoreOptions {
-            reserved_bytes,
-            capacity_bytes,
-            ..
-        } = self.options;
-        self.shared.remaining(reserved_bytes, capacity_bytes)
+    /// Returns the number of bytes that new replicas must leave free on the file system.
+    fn min_free(&self) -> u64 {
+        let configured = self.options.reserved_bytes;
+        configured.unwrap_or_else(|| self.shared.space().default_reserve())
     }
 
-    pub(crate) fn status(&self) -> VolumeStatus {
+    /// Returns whether replicas must stop growing beyond what they have reserved. They may use part
+    /// of the reserve, so that open logs do not fail as soon as new blocks do.
+    pub(crate) fn is_exhausted(&self) -> bool {
+        let space = self.shared.space();
+        space.free() < self.min_free().min(space.default_reserve()) / 2
+    }
+
+    /// Returns the bytes that the replicas of all volumes on the file system can still reserve.
+    fn unclaimed(&self) -> u64 {
+        self.shared.space().remaining(self.min_free(), u64::MAX)
+    }
+
+    /// Returns the number of bytes that replicas can still reserve.
+    pub(crate) fn remaining(&self) -> u64 {
+        self.shared
+            .space()
+            .remaining(self.min_free(), self.options.capacity_bytes)
+    }
+
+    /// Returns the bytes that replicas could use if nothing else were on the file system.
+    pub(crate) fn capacity(&self) -> u64 {
+        let whole = self
+            .shared
+            .space()
+            .capacity()
+            .saturating_sub(self.min_free());
+        whole.min(self.options.capacity_bytes)
+    }
+
+    pub(crate) fn ballast(&self) -> Ballast<'_, D> {
+        ballast(&self.disk, &self.dir, &self.options)
+    }
+
+    /// Runs a step that is needed to free space. If the disk is too full even for that, releases the
+    /// ballast and runs the step again.
+    pub(crate) async fn with_ballast<T>(
+        &self,
+        step: impl AsyncFn() -> Result<T, StoreError>,
+    ) -> Result<T, StoreError> {
+        let mut may_retry = self.options.ballast_bytes > 0;
+        loop {
+            match step().await {
+                Err(error) if may_retry && error.is_out_of_space() => may_retry = false,
+                outcome => return outcome,
+            }
+            // Retry even if the ballast is gone, because a concurrent step may have released it.
+            self.check(Box::pin(self.ballast().release()).await)?;
+        }
+    }
+
+    /// `all` are the store's volumes. Those on one file system each report their own replicas and an
+    /// equal part of the rest, so that sums count the file system once.
+    pub(crate) fn status(&self, all: &[Rc<Self>]) -> VolumeStatus {
         let (failed, health) = (self.failure(), self.health());
         let space = self.shared.space();
+        let live = all.iter().filter(|it| !it.is_failed());
+        let sharing = live
+            .map(|it| it.shared.space())
+            .filter(|it| it.is_shared_with(space));
+        let parts = sharing.clone().count().max(1) as u64;
+        let whole = space.capacity().saturating_sub(self.min_free());
+        let unused = whole.saturating_sub(sharing.map(DiskSpace::used).sum());
         VolumeStatus {
             storage: self.storage,
             dir: self.dir.clone(),
-            capacity: space
-                .capacity()
-                .saturating_sub(self.options.reserved_bytes)
-                .min(self.options.capacity_bytes),
+            capacity: self.capacity().min(space.used() + unused / parts),
             used: space.used(),
             pool_used: self.shared.used(),
             remaining: if failed.is_some() || health.is_hung() {
                 0
             } else {
-                self.remaining()
+                self.remaining().min(self.unclaimed() / parts)
             },
+            min_free: self.min_free(),
             reserved: space.reserved(),
             replicas: self.shared.listed(),
             failed,

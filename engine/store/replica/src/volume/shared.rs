@@ -56,7 +56,6 @@ pub(crate) struct SharedVolumeState {
 struct Slots {
     /// Free slots, keyed by class, home shard and extent.
     free: BTreeMap<(SlotClass, u16, u32), Vec<u32>>,
-    free_bytes: u64,
     /// The number of slots in each extent.
     extents: BTreeMap<(SlotClass, u32), u32>,
     /// For each extent, the slot at which [`SharedVolumeState::take_slots_to_zero`] continues.
@@ -247,7 +246,6 @@ impl SharedVolumeState {
             slots.extents.remove(&(class, extent));
             slots.zeroed.remove(&(class, extent));
             slots.free.remove(&key);
-            slots.free_bytes -= class.slot() * u64::from(free);
         }
         is_empty
     }
@@ -288,7 +286,6 @@ impl SharedVolumeState {
         let mut slots = self.slots();
         let key = (class, self.home(extent), extent);
         let list = slots.free.entry(key).or_default();
-        let before = list.len();
         if self.is_rotational() {
             for slot in free {
                 list.insert(list.partition_point(|other| *other > slot), slot);
@@ -296,11 +293,9 @@ impl SharedVolumeState {
         } else {
             list.extend(free);
         }
-        let added = list.len() - before;
         if list.is_empty() {
             slots.free.remove(&key);
         }
-        slots.free_bytes += class.slot() * added as u64;
     }
 
     /// Returns an extent that has a free slot and whose home is `shard`.
@@ -331,9 +326,6 @@ impl SharedVolumeState {
         if list.is_empty() {
             slots.free.remove(&key);
         }
-        if slot.is_some() {
-            slots.free_bytes -= class.slot();
-        }
         slot
     }
 
@@ -360,7 +352,6 @@ impl SharedVolumeState {
         if list.is_empty() {
             slots.free.remove(&key);
         }
-        slots.free_bytes -= class.slot() * count as u64;
         (count > 0).then(|| wanted.start..wanted.start + count as u32)
     }
 
@@ -404,13 +395,6 @@ impl SharedVolumeState {
     /// Space accounting for the underlying disk.
     pub(crate) fn space(&self) -> &DiskSpace {
         &self.space
-    }
-
-    /// Returns the number of bytes that replicas can still reserve. `kept` is the number of bytes
-    /// that must stay free on the disk, and `limit` is the maximum that replicas may use.
-    pub(crate) fn remaining(&self, kept: u64, limit: u64) -> u64 {
-        let free = self.slots().free_bytes;
-        self.space.remaining(kept, limit, free)
     }
 
     pub(crate) fn reserve(&self, bytes: u64) {

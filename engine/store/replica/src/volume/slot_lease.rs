@@ -247,12 +247,14 @@ impl<D: Disk> SlotLease<D> {
     pub(crate) async fn detach(&self) -> Result<(), StoreError> {
         self.volume.alive()?;
         let file = self.file().await?;
-        let mut page = self.volume.disk.buf(PAGE).await;
-        page.as_mut()[..PAGE].fill(0);
         self.is_vacated.set(true);
-        let (result, page) = file.write_at(page, 0..PAGE, self.offset()).await;
-        drop(page);
-        self.volume.check(result)?;
+        // A copy-on-write file system needs space even for this.
+        let erase = async || {
+            self.volume
+                .write_bytes(file, &[0; PAGE], self.offset())
+                .await
+        };
+        self.volume.with_ballast(erase).await?;
         self.sync().await?;
         self.volume.shared.slots_durable(self.overstated.as_slice());
         self.volume.shared.free_bytes(self.extent.class.slot());

@@ -206,6 +206,10 @@ async fn invalidate_one<E: Env>(
                     .await;
             }
         }
+        // The replica stays for a rollback, and the NameNode resends the command.
+        Err(StoreError::OutOfSpace { .. }) if upgrade.is_some() => {
+            tracing::debug!("no room to move {block} to the trash");
+        }
         Err(error) => {
             tracing::warn!("cannot delete {block}: {error}");
             shard.suspect_volumes();

@@ -3,14 +3,18 @@
 //! commands from a deposed NameNode.
 
 use super::BlockPoolService;
+use crate::config::volume_dir;
 use crate::error::EXIT_EPOCH_RECORD;
 use crate::volumes::dir::{DataDir, Stage};
 use futures_util::future::join_all;
-use hadal_env::{DiskHealth, Env};
+use hadal_env::{Ballast, DiskHealth, DiskOp, Env};
 use hadal_types::{Epoch, Planted};
 use std::cell::Cell;
 use std::rc::Rc;
 use store_record::RecordError;
+
+/// How long to wait before writing to a full disk again.
+const FULL_RETRY_MS: u64 = 10_000;
 
 pub(crate) struct EpochRecord {
     /// The epoch that every copy should have.
@@ -69,7 +73,28 @@ pub(crate) async fn persist<E: Env>(service: Rc<BlockPoolService<E>>, epoch: Epo
 /// Brings one copy up to date, and returns whether the write succeeded. A failed write takes the
 /// volume out of service, or stops the process if no copy is left.
 async fn write<E: Env>(service: Rc<BlockPoolService<E>>, dir: Rc<DataDir<E::Disk>>) -> bool {
-    let stored = dir.store_epoch(&service.epoch_record.wanted).await;
+    let (env, wanted) = (&service.env, &service.epoch_record.wanted);
+    let mut stored = dir.store_epoch(wanted).await;
+    // A copy-on-write file system needs space even to overwrite the record. Reads continue meanwhile.
+    while matches!(&stored, Err(RecordError::Disk(it)) if it.is_full() && it.op != DiskOp::Sync) {
+        let retry = async {
+            let ballast = Ballast {
+                disk: &dir.disk,
+                dir: &volume_dir(&dir.path),
+                bytes_max: service.config.store.ballast_bytes,
+            };
+            if !ballast.release().await? {
+                tracing::warn!(
+                    "{} is too full to record the active NameNode's epoch, so its commands must wait: free up space",
+                    dir.path.display()
+                );
+                env.sleep_until(env.now().after_ms(FULL_RETRY_MS)).await;
+            }
+            dir.reopen_epoch().await?;
+            dir.store_epoch(wanted).await
+        };
+        stored = retry.await;
+    }
     stored.unwrap_or_else(|error| {
         service.fail_volume(&dir, &error.to_string());
         if !dir.device.watch.is_closed()

@@ -83,7 +83,7 @@ fn pool<E: Env>(
                 .map(|it| it.device.number),
             volume.dir.display().to_string(),
         );
-        let reserved_for_replicas = volume.reserved;
+        let (reserved, reserved_for_replicas) = (volume.min_free, volume.reserved);
         let report = report(service, volume);
         used += report.pool_used;
         blocks += report.blocks;
@@ -97,7 +97,7 @@ fn pool<E: Env>(
                 VolumeInfo {
                     dir,
                     report,
-                    reserved: service.config.store.reserved_bytes,
+                    reserved,
                     reserved_for_replicas,
                 },
             )),

@@ -169,7 +169,7 @@ async fn recover<E: Env>(
     let spec = VolumeSpec {
         dir: volume_dir(&dir.path),
         storage_if_new: StorageUuid(service.disks.random_uuid()),
-        space: dir.device.space.clone(),
+        space: service.disks.space_of(dir).await?,
     };
     let identity = StoreIdentity {
         datanode: service.uuid,

@@ -9,7 +9,7 @@ use hadal_proto::storage::StorageType;
 use hadal_types::{Epoch, StorageUuid};
 use std::cell::{Cell, RefCell};
 use std::path::PathBuf;
-use std::sync::{Arc, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard, OnceLock, PoisonError};
 use store_record::{Contents, Record, RecordError};
 use store_replica::{DiskSpace, StoreError, VolumeIdentity, read_identity};
 
@@ -24,7 +24,8 @@ pub(crate) struct Device {
     pub(crate) watch: IoWatch,
     /// Each shard holds a clone until it has released the write buffers of the closed disk.
     pub(crate) closing: Arc<()>,
-    pub(crate) space: DiskSpace,
+    /// The [`Disk::file_system`] and the account of its space, once a volume has been opened.
+    pub(super) space: OnceLock<(Option<u64>, DiskSpace)>,
     pub(super) storage_type: std::sync::Mutex<StorageType>,
 }
 
@@ -232,6 +233,13 @@ impl<D: Disk> DataDir<D> {
         }
         self.record.set(Some(record));
         Ok(true)
+    }
+
+    /// Lets [`Self::store_epoch`] try again after it has failed.
+    pub(crate) async fn reopen_epoch(&self) -> Result<(), RecordError> {
+        let (record, _) = Record::open(&self.disk, &self.path.join(EPOCH_FILE)).await?;
+        self.record.set(Some(record));
+        Ok(())
     }
 
     pub(super) fn unlock(&self) {

@@ -24,6 +24,7 @@ use std::path::Path;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
+use store_replica::DiskSpace;
 
 /// The advice for volumes that missed the rollback of an import, or were rolled back by mistake.
 pub(crate) const REJOIN_IMPORT: &str = "to join the cluster's current import from HDFS, stop this DataNode and run `hadal import datanode` while the cluster is up";
@@ -111,6 +112,22 @@ impl<E: Env> Disks<E> {
     pub(crate) fn dirs(&self, pool: usize) -> Vec<Rc<DataDir<E::Disk>>> {
         let listed = self.listed.borrow();
         listed.iter().map(|it| Rc::clone(&it.dirs[pool])).collect()
+    }
+
+    /// Returns the account of a directory's space, which is linked to those of the other directories
+    /// on its file system.
+    pub(crate) async fn space_of(&self, dir: &DataDir<E::Disk>) -> Result<DiskSpace, RunError> {
+        let file_system = dir.disk.file_system(&dir.path).await?;
+        let listed = self.listed.borrow();
+        let mut known = listed.iter().filter_map(|it| it.device.space.get());
+        let other = known.find(|it| file_system.is_some() && it.0 == file_system);
+        let new = other.map(|it| it.1.sibling()).unwrap_or_default();
+        Ok(dir
+            .device
+            .space
+            .get_or_init(|| (file_system, new))
+            .1
+            .clone())
     }
 
     pub(crate) fn is_any_hung(&self) -> bool {

@@ -4,7 +4,7 @@
 use super::{CLONE_DIR, RehearsalError, Result, SCRATCH_DIR, STORE_DIR, SUFFIX, io_error, renamed};
 use crate::takeover::Role;
 use hadal_config::import::Import;
-use hadal_config::{Address, Config, Duration, Size};
+use hadal_config::{Address, AutoSize, Config, Duration, Size};
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -124,7 +124,7 @@ impl Isolation {
         datanode.scan_rate = Size(0);
         datanode.directory_scan_interval = Duration(0);
         datanode.disk_timeout = DISK_TIMEOUT;
-        datanode.reserved = Size(self.write_reserve);
+        datanode.reserved = AutoSize(Some(Size(self.write_reserve)));
     }
 
     fn shift_ports(&self, config: &mut Config) -> Result<()> {

@@ -111,7 +111,7 @@ const DIFFERENCES: &[(&str, &[&str], Impact, &str)] = &[
     ("dfs.namenode.startup.delay.block.deletion.sec", &["0"], Durability, "there is no such delay after a restart. Hadal instead stays in safe mode if its metadata is older than the replicas"),
     ("dfs.namenode.safemode.replication.min", &[], Durability, "safe mode has no minimum of its own. See namenode.min_replication"),
     ("dfs.namenode.resource.du.reserved", &["104857600"], Durability, "this threshold does not apply to Hadal's NameNodes, so monitor their free space"),
-    ("dfs.datanode.du.reserved.*", &["0", "*Absolute"], Durability, "Hadal reserves the same number of bytes on every disk. Set datanode.reserved, or disks can fill up"),
+    ("dfs.datanode.du.reserved.*", &["0", "*Absolute"], Durability, "Hadal reserves at most 2 GiB on each disk by default. Set datanode.reserved if other programs need more"),
     ("dfs.namenode.support.allow.format", &["true"], Durability, "this does not prevent `hadal namenode -format`"),
     ("dfs.reformat.disabled", &["false"], Durability, "this does not prevent `hadal namenode -format`"),
     ("dfs.namenode.ec.system.default.policy", &["RS-6-3-1024k"], Durability, "the default policy is always RS-6-3-1024k, so name the policy whenever you set one"),

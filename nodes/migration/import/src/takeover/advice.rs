@@ -155,7 +155,7 @@ impl Node {
         for dir in self.hdfs_dirs()? {
             let disk = statvfs(&dir.root).map_err(|errno| io_error(&dir.root)(errno.into()))?;
             let reserved = match self.role {
-                Role::DataNode => self.config.datanode.reserved.0,
+                Role::DataNode => self.config.datanode.reserved.0.map_or(0, |it| it.0),
                 _ => 0,
             };
             let free = (disk.blocks_available() * disk.fragment_size()).saturating_sub(reserved);

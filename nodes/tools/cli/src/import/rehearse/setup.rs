@@ -184,7 +184,7 @@ impl Source {
         }
         let common = &self.nodes[0].node.config;
         let limits = SpaceLimits {
-            reserved: common.datanode.reserved.0,
+            reserved: common.datanode.reserved.0.map_or(0, |it| it.0),
             min_free: args.min_free,
             max_space: args.max_space,
         };
