@@ -18,6 +18,7 @@ use crate::replica::names::{self, META_SUFFIX, length_in, meta_path};
 use crate::volume::extent::{Extent, parse_extent_name};
 use crate::volume::index::{Index, NAME as INDEX_NAME};
 use crate::volume::lent_checksums::LentChecksums;
+use crate::volume::shared::Backing;
 use crate::volume::slot_lease::{SlotLease, extent_path};
 use crate::volume::trashed::Trashed;
 use crate::volume::{EXTENTS, Volume};
@@ -121,7 +122,7 @@ impl<D: Disk> Survey<'_, D> {
                 continue;
             };
             let slots = match Extent::new(class, number)
-                .allocate(volume, entry.length)
+                .extend(volume, entry.length, Backing::Allocated)
                 .await
             {
                 Err(StoreError::OutOfSpace { .. }) if entry.length < class.slot() => continue,
@@ -445,6 +446,8 @@ async fn pool_free_slots<D: Disk>(
         extent.sync(volume).await?;
     }
     let free = surveyed.free.into_iter().rev();
-    volume.shared.free_slots(extent.class, extent.number, free);
+    volume
+        .shared
+        .free_slots(Backing::Unknown, extent.class, extent.number, free);
     Ok(())
 }

@@ -7,6 +7,7 @@ use crate::volume::Volume;
 use crate::volume::index::Index;
 use crate::volume::lent_checksums::LentChecksums;
 use crate::volume::slot_lease::extent_path;
+use crate::volume::slot_space::SlotSpace;
 use crate::{ReplicaStore, StoreError};
 use futures_util::future::join_all;
 use hadal_env::Disk;
@@ -37,7 +38,7 @@ impl<'a, D: Disk> Upkeep<'a, D> {
     }
 
     /// See [`ReplicaStore::upkeep`].
-    pub(super) async fn round(self, pace: impl AsyncFnMut()) -> Result<(), StoreError> {
+    pub(super) async fn round(self, mut pace: impl AsyncFnMut()) -> Result<(), StoreError> {
         let backlog = &self.volume.backlog;
         let Some(_running) = backlog.running.try_lock() else {
             return Ok(());
@@ -46,6 +47,7 @@ impl<'a, D: Disk> Upkeep<'a, D> {
         if backlog.round.get().is_multiple_of(EXTENT_ROUNDS) {
             self.remove_empty_extents().await?;
         }
+        SlotSpace(&self.volume).trim(&mut pace).await?;
         if self.volume.shard == 0 && backlog.round.get() % EXTENT_ROUNDS == 1 {
             self.volume.check(self.volume.ballast().restore().await)?;
         }
@@ -79,8 +81,8 @@ impl<'a, D: Disk> Upkeep<'a, D> {
         self.volume.sync_replicas_dir().await
     }
 
-    /// Removes the extents that were empty at two checks in a row. Their space is of no use to
-    /// replicas of other sizes, and every startup would read their slots.
+    /// Removes the extents that were empty at two checks in a row. Otherwise, every startup would
+    /// read their slots.
     async fn remove_empty_extents(&self) -> Result<(), StoreError> {
         let volume = &self.volume;
         // An open file would keep its space, even if it is another shard that removes it.

@@ -1,4 +1,4 @@
-//! Extents: preallocated files of equally sized slots, which hold small replicas.
+//! Extents: files of equally sized slots, which hold small replicas.
 
 use super::group_sync::GroupSync;
 use crate::layout::geometry::SlotClass;

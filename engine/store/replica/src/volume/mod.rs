@@ -11,6 +11,7 @@ pub(crate) mod lower;
 pub(crate) mod markers;
 pub(crate) mod shared;
 pub(crate) mod slot_lease;
+pub(crate) mod slot_space;
 pub(crate) mod trashed;
 pub(crate) mod write_queue;
 

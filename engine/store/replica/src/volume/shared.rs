@@ -8,6 +8,7 @@ use super::trashed::Trashed;
 use super::write_queue::WriteQueue;
 use crate::layout::geometry::SlotClass;
 use crate::space::{DiskSpace, subtract};
+use Backing::{Allocated, Hole, Unknown};
 use hadal_types::{BlockId, TxId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -49,13 +50,28 @@ pub(crate) struct SharedVolumeState {
     pub(crate) turn_waiters: Arc<()>,
 }
 
+/// Whether the file system has space for a free slot.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum Backing {
+    /// Writing the slot needs no more space. Only these slots are leased.
+    Allocated,
+    /// The slot was found at startup or is not needed soon. Any space that it has will be returned.
+    Unknown,
+    Hole,
+}
+
+impl Backing {
+    const ALL: [Self; 3] = [Allocated, Unknown, Hole];
+}
+
 /// The slots of all extents. Each extent has a home shard that allocates its slots, so a shard
 /// rarely needs to open another shard's extents. On a rotational volume, all shards allocate from
 /// the first shard's extents, lowest slot first, so that replicas lie in the order written.
 #[derive(Debug, Default)]
 struct Slots {
-    /// Free slots, keyed by class, home shard and extent.
-    free: BTreeMap<(SlotClass, u16, u32), Vec<u32>>,
+    /// Free slots, keyed by backing, class, home shard and extent. No list is empty. All are in
+    /// descending order, except for the allocated slots of a solid-state volume.
+    free: BTreeMap<(Backing, SlotClass, u16, u32), Vec<u32>>,
     /// The number of slots in each extent.
     extents: BTreeMap<(SlotClass, u32), u32>,
     /// For each extent, the slot at which [`SharedVolumeState::take_slots_to_zero`] continues.
@@ -64,6 +80,31 @@ struct Slots {
     next_extent: BTreeMap<SlotClass, u32>,
     /// Sequence numbers of writes that are not yet known to be durable.
     unsynced: BTreeSet<u64>,
+}
+
+impl Slots {
+    /// Iterates over the extents of one home shard that have such slots, with their counts.
+    fn counts(
+        &self,
+        backing: Backing,
+        class: SlotClass,
+        home: u16,
+    ) -> impl Iterator<Item = (u32, usize)> {
+        let lists = self
+            .free
+            .range((backing, class, home, 0)..=(backing, class, home, u32::MAX));
+        lists.map(|((.., extent), list)| (*extent, list.len()))
+    }
+
+    fn is_unused(&self, class: SlotClass, home: u16, extent: u32) -> bool {
+        let count = |backing| {
+            self.free
+                .get(&(backing, class, home, extent))
+                .map_or(0, Vec::len)
+        };
+        let free: usize = Backing::ALL.into_iter().map(count).sum();
+        self.extents.get(&(class, extent)) == Some(&(free as u32))
+    }
 }
 
 /// A number reserved for a new extent. Unless [`Self::keep`] is called, the number is released on
@@ -207,8 +248,10 @@ impl SharedVolumeState {
         let mut slots = self.slots();
         self.shards.store(shards.max(1), Relaxed);
         let free = std::mem::take(&mut slots.free);
-        for ((class, _, extent), list) in free {
-            slots.free.insert((class, self.home(extent), extent), list);
+        for ((backing, class, _, extent), list) in free {
+            slots
+                .free
+                .insert((backing, class, self.home(extent), extent), list);
         }
     }
 
@@ -225,13 +268,12 @@ impl SharedVolumeState {
     pub(crate) fn empty_extents(&self, shard: u16) -> BTreeSet<(SlotClass, u32)> {
         let slots = self.slots();
         let of_class = |class| {
-            slots
-                .free
-                .range((class, shard, 0)..=(class, shard, u32::MAX))
-                .map(|((class, _, number), free)| ((*class, *number), free.len() as u32))
-                .filter(|(extent, free)| slots.extents.get(extent) == Some(free))
-                .map(|(extent, _)| extent)
-                .skip(1)
+            let with_room = Backing::ALL
+                .into_iter()
+                .flat_map(|it| slots.counts(it, class, shard));
+            let unused = with_room.filter(|(extent, _)| slots.is_unused(class, shard, *extent));
+            let unused: BTreeSet<_> = unused.map(|(extent, _)| (class, extent)).collect();
+            unused.into_iter().skip(1)
         };
         SlotClass::all().flat_map(of_class).collect()
     }
@@ -239,13 +281,14 @@ impl SharedVolumeState {
     /// Takes an extent out of use if it is empty, and returns whether it was.
     pub(crate) fn retire_extent(&self, class: SlotClass, extent: u32) -> bool {
         let mut slots = self.slots();
-        let key = (class, self.home(extent), extent);
-        let free = slots.free.get(&key).map_or(0, Vec::len) as u32;
-        let is_empty = slots.extents.get(&(class, extent)) == Some(&free);
+        let home = self.home(extent);
+        let is_empty = slots.is_unused(class, home, extent);
         if is_empty {
             slots.extents.remove(&(class, extent));
             slots.zeroed.remove(&(class, extent));
-            slots.free.remove(&key);
+            for backing in Backing::ALL {
+                slots.free.remove(&(backing, class, home, extent));
+            }
         }
         is_empty
     }
@@ -279,14 +322,15 @@ impl SharedVolumeState {
     /// lowest.
     pub(crate) fn free_slots(
         &self,
+        backing: Backing,
         class: SlotClass,
         extent: u32,
         free: impl Iterator<Item = u32>,
     ) {
         let mut slots = self.slots();
-        let key = (class, self.home(extent), extent);
+        let key = (backing, class, self.home(extent), extent);
         let list = slots.free.entry(key).or_default();
-        if self.is_rotational() {
+        if self.is_rotational() || backing != Allocated {
             for slot in free {
                 list.insert(list.partition_point(|other| *other > slot), slot);
             }
@@ -298,29 +342,71 @@ impl SharedVolumeState {
         }
     }
 
-    /// Returns an extent that has a free slot and whose home is `shard`.
+    /// Returns an extent that has an allocated free slot and whose home is `shard`.
     pub(crate) fn extent_with_room(&self, class: SlotClass, shard: u16) -> Option<u32> {
-        let slots = self.slots();
-        let mut owned_extents = slots
-            .free
-            .range((class, shard, 0)..=(class, shard, u32::MAX));
-        owned_extents.next().map(|((.., extent), _)| *extent)
+        Some(self.slots().counts(Allocated, class, shard).next()?.0)
     }
 
-    /// Returns any extent that has a free slot, regardless of its home shard. Used when the disk
-    /// has no room for another extent.
+    /// Returns any extent that has an allocated free slot, regardless of its home shard. Used when
+    /// the disk has no room for more.
     pub(crate) fn any_extent_with_room(&self, class: SlotClass) -> Option<u32> {
-        let slots = self.slots();
-        let mut all = slots
-            .free
-            .range((class, 0, 0)..=(class, u16::MAX, u32::MAX));
-        all.next().map(|((.., extent), _)| *extent)
+        (0..self.shards()).find_map(|shard| self.extent_with_room(class, shard))
+    }
+
+    /// Takes the lowest free slots of one of `shard`'s extents, for as long as `continues` accepts
+    /// a slot's distance from the first one and the number of slots before it. Returns the extent,
+    /// and at least one slot, in descending order.
+    pub(super) fn take_lowest(
+        &self,
+        backing: Backing,
+        class: SlotClass,
+        shard: u16,
+        continues: impl Fn(u32, u32) -> bool,
+    ) -> Option<(u32, Vec<u32>)> {
+        debug_assert_ne!(backing, Allocated, "those slots are not in order");
+        let mut slots = self.slots();
+        let (extent, _) = slots.counts(backing, class, shard).next()?;
+        let key = (backing, class, shard, extent);
+        let list = slots.free.get_mut(&key)?;
+        let (first, rest) = list.split_last()?;
+        let more = rest
+            .iter()
+            .rev()
+            .zip(1..)
+            .take_while(|(slot, before)| continues(**slot - first, *before));
+        let kept = rest.len() - more.count();
+        let taken = list.split_off(kept);
+        if kept == 0 {
+            slots.free.remove(&key);
+        }
+        Some((extent, taken))
+    }
+
+    /// Keeps at most `bytes` of `shard`'s allocated free slots, and marks the rest to be returned.
+    pub(super) fn mark_surplus(&self, class: SlotClass, shard: u16, bytes: u64) {
+        let mut room = (bytes / class.slot()) as usize;
+        let counts: Vec<_> = self.slots().counts(Allocated, class, shard).collect();
+        for (extent, count) in counts {
+            if count <= room {
+                room -= count;
+                continue;
+            }
+            let mut slots = self.slots();
+            if let Some(surplus) = slots.free.remove(&(Allocated, class, shard, extent)) {
+                let list = slots
+                    .free
+                    .entry((Unknown, class, shard, extent))
+                    .or_default();
+                list.extend(surplus);
+                list.sort_unstable_by(|a, b| b.cmp(a));
+            }
+        }
     }
 
     /// Takes a free slot from the extent, if any are left.
     pub(crate) fn take_slot(&self, class: SlotClass, extent: u32) -> Option<u32> {
         let mut slots = self.slots();
-        let key = (class, self.home(extent), extent);
+        let key = (Allocated, class, self.home(extent), extent);
         let list = slots.free.get_mut(&key)?;
         let slot = list.pop();
         if list.is_empty() {
@@ -343,7 +429,7 @@ impl SharedVolumeState {
             return None;
         }
         *zeroed = wanted.end;
-        let key = (class, self.home(extent), extent);
+        let key = (Allocated, class, self.home(extent), extent);
         let list = slots.free.get_mut(&key)?;
         let end = list.partition_point(|slot| *slot >= wanted.start);
         let pairs = list[..end].iter().rev().zip(wanted.clone());

@@ -2,6 +2,8 @@
 //! written through the page cache.
 
 use super::extent::Extent;
+use super::shared::Backing;
+use super::slot_space::SlotSpace;
 use super::{EXTENTS, Volume};
 use crate::StoreError;
 use crate::layout::format::{SlotHeader, SlotLocation};
@@ -50,26 +52,30 @@ impl<D: Disk> Extent<D> {
 
     /// Creates or extends the file, which has `length` bytes, and returns its number of slots. The
     /// caller must sync the directory.
-    pub(crate) async fn allocate(
+    pub(crate) async fn extend(
         &self,
         volume: &Volume<D>,
         length: u64,
+        backing: Backing,
     ) -> Result<u32, StoreError> {
         let slots = volume.options.extent_bytes.max(length) / self.class.slot();
         let slots = slots.clamp(1, u64::from(u32::MAX)) as u32;
         let bytes = self.offset(slots);
         if length < bytes {
             let file = self.open(volume, OpenOptions::create()).await?;
-            if let Err(error) = file.allocate(length, bytes - length).await {
-                // If allocation fails for a new extent, remove the file. If it were kept, its slots
-                // would be counted as free space.
+            let (extended, taken) = match backing {
+                Backing::Allocated => (file.allocate(length, bytes - length).await, bytes - length),
+                Backing::Unknown | Backing::Hole => (file.truncate(bytes).await, 0),
+            };
+            if let Err(error) = extended {
+                // A failed allocation keeps the space that it got.
                 if error.is_full() && length == 0 {
                     let path = extent_path(volume, self.class, self.number);
                     volume.check(volume.disk.remove_file(&path).await)?;
                 }
                 volume.check(Err(error))?;
             }
-            volume.shared.took(bytes - length);
+            volume.shared.took(taken);
         }
         Ok(slots)
     }
@@ -97,7 +103,9 @@ impl<D: Disk> Extent<D> {
                 at += bytes;
             }
         }
-        volume.shared.free_slots(class, self.number, slots.rev());
+        volume
+            .shared
+            .free_slots(Backing::Allocated, class, self.number, slots.rev());
         volume.check(result)
     }
 
@@ -163,7 +171,12 @@ impl<D: Disk> Drop for SlotLease<D> {
         if self.detached.get() {
             let (class, number) = (self.extent.class, self.extent.number);
             let shared = &self.volume.shared;
-            shared.free_slots(class, number, std::iter::once(self.slot));
+            shared.free_slots(
+                Backing::Allocated,
+                class,
+                number,
+                std::iter::once(self.slot),
+            );
         }
     }
 }
@@ -297,11 +310,13 @@ pub(crate) async fn reserve_slot<D: Disk>(
     loop {
         let number = match volume.shared.extent_with_room(class, shard) {
             Some(number) => number,
-            None => match grow(volume, class).await {
+            None => match Box::pin(grow(volume, class)).await {
                 Ok(()) => continue,
-                // The disk is full, but another shard's extent may have a free slot.
+                // The disk is full, but a free slot may still have its space.
                 Err(full @ StoreError::OutOfSpace { .. }) => {
-                    volume.shared.any_extent_with_room(class).ok_or(full)?
+                    Box::pin(SlotSpace(volume).find_allocated(class))
+                        .await?
+                        .ok_or(full)?
                 }
                 Err(error) => return Err(error),
             },
@@ -320,7 +335,7 @@ pub(crate) async fn reserve_slot<D: Disk>(
     }
 }
 
-/// Adds an extent, unless another task has already done so.
+/// Allocates free slots or adds an extent, unless another task has already done so.
 async fn grow<D: Disk>(volume: &Rc<Volume<D>>, class: SlotClass) -> Result<(), StoreError> {
     let (shared, shard) = (&volume.shared, volume.shared.allocator(volume.shard));
     let growing = if shared.is_rotational() {
@@ -329,12 +344,17 @@ async fn grow<D: Disk>(volume: &Rc<Volume<D>>, class: SlotClass) -> Result<(), S
         &volume.growing
     };
     let _guard = growing.lock().await;
-    if shared.extent_with_room(class, shard).is_some() {
+    if shared.extent_with_room(class, shard).is_some() || SlotSpace(volume).refill(class).await? {
         return Ok(());
     }
     let number = shared.new_extent(class, shard);
     let extent = Extent::new(class, number.number);
-    let slots = extent.allocate(volume, 0).await?;
+    let backing = if SlotSpace(volume).step() < volume.options.extent_bytes {
+        Backing::Hole
+    } else {
+        Backing::Allocated
+    };
+    let slots = extent.extend(volume, 0, backing).await?;
     volume.counters.update(|c| {
         c.files_created += 1;
         c.syncs += 1;
@@ -343,6 +363,6 @@ async fn grow<D: Disk>(volume: &Rc<Volume<D>>, class: SlotClass) -> Result<(), S
     volume.sync_extents_dir().await?;
     number.keep();
     shared.register_extent(class, extent.number, slots);
-    shared.free_slots(class, extent.number, (0..slots).rev());
+    shared.free_slots(backing, class, extent.number, (0..slots).rev());
     Ok(())
 }

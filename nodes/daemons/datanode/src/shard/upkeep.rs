@@ -1,4 +1,4 @@
-//! Runs the replica store's background work, which keeps the restart index up to date.
+//! Runs the replica store's background work, which updates the restart index and frees space.
 
 use super::Shard;
 use hadal_env::{DiskHealth, Env};
@@ -51,7 +51,7 @@ async fn round<E: Env>(shard: Rc<Shard<E>>, storage: StorageUuid) {
         // Heartbeats already report a full disk.
         Ok(()) | Err(StoreError::OutOfSpace { .. }) => {}
         Err(error) => {
-            tracing::warn!("cannot update the restart index of {storage}: {error}");
+            tracing::warn!("background work on {storage} failed: {error}");
             shard.suspect_volumes();
         }
     }
