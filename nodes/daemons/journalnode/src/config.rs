@@ -1,6 +1,6 @@
 //! JournalNode settings and startup errors.
 
-use hadal_env::{Address, DiskError};
+use hadal_env::{Address, Ballast, DiskError};
 use hadal_proto::election::Port;
 use hadal_proto::qjournal::HdfsJournal;
 use hadal_types::{FormatRange, FormatTooOld, FormatVersion};
@@ -31,6 +31,8 @@ pub struct JournalnodeConfig {
     /// The space allocated for records in a new segment, in bytes. Must be a multiple of 4096. A
     /// segment grows when it fills up.
     pub segment_bytes: u64,
+    /// The size of the [`Ballast`]. Defaults to 0.
+    pub ballast_bytes: u64,
     /// Where the node publishes the result of its disk check.
     pub disk_status: DiskStatus,
     /// What `hadal import journalnode` found on this host.
@@ -70,6 +72,14 @@ impl DiskStatus {
 }
 
 impl JournalnodeConfig {
+    pub(crate) fn ballast<'a, D>(&'a self, disk: &'a D) -> Ballast<'a, D> {
+        Ballast {
+            disk,
+            dir: &self.dir,
+            bytes_max: self.ballast_bytes,
+        }
+    }
+
     /// Creates a configuration for this node with default settings.
     #[must_use]
     pub fn new(name: String, dir: PathBuf, peers: Vec<(String, Address)>) -> Self {
@@ -81,6 +91,7 @@ impl JournalnodeConfig {
             software: env!("CARGO_PKG_VERSION").to_owned(),
             availability_zone: None,
             segment_bytes: 1 << 20,
+            ballast_bytes: 0,
             disk_status: DiskStatus::default(),
             hdfs_journals: Vec::new(),
             probe_targets: Vec::new(),

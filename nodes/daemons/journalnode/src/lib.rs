@@ -11,6 +11,7 @@
 //! |---|---|
 //! | `in_use.lock` | locked while a process is using the directory |
 //! | `promises` | a [`store_record::Record`] containing the [`hadal_qjournal::acceptor::AcceptorRecord`] |
+//! | `ballast` | a [`hadal_env::Ballast`], so that files can be deleted after the disk has filled up |
 //! | `edits/` | the segments (see [`store_journal`]) |
 #![forbid(unsafe_code)]
 
@@ -69,6 +70,7 @@ pub async fn run_with<E: Env>(
     prober: Prober,
 ) -> Result<(), RunError> {
     let lock = load::lock(&env, &config).await?;
+    config.ballast(env.disk()).release_if_full().await?;
     format_check::check_directory(&env, &config).await?;
     let opened = load::open(&env, &config).await?;
     let lease_ttl_ms = config.lease_ttl_ms;
@@ -76,6 +78,9 @@ pub async fn run_with<E: Env>(
     env.spawn("journalnode store", store::run(Rc::clone(&node)));
     env.spawn("journalnode timers", node::run_timers(Rc::clone(&node)));
     env.spawn("journalnode disk watch", node::watch_disk(Rc::clone(&node)));
+    if node.config.ballast_bytes > 0 {
+        env.spawn("journalnode ballast", node::keep_ballast(Rc::clone(&node)));
+    }
     for peer in 0..node.peers.len() {
         env.spawn("journalnode peer", peers::run(Rc::clone(&node), peer));
     }

@@ -313,6 +313,27 @@ pub(crate) async fn watch_disk<E: Env>(node: Rc<Node<E>>) {
     }
 }
 
+/// Releases the ballast if edits arrive while the disk is full, and restores it afterward. Segments
+/// are allocated ahead, which bridges the time between checks.
+pub(crate) async fn keep_ballast<E: Env>(node: Rc<Node<E>>) {
+    const CHECKS_PER_RESTORE: u32 = 30;
+    let (env, ballast) = (&node.env, node.config.ballast(node.env.disk()));
+    let mut seen = node.write_progress_at.get();
+    loop {
+        let mut outcome = ballast.restore().await;
+        for _ in 0..CHECKS_PER_RESTORE {
+            env.sleep_until(env.now().after_ms(DISK_CHECK_MS)).await;
+            let written_at = node.write_progress_at.get();
+            if std::mem::replace(&mut seen, written_at) != written_at {
+                outcome = outcome.and(ballast.release_if_full().await);
+            }
+        }
+        if let Err(error) = outcome {
+            tracing::warn!("cannot maintain the ballast file: {error}");
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::{ACKS_MAX, AckQueue};

@@ -29,6 +29,10 @@ pub(crate) async fn run<E: Env>(node: Rc<Node<E>>) {
         match next {
             None => node.write_wake.changed(mark).await,
             Some((write, op)) => {
+                // This may need a new file. If the disk has failed, the operation reports that.
+                if !matches!(op, StoreOp::Record(_)) {
+                    drop(node.config.ballast(node.env.disk()).release_if_full().await);
+                }
                 let outcome = node.directory.perform(op).await;
                 stored(&node, write, outcome);
                 if node.directory.has_leftovers() {

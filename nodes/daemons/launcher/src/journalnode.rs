@@ -39,6 +39,8 @@ impl Journal {
         let mut settings = JournalnodeConfig::new(member.id.clone(), dir, peers);
         settings.hdfs_journals = crate::import::hdfs_journals(config)?;
         settings.availability_zone = crate::rack::host_zone(config);
+        // Twice the largest step by which a segment grows.
+        settings.ballast_bytes = 32 << 20;
         settings.probe_targets = probes::targets(view);
         let ttl = config.ha.lease_ttl;
         settings.lease_ttl_ms =

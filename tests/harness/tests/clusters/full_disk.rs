@@ -84,6 +84,8 @@ fn full_journalnodes_reject_edits_and_lose_nothing() {
     let disks = ids.map(|id| SmallDisk::replacing(&cluster.data(id), 64));
     cluster.up().ok();
     let mut acknowledged = vec!["/before".to_owned()];
+    // Keep the ballast's space in use. It would let the JournalNodes continue for a long time.
+    let ballast = ids.map(|id| std::fs::File::open(cluster.data(id).join("ballast")).unwrap());
     let fillers = disks.each_ref().map(SmallDisk::fill);
     // Segments are preallocated, so it takes many edits to run out of space. Use the library
     // instead of the shell, because after the first rejection the shell would spend a full retry
@@ -103,6 +105,7 @@ fn full_journalnodes_reject_edits_and_lose_nothing() {
     }
     let rejected = cluster.hadal("-D client.retry_window=5s dfs -mkdir /refused");
     rejected.fails(1, &["mkdir: ", "no majority of JournalNodes"]);
+    drop(ballast);
     for filler in fillers {
         std::fs::remove_file(filler).unwrap();
     }
