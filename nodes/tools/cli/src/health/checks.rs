@@ -66,7 +66,7 @@ pub(crate) fn all(survey: &Survey, config: &Config) -> Vec<Finding> {
                 own.push(liveness(report, silence_max_ms));
                 own.extend(shortage(report, config.namenode.replication));
                 own.extend(datanode_conditions(&report.datanodes));
-                own.extend(capacity(&report.stats));
+                own.extend(capacity(nameservice, report));
                 own.extend(import(report));
             }
         }
@@ -371,15 +371,42 @@ fn datanode_conditions(nodes: &[DatanodeStatus]) -> impl Iterator<Item = Finding
     .flatten()
 }
 
-fn capacity(stats: &FsStats) -> Option<Finding> {
-    let verdict = match stats.remaining.checked_div(stats.capacity / 100)? {
-        0 => Degraded,
-        1..10 => Poor,
-        _ => return None,
+/// Reports a lack of space in the cluster or on some DataNodes, and what keeps deleted data on disk.
+fn capacity(nameservice: &Nameservice, report: &Report) -> Option<Finding> {
+    let stats = &report.stats;
+    let is_full = |node: &&DatanodeStatus| {
+        let space = node.space();
+        node.state == DatanodeState::Live
+            && node.impairments.is_empty()
+            && space.remaining < space.capacity / 100
     };
-    let detail = format!("only {} is free", percent(stats.remaining, stats.capacity));
-    let remedy =
-        "add DataNodes or disks, or delete files; `hadal dfs -du -h /' shows what uses the space";
+    let full = abridge(report.datanodes.iter().filter(is_full).map(|it| &it.name));
+    let scarce = format!("only {} is free", percent(stats.remaining, stats.capacity));
+    let grow = "add DataNodes or disks";
+    let (verdict, detail, action) = match stats.remaining.checked_div(stats.capacity / 100)? {
+        0 => (Degraded, scarce, grow),
+        1..10 => (Poor, scarce, grow),
+        _ if full.is_empty() => return None,
+        _ => (
+            Poor,
+            format!("the disks of {full} are full"),
+            "run `hadal balancer'",
+        ),
+    };
+    let mut remedy = format!(
+        "{action}, or delete files (with -skipTrash) and snapshots; `hadal dfs -du -h /' shows what uses the space"
+    );
+    let active = nameservice.active().and_then(Node::stats);
+    if active.is_some_and(|it| it.upgrade.is_some()) {
+        remedy += "; files from before the upgrade are kept for a rollback until you run `hadal dfsadmin -rollingUpgrade finalize'";
+    }
+    if stats
+        .import
+        .as_ref()
+        .is_some_and(|it| it.info.phase == ImportPhase::Open)
+    {
+        remedy += "; imported files are kept for a rollback until you run `hadal import finalize'";
+    }
     Some(Finding::new("capacity", verdict, detail, remedy))
 }
 
