@@ -53,6 +53,19 @@ impl From<&Histogram> for Timing {
 }
 
 wire_struct! {
+    /// The client calls that wait for a NameNode's namespace thread.
+    #[derive(Copy, Default)]
+    pub struct CallQueueStats {
+        /// The calls that are waiting now, for their turn or for a failover.
+        pub length: u64,
+        /// The time from each call's arrival until it was evaluated.
+        pub waits: Timing,
+        /// The bytes charged for clients' connections, requests and responses.
+        pub memory: u64,
+    }
+}
+
+wire_struct! {
     /// A NameNode's counters, apart from those for each kind of call.
     #[derive(Copy, Default)]
     pub struct NamenodeActivity {

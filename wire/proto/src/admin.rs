@@ -545,6 +545,8 @@ wire_struct! {
         @since(8, 0) pub elections: u64,
         /// How often this NameNode's active lease has expired since startup.
         @since(8, 0) pub lease_lapses: u64,
+        /// `None` from a NameNode that does not measure its queue.
+        @since(8, None) pub call_queue: Option<crate::activity::CallQueueStats>,
         /// How often this NameNode has discarded and reloaded its namespace since startup.
         @since(8, 0) pub namespace_reloads: u64,
         /// What this NameNode is short of and, if it is active, what the DataNodes are.

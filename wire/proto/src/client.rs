@@ -1,6 +1,7 @@
 //! ClientProtocol: the calls that clients make to a NameNode.
 
 mod request;
+mod size;
 mod table;
 
 pub use request::Request;

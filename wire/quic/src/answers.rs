@@ -9,7 +9,7 @@ use bytes::Bytes;
 use hadal_env::{Conn, SendStream};
 use hadal_proto::codec::{NotInVersion, Wire};
 use hadal_proto::frame::{put_call_frame, put_outcome};
-use hadal_proto::{Fault, FaultClass, Protocol};
+use hadal_proto::{DecodeError, Fault, FaultClass, Protocol};
 use hadal_types::FormatVersion;
 use std::future::{Future, poll_fn};
 use std::marker::PhantomData;
@@ -17,6 +17,27 @@ use std::mem;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 use tokio::sync::oneshot;
+
+/// A batch of responses is charged to the [`Meter`] once its buffer is larger than this.
+const UNCHARGED_BYTES: usize = 4 << 10;
+
+/// Accounts for the memory of a stream's calls.
+pub trait Meter: Send {
+    /// Charges encoded responses. The value is dropped when the transport has freed them.
+    fn charge(&self, bytes: usize) -> Box<dyn Send>;
+
+    /// Returns whether to read another request. `has_backlog` means that charged responses are
+    /// waiting for the transport. With no backlog and nothing outstanding, this must return `true`,
+    /// because only progress on the stream makes it ask again.
+    fn may_read(&self, outstanding: usize, has_backlog: bool) -> bool;
+}
+
+/// A request that has not been read because of its size.
+#[derive(Clone, Copy, Debug)]
+pub struct Oversized {
+    /// The limit with which [`CallRequests::next_up_to`] reads it.
+    pub length: usize,
+}
 
 /// A call stream opened by a peer, before it has been split into requests and responses.
 pub struct CallStream<C: Conn> {
@@ -70,6 +91,7 @@ impl<C: Conn> CallStream<C> {
             shared: Arc::clone(&shared),
             reader: self.reader,
             read_bytes: 0,
+            is_announced: false,
             protocol: PhantomData,
         };
         (requests, write(WriterGuard(shared), self.send))
@@ -82,6 +104,8 @@ pub struct CallRequests<P: Protocol, C: Conn> {
     reader: Reader<C::Recv>,
     /// See [`Self::take_read_bytes`].
     pub(crate) read_bytes: usize,
+    /// Whether the next request was reported as [`Oversized`], so it has already waited for room.
+    is_announced: bool,
     protocol: PhantomData<fn() -> P>,
 }
 
@@ -92,22 +116,45 @@ impl<P: Protocol, C: Conn> CallRequests<P, C> {
     /// to decode, this responds with `BadRequest` and keeps the stream open. This method is cancel
     /// safe.
     pub async fn next(&mut self) -> Option<(P::Request, Responder<P>)> {
+        self.next_up_to(P::REQUEST_CAP).await?.ok()
+    }
+
+    /// Charges further responses to `meter`, and lets it hold back requests.
+    pub fn set_meter(&self, meter: Box<dyn Meter>) {
+        self.shared.lock().meter = Some(meter);
+    }
+
+    /// Like [`Self::next`], but leaves a request of more than `limit` bytes unread, so that the
+    /// caller can reserve memory for it.
+    pub async fn next_up_to(
+        &mut self,
+        limit: usize,
+    ) -> Option<Result<(P::Request, Responder<P>), Oversized>> {
         loop {
-            if !poll_fn(|cx| self.shared.poll_capacity(cx)).await {
+            if !mem::take(&mut self.is_announced)
+                && !poll_fn(|cx| self.shared.poll_capacity(cx)).await
+            {
                 return None;
             }
-            let (id, body) = match read_call_frame(&mut self.reader, P::REQUEST_CAP).await {
-                Ok(Some(frame)) => frame,
-                Ok(None) | Err(FrameError::Net(_)) => {
-                    self.shared.end_reading(None);
-                    return None;
-                }
-                Err(FrameError::Malformed(error)) => {
-                    tracing::debug!(%error, protocol = ?P::ID, "malformed call frame");
-                    self.refuse(FaultClass::BadRequest);
-                    return None;
-                }
-            };
+            let (id, body) =
+                match read_call_frame(&mut self.reader, limit.min(P::REQUEST_CAP)).await {
+                    Ok(Some(frame)) => frame,
+                    Err(FrameError::Malformed(DecodeError::TooLong { length, .. }))
+                        if length <= P::REQUEST_CAP =>
+                    {
+                        self.is_announced = true;
+                        return Some(Err(Oversized { length }));
+                    }
+                    Ok(None) | Err(FrameError::Net(_)) => {
+                        self.shared.end_reading(None);
+                        return None;
+                    }
+                    Err(FrameError::Malformed(error)) => {
+                        tracing::debug!(%error, protocol = ?P::ID, "malformed call frame");
+                        self.refuse(FaultClass::BadRequest);
+                        return None;
+                    }
+                };
             self.read_bytes = self.read_bytes.saturating_add(body.len());
             self.shared.lock().outstanding += 1;
             let responder = Responder {
@@ -115,7 +162,7 @@ impl<P: Protocol, C: Conn> CallRequests<P, C> {
                 id,
             };
             match hadal_proto::decode(body, self.shared.version) {
-                Ok(request) => return Some((request, responder)),
+                Ok(request) => return Some(Ok((request, responder))),
                 Err(error) => responder.answer(Err(Fault::new(
                     FaultClass::BadRequest,
                     format!(
@@ -186,6 +233,16 @@ impl<P: Protocol> Responder<P> {
         self.put(outcome)
     }
 
+    /// Returns whether a response could no longer be delivered.
+    #[must_use]
+    pub fn is_caller_gone(&self) -> bool {
+        match &self.caller {
+            Some(Caller::Stream(shared)) => shared.lock().writer_stopped,
+            Some(Caller::Local(tx)) => tx.is_closed(),
+            None => true,
+        }
+    }
+
     /// The ID that the caller assigned to this call on its stream. Useful for logging.
     #[must_use]
     pub fn id(&self) -> u64 {
@@ -214,10 +271,14 @@ impl<P: Protocol> Responder<P> {
         if let Err(fault) = &outcome {
             shared.refusals.log(fault);
         }
-        let mut state = shared.lock();
+        let state = &mut *shared.lock();
         state.outstanding -= 1;
         if !state.writer_stopped {
             let start = state.out.len();
+            if start == 0 {
+                // Allocated only now, so that an idle stream has no buffer.
+                state.out = Vec::with_capacity(state.last_batch_len.clamp(1024, 64 << 10));
+            }
             let put = put_response(&mut state.out, shared.version, self.id, &outcome);
             // The frame length, excluding the length field itself.
             let length = state.out.len() - start - 4;
@@ -238,6 +299,15 @@ impl<P: Protocol> Responder<P> {
                 put_response(&mut state.out, shared.version, self.id, &fault)
                     .expect("these faults can be encoded in every version");
             }
+            let capacity = state.out.capacity();
+            if capacity > state.charged_bytes + UNCHARGED_BYTES
+                && let Some(meter) = &state.meter
+            {
+                state
+                    .charges
+                    .push(meter.charge(capacity - state.charged_bytes));
+                state.charged_bytes = capacity;
+            }
         }
         PendingWake([state.writer.take(), state.reader.take()])
     }
@@ -245,7 +315,7 @@ impl<P: Protocol> Responder<P> {
 
 /// A deferred wakeup. Dropping it sends the queued responses.
 #[must_use]
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct PendingWake([Option<Waker>; 2]);
 
 impl PendingWake {
@@ -303,6 +373,11 @@ struct ResponseQueue {
 struct QueueState {
     /// Encoded responses, which the writer takes as one batch.
     out: Vec<u8>,
+    last_batch_len: usize,
+    meter: Option<Box<dyn Meter>>,
+    /// The meter's charges for `out`, and their sum.
+    charges: Vec<Box<dyn Send>>,
+    charged_bytes: usize,
     /// The number of requests that have been read but not yet responded to.
     outstanding: usize,
     /// The writer's waker, set while there is nothing to send.
@@ -328,7 +403,13 @@ impl ResponseQueue {
         if state.writer_stopped || !state.reading {
             return Poll::Ready(false);
         }
-        if state.outstanding < self.max_outstanding && state.out.len() < QUEUE_BYTES {
+        if state.outstanding < self.max_outstanding
+            && state.out.len() < QUEUE_BYTES
+            && state
+                .meter
+                .as_ref()
+                .is_none_or(|it| it.may_read(state.outstanding, state.charged_bytes > 0))
+        {
             return Poll::Ready(true);
         }
         state.reader = Some(cx.waker().clone());
@@ -353,18 +434,37 @@ impl ResponseQueue {
             return Poll::Ready(Batch::Reset(code));
         }
         if !state.out.is_empty() {
-            let capacity = state.out.len().clamp(1024, 64 << 10);
-            let batch = mem::replace(&mut state.out, Vec::with_capacity(capacity));
+            let bytes = mem::take(&mut state.out);
+            state.last_batch_len = bytes.len();
+            let batch = match mem::take(&mut state.charged_bytes) {
+                0 => Bytes::from(bytes),
+                _ => Bytes::from_owner(ChargedBatch {
+                    bytes,
+                    _charges: mem::take(&mut state.charges),
+                }),
+            };
             let reader = state.reader.take();
             drop(state);
             reader.into_iter().for_each(Waker::wake);
-            return Poll::Ready(Batch::Responses(Bytes::from(batch)));
+            return Poll::Ready(Batch::Responses(batch));
         }
         if !state.reading && state.outstanding == 0 {
             return Poll::Ready(Batch::End);
         }
         state.writer = Some(cx.waker().clone());
         Poll::Pending
+    }
+}
+
+/// Keeps responses charged while the transport holds them for retransmission.
+struct ChargedBatch {
+    bytes: Vec<u8>,
+    _charges: Vec<Box<dyn Send>>,
+}
+
+impl AsRef<[u8]> for ChargedBatch {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
     }
 }
 
@@ -381,6 +481,7 @@ impl Drop for WriterGuard {
         let mut state = self.0.lock();
         state.writer_stopped = true;
         state.out = Vec::new();
+        state.charges.clear();
         let reader = state.reader.take();
         drop(state);
         reader.into_iter().for_each(Waker::wake);

@@ -27,6 +27,17 @@ impl<K> ConnectionCounts<K> {
 }
 
 impl<K: Clone + Eq + Hash> ConnectionCounts<K> {
+    /// Returns the owner with the most connections, and their number.
+    #[must_use]
+    pub fn largest(&self) -> Option<(K, usize)>
+    where
+        K: Ord,
+    {
+        let counts = self.lock();
+        let (count, owner) = counts.iter().map(|(owner, count)| (*count, owner)).max()?;
+        Some((owner.clone(), count))
+    }
+
     /// Counts a new connection for `owner`, or returns `None` if `owner` already has `limit`
     /// connections.
     #[must_use]

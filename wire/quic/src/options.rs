@@ -205,17 +205,12 @@ impl TransportOptions {
                 "64 KiB to 256 MiB",
             );
         }
-        for (option, bytes) in [
-            ("user_window", self.user_window),
-            ("send_window", self.send_window),
-        ] {
-            if !(self.stream_window..=1 << 29).contains(&bytes) {
-                return out_of_range(
-                    option,
-                    u64::from(bytes),
-                    "between stream_window and 512 MiB",
-                );
-            }
+        if !(16 << 10..=1 << 29).contains(&self.user_window) {
+            return out_of_range("user_window", self.user_window.into(), "16 KiB to 512 MiB");
+        }
+        if !(self.stream_window..=1 << 29).contains(&self.send_window) {
+            let range = "between stream_window and 512 MiB";
+            return out_of_range("send_window", self.send_window.into(), range);
         }
         if self.handshake_timeout_ms == 0 {
             return out_of_range("handshake_timeout_ms", 0, "at least 1");

@@ -168,6 +168,10 @@ faults! {
     SkipFeedEdit,
     /// A network shard's mailbox drops client calls.
     LoseCalls,
+    /// A NameNode builds responses however many its network shards have yet to send.
+    IgnoreCallWindow,
+    /// A NameNode lets a user's connections, requests and responses take any amount of memory.
+    IgnoreCallMemory,
 
     // The block map.
     /// Commands are sent to DataNodes before the edit that caused them is committed.

@@ -178,6 +178,22 @@ impl Barrier {
         });
     }
 
+    /// Returns the latest response, if it has this ticket, and the edit that it waits for.
+    pub(crate) fn latest(&self, ticket: u64) -> Option<(&Answer, TxId)> {
+        match (self.ready.back(), self.awaiting_commit.back()) {
+            (
+                Some(Output::Reply {
+                    ticket: last,
+                    answer,
+                    after,
+                }),
+                _,
+            ) if *last == ticket => Some((answer, *after)),
+            (_, Some((after, last, answer))) if *last == ticket => Some((answer, *after)),
+            _ => None,
+        }
+    }
+
     /// Queues an output that does not wait for a commit.
     pub(crate) fn emit(&mut self, output: Output) {
         self.ready.push_back(output);

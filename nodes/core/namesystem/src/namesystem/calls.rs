@@ -25,7 +25,7 @@ use hadal_proto::admin::SafeModeAction;
 use hadal_proto::client::{ClientCall, Reply, Request};
 use hadal_proto::delegation::KeySecret;
 use hadal_proto::{Fault, FaultClass, admin, datanode};
-use hadal_types::{Planted, Principal, Tick};
+use hadal_types::{Planted, Principal, Tick, TxId};
 
 /// Client mutations are rejected while more bytes than this are waiting for the journal. A limit on
 /// calls is not enough, because one call can write megabytes.
@@ -48,6 +48,16 @@ impl Namesystem {
         call: ClientCall,
     ) {
         self.process_client_call(now, wall_ms, peer, ticket, call, None);
+    }
+
+    /// Returns the memory that the reply to the call just handled takes, and the edit that it waits
+    /// for, which is 0 if there is none. Returns `None` if the call was parked.
+    #[must_use]
+    pub fn reply_bytes(&self, ticket: u64) -> Option<(usize, TxId)> {
+        Some(match self.barrier.latest(ticket)? {
+            (Answer::Client(Ok(reply)), after) => (reply.response.heap_bytes(), after),
+            (_, after) => (0, after),
+        })
     }
 
     /// Like [`Self::handle_client`]. `checked` is set for a mutation that is resuming after a tree
@@ -77,7 +87,11 @@ impl Namesystem {
         if let Err(fault) = self.reader().require_active_for(&call) {
             return self.barrier.send(ticket, Answer::Client(Err(fault)));
         }
-        if let Some(fault) = self.overloaded().or_else(|| self.backlogged(&call.request)) {
+        if let Some(fault) = self.overloaded().or_else(|| self.backlogged(&call.request))
+            // Other clients' load must not cost a writer its lease.
+            && !(fault.class == FaultClass::Busy
+                && matches!(call.request, Request::RenewLease { .. } | Request::RenewAllLeases))
+        {
             self.limit_reached(Limit::WaitingCalls, 1);
             return self.barrier.send(ticket, Answer::Client(Err(fault)));
         }

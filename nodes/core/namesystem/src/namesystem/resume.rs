@@ -29,6 +29,8 @@ const ROUNDS_MAX: u32 = 16;
 /// Maximum number of reads served in one batch. Journal replay and the election are blocked while a
 /// batch runs.
 const READS_PER_BATCH: usize = 32;
+/// Once resumed reads have responses of this size, the rest are returned to the driver.
+const RESUMED_BYTES_MAX: usize = 1 << 20;
 /// Maximum number of reads that one step redirects because they have waited too long.
 const EXPIRED_PER_STEP: usize = 1_024;
 /// Maximum number of calls that one step resumes with their keys.
@@ -249,6 +251,14 @@ impl Namesystem {
         self.parked.reads.len()
     }
 
+    /// Returns the ticket and the call of a read that no longer has to wait for edits, and that the
+    /// driver must submit again. One edit can release thousands of reads, and only the driver knows
+    /// when there is memory for their responses.
+    pub fn poll_returned_read(&mut self) -> Option<(u64, ClientCall)> {
+        let read = self.parked.reads.returned.pop_front()?;
+        Some((read.ticket, read.call))
+    }
+
     pub(super) fn can_serve_as_standby(&self, call: &ClientCall) -> bool {
         call.from_standby
             && call.request.is_standby_read()
@@ -285,8 +295,13 @@ impl Namesystem {
             let Some((wall_ms, read)) = self.parked.reads.pop_ready(self.applied()) else {
                 return;
             };
+            if self.parked.reads.response_bytes > RESUMED_BYTES_MAX {
+                self.parked.reads.returned.push_back(read);
+                continue;
+            }
             let peer = read.caller.at(read.address);
             self.serve_standby_read(now, wall_ms, peer, read.ticket, read.call);
+            self.parked.reads.response_bytes += self.reply_bytes(read.ticket).map_or(0, |it| it.0);
         }
     }
 

@@ -7,7 +7,7 @@
 
 use super::PendingCall;
 use crate::config::NamesystemConfig;
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::format;
 use alloc::string::String;
 use hadal_proto::encode;
@@ -33,6 +33,10 @@ pub(crate) struct StandbyReads {
     bytes: usize,
     /// The lowest txid that a read has waited for in vain. It is obsolete once it has been applied.
     overdue: TxId,
+    /// The size of the responses to resumed reads since the queue was last empty.
+    pub(crate) response_bytes: usize,
+    /// See [`crate::Namesystem::poll_returned_read`].
+    pub(crate) returned: VecDeque<PendingCall>,
 }
 
 impl StandbyReads {
@@ -74,6 +78,9 @@ impl StandbyReads {
                 "{count} reads ({total} bytes) are already waiting for edits (namenode.max_waiting_calls)"
             ));
         }
+        if count == 0 {
+            self.response_bytes = 0;
+        }
         let (seen, ticket) = (pending.call.seen, pending.ticket);
         let deadline = now.after_ms(config.standby_read_wait_ms);
         self.bytes += bytes;
@@ -89,7 +96,9 @@ impl StandbyReads {
 
     /// Removes all reads and returns their tickets.
     pub(crate) fn take_all(&mut self) -> impl Iterator<Item = u64> {
-        core::mem::take(self).waiting.into_keys().map(|it| it.1)
+        let old = core::mem::take(self);
+        let returned = old.returned.into_iter().map(|it| it.ticket);
+        old.waiting.into_keys().map(|it| it.1).chain(returned)
     }
 
     /// Removes the next read whose awaited txid has been applied. Also returns when it arrived.

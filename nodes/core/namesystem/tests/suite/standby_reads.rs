@@ -261,6 +261,28 @@ fn total_size_of_waiting_reads_is_limited() {
     }
 }
 
+#[test]
+fn one_edit_does_not_build_the_responses_of_all_waiting_reads() {
+    let mut world = World::new();
+    for name in 0..300 {
+        world.mkdirs(&format!("/{name:0250}"));
+    }
+    let seen = world.ns.applied();
+    let mut pair = Pair::new(world, config());
+    let list = || Request::GetListing {
+        path: "/".into(),
+        start_after: String::new(),
+        limit: 0,
+        locations: false,
+    };
+    let mut tickets = Vec::from_iter((0..30).map(|_| pair.send(&root(), seen, true, list())));
+    pair.tail_all();
+    tickets.retain(|ticket| pair.follower.answer(*ticket).is_none());
+    assert!(tickets.len() > 20, "{tickets:?}");
+    let returned = std::iter::from_fn(|| pair.follower.ns.poll_returned_read());
+    assert!(returned.map(|(ticket, _)| ticket).eq(tickets));
+}
+
 /// Waiting reads fail with a retriable error when this NameNode becomes active.
 #[test]
 fn becoming_active_fails_waiting_reads() {
