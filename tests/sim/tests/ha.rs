@@ -16,6 +16,7 @@ mod nodes;
 #[cfg(debug_assertions)]
 mod old_formats;
 mod promotion;
+mod quiet_start;
 mod readiness;
 mod roles;
 mod shares;

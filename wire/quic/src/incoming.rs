@@ -87,9 +87,14 @@ pub async fn admit<C: Conn>(conn: &C, (mut send, recv): (C::Send, C::Recv)) -> O
     let refusals = RejectionLog::of(conn);
     let (prelude, header) = match read_opening(conn, &mut reader).await {
         Ok(opening) => opening,
-        Err(refusal) => {
-            refusals.log_stream(&refusal.reason);
-            refuse(&mut send, &mut reader, refusal.class);
+        // A caller that asks several nodes cancels its other calls once it has an answer.
+        Err(OpeningError::Canceled(error)) => {
+            tracing::debug!(peer = %conn.peer(), "a stream was canceled before it began: {error}");
+            return None;
+        }
+        Err(OpeningError::Refused { class, reason }) => {
+            refusals.log_stream(&reason);
+            refuse(&mut send, &mut reader, class);
             return None;
         }
     };
@@ -129,16 +134,19 @@ pub async fn admit<C: Conn>(conn: &C, (mut send, recv): (C::Send, C::Recv)) -> O
     })
 }
 
-struct Refusal {
-    class: FaultClass,
-    reason: String,
+enum OpeningError {
+    Canceled(NetError),
+    Refused { class: FaultClass, reason: String },
 }
 
-impl Refusal {
-    fn malformed(error: &StreamError) -> Self {
-        Self {
-            class: FaultClass::BadRequest,
-            reason: error.to_string(),
+impl From<StreamError> for OpeningError {
+    fn from(error: StreamError) -> Self {
+        match error {
+            StreamError::Net(error) => Self::Canceled(error),
+            malformed => Self::Refused {
+                class: FaultClass::BadRequest,
+                reason: malformed.to_string(),
+            },
         }
     }
 }
@@ -146,22 +154,22 @@ impl Refusal {
 async fn read_opening<C: Conn>(
     conn: &C,
     reader: &mut Reader<C::Recv>,
-) -> Result<(Prelude, Bytes), Refusal> {
+) -> Result<(Prelude, Bytes), OpeningError> {
     match reader.fill(Prelude::MIN_LEN).await {
         Ok(true) => {}
         Ok(false) => {
-            return Err(Refusal {
+            return Err(OpeningError::Refused {
                 class: FaultClass::BadRequest,
                 reason: "the stream ended in the middle of its prelude".into(),
             });
         }
-        Err(error) => return Err(Refusal::malformed(&error.into())),
+        Err(error) => return Err(StreamError::from(error).into()),
     }
     let prelude: Prelude = hadal_proto::decode(reader.take(Prelude::MIN_LEN), conn.version())
-        .map_err(|error| Refusal::malformed(&StreamError::Malformed(error)))?;
+        .map_err(StreamError::Malformed)?;
     let role = conn.peer().role;
     if !prelude.protocol.allows(role) {
-        return Err(Refusal {
+        return Err(OpeningError::Refused {
             class: FaultClass::Forbidden,
             reason: format!("role {role} may not use protocol {:?}", prelude.protocol),
         });
@@ -171,11 +179,11 @@ async fn read_opening<C: Conn>(
     }
     match read_prefixed(reader, "stream header", STREAM_HEADER_CAP).await {
         Ok(Some(header)) => Ok((prelude, header)),
-        Ok(None) => Err(Refusal {
+        Ok(None) => Err(OpeningError::Refused {
             class: FaultClass::BadRequest,
             reason: "the stream ended before its header".into(),
         }),
-        Err(error) => Err(Refusal::malformed(&error)),
+        Err(error) => Err(error.into()),
     }
 }
 

@@ -142,18 +142,18 @@ async fn receive(listener: &Listener, incoming: Incoming, shared: &PortState) ->
         let conn = NetworkConn::new(connection, peer, accepted_by, version, limit, counted);
         Ok(Some(shared.identity.connected(conn)))
     };
-    match shared.until(shared.handshake_deadline(), handshake).await {
-        Some(Ok(conn)) => conn,
-        Some(Err(error)) => {
-            let (_, reason) = classify(&error, NetErrorKind::Unreachable);
-            log(shared, addr, format_args!("handshake failed: {reason}"));
-            None
-        }
-        None => {
-            log(shared, addr, "handshake timed out");
-            None
-        }
+    let (kind, reason) = match shared.until(shared.handshake_deadline(), handshake).await {
+        Some(Ok(conn)) => return conn,
+        Some(Err(error)) => classify(&error, NetErrorKind::Unreachable),
+        None => (NetErrorKind::Unreachable, "timed out".into()),
+    };
+    // A client dials several nodes at once, and may exit as soon as one of them has answered.
+    if !matches!(kind, NetErrorKind::Closed | NetErrorKind::Unreachable) {
+        log(shared, addr, format_args!("handshake failed: {reason}"));
+    } else if let Some(suppressed) = shared.handshake_log_limit.admit(uptime()) {
+        tracing::info!(%addr, "the peer did not finish its handshake: {reason}{suppressed}");
     }
+    None
 }
 
 /// Logs why a peer could not connect. Any host can trigger these lines, so they are rate-limited.

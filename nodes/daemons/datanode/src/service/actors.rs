@@ -10,12 +10,12 @@ use futures_util::future::{LocalBoxFuture, select};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt, select_biased};
 use hadal_blockpool::ActorOutput;
-use hadal_env::{Conn, Env, Expect, Net, NetError, NetErrorKind, next_turn, pause};
+use hadal_env::{Conn, Env, Expect, Net, NetError, next_turn, pause};
 use hadal_proto::datanode::{
     DatanodeProtocol, DigestRequest, IncrementalReport, Request, Response,
 };
 use hadal_proto::{Fault, FaultClass};
-use hadal_quic::{CallClient, CallError};
+use hadal_quic::{CallClient, CallError, DialLog};
 use hadal_types::{Role, Tick};
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -45,8 +45,8 @@ pub(crate) fn refresh<E: Env>(service: &Rc<BlockPoolService<E>>) -> Result<(), F
 async fn run<E: Env>(service: Rc<BlockPoolService<E>>, slot: Rc<ActorSlot>) {
     let peer = slot.peer.clone();
     let expect = Expect::node(Role::Namenode, peer.name.clone());
-    // In a run of consecutive failures, log only the first one and the first that needs an operator.
-    let mut logged = None;
+    let description = format!("NameNode {} at {}", peer.name, peer.address);
+    let mut log = DialLog::new(description, service.env.now());
     // A NameNode must not accept this DataNode when it is too late to announce the restart.
     while !slot.removed.get() && !service.first.eviction.is_shutting_down() {
         let dial = async {
@@ -61,32 +61,19 @@ async fn run<E: Env>(service: Rc<BlockPoolService<E>>, slot: Rc<ActorSlot>) {
         match dial.await {
             Ok(None) => {}
             Ok(Some((conn, client, driver))) => {
-                logged = None;
+                log.connected();
                 let namenode = conn.remote_addr();
                 slot.remote_addr.set(Some(namenode));
                 if advertised::update(&service, &slot, namenode).await {
                     *slot.client.borrow_mut() = Some(client.clone());
-                    let serving = std::pin::pin!(serve(&service, &slot, client, driver));
+                    let serving = std::pin::pin!(serve(&service, &slot, client, driver, &log));
                     let following = std::pin::pin!(advertised::follow(&service, &slot, namenode));
                     select(serving, following).await;
                     *slot.client.borrow_mut() = None;
                 }
                 drop(conn);
             }
-            Err(error) => {
-                let needs_operator = matches!(
-                    error.kind,
-                    NetErrorKind::Untrusted | NetErrorKind::Incompatible
-                );
-                if logged != Some(needs_operator) {
-                    tracing::warn!(
-                        "cannot connect to NameNode {} at {}: {error}",
-                        peer.name,
-                        peer.address
-                    );
-                    logged = Some(needs_operator);
-                }
-            }
+            Err(error) => log.failed(service.env.now(), &error),
         }
         slot.actor
             .borrow_mut()
@@ -120,6 +107,7 @@ async fn serve<E: Env>(
     slot: &Rc<ActorSlot>,
     client: CallClient<DatanodeProtocol>,
     driver: impl Future<Output = NetError>,
+    log: &DialLog,
 ) {
     let driver = driver.fuse();
     let mut driver = std::pin::pin!(driver);
@@ -166,7 +154,7 @@ async fn serve<E: Env>(
         let mut turn = std::pin::pin!(turn.fuse());
         select_biased! {
             error = driver => {
-                tracing::warn!("lost the connection to NameNode {}: {error}", slot.peer.name);
+                log.lost(&error);
                 break;
             }
             outcome = calls.select_next_some() => {

@@ -6,6 +6,8 @@
 
 use hadal_env::Notify;
 use hadal_failover::{Controller, Output};
+use hadal_quic::STARTUP_GRACE_MS;
+use hadal_types::Tick;
 use std::collections::VecDeque;
 use std::ops::{Deref, DerefMut};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -24,6 +26,8 @@ struct ControllerState {
     /// [`Controller::is_undecided`] when the controller was last used. A change wakes the
     /// serving shard.
     was_undecided: bool,
+    /// See [`SharedController::is_cluster_starting`], whose first call sets this.
+    grace_end: Option<Tick>,
 }
 
 /// A handle to the failover controller. Clones share the controller.
@@ -43,6 +47,7 @@ impl SharedController {
             for_keeper: VecDeque::new(),
             commands: VecDeque::new(),
             was_undecided: false,
+            grace_end: None,
         };
         let shared = Self {
             state: Arc::new(Mutex::new(state)),
@@ -56,6 +61,27 @@ impl SharedController {
 
     fn lock(&self) -> MutexGuard<'_, ControllerState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns whether this NameNode has started recently and has yet to see an active one. Until
+    /// then, a missing quorum or a lost election is routine.
+    pub(crate) fn is_cluster_starting(&self, now: Tick) -> bool {
+        let mut state = self.lock();
+        if now
+            >= *state
+                .grace_end
+                .get_or_insert(now.after_ms(STARTUP_GRACE_MS))
+        {
+            return false;
+        }
+        let has_active = state
+            .controller
+            .active_hint(now)
+            .is_some_and(|it| it.serving);
+        if has_active {
+            state.grace_end = Some(now);
+        }
+        !has_active
     }
 
     /// Locks the controller for reading. The mutex is not reentrant, so drop the guard before the

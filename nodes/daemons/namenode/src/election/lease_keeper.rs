@@ -162,7 +162,14 @@ async fn execute<E: Env>(keeper: Rc<Keeper<E>>, output: Output) {
             }
         }
         Output::ElectionFailed { reason } => {
-            if let Some(suppressed) = keeper.log_limit.admit(keeper.env.now()) {
+            let now = keeper.env.now();
+            let Some(suppressed) = keeper.log_limit.admit(now) else {
+                return;
+            };
+            let winner = keeper.controller.read().active_hint(now);
+            if winner.is_some_and(|it| it.serving) || keeper.controller.is_cluster_starting(now) {
+                tracing::info!("did not win the active lease: {reason}{suppressed}");
+            } else {
                 tracing::warn!("failed to win the active lease: {reason}{suppressed}");
             }
         }

@@ -148,7 +148,11 @@ pub(crate) async fn probe<E: Env>(node: Rc<Node<E>>) {
             namesystem.expect_datanodes(expected);
         }
         let findings = node.findings();
-        log.update(&findings);
+        let is_starting = node.role.controller.is_cluster_starting(node.env.now());
+        log.update(
+            &findings,
+            is_starting && node.edit_log.directory().is_none(),
+        );
         let condition = match state {
             Some(_) => findings.condition(),
             None => Condition::Failed(LOADING.into()),

@@ -348,9 +348,13 @@ pub(crate) struct ProblemLog {
 }
 
 impl ProblemLog {
-    pub(crate) fn update(&mut self, findings: &Findings) {
+    pub(crate) fn update(&mut self, findings: &Findings, awaits_journalnodes: bool) {
         let mut previous = std::mem::take(&mut self.causes);
         for Problem { cause, detail } in findings.problems() {
+            // The log already names the JournalNodes that have yet to start.
+            if awaits_journalnodes && cause == "journal" {
+                continue;
+            }
             let known = previous.iter().position(|(known, _)| known == cause);
             let was_logged = known.map(|at| previous.swap_remove(at).1);
             if was_logged == Some(false) {

@@ -6,9 +6,10 @@ use crate::config::JournalnodePeer;
 use crate::connection::Change;
 use crate::journal::shared_dir;
 use crate::node::Node;
-use hadal_env::{Address, Env, NetErrorKind};
+use hadal_env::{Address, Env};
 use hadal_proto::qjournal::{Call, Request, Response, Standing};
 use hadal_qjournal::writer::Jn;
+use hadal_quic::DialLog;
 use std::rc::Rc;
 
 /// Returns the entry that represents a shared directory in the list of JournalNodes.
@@ -25,28 +26,21 @@ pub(crate) async fn run<E: Env>(node: Rc<Node<E>>, jn: Jn) {
         return check_namespace(node, jn).await;
     }
     let peer = &node.config.journalnodes[jn];
-    // In a run of consecutive failures, log only the first failure and the first certificate error.
-    let mut logged = None;
+    let description = format!("JournalNode {} at {}", peer.name, peer.address);
+    let mut log = DialLog::new(description, node.env.now());
     let member = &node.edit_log.members[jn];
     let on_change = |change| match change {
         Change::Connected(()) => {
-            logged = None;
+            log.connected();
             let check = check_namespace(Rc::clone(&node), jn);
             node.env.spawn("namenode journal identity", check);
             node.kick();
         }
         Change::Lost(error) => {
-            tracing::warn!("lost the connection to JournalNode {}: {error}", peer.name);
+            log.lost(&error);
             node.kick();
         }
-        Change::Unreachable(error) => {
-            let is_untrusted = error.kind == NetErrorKind::Untrusted;
-            if logged != Some(is_untrusted) {
-                let (name, address) = (&peer.name, &peer.address);
-                tracing::warn!("cannot connect to JournalNode {name} at {address}: {error}");
-                logged = Some(is_untrusted);
-            }
-        }
+        Change::Unreachable(error) => log.failed(node.env.now(), &error),
     };
     member.keep_connected(&node.env, on_change).await;
 }

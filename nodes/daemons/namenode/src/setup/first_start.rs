@@ -83,7 +83,7 @@ pub async fn first_start<E: Env>(
             outcome => return outcome,
         };
         if reason != logged {
-            tracing::warn!("waiting: {reason}");
+            tracing::info!("waiting: {reason}");
             logged = reason;
         }
         env.sleep_until(env.now().after_ms(RETRY_MS)).await;
