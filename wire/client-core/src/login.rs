@@ -4,8 +4,13 @@ use crate::error::ClientError;
 use crate::kerberos::log_in;
 use hadal_auth::kerberos;
 use hadal_config::Config;
-use hadal_quic::Identity;
+use hadal_quic::{Identity, IdentityError};
 use thiserror::Error;
+
+/// Tells a new user how to get started.
+pub const HOW_TO_JOIN: &str = "To get your own certificate and configuration, ask the cluster's \
+    operator to run `hadal user add NAME' or the Ansible playbook add-user.yml, and copy the \
+    result to ~/.config/hadal";
 
 /// The reason that a user has no identity.
 #[derive(Debug, Error)]
@@ -67,8 +72,12 @@ pub fn certificate(config: &Config) -> Result<Identity, LoginError> {
     let (tls, name) = (&config.tls, &config.tls.name);
     let path = tls.certificate_path(name);
     Identity::load(&tls.ca_path(), &path, &tls.key_path(name)).map_err(|error| {
+        let advice = match error {
+            IdentityError::Read { .. } => format!(". {HOW_TO_JOIN}"),
+            _ => String::new(),
+        };
         LoginError::NoCredentials(format!(
-            "cannot load the client certificate (tls.dir = {}, tls.name = {name}): {error}",
+            "cannot load the client certificate (tls.dir = {}, tls.name = {name}): {error}{advice}",
             tls.dir.display()
         ))
     })

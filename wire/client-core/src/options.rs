@@ -132,8 +132,9 @@ impl ClientOptions {
             let paths = search_paths();
             let paths: Vec<_> = paths.iter().map(|it| it.to_string_lossy()).collect();
             return Err(ClientError::Setup(format!(
-                "no NameNode is configured (cluster.namenodes is empty): set HADAL_CONFIG to a configuration file, or put the configuration in {}",
-                paths.join(" or ")
+                "no NameNode is configured (cluster.namenodes is empty): set HADAL_CONFIG to a configuration file, or put the configuration in {}. {}",
+                paths.join(" or "),
+                crate::login::HOW_TO_JOIN
             )));
         };
         Ok(Self {

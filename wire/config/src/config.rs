@@ -833,6 +833,7 @@ section! {
     /// TLS certificates.
     pub struct Tls {
         /// Directory that contains the certificates and keys. Nodes pick up changes automatically.
+        /// If this is not set, a client first looks in `tls` next to its configuration file.
         pub dir: PathBuf = "/etc/hadal/tls".into(),
         /// The file with the trusted CA certificates, relative to `dir`. If any certificates have
         /// been revoked, put `crl.pem` next to it.

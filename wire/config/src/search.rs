@@ -71,6 +71,16 @@ pub fn load_for_client_from(
         loaded.config.tls.prefer_ticket = false;
         loaded.origins.insert("tls.prefer_ticket".into(), origin);
     }
+    // This lets a user move the directory that `hadal user add` writes.
+    if let Some(file) = file.filter(|_| !loaded.origins.contains_key("tls.dir")) {
+        let mut tls = loaded.config.tls.clone();
+        tls.dir = file.with_file_name("tls");
+        if tls.ca_path().exists()
+            && (tls.name.is_empty() || tls.certificate_path(&tls.name).exists())
+        {
+            loaded.config.tls = tls;
+        }
+    }
     Ok(loaded)
 }
 

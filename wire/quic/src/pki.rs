@@ -375,7 +375,11 @@ pub(crate) fn params_for(role: Role, name: &str) -> Result<CertificateParams, Pk
     Ok(params)
 }
 
-fn check_name(name: &str, is_user: bool) -> Result<(), PkiError> {
+/// Checks that a user or node can have a certificate in this name.
+///
+/// # Errors
+/// Returns [`PkiError::Name`].
+pub fn check_name(name: &str, is_user: bool) -> Result<(), PkiError> {
     let is_valid = (1..=NAME_CAP).contains(&name.len())
         && name.starts_with(|first: char| first.is_ascii_alphanumeric())
         && name.chars().all(|c| {

@@ -33,6 +33,7 @@ use crate::setup::client_config::ClientConfigArgs;
 use crate::setup::doctor::DoctorArgs;
 use crate::setup::getconf::GetconfArgs;
 use crate::setup::tls::Tls;
+use crate::setup::user::{self, User};
 use crate::setup::{client_config, doctor, getconf, tls};
 use crate::shell::syntax::DfsArgs;
 use crate::viewers::oev::OevArgs;
@@ -110,6 +111,9 @@ pub(crate) enum Command {
     /// Create, renew and revoke certificates
     #[command(subcommand)]
     Tls(Tls),
+    /// Give users access to the cluster
+    #[command(subcommand)]
+    User(User),
     /// Diagnose this host and its nodes, and suggest fixes
     Doctor(DoctorArgs),
     /// Take over an HDFS cluster in place, without copying its data
@@ -459,6 +463,7 @@ pub(crate) fn run(cli: Cli) -> Result<i32> {
         Command::Snapshots(tool) => admin::snapshots::run(&global, console, &tool),
         Command::Getconf(args) => getconf::run(&global, &console, &args),
         Command::Tls(verb) => tls::run(&console, &verb),
+        Command::User(User::Add(args)) => user::add(&global, &console, &args),
         Command::Doctor(args) => doctor::run(&global, console, &args),
         Command::Init(args) => init::run(&global, &console, &args),
         Command::Import(verb) => import::run(&global, &console, verb),

@@ -127,3 +127,28 @@ fn datanode_joins_after_its_certificates_are_fixed() {
     cluster.write_local("file", "text");
     cluster.await_put("file", "/file");
 }
+
+#[test]
+fn one_command_gets_a_new_user_started() {
+    let _turn = take_turn();
+    let cluster = TestCluster::start(1);
+    cluster
+        .hadal("-D tls.name=ada dfs -ls /")
+        .fails(1, &["hadal user add"]);
+    cluster.hadal("-D fence.command=secret user add ada").ok();
+    let read = |file: &str| std::fs::read_to_string(cluster.local(file)).unwrap();
+    assert!(!read("ada/client.toml").contains("secret"));
+    let key = read("ada/tls/ada-key.pem");
+    cluster.hadal("user add ada").ok();
+    assert_eq!(read("ada/tls/ada-key.pem"), key);
+    cluster.hadal("user add bob --out ada").fails(1, &["--out"]);
+
+    std::fs::rename(cluster.local("ada"), cluster.local("moved")).unwrap();
+    let as_ada = |words: &str| cluster.hadal(&format!("--config moved/client.toml dfs {words}"));
+    as_ada("-put moved/client.toml").ok();
+    as_ada("-mkdir /elsewhere").fails(1, &["Permission denied"]);
+
+    cluster.hadal("dfs -mkdir -p /user/bob/data").ok();
+    cluster.hadal("user add bob --home-only").ok();
+    assert_ne!(cluster.hadal("dfs -stat %u /user/bob").ok().stdout, "bob\n");
+}

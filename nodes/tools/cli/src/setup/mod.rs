@@ -1,4 +1,4 @@
-//! Commands for setting up a host: `tls`, `getconf`, `client-config` and `doctor`.
+//! Commands for setting up a host: `tls`, `user`, `getconf`, `client-config` and `doctor`.
 
 pub(crate) mod client_config;
 pub(crate) mod doctor;
@@ -7,3 +7,4 @@ pub(crate) mod hadoop_security;
 pub(crate) mod takeover;
 pub(crate) mod tls;
 mod trust_store;
+pub(crate) mod user;

@@ -4,6 +4,7 @@
 use super::finding::{Finding, Verdict};
 use crate::health::checks::certificate_expiry;
 use hadal_client_core::Identity;
+use hadal_client_core::login::HOW_TO_JOIN;
 use hadal_config::Config;
 use hadal_config::config::Tls;
 use hadal_quic::identity::RENEW_DAYS;
@@ -69,7 +70,9 @@ fn certificate(tls: &Tls, name: &str, role: Option<Role>, for_https: bool) -> Fi
         Err(error) => {
             let remedy = match role {
                 Some(_) => format!("issue a certificate with `{issue}'"),
-                None => format!("set tls.dir and tls.name, or issue a certificate with `{issue}'"),
+                None => format!(
+                    "set tls.dir and tls.name, or issue a certificate with `{issue}'. {HOW_TO_JOIN}"
+                ),
             };
             return Finding::new(check, Verdict::Bad, error.to_string(), remedy);
         }
