@@ -94,6 +94,24 @@ wire_struct! {
     }
 }
 
+wire_struct! {
+    /// Figures about a NameNode's namespace and block map that only monitoring needs.
+    #[derive(Copy, Default)]
+    pub struct Inventory {
+        /// Whether missing and under-replicated blocks and damaged groups have been counted. Only
+        /// an active NameNode that has left startup safe mode does that.
+        pub knows_redundancy: bool,
+        /// Blocks with a surplus replica that has yet to be deleted.
+        pub excess_blocks: u64,
+        /// Storages that have sent no block report since the last failover.
+        pub stale_storages: u64,
+        /// Snapshots of all directories.
+        pub snapshots: u64,
+        /// Directories that allow snapshots.
+        pub snapshottable_directories: u64,
+    }
+}
+
 /// Declares a struct of counters that can be added up field by field.
 macro_rules! counters {
     ($(#[$about:meta])+ pub struct $Name:ident { $($(#[$doc:meta])+ pub $field:ident: $Type:ty,)+ }) => {

@@ -585,6 +585,8 @@ wire_struct! {
         @since(7, Pauses::default()) pub pauses: Pauses,
         /// Further counters since startup.
         @since(7, None) pub activity: Option<NamenodeActivity>,
+        /// `None` if the NameNode is too old to say.
+        @since(8, None) pub inventory: Option<crate::activity::Inventory>,
         /// The number of outcomes in the retry cache.
         @since(7, 0) pub retry_cache_entries: u64,
         /// How often each limit has been reached since startup.

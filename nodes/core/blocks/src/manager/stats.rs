@@ -10,6 +10,7 @@ use crate::stop_check::StopCheck;
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
+use hadal_proto::activity::Inventory;
 use hadal_proto::admin::{DatanodeState, DatanodeStatus, NamenodeStats};
 use hadal_proto::client::FsStats;
 use hadal_proto::erasure::GroupStats;
@@ -191,6 +192,13 @@ impl BlockManager {
         stats.pending_replication = counts.pending_replication;
         stats.placement_probes = self.placement_probes();
         stats.postponed = counts.postponed;
+        let partitions = self.map.partitions().iter();
+        stats.inventory = Some(Inventory {
+            knows_redundancy: self.status.redundancy_is_known(),
+            excess_blocks: partitions.map(|it| it.excess_blocks() as u64).sum(),
+            stale_storages: counts.content_stale_storages,
+            ..Inventory::default()
+        });
         stats.block_visits = self.block_visits();
         stats.pending_deletion = counts.pending_deletion;
         stats.pending_datanode_messages = counts.queued_reports;

@@ -558,6 +558,10 @@ impl Partition {
         &self.queued
     }
 
+    pub(crate) fn excess_blocks(&self) -> usize {
+        self.excess.len()
+    }
+
     pub(crate) fn postponed(&self) -> &BTreeSet<u64> {
         &self.postponed
     }

@@ -187,7 +187,7 @@ pub struct Snapshots {
 /// Snapshottable directories and their snapshots.
 impl Snapshots {
     /// Iterates over the directories that allow snapshots.
-    pub fn directories(&self) -> impl Iterator<Item = InodeId> {
+    pub fn directories(&self) -> impl ExactSizeIterator<Item = InodeId> {
         self.directories.keys().copied()
     }
 

@@ -203,6 +203,12 @@ impl Namesystem {
         stats.encryption_zones = self.state.tree().zone_count() as u64;
         stats.grace_period_bytes = self.state.tree().retired().space();
         stats.retry_cache_entries = self.state.retry().count() as u64;
+        let (inventory, snapshots) = (
+            stats.inventory.get_or_insert_default(),
+            self.state.tree().snapshots(),
+        );
+        inventory.snapshots = snapshots.all().len() as u64;
+        inventory.snapshottable_directories = snapshots.directories().len() as u64;
         stats.last_written = self.applied();
         stats.last_applied = self.applied();
         stats.committed = self.committed();
