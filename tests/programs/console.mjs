@@ -126,6 +126,7 @@ try {
   await anonymous.screenshot({ path: `${screenshots}/trash.png` });
   await anonymous.getByRole('link', { name: 'show the trash by user' }).click();
   assert.equal(await cell(anonymous, 'ann', 'In trash'), '?');
+  assert.doesNotMatch(await anonymous.locator('main').innerText(), /%|on average/);
   await anonymous.screenshot({ path: `${screenshots}/space-restricted.png`, animations: 'disabled' });
   await anonymous.getByRole('button', { name: `act as ${user}` }).click();
   await anonymous.locator('td[data-name="In trash"]', { hasText: '3 MiB' }).waitFor();

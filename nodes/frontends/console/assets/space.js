@@ -17,9 +17,9 @@ const COLUMNS = {
 function summary({ totals, isPartial, quota, smallFileBytes }) {
   const tile = (key, note) => fact(COLUMNS[key][0], isPartial && totals[key] === 0 ? 'Unknown' : `${isPartial ? '≥ ' : ''}${COLUMNS[key][1](totals[key])}`, note);
   return el('dl', { class: 'card tiles' },
-    tile('space', quota == null ? totals.files > 0 && `for ${bytes(totals.length)} in files` : `of a ${bytes(quota)} quota`),
-    tile('files', totals.files > 0 && `${bytes(totals.length / totals.files)} on average`),
-    tile('smallFiles', totals.files > 0 && `${percent(totals.smallFiles / totals.files)} are under ${bytes(smallFileBytes)}`),
+    tile('space', quota == null ? totals.files > 0 && `for ${isPartial ? '≥ ' : ''}${bytes(totals.length)} in files` : `of a ${bytes(quota)} quota`),
+    tile('files', !isPartial && totals.files > 0 && `${bytes(totals.length / totals.files)} on average`),
+    tile('smallFiles', isPartial ? `under ${bytes(smallFileBytes)}` : totals.files > 0 && `${percent(totals.smallFiles / totals.files)} are under ${bytes(smallFileBytes)}`),
     tile('inSnapshots', 'deleted or moved since'),
     tile('inTrash', 'waiting to be deleted'));
 }
@@ -30,15 +30,17 @@ function formerSpace({ totals, entries, others, unvisited }) {
 }
 
 function table(usage, path, sort) {
+  // A share of a total that leaves out directories would make the visible entries look larger than they are.
+  const hasShares = !usage.isPartial && !(sort === 'inTrash' && usage.unvisited > 0);
   const row = (key, name, totals) => {
     const share = (totals[sort] ?? 0) / (usage.totals[sort] || 1);
     const isDenied = totals.denied > 0;
     const cell = (label, value, format, prefix = '') => el('td', { class: `number${value ? '' : ' none'}`, 'data-name': label }, value ? prefix + format(value) : isDenied ? '?' : '–');
     return el('tr', { 'data-key': key },
       el('th', { scope: 'row' }, name, isDenied && badge('off', 'restricted', `You may not list ${plural(totals.denied, 'directory', 'directories')} here.`)),
-      el('td', { class: 'number usage share' }, (share > 0 || !isDenied) && [bar(share, `${percent(share)} of this directory`), el('span', null, percent(share))]),
+      hasShares && el('td', { class: 'number usage share' }, bar(share, `${percent(share)} of this directory`), el('span', null, percent(share))),
       Object.entries(COLUMNS).map(([figure, [label, format]]) => cell(label, totals[figure], format, isDenied || (usage.isPartial && usage.unvisited > 0) ? '≥ ' : '')),
-      cell('Average file', totals.length / totals.files, bytes));
+      cell('Average file', !isDenied && totals.length / totals.files, bytes));
   };
   const remark = (text) => el('span', { class: 'remark' }, text);
   const former = formerSpace(usage);
@@ -50,7 +52,7 @@ function table(usage, path, sort) {
   if (rows.length === 0) return usage.unvisited === 0 && el('p', { class: 'pager' }, 'This directory is empty.');
   return el('table', { class: 'stack roomy' },
     el('thead', null, el('tr', null,
-      el('th', { scope: 'col' }, 'Name'), el('th', { scope: 'col', class: 'number' }, 'Share'),
+      el('th', { scope: 'col' }, 'Name'), hasShares && el('th', { scope: 'col', class: 'number' }, 'Share'),
       Object.entries(COLUMNS).map(([key, [label]]) => sortHeader(label, key, key === sort && 'descending', true)),
       el('th', { scope: 'col', class: 'number' }, 'Average file'))),
     el('tbody', null, rows));
@@ -74,7 +76,7 @@ export function space(root, app, initialPath, initialParams) {
       const usage = await fetchUsage();
       if (!usage) return;
       show(result, summary(usage),
-        usage.totals.denied > 0 && el('p', { class: 'notice' }, `These figures leave out ${plural(usage.totals.denied, 'directory', 'directories')} that you may not list.`, user.hint()),
+        usage.totals.denied > 0 && el('p', { class: 'notice' }, `These figures leave out ${plural(usage.totals.denied, 'directory', 'directories')} that you may not list, so no shares are shown.`, user.hint()),
         usage.unvisited > 0 && el('p', { class: 'notice' }, `This directory is too large to rank completely. ${plural(usage.unvisited, 'entry is', 'entries are')} missing from the table and the trash total, or counted only in part.`),
         table(usage, path, sort.value));
     } catch (error) {
