@@ -61,6 +61,8 @@ hadal_host_settings: {}
 
 # The IDs of the nodes to remove, replace or restart, separated by commas.
 hadal_nodes: ""
+# The user that add-user.yml adds.
+hadal_new_user: ""
 # How many DataNodes of one rack restart together.
 hadal_batch_size: 1
 # Restart nodes without `hadal ok-to-stop`, as a cluster without redundancy must.

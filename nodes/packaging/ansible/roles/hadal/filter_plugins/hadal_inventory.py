@@ -166,6 +166,8 @@ def value_problems(host):
     for key in ("nameservice", "s3_gateway", *ROLES):
         if host[key] and not NAME.match(host[key]):
             yield f"hadal_{key} cannot be {host[key]!r}. Use up to 64 letters, digits and dashes."
+    if not re.fullmatch(r"([A-Za-z0-9][A-Za-z0-9_.@-]{0,63})?", host["new_user"]):
+        yield f"hadal_new_user must be one user name, not {host['new_user']!r}."
     for key in ("package", "keytab", "local_binary"):
         if host[key] and not (os.path.isabs(host[key]) and os.path.isfile(host[key])):
             yield f"hadal_{key} must be the absolute path of an existing file, not {host[key]}."
@@ -261,6 +263,7 @@ def hadal_cluster(names, hostvars):
         "has_gateways": any(host["s3_gateway"] for host in hosts),
         "packages": sorted({host["package"] for host in hosts}),
         "selected": hosts[0]["nodes"].replace(",", " ").split(),
+        "new_user": hosts[0]["new_user"],
     }
 
 
@@ -355,6 +358,26 @@ def hadal_host(name, hostvars, cluster):
         # A change to the gateways' settings must not restart the nodes.
         "toml": toml({key: it for key, it in settings.items() if not key.startswith("s3.")}),
     }
+
+
+def hadal_web_ui(cluster, hostvars):
+    """Returns a line for each NameNode that says how to open its web UI."""
+    lines = []
+    for node in (it for it in cluster["members"] if it["role"] == "namenode"):
+        host = Host(node["host"], hostvars)
+        settings, port = settings_of(host, cluster), host.ports["namenode_http"]
+        scheme = "https" if settings.get("security.https") else "http"
+        if not settings.get("console.enabled", True):
+            where = "turned off by console.enabled"
+        elif settings.get("hadoop.listen", "127.0.0.1") in ("127.0.0.1", "::1"):
+            where = (
+                f"{scheme}://localhost:{port}/ after `ssh -L {port}:localhost:{port} {host.address}`."
+                " To open it to other hosts, set hadal_client_networks"
+            )
+        else:
+            where = f"{scheme}://{node['http']}/"
+        lines.append(f"Web UI of {node['id']}: {where}")
+    return lines
 
 
 def hadal_survey_problems(names, hostvars, is_check_mode):

@@ -125,7 +125,7 @@ class Plan:
             checks.append(self.configuration_problems)
         else:
             checks.append(self.deployment_problems)
-        if self.action in (*CONFIGURING, *MIGRATING, "renew-certificates"):
+        if self.action in (*CONFIGURING, *MIGRATING, "renew-certificates", "add-user"):
             found += self.authority_problems()
         found += self.selection_problems()
         return found + [
@@ -183,6 +183,8 @@ class Plan:
         members = {node["id"]: node["host"] for node in self.cluster["members"]}
         if self.action in ("remove-nodes", "replace-host") and not self.selected:
             yield f"{self.action}.yml needs the nodes' IDs. Add -e hadal_nodes=ID,ID."
+        if self.action == "add-user" and not self.cluster["new_user"]:
+            yield "add-user.yml needs the user's name. Add -e hadal_new_user=NAME."
         for name in self.selected:
             if self.action == "remove-nodes":
                 if name in members:

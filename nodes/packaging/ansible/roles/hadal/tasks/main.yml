@@ -5,3 +5,9 @@
 - name: Run the action
   ansible.builtin.include_tasks: "{{ _hadal_action }}.yml"
   when: not ansible_check_mode
+
+- name: Show the web UI's address
+  ansible.builtin.debug:
+    msg: "{{ _hadal_cluster | hadal_web_ui(hostvars) }}"
+  run_once: true
+  when: not ansible_check_mode and _hadal_phase in ['', 'hadal', 'finalized']
