@@ -14,6 +14,8 @@ const MINIMAL_PURGE_SIZE: c_int = 44;
 /// about 80 ms per GiB of small pages and 10 ms per GiB of huge ones. Beyond this size, clients
 /// would wait longer for their old connections to close than for the failover.
 const LARGE_PROCESS_BYTES: usize = 3 << 30;
+/// The smallest memory limit at which a process uses transparent huge pages.
+const HUGE_PAGES_LIMIT_MIN: usize = 2 << 30;
 
 // SAFETY: These are the signatures in mimalloc.h. Any thread may collect or read an option. Setting
 // one is not synchronized, but only the watchdog does so, it stores one aligned word, and a
@@ -22,6 +24,16 @@ unsafe extern "C" {
     safe fn mi_collect(force: bool);
     safe fn mi_option_get(option: c_int) -> c_long;
     safe fn mi_option_set(option: c_int, value: c_long);
+}
+
+/// Turns off transparent huge pages if the memory limit is small. They fill the gaps in the heap,
+/// which adds tens of MiB that no budget accounts for.
+pub fn fit_allocator(limit_bytes: usize) {
+    if limit_bytes < HUGE_PAGES_LIMIT_MIN
+        && let Err(error) = nix::sys::prctl::set_thp_disable(true)
+    {
+        tracing::debug!("cannot turn off transparent huge pages: {error}");
+    }
 }
 
 /// Releases the pages that any thread freed more than a second ago. By itself, mimalloc does so only

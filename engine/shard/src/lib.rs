@@ -18,7 +18,6 @@
 mod allocator;
 mod backend;
 mod buf;
-mod cgroup;
 mod clock;
 mod cores;
 mod disk;
@@ -40,6 +39,7 @@ mod watch;
 mod watchdog;
 mod write_buffers;
 
+pub use allocator::fit_allocator;
 pub use backend::IoBackend;
 pub use buf::ShardBuf;
 pub use clock::ShardClock;

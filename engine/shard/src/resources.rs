@@ -1,10 +1,7 @@
 //! The CPUs and memory that this process may use, and the defaults that are derived from them.
 
-use crate::{Cores, cgroup};
-use hadal_env::Compute;
-use nix::unistd::{SysconfVar, sysconf};
-use std::path::Path;
-use std::sync::LazyLock;
+use crate::Cores;
+use hadal_env::{Compute, memory_limit};
 
 /// The buffer pool size, in bytes, for a shard that does not serve block streams. The pool is
 /// smaller if memory is limited.
@@ -33,15 +30,10 @@ impl Resources {
     /// cannot be resized after startup.
     #[must_use]
     pub fn available() -> Self {
-        static AVAILABLE: LazyLock<Resources> = LazyLock::new(|| {
-            let limits = [physical_memory(), cgroup::memory_limit(Path::new("/"))];
-            let lowest = limits.into_iter().flatten().min().unwrap_or(u64::MAX);
-            Resources {
-                cpus: Cores.parallelism(),
-                memory_bytes: usize::try_from(lowest).unwrap_or(usize::MAX),
-            }
-        });
-        *AVAILABLE
+        Self {
+            cpus: Cores.parallelism(),
+            memory_bytes: memory_limit(),
+        }
     }
 
     /// Returns the default number of shards, from 1 to `max`: one per CPU, if memory allows.
@@ -59,11 +51,6 @@ impl Resources {
         let desired = streams.saturating_mul(STREAM_BYTES).max(POOL_BYTES);
         desired.min(self.memory_bytes / 4).max(POOL_BYTES_MIN)
     }
-}
-
-fn physical_memory() -> Option<u64> {
-    let query = |name| u64::try_from(sysconf(name).ok()??).ok();
-    query(SysconfVar::_PHYS_PAGES)?.checked_mul(query(SysconfVar::PAGE_SIZE)?)
 }
 
 #[cfg(test)]

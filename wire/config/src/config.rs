@@ -5,6 +5,7 @@ use crate::declare::{Form, SectionText, SettingText, choice, section, sections};
 pub use crate::ha::{Fence, Ha};
 use crate::import::Import;
 use crate::kms::Kms;
+pub use crate::memory::Memory;
 use crate::ranger::Ranger;
 use crate::s3::S3;
 use crate::security::Security;
@@ -31,6 +32,8 @@ sections! {
         pub datanode: Datanode,
         /// Disk I/O on this host.
         pub disk: Disk,
+        /// The memory of each node on this host.
+        pub memory: Memory,
         /// Access for Hadoop clients.
         pub hadoop: Hadoop,
         /// Kerberos authentication, delegation tokens and encryption for Hadoop clients.
@@ -292,7 +295,7 @@ section! {
         /// Maximum number of multipart uploads that one user can have in progress.
         pub max_uploads_per_user: usize = 100_000,
         /// Maximum memory for one user's staged files and multipart uploads. The default is enough
-        /// for about 400,000 parts.
+        /// for about 400,000 parts. At most an eighth of the namespace's memory applies.
         pub max_staging_memory_per_user: Size = Size(256 * MIB),
         /// How long the NameNode remembers the result of a call, so that a retried call is not
         /// executed twice. Clients retry a call for at most 5 minutes, and the default is twice
@@ -300,7 +303,7 @@ section! {
         #[hadoop("dfs.namenode.retrycache.expirytime.millis", Milliseconds)]
         pub retry_cache: Duration = Duration(600_000),
         /// Maximum number of results that the NameNode remembers, at 100 to 250 bytes each. Beyond
-        /// that, it forgets the oldest ones early. Use the same value on all NameNodes.
+        /// that, or if memory is short, it forgets the oldest ones early.
         pub retry_cache_entries: u32 = 2_000_000,
         /// Maximum number of blocks in a file. Other calls wait while a call locates all blocks of
         /// a file, so prefer larger blocks to a much higher limit.

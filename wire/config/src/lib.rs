@@ -13,6 +13,7 @@ pub mod hadoop_site;
 pub mod import;
 pub mod kms;
 mod load;
+mod memory;
 pub mod ranger;
 pub mod s3;
 pub mod search;

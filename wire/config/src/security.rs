@@ -84,9 +84,9 @@ section! {
         #[hadoop("dfs.namenode.delegation.key.update-interval", Milliseconds)]
         pub token_key_interval: Duration = Duration(DAY_MS),
         /// The maximum number of delegation tokens that one user can own. An expired token counts
-        /// for another hour.
+        /// for another hour. At most 64 per MiB of the namespace's memory are allowed.
         pub max_tokens_per_user: u32 = 100_000,
-        /// The maximum number of delegation tokens in a namespace.
+        /// The maximum number of delegation tokens in a namespace, up to 256 per MiB of its memory.
         pub max_tokens: u32 = 1_000_000,
         /// The maximum number of S3 access keys that one user can have. With 0, none can be created.
         pub max_access_keys_per_user: u32 = 20,

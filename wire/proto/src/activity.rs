@@ -18,6 +18,21 @@ pub struct FlushCounts {
 }
 
 wire_struct! {
+    /// How a NameNode uses its memory, in bytes.
+    #[derive(Copy, Default)]
+    pub struct MemoryStats {
+        /// The limit of the process.
+        pub limit: u64,
+        /// The namespace's footprint, which includes what a restart needs.
+        pub namespace: u64,
+        /// The footprint that fits on every NameNode. Growth stops at 90% of it.
+        pub namespace_budget: u64,
+        /// The approximate size of the retry cache.
+        pub retry_cache: u64,
+    }
+}
+
+wire_struct! {
     /// How often an operation has run, and for how long.
     #[derive(Copy, Default)]
     pub struct Timing {

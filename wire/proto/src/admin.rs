@@ -600,6 +600,8 @@ wire_struct! {
         /// Blocks and groups that the loss of some availability zone would make unreadable, except
         /// those with a replication factor of 1. `None` if they have not been counted.
         @since(8, None) pub zone_exposure: Option<u64>,
+        /// The memory limit, and how much of it the namespace takes.
+        @since(8, None) pub memory: Option<crate::activity::MemoryStats>,
         /// The note attached to the namespace. Used only by upgrade tests.
         @since(FormatVersion::NEXT.0, String::new(), cfg(debug_assertions))
         pub note: String,

@@ -71,5 +71,9 @@ wire_struct! {
         pub epoch: Epoch,
         /// The number of DataNodes that the NameNode considers live and not stale.
         pub datanodes: u64,
+        /// The bytes that the NameNode's memory limit leaves for the namespace.
+        @since(8, None) pub namespace_share: Option<u64>,
+        /// Set if the process is so short of memory that the namespace can have only this much.
+        @since(8, None) pub namespace_ceiling: Option<u64>,
     }
 }

@@ -15,6 +15,7 @@ mod format_version;
 mod identity;
 mod ids;
 mod log_limit;
+mod memory;
 mod packed;
 mod planted;
 mod random;
@@ -36,6 +37,7 @@ pub use ids::{
     BlockId, CallId, ClientId, DatanodeUuid, Epoch, GenerationStamp, InodeId, StorageUuid, TxId,
 };
 pub use log_limit::{LogLimit, SuppressedCount};
+pub use memory::{DatanodeMemory, GatewayMemory, JournalnodeMemory, NamenodeMemory};
 pub use packed::U48;
 pub use planted::Planted;
 #[cfg(planted_faults)]

@@ -104,6 +104,8 @@ faults! {
     TrustUnconfirmedEdits,
     /// An active NameNode saves an image without waiting for its edits to commit.
     ImageBeforeCommit,
+    /// The active NameNode lets the namespace outgrow the memory of another NameNode.
+    IgnorePeerMemory,
     /// A retried call is executed again.
     ForgetRetries,
     /// Replies treat every directory as one that the caller may list.

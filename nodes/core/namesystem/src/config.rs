@@ -6,7 +6,7 @@ use alloc::collections::BTreeSet;
 use alloc::string::{String, ToString};
 use hadal_namespace::image::loader::ImageLoader;
 use hadal_namespace::state::retry::RetryCache;
-use hadal_types::{FormatRange, FormatVersion, NamespaceInfo};
+use hadal_types::{FormatRange, FormatVersion, NamenodeMemory, NamespaceInfo};
 
 /// Namespace settings. The retry cache limits affect edit replay, so they must be the same on all
 /// NameNodes. The other settings only affect which edits are generated.
@@ -26,6 +26,8 @@ pub struct NamesystemConfig {
     /// reads can continue without a JournalNode quorum. To support this, the NameNode keeps a
     /// copy-on-write snapshot of a committed state, which takes extra memory.
     pub alone: bool,
+    /// The division of this NameNode's memory limit.
+    pub memory: NamenodeMemory,
     /// Initial owner of the root directory (`cluster.superuser`).
     pub superuser: String,
     /// Initial group of the root directory (`dfs.permissions.superusergroup`).
@@ -176,6 +178,7 @@ impl Default for NamesystemConfig {
             formats: FormatRange::default(),
             format_version: FormatVersion::CURRENT,
             alone: false,
+            memory: NamenodeMemory::default(),
             superuser: "hdfs".to_string(),
             supergroup: "supergroup".to_string(),
             block_tokens: true,

@@ -3,7 +3,7 @@
 use crate::hadoop::NamenodeFrontEnd;
 use crate::process::{
     DISKLESS_POOL_BYTES, Endpoints, SideShard, identity, load_for_namenode, member,
-    reload_on_hangup, run_daemon, spawn_side_shard,
+    reload_on_hangup, resources, run_daemon, spawn_side_shard,
 };
 use crate::security::NodeSecurity;
 use crate::{
@@ -24,8 +24,8 @@ use hadal_namesystem::{CheckpointConfig, NamesystemConfig, TokenConfig};
 use hadal_proto::key::stored_name;
 use hadal_proto::xattr::{XATTR_SIZE_MAX, XATTRS_MAX};
 use hadal_quic::QuicNet;
-use hadal_shard::{Resources, ShardEnv, ShardOptions};
-use hadal_types::Role;
+use hadal_shard::{ShardEnv, ShardOptions};
+use hadal_types::{NamenodeMemory, Role};
 use std::cell::RefCell;
 use std::num::NonZeroU8;
 use std::path::PathBuf;
@@ -240,6 +240,7 @@ pub(crate) fn namenode_config(config: &Config, id: &str) -> Result<NamenodeConfi
         &section.hosts_maintenance,
     )?;
     let (hosts, hosts_changed) = listed_names::resolving(hosts, hosts_changed);
+    let memory = memory(config);
     Ok(NamenodeConfig {
         name: id.to_owned(),
         dir: section.dir.clone(),
@@ -255,7 +256,10 @@ pub(crate) fn namenode_config(config: &Config, id: &str) -> Result<NamenodeConfi
             not_become_active_in_safe_mode: config.ha.not_become_active_in_safe_mode,
             starts_as_observer: starts_as_observer(config, id)?,
         },
-        namesystem: namesystem_config(config)?,
+        namesystem: NamesystemConfig {
+            memory,
+            ..namesystem_config(config)?
+        },
         blocks: block_config(config),
         kms: Default::default(),
         token_life_ms: config.cluster.block_tokens.then_some(TOKEN_LIFETIME_MS),
@@ -273,7 +277,7 @@ pub(crate) fn namenode_config(config: &Config, id: &str) -> Result<NamenodeConfi
         hosts,
         batches_in_flight: section.batches_in_flight.max(1),
         software: env!("CARGO_PKG_VERSION").into(),
-        memory: Arc::new(memory_use),
+        memory: Arc::new(move || memory_use(memory.limit as u64)),
         images_retained: section.images_retained.max(1),
         extra_edits_retained: section.extra_edits_retained,
         checkpoint: CheckpointConfig {
@@ -292,7 +296,19 @@ pub(crate) fn namenode_config(config: &Config, id: &str) -> Result<NamenodeConfi
     })
 }
 
-fn memory_use() -> Option<MemoryUse> {
+fn shards(config: &Config) -> u16 {
+    match config.namenode.shards {
+        0 => resources(config).shards(DEFAULT_SHARDS_MAX),
+        shards => shards,
+    }
+}
+
+/// Divides the NameNode's memory limit.
+pub(crate) fn memory(config: &Config) -> NamenodeMemory {
+    NamenodeMemory::new(config.memory.limit_bytes(), shards(config))
+}
+
+fn memory_use(limit: u64) -> Option<MemoryUse> {
     let bytes = |path: &str, label: &str| {
         let text = std::fs::read_to_string(path).ok()?;
         let value = text.lines().find_map(|line| line.strip_prefix(label))?;
@@ -300,7 +316,7 @@ fn memory_use() -> Option<MemoryUse> {
         Some(kib << 10)
     };
     let resident = bytes("/proc/self/status", "VmRSS:")?;
-    let allowed = (Resources::available().memory_bytes as u64).saturating_sub(resident);
+    let allowed = limit.saturating_sub(resident);
     // systemd's `ProcSubset=pid` hides this file.
     let on_host = bytes("/proc/meminfo", "MemAvailable:");
     Some(MemoryUse {
@@ -392,10 +408,7 @@ pub fn namenode(args: &NodeArgs) -> Result<i32> {
     let audit = audit::start(&config.audit, &member.id)?;
     settings.audit = audit.as_ref().map(|writer| writer.log.clone());
     let endpoints = bind::member_endpoints(&config, member, config.namenode.bind_host, identity);
-    let shards = match config.namenode.shards {
-        0 => Resources::available().shards(DEFAULT_SHARDS_MAX),
-        shards => shards,
-    };
+    let shards = shards(&config);
     let extra_shards = u8::try_from(shards.saturating_sub(1))
         .unwrap_or(u8::MAX)
         .min(NETWORK_SHARDS_MAX);

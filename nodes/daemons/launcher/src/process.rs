@@ -9,7 +9,8 @@ use hadal_config::config::{Cluster, Config, DiskBackend, Member};
 use hadal_env::{Address, Env, Net};
 use hadal_quic::{Identity, LaneSocket, QuicNet, TransportOptions, host};
 use hadal_shard::{
-    IoBackend, Shard, ShardEnv, ShardHandle, ShardOptions, exit_within, run_on_this_thread, udp,
+    IoBackend, Resources, Shard, ShardEnv, ShardHandle, ShardOptions, exit_within,
+    run_on_this_thread, udp,
 };
 use hadal_types::Role;
 use nix::sys::stat::{Mode, umask};
@@ -24,13 +25,32 @@ use std::time::Duration;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 
+/// A lower `memory.limit` most likely lacks its unit.
+const MEMORY_LIMIT_MIN: u64 = 64 << 20;
+
 /// Loads the configuration and applies overrides from the environment and the command line.
 pub(crate) fn load(args: &NodeArgs) -> Result<Config> {
     restrict_umask();
     exit_on_early_signals().context("cannot install signal handlers")?;
     let config = hadal_config::load(args.config.as_deref(), std::env::vars(), &args.set)?.config;
     apply_disk_backend(&config);
+    let limit = config.memory.limit.0;
+    if (1..MEMORY_LIMIT_MIN).contains(&limit) {
+        bail!(
+            "memory.limit is {limit} bytes, but a node needs at least {}MiB",
+            MEMORY_LIMIT_MIN >> 20
+        );
+    }
+    hadal_shard::fit_allocator(config.memory.limit_bytes());
     Ok(config)
+}
+
+/// Returns the CPUs of this process, and its memory within `memory.limit`.
+pub(crate) fn resources(config: &Config) -> Resources {
+    Resources {
+        memory_bytes: config.memory.limit_bytes(),
+        ..Resources::available()
+    }
 }
 
 /// Applies `disk.backend` to this process, unless a backend has been chosen already.

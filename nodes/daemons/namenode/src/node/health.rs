@@ -221,6 +221,7 @@ impl<E: Env> Node<E> {
 
     /// Returns this NameNode's health, as reported to its peers.
     pub(crate) fn health(&self) -> Health {
+        let namespace_share = Some(self.config.namesystem.memory.namespace as u64);
         self.note_commits();
         let slot = self.namesystem.borrow();
         let Some(namesystem) = slot.as_ref() else {
@@ -228,6 +229,7 @@ impl<E: Env> Node<E> {
                 state: HaState::Initializing,
                 not_ready: LOADING.into(),
                 reason: LOADING.into(),
+                namespace_share,
                 ..Health::default()
             };
         };
@@ -273,6 +275,8 @@ impl<E: Env> Node<E> {
             lag_ms: self.edit_log.behind_ms(self.env.now()),
             epoch: namesystem.epoch(),
             datanodes,
+            namespace_share,
+            namespace_ceiling: None,
         }
     }
 

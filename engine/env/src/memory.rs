@@ -1,10 +1,11 @@
-//! Reads the memory limit of this process's control group, for cgroup v1 and v2. See `cgroups(7)`.
+//! Reads the memory limit of the host and of this process's cgroup, v1 or v2. See `cgroups(7)`.
 //!
 //! CPU quotas need no code here: `std::thread::available_parallelism` applies them for both cgroup
 //! versions, and includes the quotas of parent groups.
 
 use std::fs::read_to_string;
 use std::path::{Component, Path, PathBuf};
+use std::sync::LazyLock;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Version {
@@ -12,10 +13,32 @@ enum Version {
     V2,
 }
 
+/// Returns the machine's physical memory or the cgroup's limit, whichever is lower, in bytes. It is
+/// read only once, because pools cannot be resized after startup.
+#[must_use]
+pub fn memory_limit() -> usize {
+    static LIMIT: LazyLock<usize> = LazyLock::new(|| {
+        let limits = [
+            #[cfg(target_os = "linux")]
+            physical_memory(),
+            cgroup_limit(Path::new("/")),
+        ];
+        let lowest = limits.into_iter().flatten().min().unwrap_or(u64::MAX);
+        usize::try_from(lowest).unwrap_or(usize::MAX)
+    });
+    *LIMIT
+}
+
+#[cfg(target_os = "linux")]
+fn physical_memory() -> Option<u64> {
+    // systemd's `ProcSubset=pid` hides /proc/meminfo.
+    Some(nix::sys::sysinfo::sysinfo().ok()?.ram_total())
+}
+
 /// Returns the lowest memory limit that applies to this process, in bytes, or `None` if there is
 /// none. cgroup v1 expresses "no limit" as a huge number, which is returned as is. `root` is `/`
 /// except in tests.
-pub(crate) fn memory_limit(root: &Path) -> Option<u64> {
+fn cgroup_limit(root: &Path) -> Option<u64> {
     let groups = read_to_string(root.join("proc/self/cgroup")).ok()?;
     let (version, group) = memory_group(&groups)?;
     // The paths of unrelated mounts need not be UTF-8.
@@ -129,7 +152,7 @@ mod tests {
         for (name, text) in files {
             write("sys/fs/cgroup", name, text);
         }
-        memory_limit(root.path())
+        cgroup_limit(root.path())
     }
 
     #[test]
@@ -183,7 +206,7 @@ mod tests {
 
     #[test]
     fn missing_or_malformed_files_mean_no_limit() {
-        assert_eq!(memory_limit(Path::new("/nonexistent")), None);
+        assert_eq!(cgroup_limit(Path::new("/nonexistent")), None);
         assert_eq!(limit("0::/\n", "", &[("memory.max", "1\n")]), None);
         assert_eq!(limit("?", "? - ?", &[]), None);
         assert_eq!(limit("0::/", &v2_mount("/"), &[("memory.max", "?")]), None);
