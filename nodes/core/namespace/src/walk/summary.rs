@@ -75,7 +75,14 @@ impl SummaryWalk {
             quota.names.get_or_insert(i64::MAX as u64);
         }
         let inherited = Inherited::at(path);
-        let current = || tree.flushed_usage(top.id).under(inherited.storage_policy);
+        let current = || {
+            let mut usage = tree.flushed_usage(top.id);
+            // Clients subtract the usage from the quota, so it must be what is enforced.
+            if quota != Quota::default() {
+                usage.live = usage.live + tree.staging.reserved(top.id);
+            }
+            usage.under(inherited.storage_policy)
+        };
         let (usage, policy) = match path.snapshot() {
             None => (current(), None),
             Some(_) => (Usage::default(), reported_policy(tree, top.id)),
@@ -85,15 +92,7 @@ impl SummaryWalk {
             && checker.matches_paths()
             && !checker.is_unrestricted();
         let mut walk = Self {
-            charged: (reads_counter && !is_copy).then(|| {
-                let mut usage = current();
-                usage.live = usage.live
-                    + tree
-                        .staging
-                        .reserved(top.id)
-                        .under(inherited.storage_policy);
-                usage
-            }),
+            charged: (reads_counter && !is_copy).then(current),
             snapshot: path.snapshot().cloned(),
             usage,
             quota,

@@ -314,10 +314,11 @@ impl Run {
         let open = self.writers.iter().map(|it| it.blocks.len() as u64 * BLOCK);
         let parts = self.uploads.iter().flat_map(|it| it.parts.values());
         let staged: u64 = open.chain(parts.map(|it| bytes(it))).sum();
-        let visible = summary(&mut self.world, "/d").space_consumed;
+        let reported = summary(&mut self.world, "/d");
+        assert_eq!(reported.space_consumed, 3 * (reported.length + staged));
         let usage = self.world.ok(Request::GetQuotaUsage { path: "/d".into() });
         assert!(
-            matches!(usage, Response::ContentSummary { summary } if summary.space_consumed == visible + 3 * staged)
+            matches!(usage, Response::ContentSummary { summary } if summary.space_consumed == reported.space_consumed)
         );
     }
 }
