@@ -93,7 +93,7 @@ pub(crate) enum Command {
     /// Explain why a user may or may not access a path
     #[command(subcommand)]
     Access(Access),
-    /// Make existing directories available as S3 buckets
+    /// Make existing directories available as S3 buckets, and manage unfinished uploads
     #[command(subcommand)]
     Bucket(Bucket),
     /// Create, list and revoke access keys for S3

@@ -161,6 +161,7 @@ fn objects_behave_as_in_s3() {
     }
     upload_without_checksums(s3);
     upload_listings(s3);
+    operator_aborts_an_abandoned_upload(&cluster, s3);
     control_characters(s3);
 
     await_blocks(&cluster, "the orphan is gone", |it| !it.contains(&orphan));
@@ -511,6 +512,21 @@ fn upload_listings(s3: &Bucket) {
     }
     assert_eq!(abort(keys[0], &ids[0]).send().status, 204);
     assert!(list().send().ok().values("Key").is_empty());
+}
+
+fn operator_aborts_an_abandoned_upload(cluster: &TestCluster, s3: &Bucket) {
+    let id = value(s3.create_upload("left:over"), "UploadId");
+    let part = || {
+        s3.put("left:over", DIGITS)
+            .query("uploadId", &id)
+            .query("partNumber", "1")
+    };
+    part().send().ok();
+    cluster.hadal("bucket abort / --idle 1d").ok();
+    let listed = cluster.hadal("--json bucket uploads /").ok().json();
+    assert_eq!(listed[0]["bytes"], DIGITS.len());
+    cluster.hadal(&format!("bucket abort data --id {id}")).ok();
+    assert_fails(part(), 404, "NoSuchUpload");
 }
 
 fn control_characters(s3: &Bucket) {

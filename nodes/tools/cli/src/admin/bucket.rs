@@ -1,14 +1,17 @@
-//! `hadal bucket`: makes existing directories available over S3.
+//! `hadal bucket`: makes existing directories available over S3, and manages unfinished uploads.
 
 use crate::common::console::{Console, printable};
 use crate::common::global::Global;
-use crate::common::humanize::Table;
+use crate::common::humanize::{Table, listing_time, now_ms, size};
 use crate::common::operator;
 use anyhow::{Result, ensure};
-use clap::Subcommand;
-use hadal_client::{BucketName, Client};
+use clap::{Args, Subcommand};
+use hadal_client::{BucketName, Client, PartInfo, Reason, Upload, UploadId};
+use hadal_config::Duration;
+use hadal_proto::key::shown_name;
 use serde_json::json;
 use std::sync::Arc;
+use std::time::UNIX_EPOCH;
 
 /// The `bucket` subcommands.
 #[derive(Subcommand, Debug)]
@@ -27,12 +30,40 @@ pub(crate) enum Bucket {
     },
     /// List the buckets that you own or may list
     List,
+    /// List unfinished multipart uploads, which count toward quotas
+    Uploads(Selection),
+    /// Abort unfinished multipart uploads, and delete their parts. Needs --id or --idle
+    Abort(Selection),
+}
+
+/// Selects uploads among those that the user may abort.
+#[derive(Args, Debug)]
+pub(crate) struct Selection {
+    /// A bucket's name, or the absolute path of any directory
+    #[arg(default_value = "/")]
+    bucket: String,
+    /// Only the upload with this ID
+    #[arg(long)]
+    id: Option<UploadId>,
+    /// Only uploads that have not finished a part for this long, such as 1d
+    #[arg(long, value_name = "DURATION")]
+    idle: Option<Duration>,
+    /// Only uploads that this user started
+    #[arg(long, value_name = "USER")]
+    owner: Option<String>,
+}
+
+impl Selection {
+    fn directory(&self) -> Option<&str> {
+        self.bucket.contains('/').then_some(self.bucket.as_str())
+    }
 }
 
 pub(crate) fn run(global: &Global, console: Arc<Console>, verb: &Bucket) -> Result<i32> {
     let path = match verb {
         Bucket::Add { directory, .. } => Some(directory.as_str()),
         Bucket::Remove { .. } | Bucket::List => None,
+        Bucket::Uploads(selection) | Bucket::Abort(selection) => selection.directory(),
     };
     operator::run_on(global, console, path, async |operator| {
         let client = Client::from(operator.dfs.clone());
@@ -42,6 +73,14 @@ pub(crate) fn run(global: &Global, console: Arc<Console>, verb: &Bucket) -> Resu
             }
             Bucket::Remove { name } => client.remove_bucket(&BucketName::new(name)?).await?,
             Bucket::List => list(&client, &operator.console).await?,
+            Bucket::Uploads(selection) | Bucket::Abort(selection) => {
+                let directory = match selection.directory() {
+                    Some(directory) => operator.path(directory)?,
+                    None => BucketName::new(&selection.bucket)?.path(),
+                };
+                let aborts = matches!(verb, Bucket::Abort(_));
+                uploads(&client, &operator.console, &directory, selection, aborts).await?;
+            }
         }
         Ok(0)
     })
@@ -60,6 +99,107 @@ async fn add(client: &Client, name: &BucketName, path: &str) -> Result<()> {
         );
     }
     Ok(())
+}
+
+/// Prints the selected uploads, after aborting them if `aborts` is set.
+async fn uploads(
+    client: &Client,
+    console: &Console,
+    directory: &str,
+    selection: &Selection,
+    aborts: bool,
+) -> Result<()> {
+    ensure!(
+        !aborts || selection.id.is_some() || selection.idle.is_some(),
+        "choose the uploads with --id or --idle; `--idle 0` also aborts those that are running"
+    );
+    let (mut table, mut rows) = (
+        Table::new(&[false, false, true, true, false, false]),
+        Vec::new(),
+    );
+    let id_title = if aborts { "ABORTED" } else { "ID" };
+    table.row([id_title, "OWNER", "PARTS", "SIZE", "CHANGED", "KEY"].map(String::from));
+    let mut uploads = client.list_uploads(directory, "", None);
+    while let Some(info) = uploads.next_upload().await? {
+        if selection.id.is_some_and(|it| it != info.id)
+            || selection.owner.as_ref().is_some_and(|it| *it != info.owner)
+        {
+            continue;
+        }
+        let path = format!("{}/{}", directory.trim_end_matches('/'), info.path);
+        let upload = client.upload(&path, info.id);
+        let parts = match parts_of(&upload).await {
+            // It has ended since it was listed.
+            Err(error) if error.reason() == Some(Reason::NoSuchUpload) => continue,
+            parts => parts?,
+        };
+        let changed = parts
+            .iter()
+            .map(|it| it.modified)
+            .fold(info.created, Ord::max);
+        let changed_ms = changed.duration_since(UNIX_EPOCH)?.as_millis() as u64;
+        if selection
+            .idle
+            .is_some_and(|it| now_ms().saturating_sub(changed_ms) < it.0)
+        {
+            continue;
+        }
+        if aborts {
+            upload.abort().await?;
+        }
+        let (id, bytes) = (
+            info.id.to_string(),
+            parts.iter().map(|it| it.len).sum::<u64>(),
+        );
+        let key = shown_name(&info.path).to_string();
+        rows.push(json!({
+            "id": id,
+            "owner": info.owner,
+            "parts": parts.len(),
+            "bytes": bytes,
+            "changed_ms": changed_ms,
+            "key": key,
+        }));
+        table.row([
+            id,
+            info.owner,
+            parts.len().to_string(),
+            size(bytes, true),
+            listing_time(changed_ms),
+            key,
+        ]);
+    }
+    if let Some(id) = selection.id {
+        ensure!(
+            !rows.is_empty(),
+            "found no upload {id}; `hadal bucket uploads {}` lists those that you may abort",
+            selection.bucket
+        );
+    }
+    if console.json {
+        console.json(&rows.into());
+        return Ok(());
+    }
+    if rows.is_empty() {
+        console.line("No unfinished uploads match.");
+        return Ok(());
+    }
+    for line in table.lines() {
+        console.line(printable(&line));
+    }
+    Ok(())
+}
+
+async fn parts_of(upload: &Upload) -> hadal_client::Result<Vec<PartInfo>> {
+    let mut parts = Vec::<PartInfo>::new();
+    loop {
+        let after = parts.last().map_or(0, |it| it.number);
+        let page = upload.list_parts(after, 1000).await?;
+        parts.extend(page.parts);
+        if !page.is_truncated {
+            return Ok(parts);
+        }
+    }
 }
 
 async fn list(client: &Client, console: &Console) -> Result<()> {
