@@ -71,6 +71,16 @@ impl Budget {
         share.min(self.available())
     }
 
+    /// Returns the bytes that this handle's user has reserved.
+    pub(crate) fn held(&self) -> usize {
+        self.limit()
+            - self
+                .share
+                .as_deref()
+                .unwrap_or(&self.pool.free)
+                .load(Relaxed)
+    }
+
     /// Returns the most bytes that this handle can ever reserve.
     pub(crate) fn limit(&self) -> usize {
         match self.share {
@@ -119,6 +129,7 @@ mod tests {
         assert!(reserve("ann", 1).is_none());
         let _third = reserve("bob", 2).unwrap();
         assert!(reserve("eve", 1).is_none());
+        assert_eq!((budget.for_user("ann").held(), budget.held()), (6, 8));
         drop(first);
         assert_eq!(budget.for_user("ann").reservable(), 5);
     }

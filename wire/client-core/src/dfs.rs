@@ -23,6 +23,7 @@ use hadal_proto::client::{
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{ClientId, HaState, InodeId, TxId};
 use std::net::IpAddr;
+use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -30,6 +31,8 @@ use std::sync::{Arc, OnceLock};
 const LISTING_PAGE: u32 = 1000;
 /// The number of blocks to locate per call. Larger requests would delay other clients' calls.
 const LOCATIONS_PAGE: u32 = 250;
+/// The most blocks that a gateway's reader locates at a time, because it may have thousands.
+const GATEWAY_LOCATIONS: u32 = 64;
 /// The maximum interval between lease renewals while files are open.
 const RENEWAL_MAX_MS: u64 = 30_000;
 /// The polling interval while waiting for in-flight calls that may open a file.
@@ -540,29 +543,13 @@ impl<R: Runtime> DistributedFileSystem<R> {
         opens: bool,
     ) -> Result<LocatedBlocks, ClientError> {
         let end = offset.saturating_add(length);
-        let page = |path: String, offset: u64| async move {
-            let request = Request::GetBlockLocations {
-                path,
-                offset,
-                length: end - offset,
-                limit: LOCATIONS_PAGE,
-                opens,
-                reader_host,
-            };
-            call!(self, request, Response::Locations { locations } => locations)
-        };
-        let mut all = page(path.into(), offset).await?;
-        let mut page_len = all.blocks.len();
-        // There are more blocks in the range if the page is full and the file has a later block.
-        while page_len == LOCATIONS_PAGE as usize
-            && all.tail.is_some()
-            && let Some(next) = all.blocks.last().map(|it| it.offset + it.block.length)
-            && next < end
-        {
-            // Pin the path, because it may refer to a different file by now.
-            let next_page = page(relocating_path(path, &all), next).await?;
-            check_same_snapshot(path, &all, &next_page)?;
-            page_len = next_page.blocks.len();
+        let first = self.locate_page(path.into(), offset..end, LOCATIONS_PAGE, reader_host, opens);
+        let (mut all, mut next) = first.await?;
+        while let Some(offset) = next {
+            let next_page;
+            (next_page, next) = self
+                .locations_page(path, offset..end, reader_host, Some(&all))
+                .await?;
             let blocks = all.blocks.into_iter().chain(next_page.blocks).collect();
             all = LocatedBlocks {
                 blocks,
@@ -572,6 +559,68 @@ impl<R: Runtime> DistributedFileSystem<R> {
             };
         }
         Ok(all)
+    }
+
+    /// Locates the blocks that a reader at `offset` needs next.
+    pub(crate) async fn locate_ahead(
+        &self,
+        path: &str,
+        offset: u64,
+        opens: bool,
+    ) -> Result<LocatedBlocks, ClientError> {
+        let (span, host) = (
+            self.shared.options.locations_span,
+            self.shared.namenodes.host(),
+        );
+        if self.shared.parent.is_none() {
+            return self.locate(path, offset, span, host, opens).await;
+        }
+        let range = offset..offset.saturating_add(span);
+        let page = self.locate_page(path.into(), range, GATEWAY_LOCATIONS, host, opens);
+        Ok(page.await?.0)
+    }
+
+    /// Like [`Self::locations_for`], but returns one page, and the offset of the next if there is
+    /// one. `previous` is an earlier page, whose list of blocks may have been emptied.
+    pub async fn locations_page(
+        &self,
+        path: &str,
+        range: Range<u64>,
+        reader_host: Option<IpAddr>,
+        previous: Option<&LocatedBlocks>,
+    ) -> Result<(LocatedBlocks, Option<u64>), ClientError> {
+        // Pin the path, because it may refer to a different file by now.
+        let file = previous.map_or_else(|| path.into(), |it| relocating_path(path, it));
+        let (page, next) = self
+            .locate_page(file, range, LOCATIONS_PAGE, reader_host, false)
+            .await?;
+        if let Some(previous) = previous {
+            check_same_snapshot(path, previous, &page)?;
+        }
+        Ok((page, next))
+    }
+
+    async fn locate_page(
+        &self,
+        path: String,
+        range: Range<u64>,
+        limit: u32,
+        reader_host: Option<IpAddr>,
+        opens: bool,
+    ) -> Result<(LocatedBlocks, Option<u64>), ClientError> {
+        let request = Request::GetBlockLocations {
+            path,
+            offset: range.start,
+            length: range.end - range.start,
+            limit,
+            opens,
+            reader_host,
+        };
+        let page = call!(self, request, Response::Locations { locations } => locations)?;
+        // There are more blocks in the range if the page is full and the file has a later block.
+        let has_more = page.blocks.len() == limit as usize && page.tail.is_some();
+        let next = page.blocks.last().map(|it| it.offset + it.block.length);
+        Ok((page, next.filter(|it| has_more && *it < range.end)))
     }
 
     /// Returns cluster-wide file system statistics.

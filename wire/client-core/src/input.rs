@@ -20,6 +20,7 @@ use fetch::Fetch;
 use hadal_datastream::{ReplicaChoice, SuspectReplicas};
 use hadal_env::Runtime;
 use hadal_proto::client::{BadReplica, LocatedBlock, LocatedBlocks, ReplicaTarget, Request};
+use hadal_proto::erasure::EcPolicy;
 use hadal_proto::xattr::is_raw_path;
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{Block, BlockId, DatanodeUuid, InodeId, Planted};
@@ -78,12 +79,7 @@ impl<R: Runtime> DfsInputStream<R> {
         dfs: DistributedFileSystem<R>,
         path: &str,
     ) -> Result<Self, ClientError> {
-        let (span, host) = (
-            dfs.shared.options.locations_span,
-            dfs.shared.namenodes.host(),
-        );
-        let located = dfs.locate(path, 0, span, host, true);
-        let located = located.await?;
+        let located = dfs.locate_ahead(path, 0, true).await?;
         let mut stream = Self::located(dfs, path, located).await?;
         // A striped file cannot be flushed, so nothing past its recorded length is visible.
         if stream.located.under_construction && stream.located.ec_policy.is_none() {
@@ -143,11 +139,12 @@ impl<R: Runtime> DfsInputStream<R> {
 
     /// Reserves the bytes that an optional stream will buffer. It reserves its own read-ahead.
     pub(crate) fn reserve_spare_buffer(&self) -> Option<Reservation> {
-        let (options, budget) = (&self.dfs.shared.options, &self.dfs.shared.budget);
+        let budget = &self.dfs.shared.budget;
         let members = self.located.ec_policy.map_or(1, |policy| policy.data());
         let bytes = FRAME_BYTES * usize::from(members);
         // Such streams only add speed, so they leave memory for the first block of other files.
-        let is_spare = budget.available() >= options.memory_budget / 2 + bytes;
+        // A user stops at half of what the others leave, so a newcomer can read ahead too.
+        let is_spare = budget.available() >= budget.held() + 2 * bytes;
         is_spare.then(|| budget.try_reserve(bytes))?
     }
 
@@ -241,6 +238,10 @@ impl<R: Runtime> DfsInputStream<R> {
             self.source = None;
             self.group = None;
         }
+    }
+
+    pub(crate) fn ec_policy(&self) -> Option<EcPolicy> {
+        self.located.ec_policy
     }
 
     /// Returns the inode of the file that was opened.
@@ -455,14 +456,12 @@ impl<R: Runtime> DfsInputStream<R> {
     /// Fetches block locations starting at the current position. Uses the pinned path, because the
     /// original path may refer to a different file by now.
     async fn locate(&mut self) -> Result<(), ClientError> {
-        let options = &self.dfs.shared.options;
-        let span = options.locations_span;
         let file = if Planted::ReadByPath.is_on() {
             self.path.clone()
         } else {
             relocating_path(&self.path, &self.located)
         };
-        let located = self.dfs.locations(&file, self.position, span).await;
+        let located = self.dfs.locate_ahead(&file, self.position, false).await;
         let mut located = located.map_err(|error| {
             if error.is_not_found() {
                 ClientError::FileGone {

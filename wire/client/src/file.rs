@@ -5,7 +5,7 @@ use crate::polled::Polled;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, Stream, StreamExt, TryStreamExt};
-use hadal_client_core::{Order, Part, PartReader, Reader, RelayReader};
+use hadal_client_core::{EcPolicy, Order, Part, PartReader, Reader, RelayReader};
 use std::fmt;
 use std::io::{self, SeekFrom};
 use std::ops::{Bound, Range, RangeBounds};
@@ -59,6 +59,12 @@ impl File {
     /// The inode number.
     pub fn ino(&self) -> u64 {
         self.origin.inode().0
+    }
+
+    /// For Hadal's own front ends. Not part of the stable API.
+    #[doc(hidden)]
+    pub fn ec_policy(&self) -> Option<EcPolicy> {
+        self.origin.ec_policy()
     }
 
     /// A path that refers to this file even after a rename. Open it to see appended data. A path

@@ -3,7 +3,7 @@
 use crate::error::Result;
 use crate::polled::Polled;
 use bytes::Bytes;
-use hadal_client_core::{Dfs, SyncOptions, Writer, inode_path};
+use hadal_client_core::{Dfs, EcPolicy, SyncOptions, Writer, inode_path};
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -56,6 +56,12 @@ impl FileWriter {
         self.writer
             .get()
             .map_or(self.pending_position, Writer::position)
+    }
+
+    /// For Hadal's own front ends. Not part of the stable API.
+    #[doc(hidden)]
+    pub fn ec_policy(&self) -> Option<EcPolicy> {
+        self.writer.get()?.ec_policy()
     }
 
     /// A path that refers to this file even after a rename.

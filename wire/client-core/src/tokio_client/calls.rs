@@ -28,6 +28,7 @@ use hadal_proto::transfer::DatanodeInfo;
 use hadal_types::{Block, DatanodeUuid, HaState, NamespaceInfo, TxId};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::ops::Range;
 
 macro_rules! forward {
     ($(fn $name:ident($($argument:ident: $Type:ty),*) -> $Output:ty;)*) => {$(
@@ -89,6 +90,10 @@ impl Dfs {
         fn locations_for(
             path: &'a str, offset: u64, length: u64, reader_host: Option<IpAddr>
         ) -> LocatedBlocks;
+        fn locations_page(
+            path: &'a str, range: Range<u64>, reader_host: Option<IpAddr>,
+            previous: Option<&'a LocatedBlocks>
+        ) -> (LocatedBlocks, Option<u64>);
         fn file_checksum(path: &'a str) -> FileChecksum;
         fn acl_status(path: &'a str) -> AclStatus;
         fn set_acl(path: &'a str, entries: &'a [AclEntry]) -> ();

@@ -46,6 +46,7 @@ impl Reader {
         fn length() -> u64;
         fn position() -> u64;
         fn inode() -> InodeId;
+        fn ec_policy() -> Option<EcPolicy>;
         fn pinned_path() -> String;
         fn short_circuit_bytes() -> u64;
         fn has_next() -> bool;
