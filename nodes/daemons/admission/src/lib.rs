@@ -3,6 +3,7 @@
 //! Front ends consult the rules on every call, so a change also applies to open connections.
 #![forbid(unsafe_code)]
 
+pub mod front_ends;
 mod reloadable;
 mod service_acls;
 

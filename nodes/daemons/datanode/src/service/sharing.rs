@@ -1,6 +1,7 @@
 //! Applies the weights and limits of users, and reports what they use and what is running out.
 
 use super::BlockPoolService;
+use hadal_admission::front_ends;
 use hadal_blockpool::sharing::merge_shares;
 use hadal_env::Env;
 use hadal_proto::sharing::{NodeUsage, Shortage, StreamUsage, UserShares};
@@ -12,7 +13,9 @@ pub(super) fn handle_shares<E: Env>(service: &BlockPoolService<E>, shares: UserS
         .all()
         .into_iter()
         .map(|it| it.shares.borrow().clone());
-    apply_shares(service, &merge_shares(all));
+    let shares = merge_shares(all);
+    apply_shares(service, &shares);
+    front_ends::apply_shares(&shares);
     service.env.count_event("user share updates");
 }
 
@@ -28,7 +31,7 @@ pub(super) fn usage<E: Env>(service: &BlockPoolService<E>) -> NodeUsage {
         .borrow_mut();
     NodeUsage {
         rows: recent.update(service.env.now(), take_usage(service)),
-        shortages: shortages(service),
+        shortages: [shortages(service), front_ends::shortages()].concat(),
     }
 }
 

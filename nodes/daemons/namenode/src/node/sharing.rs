@@ -2,6 +2,7 @@
 
 use super::Node;
 use crate::calls::usage::CallUsage;
+use hadal_admission::front_ends;
 use hadal_env::Env;
 use hadal_proto::admin::{AdminProtocol, Response};
 use hadal_proto::datanode::Heartbeat;
@@ -57,6 +58,7 @@ impl<E: Env> Node<E> {
         if sharing.mark.replace(mark) != mark {
             let shares = namesystem.shares();
             self.apply_shares(&shares);
+            front_ends::apply_shares(&shares);
             sharing.shares.replace(shares);
         }
     }
@@ -77,7 +79,8 @@ impl<E: Env> Node<E> {
     /// that each is reported once.
     pub(super) fn worst_shortages(&self, state: HaState) -> Vec<NodeShortage> {
         self.forget_stale_usage(self.env.now());
-        let (own, datanodes) = (self.shortages(), self.sharing.datanodes.borrow());
+        let own = [self.shortages(), front_ends::shortages()].concat();
+        let datanodes = self.sharing.datanodes.borrow();
         let others = datanodes.iter().filter(|_| state == HaState::Active);
         let nodes = others.map(|(name, (_, usage))| (name, &usage.shortages));
         let nodes = nodes.chain([(&self.config.name, &own)]);
