@@ -435,10 +435,18 @@ impl ImagePiece {
             while !writer.has_full_chunk()
                 && let Some((base, page)) = page_before(&self.view, self.next, self.end)
             {
+                let first = core::mem::replace(&mut self.next, base + PAGE_IDS);
                 for (slot, inode) in page.inodes() {
-                    writer.put_inode(InodeId(base + u64::from(slot)), inode);
+                    let id = base + u64::from(slot);
+                    // One page can hold tens of MiB of extended attributes.
+                    if writer.has_full_chunk() {
+                        self.next = id;
+                        break;
+                    }
+                    if id >= first {
+                        writer.put_inode(InodeId(id), inode);
+                    }
                 }
-                self.next = base + PAGE_IDS;
             }
             self.encoded.extend(
                 writer

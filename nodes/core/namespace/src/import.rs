@@ -270,7 +270,7 @@ impl Builder {
         let (inode, extras) = attributes.into_inode(id)?;
         self.tree.place(id, name, inode);
         if key.is_some() {
-            self.tree.get_mut(id).set_key(key);
+            self.tree.resize(id, |mut it| it.set_key(key));
         }
         if extras.is_some() {
             self.tree.set_extras(id, extras);

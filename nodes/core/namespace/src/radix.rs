@@ -37,12 +37,14 @@ struct Top<P> {
 /// A copy-on-write radix tree of pages.
 pub(crate) struct Radix<P> {
     tops: BTreeMap<u64, Arc<Top<P>>>,
+    pages: u64,
 }
 
 impl<P> Clone for Radix<P> {
     fn clone(&self) -> Self {
         Self {
             tops: self.tops.clone(),
+            pages: self.pages,
         }
     }
 }
@@ -51,6 +53,7 @@ impl<P> Default for Radix<P> {
     fn default() -> Self {
         Self {
             tops: BTreeMap::new(),
+            pages: 0,
         }
     }
 }
@@ -65,6 +68,10 @@ const fn split(id: u64) -> (u64, usize, usize) {
 }
 
 impl<P: Page> Radix<P> {
+    pub(crate) fn page_count(&self) -> u64 {
+        self.pages
+    }
+
     /// Returns the page that holds `id`.
     pub(crate) fn page(&self, id: u64) -> Option<&P> {
         let (top, mid, page) = split(id);
@@ -113,6 +120,7 @@ impl<P: Page> Radix<P> {
         }));
         if mid.pages[page].is_none() {
             mid.used += 1;
+            self.pages += 1;
         }
         &mut mid.pages[page]
     }
@@ -134,6 +142,7 @@ impl<P: Page> Radix<P> {
         let mid = Arc::make_mut(mid);
         mid.pages[page_index] = None;
         mid.used -= 1;
+        self.pages -= 1;
         if mid.used == 0 {
             top.mids[mid_index] = None;
             top.used -= 1;

@@ -6,6 +6,7 @@ pub mod buckets;
 pub mod ec_policies;
 pub mod effect;
 mod encryption;
+pub mod footprint;
 pub mod groups;
 pub mod node_records;
 mod owners;
@@ -29,6 +30,7 @@ use buckets::Buckets;
 use ec_policies::EcPolicies;
 use effect::Effect;
 use encryption::KeyVersions;
+use footprint::{Charge, Ledger};
 use groups::Groups;
 use hadal_proto::erasure::EcPolicy;
 use hadal_proto::import::{HdfsNode, ImportInfo};
@@ -100,6 +102,8 @@ pub struct Tree {
     detached: RedBlackTreeSetSync<u64>,
     pub(crate) retired: Retired,
     pub(crate) counts: Counts,
+    /// The footprints of the inodes.
+    pub(crate) ledger: Ledger,
     pub(crate) buckets: Buckets,
     pub(crate) ec_policies: EcPolicies,
     pub(crate) tokens: TokenTable,
@@ -322,6 +326,42 @@ impl Tree {
         file.unwrap_or_else(|| panic!("inode {id} is a directory"))
     }
 
+    /// Makes a change that can affect an inode's [`footprint`] or owner.
+    pub(crate) fn resize<R>(&mut self, id: InodeId, change: impl FnOnce(InodeMut<'_>) -> R) -> R {
+        self.resize_in_page(id, |page, slot| {
+            change(page.get_mut(slot).expect("the inode was just read"))
+        })
+    }
+
+    /// Like [`Self::resize`], for a change to a file that [`Self::begin_change`] has begun.
+    pub(crate) fn resize_file<R>(
+        &mut self,
+        id: InodeId,
+        change: impl FnOnce(&mut FileMut<'_>) -> R,
+    ) -> R {
+        debug_assert_eq!(self.counters.changing, Some(id), "no change has begun");
+        self.resize(id, |inode| {
+            change(
+                &mut inode
+                    .file()
+                    .unwrap_or_else(|| panic!("inode {id} is a directory")),
+            )
+        })
+    }
+
+    fn resize_in_page<R>(
+        &mut self,
+        id: InodeId,
+        change: impl FnOnce(&mut InodePage, u32) -> R,
+    ) -> R {
+        let page = self.inodes.page_mut(id.0);
+        let page = page.unwrap_or_else(|| panic!("inode {id} does not exist"));
+        self.ledger.remove(charge_in(page, id));
+        let result = change(page, slot(id.0));
+        self.ledger.add(charge_in(page, id));
+        result
+    }
+
     /// Returns the directory that lists an inode, or [`NO_PARENT`] if there is none.
     pub(crate) fn live_parent(&self, id: InodeId, inode: InodeRef<'_>) -> InodeId {
         if self.snapshots.is_retained(id) {
@@ -361,13 +401,13 @@ impl Tree {
 
     pub(crate) fn set_digests(&mut self, file: InodeId, digests: &Digests) {
         self.uses_digests = true;
-        self.get_mut(file).set_digests(Some(digests));
+        self.resize(file, |mut it| it.set_digests(Some(digests)));
     }
 
     /// Drops the digests of a file whose contents are changing.
     pub(crate) fn clear_digests(&mut self, file: InodeId) {
         if self.uses_digests {
-            self.inode_mut(file).set_digests(None);
+            self.resize(file, |mut it| it.set_digests(None));
         }
     }
 
@@ -390,7 +430,7 @@ impl Tree {
         } else if old.is_some_and(|it| it.conversion.is_some()) {
             self.conversion_rules.remove_mut(&id);
         }
-        self.get_mut(id).set_extras(extras);
+        self.resize(id, |mut it| it.set_extras(extras));
     }
 
     /// Returns whether any inode has a storage policy.
@@ -531,13 +571,13 @@ impl Tree {
                 self.counts.blocks += file.blocks.as_slice().len() as u64;
             }
         }
-        self.inodes
-            .page_or_default(id.0)
-            .insert(slot(id.0), inode, name);
+        let page = self.inodes.page_or_default(id.0);
+        page.insert(slot(id.0), inode, name);
+        self.ledger.add(charge_in(page, id));
     }
 
     /// Stores the inode page that covers `id`, merging it into the existing page if there is one.
-    /// Used when loading an image. The caller must update [`Self::counts`].
+    /// Used when loading an image. The caller must update the counts and the ledger.
     pub(crate) fn insert_page(&mut self, id: InodeId, page: Arc<InodePage>) {
         match self.inodes.page_mut(id.0) {
             None => self.inodes.set_page(id.0, page),
@@ -654,10 +694,7 @@ impl Tree {
         );
         let usage = self.usage(id);
         let from_parent = self.take_out(id, usage, usage.total());
-        self.inodes
-            .page_mut(id.0)
-            .expect("checked by unlink")
-            .rename(slot(id.0), to_name);
+        self.resize_in_page(id, |page, slot| page.rename(slot, to_name));
         self.set_parent(id, to_parent);
         self.link(to_parent, id, to_name);
         self.record_arrival(id, to_parent);
@@ -728,6 +765,12 @@ impl Tree {
             .saturating_add(8 * inodes)
             .saturating_add(self.groups.heap_bytes as u64)
     }
+}
+
+fn charge_in(page: &InodePage, id: InodeId) -> Charge {
+    let inode = page.inode_at(slot(id.0));
+    let inode = inode.unwrap_or_else(|| panic!("inode {id} does not exist"));
+    Charge::of(inode, page.name_len(slot(id.0)))
 }
 
 /// Number of pages sampled for an estimate.

@@ -235,6 +235,6 @@ impl NamesystemConfig {
     }
 
     pub(crate) fn retry_cache(&self) -> RetryCache {
-        RetryCache::new(self.retry_cache_ms, self.retry_cache_max)
+        RetryCache::new(self.retry_cache_ms, self.retry_cache_max).within(self.memory)
     }
 }

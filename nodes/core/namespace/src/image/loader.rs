@@ -284,6 +284,7 @@ impl ImageLoader {
             }
             Section::RetryCache => {
                 self.retry.push(input.retry()?);
+                self.retry.make_room(&self.tree);
                 self.retry_entries += 1;
             }
             Section::Storages => {
@@ -330,6 +331,9 @@ impl ImageLoader {
             self.tree.insert_page(id, page);
         }
         self.tree.counts.add(output.counts);
+        for charge in output.charges {
+            self.tree.ledger.add(charge);
+        }
         Ok(())
     }
 

@@ -8,6 +8,7 @@ use crate::inode::page::{InodePage, PageBuilder};
 use crate::inode::striping::is_valid_id;
 use crate::inode::{Body, children};
 use crate::radix::{PAGE_IDS, slot};
+use crate::tree::footprint::Charge;
 use crate::tree::{Counts, Tree};
 use crate::walk::policy::PolicyCache;
 use alloc::sync::Arc;
@@ -66,6 +67,8 @@ pub(super) struct Inodes {
     /// The pages, each paired with the ID of one of its inodes.
     pub(super) pages: Vec<(InodeId, Arc<InodePage>)>,
     pub(super) counts: Counts,
+    /// One sum for each run of inodes with the same owner.
+    pub(super) charges: Vec<Charge>,
     /// Number of files that are marked as open.
     pub(super) marked_open: u64,
 }
@@ -107,6 +110,13 @@ fn inodes(chunk: &Bytes, owners: usize, last_inode: u64) -> Result<Inodes, Image
 impl Inodes {
     fn end_page(&mut self, id: u64, page: &mut PageBuilder) {
         if let Some(page) = page.take() {
+            for (slot, inode) in page.inodes() {
+                let charge = Charge::of(inode, page.name_len(slot));
+                match self.charges.last_mut() {
+                    Some(run) if run.owner == charge.owner => run.bytes += charge.bytes,
+                    _ => self.charges.push(charge),
+                }
+            }
             self.pages.push((InodeId(id), Arc::new(page)));
         }
     }

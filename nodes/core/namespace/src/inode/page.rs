@@ -352,9 +352,34 @@ impl<'a> InodeRef<'a> {
         self.page.extras.as_ref()?.0[self.index()].as_ref()
     }
 
+    /// Returns the memory for the inode's key, digests and optional attributes. The attributes are
+    /// free if another of the page's first `neighbors` inodes shares them and has the same owner.
+    #[inline]
+    pub(crate) fn optional_bytes(self, neighbors: usize) -> usize {
+        let unshared = self.page.unshared.bytes_at(self.index());
+        let Some(extras) = self.shared_extras() else {
+            return unshared;
+        };
+        let is_shared = (0..self.page.records.len().min(neighbors)).any(|at| {
+            let other = self.page.inode(at);
+            other
+                .shared_extras()
+                .is_some_and(|it| Arc::ptr_eq(it, extras))
+                && at != self.index()
+                && other.owner() == self.owner()
+        });
+        // The allocator rounds each string up by as much as a quarter.
+        let own = if is_shared {
+            0
+        } else {
+            extras.heap_bytes() * 5 / 4
+        };
+        unshared + size_of_val(extras) + own
+    }
+
     /// Returns the record's index in its page.
     #[inline]
-    fn index(self) -> usize {
+    pub(crate) fn index(self) -> usize {
         // Deriving the index from the address keeps `InodeRef` small enough to pass in registers.
         let offset = core::ptr::from_ref(self.record).addr() - self.page.records.as_ptr().addr();
         offset / size_of::<Record>()
@@ -385,6 +410,10 @@ impl InodePage {
     /// Returns the inode in `slot` and its name, without UTF-8 validation.
     pub(crate) fn raw(&self, slot: u32) -> Option<(InodeRef<'_>, &[u8])> {
         Some((self.inode(self.at(slot)?), self.name_of(slot)))
+    }
+
+    pub(crate) fn name_len(&self, slot: u32) -> usize {
+        self.name_lens.get(slot)
     }
 
     /// Returns just the name of the inode in `slot`, as bytes.
@@ -563,13 +592,28 @@ impl InodePage {
             extras.0.remove(at);
         }
         self.release(record.common);
-        // IDs are never reused, so a mostly empty page will not fill up again. Release its spare
-        // capacity.
-        let capacity = self.records.capacity();
-        if capacity > 8 && self.records.len() * 4 <= capacity {
-            self.shrink();
-        }
+        self.trim();
         true
+    }
+
+    /// Releases spare capacity that the namespace's footprint does not allow for. IDs are never
+    /// reused, so a page does not fill up again.
+    fn trim(&mut self) {
+        let records = self.records.len();
+        if self.records.capacity() >= (records + 20).min(4 * records).max(9)
+            || self.has_spare_names()
+        {
+            self.shrink();
+            if self.overflow.capacity() > self.overflow.len() {
+                let mut overflow = Vec::with_capacity(self.overflow.len());
+                overflow.append(&mut self.overflow);
+                self.overflow = overflow;
+            }
+        }
+    }
+
+    fn has_spare_names(&self) -> bool {
+        self.names.capacity() > self.names.len() * 4 / 3 + 512
     }
 
     /// Renames an inode.
@@ -578,8 +622,12 @@ impl InodePage {
             self.at(slot).is_some(),
             "cannot rename an inode that does not exist"
         );
+        let is_shorter = name.len() < self.name_lens.get(slot);
         self.drop_name(slot);
         self.write_name(slot, name.as_bytes());
+        if is_shorter && self.has_spare_names() {
+            self.shrink();
+        }
     }
 
     fn write_name(&mut self, slot: u32, name: &[u8]) {

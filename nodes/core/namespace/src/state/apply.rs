@@ -155,6 +155,7 @@ impl State {
         debug_assert_eq!(self.tree.counters.changing, None, "uncharged change");
         self.tree.flush_full_batch();
         self.retry.record(txid, edit);
+        self.retry.make_room(&self.tree);
         txid
     }
 
@@ -377,7 +378,7 @@ impl State {
                 group,
             } => {
                 let owner = self.tree.intern(owner, group);
-                self.tree.inode_mut(*inode).set_owner(owner);
+                self.tree.resize(*inode, |mut it| it.set_owner(owner));
             }
             EditOp::SetTimes {
                 inode,
@@ -389,7 +390,8 @@ impl State {
                 inode.set_accessed_ms(*accessed_ms);
             }
             EditOp::SetReplication { inode, replication } => {
-                self.tree.file_mut(*inode).set_replication(*replication);
+                self.tree
+                    .resize_file(*inode, |it| it.set_replication(*replication));
                 self.tree.announce_replication(*inode, effects);
             }
             EditOp::SetAcl {
@@ -474,12 +476,14 @@ impl State {
                 self.tree.counters.set_between_blocks(*inode, true);
             }
             EditOp::Close { inode, last } => {
-                let mut file = self.open_file(*inode);
-                if let Some(last) = last {
-                    replace_last(&mut file, *last);
-                    effects.push(Effect::Completed { block: *last });
-                }
-                file.set_open(false);
+                self.tree.resize_file(*inode, |file| {
+                    assert!(file.read().is_open, "inode {inode} is not open for write");
+                    if let Some(last) = last {
+                        replace_last(file, *last);
+                        effects.push(Effect::Completed { block: *last });
+                    }
+                    file.set_open(false);
+                });
                 self.tree.counters.set_between_blocks(*inode, false);
                 // An import keeps modification times, and nothing has written to the file since.
                 if self.leases.holder(*inode) != Some(IMPORT_HOLDER) {
@@ -557,12 +561,14 @@ impl State {
     ) {
         self.claim_block_id(block.id);
         self.claim_generation_stamp(block.generation_stamp);
-        let mut file = self.open_file(inode);
-        if let Some(previous) = previous {
-            replace_last(&mut file, previous);
-            effects.push(Effect::Committed { block: previous });
-        }
-        file.push_block(block);
+        self.tree.resize_file(inode, |file| {
+            assert!(file.read().is_open, "inode {inode} is not open for write");
+            if let Some(previous) = previous {
+                replace_last(file, previous);
+                effects.push(Effect::Committed { block: previous });
+            }
+            file.push_block(block);
+        });
         let replication = self.replication_of(inode);
         self.tree.counts.blocks += 1;
         effects.push(match self.tree.striping(inode) {
@@ -606,13 +612,14 @@ impl State {
         block: Option<Block>,
         effects: &mut Vec<Effect>,
     ) {
-        let mut file = self.tree.file_mut(inode);
-        assert!(!file.read().is_open, "inode {inode} is already open");
-        file.set_open(true);
-        if let Some(block) = block {
-            replace_last(&mut file, block);
-            effects.push(Effect::Reopened { block });
-        }
+        self.tree.resize_file(inode, |file| {
+            assert!(!file.read().is_open, "inode {inode} is already open");
+            file.set_open(true);
+            if let Some(block) = block {
+                replace_last(file, block);
+                effects.push(Effect::Reopened { block });
+            }
+        });
         self.leases.add(inode, holder);
         self.tree
             .counters
@@ -645,7 +652,7 @@ impl State {
                 continue;
             }
             let truncated = recovering.expect("a truncation inside a block requires recovery");
-            self.tree.file_mut(inode).set_open(true);
+            self.tree.resize_file(inode, |it| it.set_open(true));
             self.leases.add(inode, TRUNCATE_HOLDER);
             if truncated.id == last.id {
                 // The replicas keep the old generation stamp until recovery finishes.
@@ -686,22 +693,20 @@ impl State {
             let begun = self.tree.begin_hidden_change(*source);
             let replication_differs = self.replication_of(*source) != replication;
             self.tree.move_groups(*source, target, effects);
-            let mut file = self.tree.file_mut(*source);
-            let is_open = file.read().is_open;
+            let is_open = self.tree.expect_file(*source).is_open;
             assert!(
                 !is_open,
                 "inode {source} is open and cannot be concatenated"
             );
-            let blocks = file.take_blocks();
+            let blocks = self.tree.resize_file(*source, |it| it.take_blocks());
             self.tree.charge_change(begun);
             // The source's blocks were detached above, so removing the inode does not count them as
             // deleted.
             parent = Some(self.remove(*source, effects));
-            let mut target_file = self.tree.file_mut(target);
             let blocks = blocks.as_slice();
-            for block in blocks {
-                target_file.push_block(*block);
-            }
+            self.tree.resize_file(target, |file| {
+                blocks.iter().for_each(|it| file.push_block(*it))
+            });
             effects.push(Effect::Moved {
                 blocks: blocks.iter().map(|block| block.id).collect(),
                 inode: target,

@@ -22,6 +22,10 @@ use hadal_types::{FormatRange, TxId};
 /// Number of edits between snapshots. A larger value slows the first read of an outage and retains
 /// more copied pages. A smaller value copies pages more often.
 const INTERVAL: u64 = 2_048;
+/// The memory to allow for the pages that one edit copies, in both snapshots.
+const COPIED_BYTES_PER_EDIT: u64 = 32 << 10;
+/// Encoded edits of this total size count as one more edit.
+const ENCODED_BYTES_PER_EDIT: usize = 4 << 10;
 
 struct Snapshot {
     tree: Tree,
@@ -81,17 +85,20 @@ pub struct CommittedView {
     cached: Option<State>,
     /// Number of edits since the last snapshot. Large edits are weighted more heavily.
     edits: u64,
+    /// [`INTERVAL`], or less if memory is short.
+    interval: u64,
 }
 
 impl CommittedView {
-    /// Creates a view from a committed state.
-    pub fn new(committed: &State) -> Self {
+    /// Creates a view from a committed state. It aims to retain at most `bytes`.
+    pub fn new(committed: &State, bytes: usize) -> Self {
         Self {
             base: Snapshot::of(committed),
             next: None,
             batches: VecDeque::new(),
             cached: None,
             edits: 0,
+            interval: (bytes as u64 / COPIED_BYTES_PER_EDIT).min(INTERVAL),
         }
     }
 
@@ -102,7 +109,7 @@ impl CommittedView {
         // replaced sooner.
         let is_large = matches!(op, EditOp::Reclaim { .. } | EditOp::Release { .. });
         self.edits += if is_large { INTERVAL / 32 } else { 1 };
-        if self.next.is_none() && self.edits >= INTERVAL {
+        if self.next.is_none() && self.edits >= self.interval {
             self.next = Some(Snapshot::of(state));
             self.edits = 0;
         }
@@ -110,6 +117,8 @@ impl CommittedView {
 
     /// Retains edits that were sent to the journal.
     pub fn retain_batch(&mut self, first: TxId, records: &[Bytes]) {
+        let bytes: usize = records.iter().map(Bytes::len).sum();
+        self.edits += (bytes / ENCODED_BYTES_PER_EDIT) as u64;
         self.batches.push_back(Records {
             first,
             records: records.to_vec(),

@@ -28,6 +28,7 @@
 
 mod call_index;
 
+use crate::tree::{Tree, footprint};
 use alloc::boxed::Box;
 use alloc::collections::btree_map::Entry;
 use alloc::collections::{BTreeMap, VecDeque};
@@ -40,9 +41,13 @@ use hadal_proto::client::{Response, Retry};
 use hadal_proto::edit::{Edit, EditOp};
 use hadal_proto::erasure::EcPolicy;
 use hadal_proto::staging::{Receipt, UploadId};
-use hadal_types::{BlockId, CallId, ClientId, GenerationStamp, InodeId, TxId};
+use hadal_types::{BlockId, CallId, ClientId, GenerationStamp, InodeId, NamenodeMemory, TxId};
 
 const CHUNK: usize = 256;
+/// The bytes that the index takes for each call.
+const CALL_INDEX_BYTES: usize = 32;
+/// The same for each client.
+const CLIENT_INDEX_BYTES: usize = 224;
 /// Maximum number of outcomes that one edit expires. The outcomes of a burst all expire together.
 const EXPIRED_PER_EDIT: usize = 16_384;
 
@@ -274,6 +279,19 @@ pub fn outcome_of(edit: &Edit) -> Option<Outcome> {
 }
 
 impl Outcome {
+    /// Returns the approximate memory for an entry with this outcome.
+    fn bytes(&self) -> usize {
+        let boxed = match self {
+            Self::Created(it) => {
+                let text = it.name.len() + it.owner.len() + it.group.len();
+                (size_of::<CreatedFile>() + text) * 5 / 4
+            }
+            Self::Published(_) => size_of::<Receipt>(),
+            _ => 0,
+        };
+        size_of::<RetryEntry>() + CALL_INDEX_BYTES + boxed
+    }
+
     /// Returns whether a retry of the given kind would reproduce `response` from this outcome.
     pub fn can_reproduce(&self, retry: Retry, response: &Response) -> bool {
         matches!(
@@ -345,6 +363,9 @@ pub struct RetryCache {
     index: BTreeMap<ClientId, CallIndex>,
     clock: EditClock,
     evicted: u64,
+    memory: NamenodeMemory,
+    /// The sum of [`Outcome::bytes`].
+    entry_bytes: usize,
 }
 
 /// A point-in-time view of the cache's entries.
@@ -384,7 +405,38 @@ impl RetryCache {
             base: 0,
             index: BTreeMap::new(),
             evicted: 0,
+            memory: NamenodeMemory::default(),
+            entry_bytes: 0,
             clock: EditClock::default(),
+        }
+    }
+
+    /// Also limits the cache to its share of `memory`.
+    #[must_use]
+    pub fn within(self, memory: NamenodeMemory) -> Self {
+        Self { memory, ..self }
+    }
+
+    /// Returns the approximate memory in use.
+    pub fn bytes(&self) -> usize {
+        self.entry_bytes + self.index.len() * CLIENT_INDEX_BYTES
+    }
+
+    /// Evicts the oldest outcomes if the cache has outgrown its memory.
+    #[inline]
+    pub(crate) fn make_room(&mut self, tree: &Tree) {
+        if self.bytes() <= self.memory.retry_cache {
+            return;
+        }
+        // An eviction lets a late retry run twice, so first borrow from the namespace.
+        let unused = self
+            .memory
+            .namespace
+            .saturating_sub(footprint::total(tree) as usize);
+        let keep = self.count().saturating_sub(EXPIRED_PER_EDIT);
+        while self.count() > keep && self.bytes() > self.memory.retry_cache + unused / 2 {
+            self.evicted += 1;
+            self.pop();
         }
     }
 
@@ -435,6 +487,7 @@ impl RetryCache {
     pub(crate) fn push(&mut self, entry: RetryEntry) {
         let (client, call) = (entry.client, entry.call);
         let number = self.base + (self.skipped + self.count()) as u64;
+        self.entry_bytes += entry.outcome.bytes();
         match self.chunks.back_mut() {
             Some(chunk) if chunk.len() < CHUNK => Arc::make_mut(chunk).push(entry),
             _ => {
@@ -464,6 +517,7 @@ impl RetryCache {
             return;
         };
         let (client, call) = (entry.client, entry.call);
+        self.entry_bytes -= entry.outcome.bytes();
         let number = self.base + self.skipped as u64;
         if let Entry::Occupied(mut calls) = self.index.entry(client) {
             calls.get_mut().remove_oldest(call, number);
@@ -488,7 +542,7 @@ impl RetryCache {
     }
 
     pub(crate) fn clear(&mut self) {
-        *self = Self::new(self.retention_ms, self.max);
+        *self = Self::new(self.retention_ms, self.max).within(self.memory);
     }
 }
 

@@ -3,7 +3,7 @@
 use super::View;
 use crate::inode::striping::is_valid_id;
 use crate::tree::snapshot::Past;
-use crate::tree::{NO_PARENT, Tree, staging};
+use crate::tree::{NO_PARENT, Tree, footprint, staging};
 use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
@@ -108,6 +108,9 @@ impl View {
         }
         if !staging::is_consistent(tree) {
             return Err("a staged file or its reservation has leaked".into());
+        }
+        if !footprint::is_consistent(tree) {
+            return Err("the footprint differs from a recount".into());
         }
         if tree.has_leaked_verification() {
             return Err("a verification record has outlived its group".into());

@@ -1,5 +1,6 @@
 //! The table of buckets.
 
+use super::footprint::of_record;
 use alloc::string::String;
 use hadal_proto::bucket::BucketRecord;
 use hadal_types::InodeId;
@@ -11,11 +12,13 @@ pub struct Buckets {
     records: RedBlackTreeMapSync<String, BucketRecord>,
     by_directory: RedBlackTreeSetSync<(InodeId, String)>,
     counts_by_owner: RedBlackTreeMapSync<String, usize>,
+    pub(super) footprint: u64,
 }
 
 impl Buckets {
     pub(crate) fn put(&mut self, record: BucketRecord) {
         self.remove(&record.name);
+        self.footprint += of_record(record.name.len() + record.path.len());
         let count = self.count_of(&record.owner) + 1;
         self.counts_by_owner.insert_mut(record.owner.clone(), count);
         self.by_directory
@@ -29,6 +32,7 @@ impl Buckets {
             self.counts_by_owner.insert_mut(owner, count);
             self.by_directory
                 .remove_mut(&(self.records[name].inode, String::from(name)));
+            self.footprint -= of_record(name.len() + self.records[name].path.len());
             self.records.remove_mut(name);
         }
     }

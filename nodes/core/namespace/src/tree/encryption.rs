@@ -85,6 +85,6 @@ impl Tree {
 
     pub(crate) fn set_key(&mut self, file: InodeId, key: Option<&WrappedKey>) {
         let key = key.map(|key| self.pack_key(key));
-        self.get_mut(file).set_key(key);
+        self.resize(file, |mut it| it.set_key(key));
     }
 }

@@ -1,5 +1,6 @@
 //! Interned owner and group names.
 
+use super::footprint::of_record;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -10,6 +11,7 @@ use alloc::vec::Vec;
 pub(crate) struct Owners {
     pairs: Vec<(String, String)>,
     index: BTreeMap<String, BTreeMap<String, u32>>,
+    pub(super) footprint: u64,
 }
 
 impl Owners {
@@ -21,6 +23,7 @@ impl Owners {
     /// Adds a new pair and returns its number.
     pub(crate) fn add(&mut self, owner: &str, group: &str) -> u32 {
         let number = u32::try_from(self.pairs.len()).expect("there are fewer than 2^32 owners");
+        self.footprint += of_record(owner.len() + group.len());
         self.pairs.push((String::from(owner), String::from(group)));
         self.index
             .entry(String::from(owner))

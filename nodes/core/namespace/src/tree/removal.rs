@@ -1,6 +1,7 @@
 //! Deletes inodes, either at once or in steps.
 
 use super::effect::{Cleanup, Effect};
+use super::footprint::Charge;
 use super::retired::{Retired, Retirement};
 use super::usage::Amount;
 use super::{NO_PARENT, Tree};
@@ -247,9 +248,10 @@ impl Tree {
             .inodes
             .page_mut(id)
             .expect("the caller checked that the inode exists");
-        let (inode, _) = page
+        let (inode, name) = page
             .raw(slot(id))
             .expect("the caller checked that the inode exists");
+        self.ledger.remove(Charge::of(inode, name.len()));
         let mut blocks = 0;
         match inode.file() {
             None => self.counts.directories -= 1,

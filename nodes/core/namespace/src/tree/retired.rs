@@ -61,6 +61,10 @@ pub struct Retired {
 }
 
 impl Retired {
+    pub(super) fn count(&self) -> usize {
+        self.records.size()
+    }
+
     /// Returns whether nothing is retired.
     #[inline]
     pub fn is_empty(&self) -> bool {

@@ -15,6 +15,7 @@ mod collect;
 mod lookup;
 mod preserve;
 
+use super::footprint::{Charge, Ledger, RETAINED_BLOCK, of_record};
 use super::usage::Amount;
 use crate::inode::FileRef;
 use crate::inode::children::name_order;
@@ -109,6 +110,11 @@ impl Past {
         self.holders().next().is_none() && self.blocks.is_empty() && !self.is_retained
     }
 
+    /// Returns the footprint of everything but the versions and former entries.
+    pub(super) fn other_footprint(&self) -> u64 {
+        self.blocks.len() as u64 * RETAINED_BLOCK + self.arrived_after.map_or(0, |_| of_record(0))
+    }
+
     /// Iterates over the holder of every record.
     pub(crate) fn holders(&self) -> impl Iterator<Item = SnapshotId> {
         let versions = self.versions.iter().map(|version| version.holder);
@@ -182,6 +188,10 @@ pub struct Snapshots {
     deleted: Set<SnapshotId>,
     /// (parent, inode) for the top of every retained subtree.
     retained: Set<(InodeId, InodeId)>,
+    /// The footprints of the versions.
+    pub(super) versions: Ledger,
+    /// The footprint of everything else.
+    pub(super) footprint: u64,
 }
 
 /// Snapshottable directories and their snapshots.
@@ -267,6 +277,7 @@ impl Snapshots {
         let list = list.unwrap_or_else(|| panic!("inode {directory} does not allow snapshots"));
         list.ids.insert_mut(snapshot.id);
         list.names.insert_mut(Name(name.clone()), snapshot.id);
+        self.footprint += of_record(name.len());
         self.deleted.remove_mut(&snapshot.id);
         self.by_id.insert_mut(snapshot.id, snapshot);
     }
@@ -283,6 +294,7 @@ impl Snapshots {
         list.ids.remove_mut(&snapshot.id);
         list.names.remove_mut(&Name(name.into()));
         self.by_id.remove_mut(&snapshot.id);
+        self.footprint -= of_record(name.len());
         if self.first_held_by(snapshot.id).is_some() {
             self.deleted.insert_mut(snapshot.id);
         }
@@ -306,7 +318,9 @@ impl Snapshots {
             self.pasts.insert(id.0, Arc::default());
         }
         let past = Arc::make_mut(self.pasts.get_mut(id.0).expect("inserted above"));
+        self.footprint -= past.other_footprint();
         let result = change(past);
+        self.footprint += past.other_footprint();
         if past.is_empty() {
             self.pasts.remove(id.0);
         }
@@ -315,6 +329,7 @@ impl Snapshots {
 
     pub(crate) fn add_version(&mut self, id: InodeId, version: Version) {
         self.hold(version.holder, id);
+        self.versions.add(Charge::of_version(version.inode.get()));
         self.update(id, |past| {
             // Most inodes only ever get one record, so do not reserve room for more.
             past.versions.reserve_exact(1);
@@ -322,8 +337,15 @@ impl Snapshots {
         });
     }
 
+    fn remove_version(&mut self, id: InodeId, at: usize) {
+        let version = self.update(id, |past| past.versions.remove(at));
+        self.versions
+            .remove(Charge::of_version(version.inode.get()));
+    }
+
     pub(crate) fn add_entry(&mut self, id: InodeId, entry: FormerEntry) {
         self.hold(entry.holder, id);
+        self.footprint += of_record(entry.name.len());
         self.former
             .insert_mut((entry.parent, Name(entry.name.clone()), id));
         self.update(id, |past| {
@@ -340,6 +362,7 @@ impl Snapshots {
 
     fn remove_entry(&mut self, id: InodeId, at: usize) -> FormerEntry {
         let entry = self.update(id, |past| past.entries.remove(at));
+        self.footprint -= of_record(entry.name.len());
         let mut others = self.past(id).into_iter().flat_map(|past| &past.entries);
         if !others.any(|it| it.parent == entry.parent && it.name == entry.name) {
             self.former
@@ -412,6 +435,11 @@ impl Snapshots {
         };
         assert!(past.entries.is_empty(), "inode {id} is still in a snapshot");
         past.holders().for_each(|holder| self.release(holder, id));
+        self.footprint -= past.other_footprint();
+        for version in &past.versions {
+            self.versions
+                .remove(Charge::of_version(version.inode.get()));
+        }
         past.blocks.clone()
     }
 

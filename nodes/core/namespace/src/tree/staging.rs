@@ -7,7 +7,6 @@
 use super::effect::Cleanup;
 use super::usage::Amount;
 use super::{NO_PARENT, Tree};
-use crate::radix::slot;
 use alloc::string::String;
 use alloc::sync::Arc;
 use core::ops::Bound::{Excluded, Unbounded};
@@ -60,6 +59,8 @@ pub struct Staging {
     /// The space that staged files take out of each directory's quota.
     reserved: RedBlackTreeMapSync<InodeId, Amount>,
     users: RedBlackTreeMapSync<String, UserCounts>,
+    /// The sum of [`UserCounts::memory`].
+    pub(super) footprint: usize,
 }
 
 impl Staging {
@@ -127,9 +128,17 @@ impl Staging {
         self.users.get(user).copied().unwrap_or_default()
     }
 
+    pub(super) fn footprints(&self) -> impl Iterator<Item = (&str, u64)> {
+        self.users
+            .iter()
+            .map(|(user, it)| (user.as_str(), it.memory as u64))
+    }
+
     fn count(&mut self, user: &str, change: impl FnOnce(&mut UserCounts)) {
         let mut counts = self.counts_of(user);
+        self.footprint -= counts.memory;
         change(&mut counts);
+        self.footprint += counts.memory;
         if counts == UserCounts::default() {
             self.users.remove_mut(user);
         } else {
@@ -271,8 +280,7 @@ pub(crate) fn add_part(tree: &mut Tree, id: UploadId, part: PartInfo) -> Option<
 /// Links a file that is no longer staged into a directory.
 pub(crate) fn link(tree: &mut Tree, id: InodeId, parent: InodeId, name: &str) {
     if !tree.expect(id).is_named(name) {
-        let page = tree.inodes.page_mut(id.0).expect("the inode exists");
-        page.rename(slot(id.0), name);
+        tree.resize_in_page(id, |page, slot| page.rename(slot, name));
     }
     tree.set_parent(id, parent);
     tree.link(parent, id, name);

@@ -1,5 +1,6 @@
 //! The table of delegation tokens and their keys. Only edits and image loading modify it.
 
+use super::footprint::of_record;
 use alloc::string::String;
 use hadal_proto::delegation::{DelegationToken, KeySecret, TokenHolder, TokenIdentifier, TokenKey};
 use hadal_proto::edit::EditOp;
@@ -28,6 +29,7 @@ pub struct TokenTable {
     expiries: Set<(u64, u32)>,
     count_by_key: Map<u32, usize>,
     count_by_user: Map<String, usize>,
+    pub(super) footprint: u64,
     /// The sequence number of the most recently issued token.
     pub last_sequence: u32,
 }
@@ -56,6 +58,12 @@ impl TokenTable {
     /// Like [`Self::count`], for the tokens that `user` owns.
     pub fn count_of(&self, user: &str) -> usize {
         self.count_by_user.get(user).copied().unwrap_or(0)
+    }
+
+    pub(super) fn counts(&self) -> impl Iterator<Item = (&str, u64)> {
+        self.count_by_user
+            .iter()
+            .map(|(user, count)| (user.as_str(), *count as u64))
     }
 
     pub(crate) fn keys(&self) -> impl Iterator<Item = &TokenKey> {
@@ -192,6 +200,11 @@ impl TokenTable {
     }
 
     fn adjust_counts(&mut self, stored: &StoredToken, change: isize) {
+        let names = &stored.identifier;
+        let bytes = of_record(names.owner.len() + names.renewer.len() + names.real_user.len());
+        self.footprint = self
+            .footprint
+            .strict_add_signed(change as i64 * bytes as i64);
         adjust(&mut self.count_by_key, stored.identifier.key, change);
         adjust(&mut self.count_by_user, stored.holder.user.clone(), change);
     }

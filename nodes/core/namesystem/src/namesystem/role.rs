@@ -32,7 +32,10 @@ impl Namesystem {
         if self.has_unconfirmed_edits() {
             self.barrier.resubmit();
         } else {
-            self.log.committed_view = self.config.alone.then(|| CommittedView::new(&self.state));
+            self.log.committed_view = self
+                .config
+                .alone
+                .then(|| CommittedView::new(&self.state, self.config.memory.edits));
         }
         self.parked
             .change_role(HaState::Active, &self.config.name, &mut self.barrier);

@@ -205,6 +205,9 @@ impl FileMut<'_> {
                     unreachable!("a multi-block file stores its blocks in the overflow list");
                 };
                 blocks.pop();
+                if blocks.len() * 3 < blocks.capacity() {
+                    blocks.shrink_to_fit();
+                }
                 if blocks.is_empty() {
                     page.take_overflow(*at, Kind::EmptyFile, NO_CONTENT);
                 } else if let [only] = blocks[..]

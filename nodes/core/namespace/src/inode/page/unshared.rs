@@ -121,6 +121,17 @@ impl Unshared {
         }
     }
 
+    /// Returns the memory for the values of one record.
+    #[inline]
+    pub(super) fn bytes_at(&self, at: usize) -> usize {
+        let digests = self.with_digests().map_or(0, |all| {
+            let encoded = all.encoded_digests.get(at);
+            all.packed_digests.get(at).map_or(0, size_of_val)
+                + encoded.map_or(0, |it| 2 * size_of_val(it) + it.len())
+        });
+        self.keys().get(at).map_or(0, size_of_val) + digests
+    }
+
     pub(super) fn heap_bytes(&self) -> usize {
         let digests = self.with_digests().map_or(0, |all| {
             let encoded = all.encoded_digests.0.iter();

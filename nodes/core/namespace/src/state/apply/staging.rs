@@ -118,8 +118,10 @@ impl State {
             let tree = &mut state.tree;
             tree.file_mut(id).set_block_size(new.spec.block_size);
             let owner = tree.intern(&ownership.owner, &ownership.group);
+            if tree.expect_inode(id).owner() != owner {
+                tree.resize(id, |mut it| it.set_owner(owner));
+            }
             let mut inode = tree.inode_mut(id);
-            inode.set_owner(owner);
             inode.set_permission(ownership.permission);
             inode.set_modified_ms(new.receipt.modified_ms);
             inode.set_accessed_ms(new.accessed_ms);
@@ -149,13 +151,14 @@ impl State {
 
     fn append_part(&mut self, inode: InodeId, part: InodeId, effects: &mut Vec<Effect>) {
         let begun = self.tree.begin_hidden_change(part);
-        let taken = self.tree.file_mut(part).take_blocks();
+        let taken = self.tree.resize_file(part, |it| it.take_blocks());
         self.tree.charge_change(begun);
         self.drop_staged(part, effects);
-        let mut file = self.tree.file_mut(inode);
-        for block in taken.as_slice() {
-            file.push_block(*block);
-        }
+        self.tree.resize_file(inode, |file| {
+            for block in taken.as_slice() {
+                file.push_block(*block);
+            }
+        });
         let blocks = taken.as_slice().iter().map(|it| it.id).collect();
         effects.push(Effect::Moved { blocks, inode });
     }

@@ -159,7 +159,7 @@ impl Tree {
                 self.snapshots.hold(holder, id);
             } else {
                 self.prune_after(id, cleanup.effects, |tree| {
-                    tree.snapshots.update(id, |past| past.versions.remove(at));
+                    tree.snapshots.remove_version(id, at);
                 });
             }
             self.snapshots.release(deleted, id);
@@ -336,6 +336,6 @@ impl Tree {
         for _ in 0..unlisted.count() {
             self.pop_block(id, false, effects);
         }
-        self.file_mut(id).set_replication(replication);
+        self.resize_file(id, |it| it.set_replication(replication));
     }
 }

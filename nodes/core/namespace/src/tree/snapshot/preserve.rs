@@ -53,11 +53,8 @@ impl Tree {
         is_copy_source: bool,
         effects: &mut Vec<Effect>,
     ) -> Block {
-        let mut file = self.file_mut(id);
-        let block = file
-            .pop_block()
-            .unwrap_or_else(|| panic!("inode {id} has no blocks"));
-        let index = file.read().blocks.len();
+        let (block, index) = self.resize_file(id, |it| (it.pop_block(), it.read().blocks.len()));
+        let block = block.unwrap_or_else(|| panic!("inode {id} has no blocks"));
         let is_listed = self
             .snapshots
             .past(id)
