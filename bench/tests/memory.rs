@@ -40,6 +40,12 @@ fn bytes_per_file_are_bounded_and_reported_accurately() {
         "the NameNode reports {reported:.1} B/file, but allocated {grown:.1}"
     );
 
+    let footprint = namesystem.namenode_stats().memory.unwrap().namespace as f64 / FILES as f64;
+    assert!(
+        (1.1..1.5).contains(&(footprint / grown)),
+        "the footprint is {footprint:.1} B/file, but {grown:.1} are allocated"
+    );
+
     let namesystem = reload_from_image(namesystem, FILES).unwrap();
     let loaded = (allocated() - before) / FILES as f64;
     let counted = namesystem.memory_estimate().tree_bytes + namesystem.blocks().map_bytes();

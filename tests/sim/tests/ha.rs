@@ -10,6 +10,7 @@ mod demotion;
 mod election;
 mod feed;
 mod first_start;
+mod full_namespace;
 mod hiccups;
 mod import;
 mod nodes;

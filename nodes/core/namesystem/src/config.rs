@@ -228,6 +228,17 @@ impl Default for NamesystemConfig {
 }
 
 impl NamesystemConfig {
+    /// Sets the memory, and lowers the limits on what deleting files would not free.
+    #[must_use]
+    pub fn within(mut self, memory: NamenodeMemory) -> Self {
+        let (tokens, mib) = (&mut self.tokens, memory.namespace >> 20);
+        tokens.max_per_user = tokens.max_per_user.min(64 * mib);
+        tokens.max_total = tokens.max_total.min(256 * mib);
+        self.max_staging_memory_per_user =
+            self.max_staging_memory_per_user.min(memory.namespace / 8);
+        Self { memory, ..self }
+    }
+
     /// Returns a loader for an image of this namespace.
     #[must_use]
     pub fn image_loader(&self) -> ImageLoader {

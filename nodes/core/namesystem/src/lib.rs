@@ -28,6 +28,7 @@
 //!    [`Namesystem::supply_access_key`] before a `CreateAccessKey` call.
 //! 9. To apply other access rules than [`Modes`], call [`Namesystem::set_authorizer`].
 //! 10. Answer each [`Namesystem::poll_key_request`] with [`Namesystem::handle_key`].
+//! 11. Call [`Namesystem::review_memory`] about once a second.
 //!
 //! Every mutation is a single [`hadal_proto::edit::Edit`]. The active, the standby and startup
 //! replay all apply edits with the same function, and nothing else modifies the tree.
@@ -48,6 +49,7 @@
 //! * `parked`: the calls that wait for something other than a commit.
 //! * `backlog`: the work that edits and operations leave for jobs.
 //! * `barrier`: holds replies until the edits that they could have seen are committed.
+//! * `budget`: the memory that the namespace may take.
 //! * `output`: what the driver is asked to do.
 //! * `config`: settings.
 #![no_std]
@@ -56,6 +58,7 @@ extern crate alloc;
 
 mod backlog;
 mod barrier;
+mod budget;
 mod checkpointer;
 mod config;
 mod jobs;

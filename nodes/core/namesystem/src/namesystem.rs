@@ -12,6 +12,7 @@ pub use admin::MemoryEstimate;
 
 use crate::backlog::Backlog;
 use crate::barrier::Barrier;
+use crate::budget::Budget;
 use crate::config::NamesystemConfig;
 use crate::jobs::Jobs;
 use crate::output::{Event, Limit, Output};
@@ -39,6 +40,7 @@ pub struct Namesystem {
     config: NamesystemConfig,
     authorizer: Arc<dyn Authorizer>,
     role: Role,
+    budget: Budget,
     state: State,
     blocks: BlockManager,
     barrier: Barrier,
@@ -128,6 +130,7 @@ impl Namesystem {
         Self {
             authorizer: Arc::new(Modes { enabled }),
             role: Role::STARTING,
+            budget: Budget::new(&config.memory),
             log: EditLog::new(seed),
             backlog: Backlog::new(state.tree()),
             parked: Parked::default(),
@@ -404,6 +407,7 @@ impl Namesystem {
             config: &self.config,
             authorizer: &*self.authorizer,
             role: &self.role,
+            budget: &self.budget,
             state: &self.state,
             blocks: &self.blocks,
             barrier: &self.barrier,
@@ -426,6 +430,7 @@ impl Namesystem {
             config: &self.config,
             authorizer: &*self.authorizer,
             role: &self.role,
+            budget: &self.budget,
             namespace: Journaled::new(&mut self.state, &mut self.log, &mut self.barrier),
             blocks: &mut self.blocks,
             backlog: &mut self.backlog,

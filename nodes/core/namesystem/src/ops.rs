@@ -16,6 +16,7 @@ mod discard;
 mod ec_policy;
 pub(crate) mod execute;
 mod explain;
+mod growth;
 pub(crate) mod held_recoveries;
 pub(crate) mod history;
 mod import;

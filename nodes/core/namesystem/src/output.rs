@@ -140,6 +140,8 @@ pub enum Event {
 pub enum Limit {
     /// A file could not get more blocks.
     BlocksPerFile,
+    /// A call was refused because the namespace is short of memory.
+    NamespaceMemory,
     /// The retry cache dropped outcomes before they expired.
     RetryCache,
     /// A call could not wait for the journal, for a failover, or for a standby to catch up.

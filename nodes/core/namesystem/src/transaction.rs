@@ -8,6 +8,7 @@ mod subject;
 
 use crate::backlog::Backlog;
 use crate::barrier::Barrier;
+use crate::budget::Budget;
 use crate::config::NamesystemConfig;
 use crate::output::{Answer, Event, Limit, Output};
 use crate::parked::Parked;
@@ -118,6 +119,7 @@ pub(crate) struct Transaction<'a> {
     pub(crate) config: &'a NamesystemConfig,
     pub(crate) authorizer: &'a dyn Authorizer,
     pub(crate) role: &'a Role,
+    pub(crate) budget: &'a Budget,
     pub(crate) namespace: Journaled<'a>,
     pub(crate) blocks: &'a mut BlockManager,
     pub(crate) backlog: &'a mut Backlog,
@@ -250,6 +252,7 @@ impl Transaction<'_> {
             config: self.config,
             authorizer: self.authorizer,
             role: self.role,
+            budget: self.budget,
             state: self.namespace.state,
             blocks: self.blocks,
             barrier: self.namespace.barrier,

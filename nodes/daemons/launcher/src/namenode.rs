@@ -83,6 +83,8 @@ fn boot_id() -> String {
     id.unwrap_or_default().trim().to_owned()
 }
 
+/// The memory for a replica report that waits for its edit.
+const QUEUED_REPORT_BYTES: usize = 256;
 /// The minimum lifetime of a block token (HDFS: `dfs.block.access.token.lifetime`).
 const TOKEN_LIFETIME_MS: u64 = 10 * 3_600_000;
 
@@ -256,11 +258,14 @@ pub(crate) fn namenode_config(config: &Config, id: &str) -> Result<NamenodeConfi
             not_become_active_in_safe_mode: config.ha.not_become_active_in_safe_mode,
             starts_as_observer: starts_as_observer(config, id)?,
         },
-        namesystem: NamesystemConfig {
-            memory,
-            ..namesystem_config(config)?
+        namesystem: namesystem_config(config)?.within(memory),
+        blocks: BlockConfig {
+            // Only a standby queues reports, and it has no uncommitted edits and few calls.
+            queued_reports_max: section
+                .max_queued_reports
+                .min((memory.edits + memory.calls) / QUEUED_REPORT_BYTES),
+            ..block_config(config)
         },
-        blocks: block_config(config),
         kms: Default::default(),
         token_life_ms: config.cluster.block_tokens.then_some(TOKEN_LIFETIME_MS),
         groups,
@@ -315,7 +320,8 @@ fn memory_use(limit: u64) -> Option<MemoryUse> {
         let kib: u64 = value.split_whitespace().next()?.parse().ok()?;
         Some(kib << 10)
     };
-    let resident = bytes("/proc/self/status", "VmRSS:")?;
+    // The kernel can drop the pages of the executable, and other processes share them.
+    let resident = bytes("/proc/self/status", "RssAnon:")?;
     let allowed = limit.saturating_sub(resident);
     // systemd's `ProcSubset=pid` hides this file.
     let on_host = bytes("/proc/meminfo", "MemAvailable:");

@@ -124,7 +124,7 @@ impl Default for KmsSettings {
 /// A measurement of the process's memory, in bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct MemoryUse {
-    /// The resident set size.
+    /// The resident set size, without mapped files.
     pub resident: u64,
     /// How much more the host and the control group allow.
     pub available: u64,
@@ -189,7 +189,7 @@ pub struct NamenodeConfig {
     /// The number of extra edits to keep in the journal, counting back from the oldest retained
     /// image (HDFS: 1,000,000).
     pub extra_edits_retained: u64,
-    /// Measures the process's memory while an image is saved, if possible. Must not block.
+    /// Measures the process's memory, if possible. Must not block.
     pub memory: Arc<dyn Fn() -> Option<MemoryUse> + Send + Sync>,
     /// Controls when images are saved.
     pub checkpoint: CheckpointConfig,

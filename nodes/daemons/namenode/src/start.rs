@@ -222,7 +222,8 @@ pub(crate) fn assemble<E: Env>(
         config.journalnodes = vec![links::shared_edits()];
     }
     let controller = controller(&env, &config, &info, starts);
-    let journal = WriterConfig::new(journalnode_names(&config));
+    let mut journal = WriterConfig::new(journalnode_names(&config));
+    journal.window_bytes = journal.window_bytes.min(config.namesystem.memory.edits / 2);
     let writer = Writer::new(journal, info.clone(), env.random_u64());
     let node = Rc::new(Node::new(env.clone(), config, writer, controller));
     let keepers = Keepers {

@@ -176,6 +176,16 @@ impl Collector for NamenodeMetrics {
             /// Calls rejected or entries dropped because of a limit. The log names the remedy
             Counter "namenode_limit_reached" by "limit" = limits;
         }
+        if let Some(memory) = local.stats.memory {
+            metrics! { out;
+                /// Memory that the namespace needs, including snapshots, attributes and a restart
+                Gauge "namenode_namespace_footprint" in Bytes = memory.namespace;
+                /// Footprint that fits on every NameNode. The namespace stops growing at 90% of it
+                Gauge "namenode_namespace_budget" in Bytes = memory.namespace_budget;
+                /// Approximate memory used by the retry cache
+                Gauge "namenode_retry_cache" in Bytes = memory.retry_cache;
+            }
+        }
         if let Some(version) = local.stats.ranger_policy_version {
             metrics! { out;
                 /// Version of the Ranger policies in force. Absent if they do not state one

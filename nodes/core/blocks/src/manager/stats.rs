@@ -376,6 +376,12 @@ impl BlockManager {
             as u64
     }
 
+    /// Returns the number of replicas that DataNodes have yet to delete.
+    #[must_use]
+    pub fn pending_deletions(&self) -> u64 {
+        self.nodes.pending_deletions()
+    }
+
     /// Returns the counters for erasure coding. As with blocks, damage is counted only on an active
     /// NameNode that has left startup safe mode.
     #[must_use]

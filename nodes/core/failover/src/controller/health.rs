@@ -75,6 +75,8 @@ pub(super) struct Peer {
     pub(super) name: String,
     /// The peer's last health response and when it arrived.
     health: Option<(Tick, Health)>,
+    /// The last reported [`Health::namespace_share`]. A peer that is down must be able to restart.
+    namespace_share: Option<u64>,
     /// When the peer last reported that it was unhealthy.
     unhealthy_at: Option<Tick>,
     /// The earliest time at which to yield to the peer again after it failed to take over.
@@ -95,6 +97,7 @@ impl Peer {
         Self {
             name,
             health: None,
+            namespace_share: None,
             unhealthy_at: None,
             retry_at: Tick(0),
             last_error: "no response yet".to_string(),
@@ -240,6 +243,17 @@ impl Controller {
         !self.has_had_all_datanodes && self.loaded_at.is_none_or(|at| now.ms_since(at) < limit_ms)
     }
 
+    /// Returns the bytes of the largest namespace that every peer is known to have memory for.
+    #[must_use]
+    pub fn peer_namespace_budget(&self) -> Option<u64> {
+        let budget = |peer: &Peer| {
+            let ceiling = peer.health.as_ref().and_then(|it| it.1.namespace_ceiling);
+            ceiling.or(peer.namespace_share)
+        };
+        let smallest = self.peers.iter().filter_map(budget).min();
+        smallest.filter(|_| !Planted::IgnorePeerMemory.is_on())
+    }
+
     /// Returns the largest number of responsive DataNodes that any peer reports.
     #[must_use]
     pub fn peer_datanodes(&self) -> u64 {
@@ -339,6 +353,7 @@ impl Controller {
                         if !health.healthy && health.state != HaState::Initializing {
                             it.unhealthy_at = Some(now);
                         }
+                        it.namespace_share = health.namespace_share;
                         it.health = Some((now, health));
                         it.last_error.clear();
                     }

@@ -1,5 +1,6 @@
 //! Ends the grace period of [retired](hadal_namespace::tree::retired) files.
 
+use crate::budget::Level;
 use crate::transaction::Transaction;
 use crate::transaction::reader::Reader;
 use alloc::vec::Vec;
@@ -12,6 +13,8 @@ const FREE_SPACE_DIVISOR: u64 = 10;
 /// They may always take this fraction of the capacity. Hung disks report no free space, and that is
 /// just when reads are slow.
 const CAPACITY_DIVISOR: u64 = 1_000;
+/// The files of each size may have one block for this many bytes of the namespace's budget.
+const BUDGET_PER_BLOCK: u64 = 32 << 10;
 const CHECK_INTERVAL_MS: u64 = 1_000;
 /// The pause after a full batch, which lets calls run.
 const STEP_PAUSE_MS: u64 = 10;
@@ -26,7 +29,8 @@ impl GraceSweep {
     pub(crate) fn deadline(&self, ns: Reader<'_>) -> Option<Tick> {
         let can_run = !ns.tree().retired().is_empty()
             && ns.may_edit_after(self.last_edit)
-            && !ns.blocks.has_backlog();
+            && !ns.blocks.has_backlog()
+            && !ns.budget.awaits_deletions;
         can_run.then_some(self.next_step)
     }
 
@@ -68,8 +72,16 @@ fn due(
 ) -> impl Iterator<Item = (InodeId, Retirement)> {
     let (retired, period_ms) = (ns.tree().retired(), ns.config.grace_period_ms);
     let (mut space, mut weight) = (retired.queue(size).space, retired.queue(size).weight);
+    // Deleted files must not be the reason why the namespace is full.
+    let weight_max = match ns.has_reached(Level::Full) {
+        true => 0,
+        false => ns
+            .config
+            .grace_blocks_max
+            .min(ns.budget.bytes / BUDGET_PER_BLOCK),
+    };
     let oldest = retired.by_age(size).take_while(move |(_, it)| {
-        let is_excess = space > u128::from(space_max) || weight > ns.config.grace_blocks_max;
+        let is_excess = space > u128::from(space_max) || weight > weight_max;
         space -= u128::from(it.space);
         weight -= u64::from(it.weight);
         is_excess || it.time_ms.saturating_add(period_ms) <= wall_ms

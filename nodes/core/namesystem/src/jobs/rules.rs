@@ -4,6 +4,7 @@
 
 use super::groups::may_edit_groups;
 use crate::backlog::rules::RuleSchedule;
+use crate::budget::Level;
 use crate::ops::conversion::encode::{obstacle_to, plan_conversion, start_encoding};
 use crate::ops::conversion::is_cold;
 use crate::transaction::Transaction;
@@ -48,7 +49,11 @@ impl RuleSweep {
     /// Returns the time and the directory of the next step.
     pub(crate) fn next(&self, ns: Reader<'_>, schedule: &RuleSchedule) -> Option<(Tick, InodeId)> {
         let rules = ns.tree().conversion_rules();
-        if rules.is_empty() || ns.state.format().upgrade.is_some() || !may_edit_groups(ns) {
+        if rules.is_empty()
+            || ns.state.format().upgrade.is_some()
+            || !may_edit_groups(ns)
+            || ns.has_reached(Level::Full)
+        {
             return None;
         }
         if let Some(pass) = &self.current {

@@ -1,6 +1,7 @@
 //! What operators and monitoring ask of a NameNode.
 
 use super::Namesystem;
+use crate::budget::{Budget, Level};
 use crate::ops::admin::{
     check_stop, current_fs_stats, datanode_report, find_block, get_blocks, set_balancer_bandwidth,
 };
@@ -13,8 +14,11 @@ use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::String;
 use hadal_namespace::state::View;
+use hadal_namespace::tree::footprint;
+use hadal_proto::activity::MemoryStats;
 use hadal_proto::admin::{NamenodeStats, NodeStatus, Request, Response, SafeModeAction};
 use hadal_proto::sharing::UserShares;
+use hadal_proto::sharing::{Holder, Resource, Shortage};
 use hadal_proto::upgrade::{OpenUpgrade, UpgradeStatus};
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{Epoch, FormatVersion, InodeId, Tick, TxId};
@@ -209,6 +213,12 @@ impl Namesystem {
         );
         inventory.snapshots = snapshots.all().len() as u64;
         inventory.snapshottable_directories = snapshots.directories().len() as u64;
+        stats.memory = Some(MemoryStats {
+            limit: self.config.memory.limit as u64,
+            namespace: footprint::total(self.state.tree()),
+            namespace_budget: self.budget.bytes,
+            retry_cache: self.state.retry().bytes() as u64,
+        });
         stats.last_written = self.applied();
         stats.last_applied = self.applied();
         stats.committed = self.committed();
@@ -218,6 +228,39 @@ impl Namesystem {
         #[cfg(debug_assertions)]
         stats.note.clone_from(&self.state.format().note);
         stats
+    }
+
+    /// Updates the namespace's memory budget. `of_peers` is the smallest that another NameNode can
+    /// afford, and `available` measures how many more bytes this process can get.
+    pub fn review_memory(
+        &mut self,
+        of_peers: Option<u64>,
+        available: impl FnOnce() -> Option<u64>,
+    ) {
+        let (tree, deletions) = (self.state.tree(), self.blocks.pending_deletions());
+        self.budget = Budget::reviewed(&self.config.memory, tree, deletions, of_peers, available);
+    }
+
+    /// Returns the footprint that this process has room for, if that is less than its share.
+    #[must_use]
+    pub fn memory_ceiling(&self) -> Option<u64> {
+        self.budget.ceiling
+    }
+
+    /// Describes the namespace's memory if it is nearly or completely used up.
+    #[must_use]
+    pub fn memory_shortage(&self) -> Option<Shortage> {
+        let ns = self.reader();
+        ns.has_reached(Level::Warning).then(|| Shortage {
+            resource: Resource::NamespaceMemory,
+            used: footprint::total(ns.tree()),
+            limit: self.budget.bytes,
+            is_exhausted: ns.has_reached(Level::Full),
+            holder: footprint::largest_owner(ns.tree()).map(|(user, amount)| Holder {
+                user: user.into(),
+                amount,
+            }),
+        })
     }
 
     /// Computes memory usage by walking the whole tree. This is slow, so avoid calling it often.

@@ -264,7 +264,9 @@ impl Namesystem {
 
     fn backlogged(&self, request: &Request) -> Option<Fault> {
         let bytes = self.barrier.uncommitted_bytes();
-        (bytes > UNCOMMITTED_BYTES_MAX && request.is_mutation()).then(|| {
+        // The journal writer and its connections hold copies.
+        let limit = UNCOMMITTED_BYTES_MAX.min(self.config.memory.edits / 4);
+        (bytes > limit && request.is_mutation()).then(|| {
             let message =
                 format!("too many bytes ({bytes}) are waiting for the journal; try again");
             Fault::new(FaultClass::Busy, message).with_value(BUSY_RETRY_MS)

@@ -1,8 +1,10 @@
 //! The `setPermission`, `setOwner`, `setTimes` and `setReplication` operations.
 
 use super::create::check_replication;
+use super::growth::check_new_owner;
 use super::invalid;
 use super::quota::check_replication_quota;
+use crate::budget::Level;
 use crate::transaction::Transaction;
 use crate::transaction::context::Context;
 use crate::transaction::reader::Reader;
@@ -55,10 +57,12 @@ pub(super) fn set_owner(
         .require(entry, Action::Chown { owner, group })?;
     let (old_owner, old_group) = tree.owner(entry.inode);
     let new_or_old = |new: &str, old: &str| if new.is_empty() { old } else { new }.to_string();
+    let (owner, group) = (new_or_old(owner, old_owner), new_or_old(group, old_group));
+    check_new_owner(tx.reader(), &owner, &group)?;
     let op = EditOp::SetOwner {
         inode,
-        owner: new_or_old(owner, old_owner),
-        group: new_or_old(group, old_group),
+        owner,
+        group,
     };
     tx.edit(context, op);
     Ok(Response::Done)
@@ -108,7 +112,10 @@ pub(crate) fn stale_access_time(
         .filter(|it| precision_ms > 0 && !it.is_in_snapshot)?
         .inode;
     let age_ms = wall_ms.saturating_sub(ns.tree().expect(inode).inode.accessed_ms());
-    (age_ms > precision_ms && !ns.tree().is_detached(inode)).then_some(inode)
+    // A snapshot would save the old time, and reads must not fill the namespace.
+    let lacks_memory =
+        || ns.has_reached(Level::Warning) && ns.tree().newest_containing(inode).is_some();
+    (age_ms > precision_ms && !ns.tree().is_detached(inode) && !lacks_memory()).then_some(inode)
 }
 
 /// Updates the access time of the file that `response` opens, unless the stored time is recent

@@ -2,6 +2,7 @@
 
 use super::access_keys::check_key_login;
 use super::delegation::check_token_login;
+use super::growth::check_growth;
 use super::{CallError, begin_call, respond_to_retry};
 use crate::parked::walks::CheckedSubtree;
 use crate::transaction::Transaction;
@@ -78,6 +79,7 @@ pub(crate) fn client_call(
                 .safe_mode_fault(&format!("{refusal}{path}"))
                 .into());
         }
+        check_growth(tx, context, &request)?;
     }
     let response = begin_call(tx, context, request, checked)?;
     if cfg!(debug_assertions)

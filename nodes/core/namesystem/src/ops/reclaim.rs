@@ -35,6 +35,7 @@ pub(crate) fn reclaim_batch(tx: &mut Transaction<'_>) {
 pub(crate) fn reclaim_deadline(ns: Reader<'_>, backlog: &Backlog) -> Option<Tick> {
     let can_run = ns.tree().has_garbage()
         && ns.may_edit_after(backlog.last_reclaim)
-        && !ns.blocks.has_backlog();
+        && !ns.blocks.has_backlog()
+        && !ns.budget.awaits_deletions;
     can_run.then_some(backlog.next_reclaim)
 }

@@ -2,6 +2,7 @@
 
 use super::context::Context;
 use crate::barrier::Barrier;
+use crate::budget::{Budget, Level};
 use crate::config::NamesystemConfig;
 use alloc::format;
 use alloc::string::String;
@@ -44,6 +45,7 @@ pub(crate) struct Reader<'a> {
     pub(crate) config: &'a NamesystemConfig,
     pub(crate) authorizer: &'a dyn Authorizer,
     pub(crate) role: &'a Role,
+    pub(crate) budget: &'a Budget,
     pub(crate) state: &'a State,
     pub(crate) blocks: &'a BlockManager,
     pub(crate) barrier: &'a Barrier,
@@ -57,6 +59,12 @@ impl<'a> Reader<'a> {
     /// Returns the txid of the last applied edit.
     pub(crate) fn applied(self) -> TxId {
         self.state.counters().txid
+    }
+
+    /// Returns whether the namespace takes at least this part of its memory.
+    #[inline]
+    pub(crate) fn has_reached(self, level: Level) -> bool {
+        self.budget.has_reached(level, self.tree())
     }
 
     /// Returns whether a job may write edits.

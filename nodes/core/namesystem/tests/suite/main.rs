@@ -19,6 +19,7 @@ mod files;
 mod first_block;
 mod forks;
 mod frozen;
+mod full_namespace;
 mod grace;
 mod ha;
 mod hdfs_answers;

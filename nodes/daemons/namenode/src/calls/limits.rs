@@ -8,8 +8,9 @@ use std::cell::Cell;
 /// The minimum time between two log lines about one limit.
 const LOG_INTERVAL_MS: u64 = 60_000;
 
-const ALL: [Limit; 5] = [
+const ALL: [Limit; 6] = [
     Limit::BlocksPerFile,
+    Limit::NamespaceMemory,
     Limit::RetryCache,
     Limit::WaitingCalls,
     Limit::LongCalls,
@@ -24,10 +25,15 @@ fn describe(limit: Limit) -> (&'static str, &'static str) {
             "a file cannot get more blocks; use larger blocks, or raise \
              namenode.max_blocks_per_file",
         ),
+        Limit::NamespaceMemory => (
+            "namespace_memory",
+            "calls are refused because the namespace is short of memory; delete files with \
+             -skipTrash, delete snapshots, or give every NameNode more memory",
+        ),
         Limit::RetryCache => (
             "retry_cache",
             "the retry cache is full and forgets results early, so a late retry could run twice; \
-             raise namenode.retry_cache_entries",
+             raise namenode.retry_cache_entries, or give the NameNodes more memory",
         ),
         Limit::WaitingCalls => (
             "waiting_calls",

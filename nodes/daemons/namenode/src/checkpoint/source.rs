@@ -41,7 +41,8 @@ impl<'a, E: Env> Source<'a, E> {
             memory: MemoryWatch::start(node, view.image_bytes()),
             digest,
             chunks: Cell::new(Some(Chunks {
-                saving: ImageSaving::new(node.env.clone(), ImageSource::new(view.clone())),
+                saving: ImageSaving::new(node.env.clone(), ImageSource::new(view.clone()))
+                    .within(node.config.namesystem.memory.edits / 2),
                 locations: None,
                 view,
             })),

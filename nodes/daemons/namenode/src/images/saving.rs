@@ -12,6 +12,8 @@ const IN_FLIGHT_PER_CORE: usize = 2;
 /// The maximum number of chunks to encode from one piece before waiting for them to be consumed.
 /// This bounds memory use, since a piece that contains a huge directory can be arbitrarily large.
 const CHUNKS_PER_STEP: usize = 8;
+/// The approximate size of that many chunks.
+const STEP_BYTES: usize = 2 << 20;
 
 /// The next chunks from a piece, and the remainder of the piece, if any.
 type Encoded = (Vec<(Section, Bytes)>, Option<ImagePiece>);
@@ -20,6 +22,7 @@ type Encoded = (Vec<(Section, Bytes)>, Option<ImagePiece>);
 pub struct ImageSaving<C> {
     compute: C,
     source: ImageSource,
+    in_flight_max: usize,
     in_flight: FuturesOrdered<LocalBoxFuture<'static, Encoded>>,
     encoded: std::vec::IntoIter<(Section, Bytes)>,
 }
@@ -28,11 +31,18 @@ impl<C: Compute> ImageSaving<C> {
     /// Creates an encoder positioned at the first chunk.
     pub fn new(compute: C, source: ImageSource) -> Self {
         Self {
+            in_flight_max: IN_FLIGHT_PER_CORE * compute.parallelism(),
             compute,
             source,
             in_flight: FuturesOrdered::new(),
             encoded: Vec::new().into_iter(),
         }
+    }
+
+    /// Uses fewer cores if their output would take more than `bytes`.
+    pub(crate) fn within(mut self, bytes: usize) -> Self {
+        self.in_flight_max = self.in_flight_max.min(bytes / STEP_BYTES).max(1);
+        self
     }
 
     /// Returns the next chunk, or `None` after the last one.
@@ -41,7 +51,7 @@ impl<C: Compute> ImageSaving<C> {
             if let Some(chunk) = self.encoded.next() {
                 return Some(chunk);
             }
-            while self.in_flight.len() < IN_FLIGHT_PER_CORE * self.compute.parallelism() {
+            while self.in_flight.len() < self.in_flight_max {
                 let Some(piece) = self.source.next_piece() else {
                     break;
                 };

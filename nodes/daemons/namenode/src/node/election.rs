@@ -147,6 +147,10 @@ pub(crate) async fn probe<E: Env>(node: Rc<Node<E>>) {
         {
             namesystem.expect_datanodes(expected);
         }
+        let of_peers = node.role.controller.read().peer_namespace_budget();
+        if let Some(namesystem) = node.namesystem.borrow_mut().as_mut() {
+            namesystem.review_memory(of_peers, || Some((node.config.memory)()?.available));
+        }
         let findings = node.findings();
         let is_starting = node.role.controller.is_cluster_starting(node.env.now());
         log.update(

@@ -276,7 +276,7 @@ impl<E: Env> Node<E> {
             epoch: namesystem.epoch(),
             datanodes,
             namespace_share,
-            namespace_ceiling: None,
+            namespace_ceiling: namesystem.memory_ceiling(),
         }
     }
 

@@ -4,6 +4,7 @@ use super::Node;
 use crate::calls::usage::CallUsage;
 use hadal_admission::front_ends;
 use hadal_env::Env;
+use hadal_namesystem::Namesystem;
 use hadal_proto::admin::{AdminProtocol, Response};
 use hadal_proto::datanode::Heartbeat;
 use hadal_proto::sharing::{NodeShortage, NodeUsage, Shortage, UserShares};
@@ -67,7 +68,14 @@ impl<E: Env> Node<E> {
 
     /// Returns what this NameNode itself is short of.
     fn shortages(&self) -> Vec<Shortage> {
-        Vec::new()
+        let mut shortages = Vec::new();
+        shortages.extend(
+            self.namesystem
+                .borrow()
+                .as_ref()
+                .and_then(Namesystem::memory_shortage),
+        );
+        shortages
     }
 
     fn forget_stale_usage(&self, now: Tick) {

@@ -1,0 +1,180 @@
+//! Refuses the calls that would make the namespace outgrow its memory.
+//!
+//! Only clients' mutations are checked. Replay, block reports, lease renewals, recoveries and the
+//! retries of finished calls never get here.
+
+use crate::budget::Level;
+use crate::output::Limit;
+use crate::transaction::Transaction;
+use crate::transaction::context::Context;
+use crate::transaction::reader::Reader;
+use alloc::format;
+use alloc::string::String;
+use hadal_namespace::access::Intent;
+use hadal_namespace::tree::{Entry, footprint};
+use hadal_proto::client::Request;
+use hadal_proto::{Fault, FaultClass, JavaException};
+
+/// How long a caller should wait while memory is being freed.
+const FREEING_RETRY_MS: u64 = 200;
+
+/// Checks that there is memory for a mutation.
+#[inline]
+pub(super) fn check_growth(
+    tx: &mut Transaction<'_>,
+    context: Context<'_>,
+    request: &Request,
+) -> Result<(), Fault> {
+    if !tx.budget.delays_deletes && !tx.reader().has_reached(Level::Full) {
+        return Ok(());
+    }
+    check_during_shortage(tx.reader(), context, request)
+        .inspect_err(|_| tx.limit_reached(Limit::NamespaceMemory))
+}
+
+#[cold]
+fn check_during_shortage(
+    ns: Reader<'_>,
+    context: Context<'_>,
+    request: &Request,
+) -> Result<(), Fault> {
+    let freeing = || {
+        let message = "the NameNode is short of memory, and is still freeing deleted files; \
+             try again, and if this lasts, check that all DataNodes are working";
+        Err(Fault::new(FaultClass::Busy, message).with_value(FREEING_RETRY_MS))
+    };
+    if ns.budget.delays_deletes && frees_blocks(ns, context, request) {
+        return freeing();
+    }
+    let Some(level) = refused_from(ns, context, request).filter(|it| ns.has_reached(*it)) else {
+        return Ok(());
+    };
+    // A call that follows a large delete must not fail just because it came too soon.
+    if ns.tree().has_garbage() || !ns.tree().retired().is_empty() {
+        return freeing();
+    }
+    let remedy = match level {
+        Level::Exceeded => "A snapshot would keep this path, so delete snapshots first",
+        _ => "Delete files with -skipTrash, delete snapshots",
+    };
+    Err(exceeded(format!(
+        "The namespace is full: it takes {} of the {} MiB of memory that every NameNode and its \
+         host can spare, and stops growing at {}%. {remedy}, or give the NameNodes more memory",
+        footprint::total(ns.tree()) >> 20,
+        ns.budget.bytes >> 20,
+        Level::Full as u8,
+    )))
+}
+
+/// Returns the level from which a mutation is refused, or `None` if it never is.
+fn refused_from(ns: Reader<'_>, context: Context<'_>, request: &Request) -> Option<Level> {
+    let target = || target_of(ns, context, request);
+    // A change that takes no memory by itself still makes a snapshot save the old state.
+    let in_snapshot = |level| {
+        let entry = target()?;
+        ns.tree().newest_containing(entry.id).map(|_| level)
+    };
+    match request {
+        // These free memory, or finish what the footprint already includes.
+        Request::Complete { .. }
+        | Request::Fsync { .. }
+        | Request::AbandonBlock { .. }
+        | Request::UpdateBlockForPipeline { .. }
+        | Request::UpdatePipeline { .. }
+        | Request::RecoverLease { .. }
+        | Request::ReleaseLease { .. }
+        | Request::Discard { .. }
+        | Request::CommitPart { .. }
+        | Request::AbortUpload { .. }
+        | Request::DeleteSnapshot { .. }
+        | Request::DisallowSnapshot { .. }
+        | Request::DeleteBucket { .. }
+        | Request::RenewDelegationToken { .. }
+        | Request::CancelDelegationToken { .. }
+        | Request::RevokeAccessKey { .. }
+        | Request::SatisfyStoragePolicy { .. } => None,
+        // Only superusers make these, and a quota is how they stop a runaway job.
+        Request::SetQuota { .. }
+        | Request::SetTypeQuota { .. }
+        | Request::SetPolicyState { .. }
+        | Request::FinalizeImport
+        | Request::AbandonImport => None,
+        Request::Delete { .. } | Request::DeleteObject { .. } => in_snapshot(Level::Exceeded),
+        Request::SetPermission { .. }
+        | Request::SetOwner { .. }
+        | Request::SetTimes { .. }
+        | Request::RemoveAcl { .. }
+        | Request::RemoveDefaultAcl { .. }
+        | Request::UnsetStoragePolicy { .. }
+        | Request::UnsetErasureCodingPolicy { .. } => in_snapshot(Level::ReserveUsed),
+        Request::SetReplication { replication, .. } => {
+            match target()?.inode.file()?.replication < *replication {
+                true => Some(Level::Full),
+                false => in_snapshot(Level::ReserveUsed),
+            }
+        }
+        Request::Mkdirs { .. } if target().is_some() => in_snapshot(Level::ReserveUsed),
+        // Hadoop's client asks for a small file's only block when the file is closed.
+        Request::AddBlock { inode, .. }
+            if ns
+                .tree()
+                .file(*inode)
+                .is_some_and(|it| it.blocks.is_empty()) =>
+        {
+            None
+        }
+        // Running jobs need these to finish and commit their output, and readers need tokens. An
+        // inode that loses an attribute may need its own copy of those that it shared.
+        Request::AddBlock { .. }
+        | Request::Publish { .. }
+        | Request::CompleteUpload { .. }
+        | Request::Rename { .. }
+        | Request::Move { .. }
+        | Request::Concat { .. }
+        | Request::Truncate { .. }
+        | Request::RemoveXAttr { .. }
+        | Request::RemoveAclEntries { .. }
+        | Request::GetDelegationToken { .. } => Some(Level::ReserveUsed),
+        _ => Some(Level::Full),
+    }
+}
+
+/// Returns whether a call may add to the replicas that DataNodes have to delete.
+fn frees_blocks(ns: Reader<'_>, context: Context<'_>, request: &Request) -> bool {
+    matches!(
+        request,
+        Request::Delete { .. }
+            | Request::Truncate { .. }
+            | Request::Create {
+                overwrite: true,
+                ..
+            }
+    ) && target_of(ns, context, request).is_some_and(|it| {
+        it.inode.child_count() > 0 || it.inode.file().is_some_and(|file| !file.blocks.is_empty())
+    })
+}
+
+/// Returns the inode at a call's first path, if the caller may know that it exists.
+fn target_of<'a>(ns: Reader<'a>, context: Context<'a>, request: &'a Request) -> Option<Entry<'a>> {
+    let path = request.paths().into_iter().find_map(|it| it.single())?;
+    let checker = ns.checker(context).unrecorded();
+    checker.resolve(path, Intent::Write).ok()?.target()
+}
+
+/// Limits the table of owners, which no delete shrinks.
+pub(super) fn check_new_owner(ns: Reader<'_>, owner: &str, group: &str) -> Result<(), Fault> {
+    let limit = ns.budget.bytes / 32;
+    match footprint::of_owners_with_new(ns.tree(), owner, group) {
+        Some(bytes) if bytes > limit => Err(exceeded(format!(
+            "Cannot add the owner {owner}:{group}, because the pairs of owners and groups already \
+             take {bytes} bytes of memory, and the limit is {limit}. Use an existing pair, or give \
+             every NameNode more memory"
+        ))),
+        _ => Ok(()),
+    }
+}
+
+/// Builds a fault that no client retries or fails over for.
+fn exceeded(message: String) -> Fault {
+    Fault::new(FaultClass::QuotaExceeded, message).thrown_as(JavaException::NameQuota)
+}

@@ -1,0 +1,159 @@
+//! A namespace stops growing before it runs out of memory, and deletes let it grow again.
+
+use crate::snapshots::{create_snapshot, delete_snapshot};
+use crate::support::{
+    World, chmod, chown, config, create, delete, locations, mkdirs, reload, rename, renew,
+    set_replication,
+};
+use crate::xattrs;
+use hadal_namesystem::{Caller, Namesystem, NamesystemConfig};
+use hadal_proto::FaultClass;
+use hadal_proto::activity::MemoryStats;
+use hadal_proto::client::Request;
+use hadal_types::NamenodeMemory;
+
+const BUDGET: u64 = 100_000;
+const FILES: usize = 400;
+
+/// Returns a namespace that is about a third full.
+fn small() -> World {
+    let mut world = World::with(NamesystemConfig {
+        memory: NamenodeMemory {
+            namespace: BUDGET as usize,
+            retry_cache: 10_000,
+            calls: 0,
+            ..NamenodeMemory::default()
+        },
+        inodes_per_step: 100,
+        ..config()
+    });
+    world.mkdirs("/job");
+    world.ok(Request::AllowSnapshot {
+        path: "/job".into(),
+    });
+    for number in 0..FILES {
+        world.touch(&file(number));
+    }
+    world
+}
+
+fn file(number: usize) -> String {
+    format!("/job/{number}")
+}
+
+fn long(number: usize) -> String {
+    format!("/job/{number:x>250}")
+}
+
+fn memory(ns: &Namesystem) -> MemoryStats {
+    ns.namenode_stats().memory.unwrap()
+}
+
+/// Makes calls until one is refused, and returns how many succeeded.
+fn fill(world: &mut World, request: impl Fn(usize) -> Request) -> usize {
+    let count = (0..FILES).find(|it| world.call(request(*it)).is_err());
+    let count = count.unwrap_or_else(|| panic!("{:?} is never refused", request(0)));
+    world.assert_fails(request(count), FaultClass::QuotaExceeded, "memory");
+    world.ns.view().verify().unwrap();
+    let used = memory(&world.ns).namespace;
+    for other in [reload(&world.ns), world.replayed()] {
+        assert_eq!(memory(&other).namespace, used);
+    }
+    count
+}
+
+fn assert_recovers(world: &mut World) {
+    world.ok(delete("/job", true));
+    world.advance(1_000);
+    assert!(memory(&world.ns).namespace < BUDGET / 10);
+    assert_eq!(world.ns.memory_shortage(), None);
+    world.mkdirs("/after");
+}
+
+#[test]
+fn each_kind_of_growth_stops_and_a_delete_undoes_it() {
+    let kinds: [fn(usize) -> Request; 5] = [
+        |it| mkdirs(&long(it)),
+        |it| create(&format!("/job/open{it}")),
+        |it| rename(&file(it), &long(it), false),
+        |it| xattrs::set(&file(it), "user.a", &long(it)),
+        |it| chown(&file(it), &it.to_string(), ""),
+    ];
+    for kind in kinds {
+        let mut world = small();
+        fill(&mut world, kind);
+        assert!(memory(&world.ns).namespace < BUDGET);
+        assert_recovers(&mut world);
+    }
+}
+
+#[test]
+fn snapshots_and_their_records_count() {
+    let mut world = small();
+    let count = fill(&mut world, |it| create_snapshot("/job", &it.to_string()));
+    for name in 1..count {
+        world.ok(delete_snapshot("/job", &name.to_string()));
+    }
+    fill(&mut world, |it| chmod(&file(it), 0o600));
+    let before = memory(&world.ns).namespace;
+    world.wall_ms += 2 * config().access_time_precision_ms;
+    world.ok(locations(&file(FILES - 1)));
+    assert_eq!(memory(&world.ns).namespace, before);
+    assert!(fill(&mut world, |it| delete(&file(it), false)) > 0);
+    world.ok(delete_snapshot("/job", "0"));
+    assert_recovers(&mut world);
+}
+
+#[test]
+fn full_namespace_names_its_largest_owner_and_lets_work_finish() {
+    let mut world = small();
+    let inode = world.open("/open");
+    let (careless, mut warnings) = (Caller::superuser("careless"), 0);
+    for number in 0..FILES {
+        let shortage = world.ns.memory_shortage();
+        let is_refused = world.call_as(&careless, 2, mkdirs(&long(number))).is_err();
+        assert_eq!(
+            is_refused,
+            shortage.as_ref().is_some_and(|it| it.is_exhausted)
+        );
+        if let Some(shortage) = shortage {
+            assert_eq!(shortage.holder.unwrap().user, "careless");
+            warnings += usize::from(!is_refused);
+        }
+    }
+    assert!(warnings > 10);
+    assert!(memory(&world.ns).retry_cache <= 10_000 + BUDGET / 20);
+    world.assert_fails(
+        set_replication("/open", 9),
+        FaultClass::QuotaExceeded,
+        "-skipTrash",
+    );
+    world.mkdirs("/job");
+    world.ok(renew(&[inode]));
+    world.ok(rename(&file(0), "/committed", false));
+    world.ok(Request::Complete {
+        path: "/open".into(),
+        inode,
+        last: None,
+    });
+}
+
+#[test]
+fn growth_waits_while_a_large_delete_is_reclaimed() {
+    let mut world = small();
+    world.ns.review_memory(Some(BUDGET / 10), || None);
+    world.ok(delete("/job", true));
+    world.assert_fails(mkdirs("/after"), FaultClass::Busy, "freeing");
+    world.advance(1_000);
+    world.mkdirs("/after");
+}
+
+#[test]
+fn measured_shortage_stops_growth_but_not_recovery() {
+    let mut world = small();
+    world.ns.review_memory(None, || Some(0));
+    assert_eq!(fill(&mut world, |it| mkdirs(&long(it))), 0);
+    assert_recovers(&mut world);
+    world.ns.review_memory(None, || Some(0));
+    world.mkdirs("/later");
+}
