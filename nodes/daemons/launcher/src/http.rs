@@ -10,11 +10,12 @@ use hadal_client_core::{ClientOptions, KeySource, NamenodeAddress, ReadFrom};
 use hadal_config::config::{Config, Member};
 use hadal_config::hadoop_site;
 use hadal_hadoop::access::Access;
-use hadal_http::{ConnectionLimits, Kerberos, Server};
+use hadal_http::{ConnectionLimits, Kerberos, Server, ServerMemory};
 use hadal_kms::Login;
 use hadal_namenode::ViewBorrower;
 use hadal_proto::topology::ClientRacks;
 use hadal_quic::Identity;
+use hadal_types::{DatanodeMemory, JournalnodeMemory, Role};
 use hadal_webhdfs::DataPath;
 use std::net::SocketAddr;
 
@@ -244,6 +245,14 @@ fn web(
     })
 }
 
+fn memory(config: &Config, identity: &Identity) -> ServerMemory {
+    ServerMemory::new(match identity.principal().role {
+        Role::Namenode => crate::namenode::memory(config).http,
+        Role::Datanode => DatanodeMemory::new(config.memory.limit_bytes()).http,
+        _ => JournalnodeMemory::new(config.memory.limit_bytes()).http,
+    })
+}
+
 /// Callers start the node only after this returns, so a port conflict aborts startup instead of
 /// stopping a running node.
 fn bind(
@@ -272,6 +281,7 @@ fn bind(
         control: budget.http_control,
         data: config.hadoop.http_connections_max.max(1) as usize,
         descriptors: budget.clients.clone(),
+        memory: memory(config, identity),
     };
     Server::bind(
         address,

@@ -8,6 +8,8 @@ use hadal_hadoop::access::{Access, HadoopProtocol, Origin};
 
 /// The default user for clients that do not specify one (HDFS: `hadoop.http.staticuser.user`).
 pub const STATIC_USER: &str = "dr.who";
+/// The longest unchecked name that may appear in `status`, in bytes.
+const CLAIMED_NAME_MAX: usize = 255;
 /// The punctuation that directory services put in user names.
 const PUNCTUATION: &str = ".-+'$@";
 
@@ -38,6 +40,16 @@ pub fn admit(
         None => access.admit(client, protocol, &user, None),
     };
     admitted.map_err(|refusal| RemoteException::new(AUTHORIZATION, refusal.to_string()))
+}
+
+/// Returns the user that a query names, without checking whether to accept the name.
+pub(crate) fn claimed_user(query: &str) -> Option<String> {
+    let parameters = Parameters::parse(query).ok()?;
+    let name = ["doas", "user.name", "ugi"]
+        .into_iter()
+        .find_map(|it| parameters.text(it))?;
+    let user = parse_user("user.name", name, |it| Ok(it.into())).ok();
+    user.filter(|it| it.len() <= CLAIMED_NAME_MAX)
 }
 
 /// Returns the user in `doas`, if that is someone other than `user`. The NameNode decides whether

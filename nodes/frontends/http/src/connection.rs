@@ -5,6 +5,7 @@ use crate::authentication::{Authenticator, KerberosEnabled, Refusal};
 use crate::cors::{self, AllowedOrigins, FromAllowedOrigin};
 use crate::data_threads::{Placement, Socket};
 use crate::interim::{Interim, InterimStream};
+use crate::memory::{SMALL_BUFFER_BYTES, SMALL_READ_BYTES, limit_unsent};
 use crate::probes::Probe;
 use crate::tls::Https;
 use crate::upload::{Upload, finish};
@@ -14,7 +15,7 @@ use axum::extract::Request;
 use axum::http::header::{AUTHORIZATION, CACHE_CONTROL};
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
 use axum::response::{IntoResponse, Response};
-use hadal_auth::PendingConnection;
+use hadal_auth::{PendingConnection, PendingConnections};
 use hadal_hadoop::access::Origin;
 use hadal_quic::Limit;
 use hyper::body::Incoming;
@@ -27,13 +28,16 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
-use tokio::sync::Notify;
-use tokio::time::timeout;
+use tokio::sync::{Notify, Semaphore};
+use tokio::time::{sleep, timeout};
 use tower_service::Service;
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a client has to send the headers of its next request.
 pub(crate) const HEAD_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a connection is safe from eviction once it has logged in, or needs no login. During a
+/// flood of idle connections, this also sets the rate at which others are accepted.
+const GRACE_PERIOD: Duration = Duration::from_millis(250);
 
 /// What a server offers on each of its connections.
 #[derive(Clone)]
@@ -42,6 +46,9 @@ pub(crate) struct Site {
     pub(crate) origins: AllowedOrigins,
     pub(crate) https: Option<Https>,
     pub(crate) authenticator: Option<Arc<Authenticator>>,
+    pub(crate) large_buffers: Arc<Semaphore>,
+    /// The connections that have stayed on the control thread beyond their grace period.
+    pub(crate) lingering: (Arc<PendingConnections>, Limit),
 }
 
 /// A plain or encrypted socket. As a trait object, it lets hyper be compiled once for both.
@@ -54,7 +61,7 @@ pub(crate) struct Connection {
     site: Site,
     origin: Origin,
     placement: Arc<Placement>,
-    /// Notified when a request is accepted, which protects the connection from eviction.
+    /// Notified when a request is accepted, which ends the login.
     accepted: Notify,
     /// Why the last request was challenged. Most logins start with a challenge, so it is logged
     /// only if the client does not answer it.
@@ -78,15 +85,17 @@ impl Connection {
         stream: TcpStream,
         login: Option<(PendingConnection, Limit)>,
     ) -> io::Result<()> {
+        let is_evicted =
+            async { self.is_evicted_before_login(login).await || self.is_evicted_later().await };
         tokio::select! {
             biased;
-            true = self.is_evicted(login) => Ok(()),
+            true = is_evicted => Ok(()),
             outcome = Arc::clone(&self).serve(stream) => outcome,
         }
     }
 
     /// Waits until a request is accepted, or the connection must make room for another one.
-    async fn is_evicted(&self, login: Option<(PendingConnection, Limit)>) -> bool {
+    async fn is_evicted_before_login(&self, login: Option<(PendingConnection, Limit)>) -> bool {
         let Some((mut login, limit)) = login else {
             return false;
         };
@@ -101,11 +110,35 @@ impl Connection {
         }
     }
 
+    /// Waits until the connection makes a data request, or must make room for another one. Every
+    /// client starts on the control thread, so idle connections there would lock out all users.
+    async fn is_evicted_later(&self) -> bool {
+        let ((table, limit), address) = (&self.site.lingering, self.origin.address);
+        let evicted = async {
+            sleep(GRACE_PERIOD).await;
+            table.enter(address).evicted().await;
+            limit.record_hit(format_args!("closed a connection from {address}"));
+        };
+        tokio::select! {
+            biased;
+            () = self.placement.released.notified() => false,
+            () = evicted => true,
+        }
+    }
+
     async fn serve(self: Arc<Self>, stream: TcpStream) -> io::Result<()> {
+        let (mut builder, mut read_max) = (http1::Builder::new(), usize::MAX);
+        let large_buffers = Arc::clone(&self.site.large_buffers).try_acquire_owned();
+        if large_buffers.is_err() {
+            builder.max_buf_size(SMALL_BUFFER_BYTES);
+            read_max = SMALL_READ_BYTES;
+            limit_unsent(&stream)?;
+        }
         let interim = Arc::<Interim>::default();
         let stream = InterimStream {
             stream: self.handshake(stream).await?,
             interim: Arc::clone(&interim),
+            read_max,
         };
         let service = service_fn(move |mut request: Request<Incoming>| {
             request.extensions_mut().insert(Peer(self.origin));
@@ -116,7 +149,7 @@ impl Connection {
                 Ok::<_, Infallible>(interim.during(request.map(Body::new), respond).await)
             }
         });
-        http1::Builder::new()
+        builder
             .timer(TokioTimer::new())
             .header_read_timeout(HEAD_TIMEOUT)
             .serve_connection(TokioIo::new(stream), service)

@@ -3,7 +3,9 @@
 //! Health checks and data share a port, so only a request can tell them apart. The whole connection
 //! moves, because encrypting and copying a body costs more than producing it. It never moves back.
 
+use crate::control_routes::payer;
 use crate::exception::RemoteException;
+use crate::shared_limit::{Share, SharedLimit};
 use axum::Extension;
 use axum::extract::Request;
 use axum::http::header::CONNECTION;
@@ -11,6 +13,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use futures_util::future::BoxFuture;
 use hadal_hadoop::exception::RETRIABLE;
+use hadal_proto::sharing::Resource;
 use hadal_quic::Limit;
 use std::io::{self, ErrorKind, IoSlice};
 use std::pin::Pin;
@@ -21,26 +24,65 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, OwnedSemaphorePermit, SetOnce};
-use tokio::time::timeout;
 
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(300);
+/// What limits a server's connections.
+pub(crate) const SETTINGS: &str =
+    "hadoop.http_connections_max, memory.limit and the open file limit";
+const CLIENT: &str = "a WebHDFS client";
+
+/// A limit on connections, and the copy of it that provides the metrics and the log lines.
+#[derive(Clone)]
+struct Connections {
+    by_user: Arc<SharedLimit>,
+    published: Limit,
+}
+
+/// The permit is dropped first, so it is free by the time that the share is granted again.
+type Slot = (OwnedSemaphorePermit, Share);
+
+impl Connections {
+    fn new(name: &'static str, resource: Option<Resource>, max: usize) -> Self {
+        Self {
+            by_user: SharedLimit::new(resource, max, QUEUE_TIMEOUT),
+            published: Limit::new(name, SETTINGS, max).published(),
+        }
+    }
+
+    fn try_take(&self, user: &Arc<str>) -> Option<Slot> {
+        let Some(share) = self.by_user.try_take(user, 1) else {
+            self.published
+                .record_hit(format_args!("no room for another connection of {user}"));
+            return None;
+        };
+        Some((self.published.try_acquire(CLIENT)?, share))
+    }
+
+    async fn take(&self, user: &Arc<str>) -> Option<Slot> {
+        let share = self.by_user.take(user, 1).await?;
+        Some((self.published.try_acquire(CLIENT)?, share))
+    }
+}
 
 /// The threads that serve data routes, and the limits on their connections.
 #[derive(Clone)]
 pub(crate) struct DataThreads {
     runtime: Handle,
-    waiting: Limit,
-    serving: Limit,
+    waiting: Connections,
+    serving: Connections,
     descriptors: Limit,
 }
 
 impl DataThreads {
-    pub(crate) fn new(runtime: Handle, max: usize, descriptors: Limit) -> Self {
-        let limit = |name| Limit::new(name, "hadoop.http_connections_max", max).published();
+    /// Serves `max` connections and queues as many again, if memory has `room` for all of them.
+    pub(crate) fn new(runtime: Handle, max: usize, room: usize, descriptors: Limit) -> Self {
+        // The same user may hold three quarters of the descriptors through Hadoop's protocols.
+        let room = room.min(descriptors.max().div_ceil(4));
+        let serving = max.min(room - room / 8);
         Self {
             runtime,
-            waiting: limit("webhdfs_waiting_connections"),
-            serving: limit("webhdfs_connections"),
+            waiting: Connections::new("webhdfs_waiting_connections", None, max.min(room - serving)),
+            serving: Connections::new("webhdfs_connections", Some(Resource::Connections), serving),
             descriptors,
         }
     }
@@ -51,9 +93,11 @@ pub(crate) struct Placement {
     threads: DataThreads,
     /// A connection counts toward one limit at a time: the control thread's, the queue's, or the
     /// data threads'. Data connections therefore never keep a health check from being accepted.
-    permit: Mutex<OwnedSemaphorePermit>,
-    /// Set once the connection counts toward the data threads' limit.
-    descriptor: OnceLock<OwnedSemaphorePermit>,
+    permit: Mutex<Option<OwnedSemaphorePermit>>,
+    /// Notified when the connection has returned that permit of the control thread.
+    pub(crate) released: Notify,
+    /// Counts against the user of the first data request. The permit is for the file descriptor.
+    slot: OnceLock<(Slot, OwnedSemaphorePermit)>,
     must_move: Notify,
     has_moved: SetOnce<()>,
 }
@@ -63,8 +107,9 @@ impl Placement {
     pub(crate) fn new(threads: DataThreads, permit: OwnedSemaphorePermit) -> Arc<Self> {
         Arc::new(Self {
             threads,
-            permit: Mutex::new(permit),
-            descriptor: OnceLock::new(),
+            permit: Mutex::new(Some(permit)),
+            released: Notify::new(),
+            slot: OnceLock::new(),
             must_move: Notify::new(),
             has_moved: SetOnce::new(),
         })
@@ -84,17 +129,22 @@ impl Placement {
     }
 
     /// Completes on a data thread, or returns `None` if there is no room.
-    async fn move_to_data_threads(&self) -> Option<()> {
-        const CLIENT: &str = "a WebHDFS client";
-        if self.descriptor.get().is_some() {
-            return Some(());
-        }
-        let descriptor = self.threads.descriptors.try_acquire(CLIENT)?;
-        let hold = |permit| *self.permit.lock().unwrap_or_else(PoisonError::into_inner) = permit;
-        hold(self.threads.waiting.try_acquire(CLIENT)?);
-        let turn = self.threads.serving.acquire(CLIENT);
-        hold(timeout(QUEUE_TIMEOUT, turn).await.ok()?);
-        self.descriptor.get_or_init(|| descriptor);
+    async fn move_to_data_threads(&self, user: &Arc<str>) -> Option<()> {
+        let threads = &self.threads;
+        let descriptor = threads.descriptors.try_acquire(CLIENT)?;
+        let release = || {
+            *self.permit.lock().unwrap_or_else(PoisonError::into_inner) = None;
+            self.released.notify_one();
+        };
+        let slot = if let Some(slot) = threads.serving.try_take(user) {
+            release();
+            slot
+        } else {
+            let _waiting = threads.waiting.try_take(user)?;
+            release();
+            threads.serving.take(user).await?
+        };
+        self.slot.get_or_init(|| (slot, descriptor));
         self.leave_control_thread().await;
         Some(())
     }
@@ -113,12 +163,17 @@ pub(crate) async fn on_data_threads(
     request: Request,
     next: Next,
 ) -> Response {
-    if placement.move_to_data_threads().await.is_some() {
-        return next.run(request).await;
+    if placement.slot.get().is_none() {
+        let user = payer(&request);
+        if placement.move_to_data_threads(&user).await.is_none() {
+            // Close without draining the body, which would occupy the control thread.
+            let message =
+                format!("this server has too many connections for {user}; open fewer at once");
+            let busy = RemoteException::new(RETRIABLE, message);
+            return ([(CONNECTION, "close")], busy).into_response();
+        }
     }
-    // Close without draining the body, which would occupy the control thread.
-    let busy = RemoteException::new(RETRIABLE, "this server has too many connections");
-    ([(CONNECTION, "close")], busy).into_response()
+    next.run(request).await
 }
 
 /// A socket that follows its connection. Tokio ties a socket to the runtime that registered it, so

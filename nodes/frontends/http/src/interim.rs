@@ -88,6 +88,8 @@ fn watched(body: Body, progress: Arc<BodyProgress>) -> Body {
 pub(crate) struct InterimStream<S> {
     pub(crate) stream: S,
     pub(crate) interim: Arc<Interim>,
+    /// The most bytes to return from one read.
+    pub(crate) read_max: usize,
 }
 
 impl<S: AsyncWrite + Unpin> InterimStream<S> {
@@ -109,7 +111,14 @@ impl<S: AsyncRead + Unpin> AsyncRead for InterimStream<S> {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_read(cx, buffer)
+        if buffer.remaining() <= self.read_max {
+            return Pin::new(&mut self.stream).poll_read(cx, buffer);
+        }
+        let mut part = ReadBuf::new(buffer.initialize_unfilled_to(self.read_max));
+        ready!(Pin::new(&mut self.stream).poll_read(cx, &mut part))?;
+        let length = part.filled().len();
+        buffer.advance(length);
+        Poll::Ready(Ok(()))
     }
 }
 
@@ -167,6 +176,7 @@ mod tests {
             let stream = TokioIo::new(InterimStream {
                 stream,
                 interim: Arc::clone(&interim),
+                read_max: 5,
             });
             let service = service_fn(|request: Request<Incoming>| async {
                 io::Result::Ok(interim.during(request.map(Body::new), slow).await)

@@ -10,6 +10,7 @@
 //! * `server`: starts the threads and accepts connections
 //! * `connection`: the TLS handshake, and a login for each request
 //! * `data_threads`: moves a connection off the control thread
+//! * `control_routes`: fair shares of the control thread
 //! * `authentication`: chooses and checks a request's credential
 //! * `cookie`: stands in for a Kerberos ticket
 //! * `grant`: authenticates a redirected client
@@ -21,6 +22,8 @@
 //! * `probes`: the endpoints that need no login
 //! * `tls`: certificates
 //! * `reverse_dns`: host names for HTTPS URLs
+//! * `shared_limit`: limits with a queue for each user
+//! * `memory`: the division of the server's memory
 //! * `upload`: request bodies
 //! * `parameters`: Hadoop's URL syntax, which carries credentials too
 //! * `exception`: Hadoop's error format
@@ -29,6 +32,7 @@
 mod access;
 mod authentication;
 mod connection;
+mod control_routes;
 mod cookie;
 mod cors;
 mod data_threads;
@@ -36,10 +40,12 @@ pub mod exception;
 mod grant;
 mod hosts;
 mod interim;
+mod memory;
 pub mod parameters;
 mod probes;
 mod reverse_dns;
 mod server;
+mod shared_limit;
 mod tls;
 pub mod upload;
 pub mod url_token;
@@ -50,7 +56,9 @@ pub use authentication::{
 };
 pub use grant::GRANT;
 pub use hosts::Hosts;
+pub use memory::{ServerMemory, limit_unsent};
 pub use probes::Probe;
 pub use reverse_dns::ReverseDns;
-pub use server::{ConnectionLimits, Server};
+pub use server::{ConnectionLimits, Server, data_thread_count};
+pub use shared_limit::{Share, SharedLimit, UNCOUNTED_MAX};
 pub use tls::Https;

@@ -2,8 +2,10 @@
 
 use crate::authentication::{Authenticator, Kerberos};
 use crate::connection::{Connection, HEAD_TIMEOUT, Site};
+use crate::control_routes;
 use crate::cors::AllowedOrigins;
-use crate::data_threads::{DataThreads, Placement, on_data_threads};
+use crate::data_threads::{DataThreads, Placement, SETTINGS, on_data_threads};
+use crate::memory::ServerMemory;
 use crate::tls::Https;
 use axum::{Router, middleware};
 use hadal_auth::PendingConnections;
@@ -20,6 +22,7 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::{Builder, Runtime};
+use tokio::sync::Semaphore;
 
 /// Length of the kernel's queue of connections that wait to be accepted, which the kernel lowers to
 /// `net.core.somaxconn`. The default of 128 overflows when a job's tasks connect at once, and each
@@ -45,6 +48,8 @@ pub struct ConnectionLimits {
     /// The file descriptors that data connections share with other front ends. The control thread
     /// does not depend on them, so that an overloaded node can still be monitored.
     pub descriptors: Limit,
+    /// Lowers the maximums to what fits.
+    pub memory: ServerMemory,
 }
 
 /// A node's HTTP server, before it starts.
@@ -159,8 +164,19 @@ impl Server {
         drop(entered);
 
         control.block_on(async {
+            let memory = self.limits.memory;
+            let max = self.limits.control.min(memory.control_connections);
+            // Together with the unfinished logins, these leave room for new connections.
+            let is_secure = self.https.is_some() || authenticator.is_some();
+            let lingering = if is_secure { max / 4 } else { max / 2 }.max(1);
+            let pages = (self.control)().map_err(io::Error::other)?;
             let site = Site {
-                routes: data_routes.merge((self.control)().map_err(io::Error::other)?),
+                routes: data_routes.merge(control_routes::limited(pages, memory.pages)),
+                large_buffers: Arc::new(Semaphore::new(memory.large_buffers)),
+                lingering: (
+                    PendingConnections::new(lingering),
+                    Limit::uncounted("http_idle_connections", SETTINGS, lingering).published(),
+                ),
                 https: self.https,
                 origins: self.origins,
                 authenticator,
@@ -169,16 +185,17 @@ impl Server {
             let threads = DataThreads::new(
                 data.handle().clone(),
                 self.limits.data,
+                memory.data_connections,
                 self.limits.descriptors,
             );
             started();
-            accept_connections(listener, site, threads, self.limits.control).await
+            accept_connections(listener, site, threads, max, is_secure).await
         })
     }
 }
 
 /// One per CPU, up to a limit that leaves most of a large host to the node's shards.
-pub(crate) fn data_thread_count() -> usize {
+pub fn data_thread_count() -> usize {
     Cores.parallelism().clamp(2, 8)
 }
 
@@ -196,12 +213,11 @@ async fn accept_connections(
     site: Site,
     threads: DataThreads,
     max: usize,
+    is_secure: bool,
 ) -> ! {
-    let setting = "hadoop.http_connections_max and the open file limit";
-    let permits = Limit::new(CONNECTIONS_LIMIT, setting, max).published();
+    let permits = Limit::new(CONNECTIONS_LIMIT, SETTINGS, max).published();
     // Connections that have not had a request accepted yet must not be able to fill the server.
-    let logins = Limit::uncounted("http_logins", setting, max - max / 3).published();
-    let is_secure = site.https.is_some() || site.authenticator.is_some();
+    let logins = Limit::uncounted("http_logins", SETTINGS, max - max / 3).published();
     let pending = is_secure.then(|| PendingConnections::new(logins.max()));
     loop {
         let permit = permits.acquire("new HTTP clients").await;

@@ -3,7 +3,7 @@
 use crate::exception::RemoteException;
 use axum::body::{Body, BodyDataStream};
 use axum::extract::Request;
-use axum::http::header::{CONNECTION, CONTENT_TYPE, EXPECT};
+use axum::http::header::{CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, EXPECT};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue};
 use axum::response::{IntoResponse, Response};
@@ -28,6 +28,8 @@ pub struct Upload {
     /// Whether the client is waiting for permission to send (`Expect: 100-continue`). Reading the
     /// body grants that permission.
     expects_continue: bool,
+    /// The length in bytes, if the client has announced it.
+    pub length: Option<usize>,
 }
 
 impl Upload {
@@ -35,6 +37,9 @@ impl Upload {
         Self {
             data: body.into_data_stream(),
             expects_continue: headers.contains_key(EXPECT),
+            length: headers
+                .get(CONTENT_LENGTH)
+                .and_then(|it| it.to_str().ok()?.parse().ok()),
         }
     }
 

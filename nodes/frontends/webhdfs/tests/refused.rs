@@ -112,6 +112,7 @@ async fn rejected_requests_never_reach_a_namenode() {
                 control: 4096,
                 data: 4096,
                 descriptors: hadal_quic::Limit::descriptors(usize::MAX),
+                memory: hadal_http::ServerMemory::new(64 << 20),
             };
             let mut server =
                 Server::bind((Ipv4Addr::LOCALHOST, 0).into(), None, None, limits).unwrap();

@@ -3,6 +3,7 @@
 use super::*;
 use crate::authentication::{Authenticated, Kerberos, wall_ms};
 use crate::cookie::Session;
+use crate::memory::ServerMemory;
 use crate::server::{self, ConnectionLimits, data_thread_count};
 use axum::Extension;
 use axum::routing::{MethodRouter, get};
@@ -26,7 +27,8 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 const CONTROL_CONNECTIONS_MAX: usize = 12;
-const DATA_CONNECTIONS_MAX: usize = 8;
+const DATA_CONNECTIONS_MAX: usize = 12;
+const USER_CONNECTIONS_MAX: usize = DATA_CONNECTIONS_MAX / 4 * 3;
 
 struct Server {
     ca: ClusterCa,
@@ -97,6 +99,7 @@ impl Server {
             control: CONTROL_CONNECTIONS_MAX,
             data: DATA_CONNECTIONS_MAX,
             descriptors: Limit::descriptors(usize::MAX),
+            memory: ServerMemory::new(16 << 20),
         };
         let mut server = server::Server::bind(any_port, Some(https), Some(kerberos), limits)
             .unwrap()
@@ -150,14 +153,18 @@ impl Server {
     }
 
     fn cookie(&self) -> String {
-        let ann = Session {
-            user: "ann".into(),
-            principal: "ann@EXAMPLE.COM".into(),
+        self.cookie_of("ann")
+    }
+
+    fn cookie_of(&self, user: &str) -> String {
+        let session = Session {
+            user: user.into(),
+            principal: format!("{user}@EXAMPLE.COM"),
         };
         let [_, cookie] = self
             .authenticator
             .cookies
-            .issue(&ann, Duration::MAX, wall_ms());
+            .issue(&session, Duration::MAX, wall_ms());
         format!("Cookie: {cookie}\r\n")
     }
 }
@@ -301,6 +308,31 @@ async fn silent_connections_make_room_for_users() {
 }
 
 #[tokio::test]
+async fn one_users_idle_connections_leave_room_for_another() {
+    let server = Server::start(Role::Namenode, false);
+    let mut idle = Vec::new();
+    for (path, count) in [
+        ("/webhdfs/v1/f", USER_CONNECTIONS_MAX),
+        ("/metrics", CONTROL_CONNECTIONS_MAX),
+    ] {
+        for _ in 0..count {
+            let mut stream = server.connect("127.0.0.1", &TLS13).await.unwrap();
+            let request = format!("GET {path} HTTP/1.1\r\n{}\r\n", server.cookie());
+            stream.write_all(request.as_bytes()).await.unwrap();
+            stream.flush().await.unwrap();
+            stream.read_u8().await.unwrap();
+            idle.push(stream);
+        }
+    }
+    let response = server
+        .send("GET /webhdfs/v1/f", &server.cookie_of("bob"))
+        .await;
+    assert_eq!(response, (200, "bob".into()));
+    // The control thread was full, so an eviction, and not a timeout, must have made room.
+    assert!(Limit::all_published()["http_idle_connections"].hits > 0);
+}
+
+#[tokio::test]
 async fn health_check_is_answered_while_data_threads_are_blocked_and_full() {
     let threads = data_thread_count();
     let release = Arc::new(Barrier::new(threads + 1));
@@ -315,7 +347,7 @@ async fn health_check_is_answered_while_data_threads_are_blocked_and_full() {
     let cookie = server.cookie();
     let mut responses = FuturesUnordered::new();
     // Fill the threads, then the remaining connections and the queue, and then send one more.
-    for sent in 0..=2 * DATA_CONNECTIONS_MAX {
+    for sent in 0..=2 * USER_CONNECTIONS_MAX {
         responses.push(read_response(
             server.begin("GET /webhdfs/v1/f", &cookie).await,
         ));
