@@ -16,8 +16,9 @@ use hadal_namenode::ViewBorrower;
 use hadal_proto::topology::ClientRacks;
 use hadal_quic::Identity;
 use hadal_types::{DatanodeMemory, JournalnodeMemory, Role};
-use hadal_webhdfs::DataPath;
+use hadal_webhdfs::{DataPath, Limits};
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 const CANNOT_SERVE: &str = "cannot serve WebHDFS and the web UI (set hadoop.enabled = false and console.enabled = false to run without them)";
 
@@ -47,12 +48,15 @@ pub(crate) fn start_for_namenode(
         },
     };
     let local_member = console_member(config, member);
+    let memory = memory(config, identity);
     let mut web = web(
         config,
         identity,
         access,
         security,
         &namenode_login(config, member),
+        &Limits::new(memory.requests),
+        memory.streams,
     )?;
     let nameservices = std::slice::from_ref(&web);
     let mut server = bind(config, http.port(), identity, security, nameservices)?;
@@ -118,9 +122,24 @@ pub(crate) fn start_for_datanode(
     };
     let nameservices = config.nameservice_views();
     let login = datanode_login(config);
+    let memory = memory(config, identity);
+    let (limits, streams) = (
+        Limits::new(memory.requests),
+        memory.streams / nameservices.len(),
+    );
     let web: Result<Vec<_>> = nameservices
         .iter()
-        .map(|view| web(view, identity, access.clone(), security, &login))
+        .map(|view| {
+            web(
+                view,
+                identity,
+                access.clone(),
+                security,
+                &login,
+                &limits,
+                streams,
+            )
+        })
         .collect();
     let mut web = web?;
     let mut server = bind(config, section.http.port(), identity, security, &web)?;
@@ -211,6 +230,8 @@ fn web(
     access: Access,
     security: &NodeSecurity,
     kms_login: &Result<Login>,
+    limits: &Arc<Limits>,
+    stream_memory: usize,
 ) -> Result<hadal_webhdfs::Options> {
     let cluster = &config.cluster;
     // If no nameservice is configured, use the NameNode's address as the URI authority, because
@@ -220,6 +241,7 @@ fn web(
         _ => cluster.nameservice.clone(),
     };
     let mut client = ClientOptions::from_config(config)?;
+    client.memory_budget = client.memory_budget.min(stream_memory);
     // All uploads share this client, and any of them may set the `sync_block` flag.
     client.sync_on_close = true;
     // HTTP clients cannot say what they have seen, so an observer could hide their own writes.
@@ -235,6 +257,7 @@ fn web(
         client,
         identity: identity.in_process(),
         authority,
+        limits: Arc::clone(limits),
         access,
         service_acls: security.service_acls.clone(),
         hosts: host_names::local_names(config),

@@ -54,17 +54,15 @@ fn nameservice_of<'a>(
 
 async fn reply(nameservice: &Nameservice, parts: &Parts, upload: &mut Option<Upload>) -> Reply {
     let admitted = nameservice.admit(parts)?;
-    let (path, parameters) = (&*admitted.path, &admitted.parameters);
+    let parameters = &admitted.parameters;
     // HDFS requires the parameter even if the DataNode serves only one nameservice.
     parameters.required(NAMESERVICE)?;
     let dfs = nameservice.client(&admitted.user);
     match admitted.operation {
-        Operation::Open => transfer::open(&dfs, path, parameters).await,
-        Operation::Create => {
-            transfer::create(dfs, path, parameters, upload, &nameservice.authority).await
-        }
-        Operation::Append => transfer::append(dfs, path, upload).await,
-        Operation::GetFileChecksum => transfer::checksum(&dfs, path).await,
+        Operation::Open => transfer::open(&dfs, &admitted).await,
+        Operation::Create => transfer::create(dfs, &admitted, upload, &nameservice.authority).await,
+        Operation::Append => transfer::append(dfs, &admitted, upload).await,
+        Operation::GetFileChecksum => transfer::checksum(&dfs, &admitted).await,
         _ => {
             let message = format!(
                 "Invalid operation {}: send this request to a NameNode",

@@ -2,6 +2,7 @@
 //! arrives, and takes its exit code from the last line.
 
 use crate::json::Reply;
+use crate::limits::{PAGES_BYTES, QUEUE_TIMEOUT};
 use crate::request::{Nameservice, origin_of};
 use axum::body::Body;
 use axum::http::header::{CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
@@ -24,7 +25,6 @@ use tokio::time::timeout;
 const CHECKS_MAX: usize = 16;
 /// The share of one user, whose slow readers must not lock out the others.
 const USER_CHECKS_MAX: usize = 3;
-const QUEUE_TIMEOUT: Duration = Duration::from_secs(300);
 /// How far a check can get ahead of its client.
 const EVENTS_MAX: usize = 256;
 /// A silent check sends an empty line this often, because the tool gives up after a minute.
@@ -83,16 +83,20 @@ impl Servlet {
             events: tx,
         };
         let (share, checks) = (self.share_of(&user.name), Arc::clone(&self.checks));
+        let account = nameservice.account(&user);
         // With its own task, a check whose client has left stops between two files, and not in the
         // middle of a `-move`.
         let task = tokio::spawn(async move {
             is_active?;
-            let turn = async { (share.acquire().await, checks.acquire().await) };
+            let turn = async {
+                let permits = (share.acquire().await, checks.acquire().await);
+                Some((permits, account.reserve(PAGES_BYTES).await.ok()?))
+            };
             let _permit = tokio::select! {
-                permit = timeout(QUEUE_TIMEOUT, turn) => permit,
+                permit = timeout(QUEUE_TIMEOUT, turn) => permit.ok().flatten(),
                 () = fsck.events.closed() => return Err("the client has left".into()),
             }
-            .map_err(|_| "too many other checks are running; try again later")?;
+            .ok_or("too many other checks are running; try again later")?;
             hadal_fsck::run(fsck)
                 .await
                 .map_err(|error| format!("{error:#}"))

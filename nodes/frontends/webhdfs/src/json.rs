@@ -106,10 +106,10 @@ pub(crate) fn storage_policy(policy: StoragePolicy) -> Value {
     })
 }
 
-/// Serializes one page of a directory listing.
-pub(crate) fn directory_listing(entries: &[Value], remaining: u64) -> Value {
+/// Serializes one page of a directory listing, without its entries.
+pub(crate) fn directory_listing(remaining: u64) -> Value {
     json!({"DirectoryListing": {
-        "partialListing": {"FileStatuses": {"FileStatus": entries}},
+        "partialListing": {"FileStatuses": {"FileStatus": []}},
         "remainingEntries": remaining,
     }})
 }
@@ -188,26 +188,23 @@ pub(crate) fn file_checksum(checksum: &FileChecksum) -> Value {
     }})
 }
 
-pub(crate) fn block_locations(located: &LocatedBlocks) -> Value {
-    let location = |block: &LocatedBlock| {
-        let each = |of: &dyn Fn(&ReplicaTarget) -> String| -> Vec<String> {
-            block.locations.iter().map(of).collect()
-        };
-        json!({
-            "cachedHosts": [],
-            "corrupt": block.corrupt,
-            "hosts": each(&ReplicaTarget::host),
-            "length": block.block.length,
-            "names": each(&|node| node.address.to_string()),
-            "offset": block.offset,
-            "storageTypes": each(&|node| node.storage_type.hdfs_name().into()),
-            "topologyPaths": each(&|node| format!("{}/{}", node.rack, node.address)),
-        })
+pub(crate) fn block_location(block: &LocatedBlock) -> Value {
+    let each = |of: &dyn Fn(&ReplicaTarget) -> String| -> Vec<String> {
+        block.locations.iter().map(of).collect()
     };
-    let locations: Vec<Value> = located.blocks.iter().map(location).collect();
-    json!({"BlockLocations": {"BlockLocation": locations}})
+    json!({
+        "cachedHosts": [],
+        "corrupt": block.corrupt,
+        "hosts": each(&ReplicaTarget::host),
+        "length": block.block.length,
+        "names": each(&|node| node.address.to_string()),
+        "offset": block.offset,
+        "storageTypes": each(&|node| node.storage_type.hdfs_name().into()),
+        "topologyPaths": each(&|node| format!("{}/{}", node.rack, node.address)),
+    })
 }
 
+/// Serializes everything but the list of blocks.
 pub(crate) fn located_blocks(
     located: &LocatedBlocks,
     datanodes: &[Datanode],
@@ -217,17 +214,21 @@ pub(crate) fn located_blocks(
     let open = last.filter(|last| last.under_construction);
     let pool = &located.pool.0;
     let block = |block: &LocatedBlock| located_block(pool, block, datanodes, https);
-    let blocks: Vec<Value> = located.blocks.iter().map(block).collect();
     json!({"LocatedBlocks": {
         "fileLength": located.file_length - open.map_or(0, |open| open.block.length),
         "isLastBlockComplete": last.is_some() && open.is_none(),
         "isUnderConstruction": located.under_construction,
         "lastLocatedBlock": last.map(block),
-        "locatedBlocks": blocks,
+        "locatedBlocks": [],
     }})
 }
 
-fn located_block(pool: &str, located: &LocatedBlock, datanodes: &[Datanode], https: bool) -> Value {
+pub(crate) fn located_block(
+    pool: &str,
+    located: &LocatedBlock,
+    datanodes: &[Datanode],
+    https: bool,
+) -> Value {
     let locations = located.locations.iter();
     let locations: Vec<Value> = locations
         .map(|target| {
@@ -399,11 +400,12 @@ mod tests {
         assert_eq!(value["permission"], "644");
         assert_eq!(value["type"], "FILE");
         assert_eq!(value["pathSuffix"], "a.patch");
-        let listing = directory_listing(&[value], 2);
+        let listing = directory_listing(2);
         let listing = &listing["DirectoryListing"];
         assert_eq!(listing["remainingEntries"], 2);
         let entries = &listing["partialListing"]["FileStatuses"]["FileStatus"];
-        assert_eq!(entries[0]["length"], 24_930);
+        assert!(entries.is_array());
+        assert_eq!(value["length"], 24_930);
     }
 
     #[test]
@@ -487,8 +489,7 @@ mod tests {
 
     #[test]
     fn block_locations_have_the_documented_fields() {
-        let value = block_locations(&located());
-        let location = &value["BlockLocations"]["BlockLocation"][0];
+        let location = &block_location(&located().blocks[0]);
         let fields = [
             ("cachedHosts", "array"),
             ("corrupt", "boolean"),
@@ -519,7 +520,7 @@ mod tests {
             ("locatedBlocks", "array"),
         ];
         assert_schema(value, &fields);
-        let block = &value["locatedBlocks"][0];
+        let block = &value["lastLocatedBlock"];
         assert_eq!(block["block"]["generationStamp"], 1001);
         assert_eq!(block["blockToken"]["urlString"], "AAAAAA");
         let node = &block["locations"][0];

@@ -4,9 +4,11 @@ use crate::datanodes::{Datanode, Datanodes, Excluded, nearest_holder};
 use crate::delegation;
 use crate::fsck::Servlet;
 use crate::json::{self, Reply};
+use crate::limits::response_bytes;
 use crate::namespace::PathRequest;
 use crate::operation::Operation;
 use crate::options::{DataPath, Options};
+use crate::pages::{self, BlockFormat};
 use crate::request::{Admitted, Nameservice};
 use crate::transfer;
 use axum::Router;
@@ -18,8 +20,7 @@ use axum::routing::{any, get};
 use data_encoding::BASE64;
 use hadal_client::Client;
 use hadal_client_core::{
-    ClientError, ClientOptions, Dfs, FaultClass, FileStatus, LocatedBlocks, NamenodeAddress,
-    ProxiedUser, connect,
+    ClientError, ClientOptions, Dfs, FaultClass, FileStatus, NamenodeAddress, ProxiedUser, connect,
 };
 use hadal_hadoop::exception::AUTHORIZATION;
 use hadal_hadoop::hdfs::FileEncryptionInfoProto;
@@ -114,6 +115,8 @@ async fn fsck(State(node): State<Arc<Namenode>>, request: Parts) -> Reply {
 impl Namenode {
     async fn reply(&self, parts: &Parts, upload: &mut Option<Upload>) -> Reply {
         let admitted = self.nameservice.admit(parts)?;
+        // Operations that later wait for memory or for their client return this first.
+        let call = admitted.account.begin_call().await?;
         // Requests with `data=true` are served even if this NameNode is not active, because the web
         // UI depends on that. Browsers hide cross-origin responses from a page, so the UI can
         // neither fail over to another NameNode nor follow a redirect to a DataNode. The client
@@ -163,16 +166,31 @@ impl Namenode {
                 self.redirect(&admitted, &authority, &[])
             }
             (Operation::GetFileChecksum, DataPath::Namenode) => {
-                transfer::checksum(&dfs, &admitted.path).await
+                drop(call);
+                transfer::checksum(&dfs, &admitted).await
             }
             (Operation::Open | Operation::Create | Operation::Append, DataPath::Namenode) => {
+                drop(call);
                 self.proxy_data(dfs, &admitted, upload).await
             }
-            (Operation::GetFileBlockLocations, _) => {
-                let located = locations(dfs.core(), &admitted, None).await?;
-                json::reply(&json::block_locations(&located))
+            (operation @ (Operation::ListStatus | Operation::ListStatusBatch), _) => {
+                drop(call);
+                pages::list(
+                    dfs.core(),
+                    admitted,
+                    operation == Operation::ListStatusBatch,
+                )
+                .await
             }
-            (Operation::GetBlockLocations, _) => self.located_blocks(dfs.core(), &admitted).await,
+            (Operation::GetFileBlockLocations, _) => {
+                drop(call);
+                pages::locate(dfs.core(), admitted, BlockFormat::Locations).await
+            }
+            (Operation::GetBlockLocations, _) => {
+                drop(call);
+                let (nodes, https) = (self.datanodes.all().await?, self.nameservice.https);
+                pages::locate(dfs.core(), admitted, BlockFormat::Located { nodes, https }).await
+            }
             (Operation::Token(operation), _) => {
                 delegation::reply(&self.nameservice, dfs.core(), &admitted, operation).await
             }
@@ -183,13 +201,19 @@ impl Namenode {
                 json::reply(&value)
             }
             (operation, _) => {
-                let admitted = PathRequest {
+                let request = PathRequest {
                     dfs: &dfs,
                     user: &admitted.user.name,
                     path: &admitted.path,
                     parameters: &admitted.parameters,
                 };
-                admitted.reply(operation).await
+                let Some(bytes) = response_bytes(operation) else {
+                    return request.reply(operation).await;
+                };
+                drop(call);
+                let share = admitted.account.reserve(bytes).await?;
+                let response = request.reply(operation).await?;
+                Ok(share.settle_response(response).await)
             }
         }
     }
@@ -223,7 +247,9 @@ impl Namenode {
         if let Some(status) = status
             && let Some(offset) = locality_offset(status, admitted)?
         {
-            let located = locations(dfs, admitted, Some((offset, 1))).await?;
+            let located = dfs
+                .locations_for(&admitted.path, offset, 1, admitted.peer)
+                .await?;
             let replicas = located.blocks.first().map(|block| &*block.locations);
             if let Some(node) = nearest_holder(&nodes, replicas.unwrap_or_default(), &excluded) {
                 return Ok(node.clone());
@@ -310,7 +336,7 @@ impl Namenode {
         admitted: &Admitted,
         upload: &mut Option<Upload>,
     ) -> Reply {
-        let (path, parameters) = (&*admitted.path, &admitted.parameters);
+        let parameters = &admitted.parameters;
         let is_second_step = match admitted.operation {
             Operation::Open => !parameters.flag("noredirect", false)?,
             _ => parameters.flag(DATA, false)?,
@@ -323,17 +349,10 @@ impl Namenode {
             return self.redirect(admitted, host, &[(DATA, "true")]);
         }
         match admitted.operation {
-            Operation::Open => transfer::open(&dfs, path, parameters).await,
-            Operation::Append => transfer::append(dfs, path, upload).await,
-            _ => transfer::create(dfs, path, parameters, upload, &self.nameservice.authority).await,
+            Operation::Open => transfer::open(&dfs, admitted).await,
+            Operation::Append => transfer::append(dfs, admitted, upload).await,
+            _ => transfer::create(dfs, admitted, upload, &self.nameservice.authority).await,
         }
-    }
-
-    async fn located_blocks(&self, dfs: &Dfs, admitted: &Admitted) -> Reply {
-        let nodes = self.datanodes.all().await?;
-        let located = locations(dfs, admitted, None).await?;
-        let value = json::located_blocks(&located, &nodes, self.nameservice.https);
-        json::reply(&value)
     }
 }
 
@@ -401,31 +420,4 @@ fn locality_offset(
         return Err(RemoteException::new(IO, message));
     }
     Ok((size > 0).then_some(offset))
-}
-
-/// Returns the blocks in `range` (an offset and a length), which defaults to the range given in the
-/// request. Replicas closest to the client come first.
-async fn locations(
-    dfs: &Dfs,
-    admitted: &Admitted,
-    range: Option<(u64, u64)>,
-) -> Result<LocatedBlocks, RemoteException> {
-    let max = i64::MAX as u64;
-    let (offset, length) = match range {
-        Some(range) => range,
-        None => {
-            let number = |name| admitted.parameters.number(name, max);
-            (
-                number("offset")?.unwrap_or(0),
-                number("length")?.unwrap_or(max),
-            )
-        }
-    };
-    let mut located = dfs
-        .locations_for(&admitted.path, offset, length, admitted.peer)
-        .await?;
-    if range.is_none() {
-        located.end_at_recorded_length(offset);
-    }
-    Ok(located)
 }

@@ -2,18 +2,15 @@
 
 use crate::json::{self, Reply};
 use crate::operation::{Operation, unsupported};
-use axum::body::Body;
 use axum::http::StatusCode;
-use axum::http::header::CONTENT_TYPE;
 use axum::response::IntoResponse;
-use futures_util::stream;
 use hadal_client::{Access, Client, DirOptions, Permissions};
 use hadal_client_core::{FaultClass, FileStatus};
 use hadal_hadoop::exception::not_a_link;
 use hadal_http::exception::{FILE_NOT_FOUND, ILLEGAL_ARGUMENT, IO, RemoteException};
 use hadal_http::parameters::Parameters;
 use hadal_proto::acl::access_bits;
-use hadal_proto::client::{self, Listing, Request};
+use hadal_proto::client::{self, Request};
 use hadal_proto::trash;
 use serde_json::Value;
 use std::time::{Duration, UNIX_EPOCH};
@@ -30,8 +27,8 @@ pub(crate) struct PathRequest<'a> {
 }
 
 impl PathRequest<'_> {
-    /// Runs the operation. Operations that involve file data, block locations, DataNodes, tokens
-    /// or server settings are handled elsewhere.
+    /// Runs the operation. Operations that involve file data, block locations, DataNodes, tokens,
+    /// listings or server settings are handled elsewhere.
     pub(crate) async fn reply(&self, operation: Operation) -> Reply {
         let Self {
             dfs,
@@ -42,12 +39,6 @@ impl PathRequest<'_> {
         let value = match operation {
             Operation::GetFileStatus => {
                 serde_json::json!({"FileStatus": json::file_status(&self.status().await?, "")})
-            }
-            Operation::ListStatus => return self.list().await,
-            Operation::ListStatusBatch => {
-                let after = parameters.text("startafter").unwrap_or_default();
-                let page = page(dfs, path, after).await?;
-                json::directory_listing(&entries(&page), page.remaining)
             }
             Operation::GetContentSummary => json::content_summary(&dfs.usage(path).await?.into()),
             Operation::GetQuotaUsage => json::quota_usage(&dfs.quota_usage(path).await?.into()),
@@ -123,6 +114,8 @@ impl PathRequest<'_> {
             Operation::Open
             | Operation::Create
             | Operation::Append
+            | Operation::ListStatus
+            | Operation::ListStatusBatch
             | Operation::Token(_)
             | Operation::GetServerDefaults
             | Operation::GetFileChecksum
@@ -144,27 +137,6 @@ impl PathRequest<'_> {
         let permission = self.parameters.permission("permission")?;
         let mode = permission.unwrap_or(DIRECTORY_PERMISSION);
         Ok(Permissions::from_mode(mode))
-    }
-
-    /// Streams a whole directory listing, fetching pages as the client reads them.
-    async fn list(&self) -> Reply {
-        let first = page(self.dfs, self.path, "").await?;
-        let pages = ListingState::Text {
-            text: format!(
-                "{{\"FileStatuses\":{{\"FileStatus\":[{}",
-                join_entries(&first)
-            ),
-            after: next_page(&first),
-        };
-        let (dfs, path) = (self.dfs.clone(), self.path.to_owned());
-        let body = stream::try_unfold(pages, move |pages| {
-            let (dfs, path) = (dfs.clone(), path.clone());
-            // The status line has already been sent, so an error can only truncate the body, which
-            // the client detects.
-            async move { pages.next(&dfs, &path).await.map_err(|error| error.message) }
-        });
-        let headers = [(CONTENT_TYPE, "application/json")];
-        Ok((headers, Body::from_stream(body)).into_response())
     }
 
     /// Renames a path. Without options, this is HDFS's original rename, which returns `true` or
@@ -249,80 +221,4 @@ pub(crate) fn empty_response() -> Reply {
 pub(crate) fn unexpected(response: &client::Response) -> RemoteException {
     let message = format!("unexpected response from the NameNode: {}", response.name());
     RemoteException::new(IO, message)
-}
-
-/// Fetches one page of entries under `path`, starting after the name `after`.
-async fn page(dfs: &Client, path: &str, after: &str) -> Result<Listing, RemoteException> {
-    let request = Request::GetListing {
-        path: path.into(),
-        start_after: after.into(),
-        limit: 0,
-        locations: false,
-    };
-    match dfs.core().call(request).await? {
-        client::Response::Listing { listing } => listing.ok_or_else(|| {
-            RemoteException::new(FILE_NOT_FOUND, format!("File {path} does not exist."))
-        }),
-        other => Err(unexpected(&other)),
-    }
-}
-
-/// Serializes a page's entries. When the listed path is a file, its entry has an empty name.
-fn entries(page: &Listing) -> Vec<Value> {
-    let value =
-        |entry: &FileStatus| json::file_status(entry, if page.is_file { "" } else { &entry.name });
-    page.entries.iter().map(value).collect()
-}
-
-fn join_entries(page: &Listing) -> String {
-    let entries: Vec<String> = entries(page).iter().map(Value::to_string).collect();
-    entries.join(",\n")
-}
-
-/// Returns the `start_after` name for the next page, or `None` on the last page.
-fn next_page(page: &Listing) -> Option<String> {
-    let last = page.entries.last().filter(|_| page.remaining > 0);
-    last.map(|last| last.name.clone())
-}
-
-/// The progress of a streamed listing.
-enum ListingState {
-    /// Send `text` next, followed by any entries that come after the name `after`.
-    Text {
-        text: String,
-        after: Option<String>,
-    },
-    Rest {
-        after: String,
-    },
-    End,
-}
-
-impl ListingState {
-    async fn next(
-        self,
-        dfs: &Client,
-        path: &str,
-    ) -> Result<Option<(String, Self)>, RemoteException> {
-        let (mut text, after) = match self {
-            Self::Text { text, after } => (text, after),
-            Self::Rest { after } => {
-                let page = page(dfs, path, &after).await?;
-                let separator = if page.entries.is_empty() { "" } else { ",\n" };
-                (
-                    format!("{separator}{}", join_entries(&page)),
-                    next_page(&page),
-                )
-            }
-            Self::End => return Ok(None),
-        };
-        let next = match after {
-            Some(after) => Self::Rest { after },
-            None => {
-                text.push_str("]}}");
-                Self::End
-            }
-        };
-        Ok(Some((text, next)))
-    }
 }

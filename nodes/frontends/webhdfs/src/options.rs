@@ -1,5 +1,6 @@
 //! Server settings.
 
+use crate::limits::Limits;
 use hadal_admission::ServiceAcls;
 use hadal_client_core::{ClientOptions, Identity};
 use hadal_hadoop::access::Access;
@@ -18,6 +19,8 @@ pub struct Options {
     pub authority: String,
     /// Controls which clients may connect.
     pub access: Access,
+    /// The same for all of a node's nameservices.
+    pub limits: Arc<Limits>,
     /// The node's service ACLs.
     pub service_acls: ServiceAcls,
     /// The host names that can be used to reach this server.

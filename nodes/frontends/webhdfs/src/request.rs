@@ -1,5 +1,6 @@
 //! Request handling common to all servers: access checks, parsing and error responses.
 
+use crate::limits::{Account, Limits};
 use crate::operation::Operation;
 use crate::options::Options;
 use axum::http::header::HOST;
@@ -21,6 +22,7 @@ use std::sync::Arc;
 pub(crate) struct Admitted {
     pub(crate) operation: Operation,
     pub(crate) user: ProxiedUser,
+    pub(crate) account: Account,
     /// `None` if Kerberos is off.
     pub(crate) credential: Option<Credential>,
     /// The client's address.
@@ -42,6 +44,7 @@ impl Admitted {
 /// WebHDFS state for one nameservice: its access rules and the connections to its nodes.
 pub(crate) struct Nameservice {
     client: Client,
+    limits: Arc<Limits>,
     access: Access,
     service_acls: ServiceAcls,
     pub(crate) hosts: Hosts,
@@ -66,8 +69,10 @@ impl Nameservice {
         client.caller_context = None;
         // The names may resolve only outside the cluster.
         client.use_datanode_hostname = false;
+        client.packet_bytes = client.packet_bytes.min(options.limits.packet_max);
         Ok(Self {
             client: connect(client, &options.identity)?.into(),
+            limits: options.limits,
             access: options.access,
             service_acls: options.service_acls,
             hosts: options.hosts,
@@ -87,6 +92,7 @@ impl Nameservice {
         let login = request.extensions.get::<Authenticated>();
         Ok(Admitted {
             operation: Operation::parse(&request.method, &parameters.op())?,
+            account: self.account(&user),
             user,
             credential: login.map(|login| login.credential.clone()),
             peer: peer.map(|Peer(client)| client.address),
@@ -148,6 +154,13 @@ impl Nameservice {
             client.core().call(Request::GetServerDefaults).await?;
         }
         Ok(())
+    }
+
+    pub(crate) fn account(&self, user: &ProxiedUser) -> Account {
+        Account {
+            limits: Arc::clone(&self.limits),
+            user: user.name.as_str().into(),
+        }
     }
 
     pub(crate) fn client(&self, user: &ProxiedUser) -> Client {

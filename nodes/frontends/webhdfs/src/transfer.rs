@@ -1,14 +1,18 @@
 //! Handles OPEN, CREATE and APPEND, the operations that pass file data through this server.
 
 use crate::json::{self, Reply};
-use axum::body::Body;
+use crate::limits::{Account, PAGES_BYTES};
+use crate::request::Admitted;
+use axum::body::{Body, Bytes};
 use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE, LOCATION, X_CONTENT_TYPE_OPTIONS};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::IntoResponse;
-use futures_util::{StreamExt, stream};
+use futures_util::{StreamExt, TryStreamExt, stream};
 use hadal_client::{Client, CreateOptions, FileWriter, Permissions};
+use hadal_client_core::EcPolicy;
 use hadal_hadoop::exception::HADOOP_ILLEGAL_ARGUMENT;
 use hadal_hadoop::hdfs::bytes_per_checksum;
+use hadal_http::Share;
 use hadal_http::exception::{END_OF_FILE, FILE_NOT_FOUND, IO, RemoteException};
 use hadal_http::parameters::{Parameters, escape_path};
 use hadal_http::upload::Upload;
@@ -16,12 +20,23 @@ use hadal_http::upload::Upload;
 /// The query parameter that limits an OPEN to one inode. HDFS does not have it.
 pub(crate) const FILE_ID: &str = "fileid";
 
+/// What a relayed download holds: two chunks, and the locations of some blocks.
+const RELAY_BYTES: usize = 320 << 10;
+/// What any other download holds per DataNode: the frame that it is sending, and the next one.
+const FRAMES_BYTES: u64 = 2 << 20;
+/// What an upload holds apart from its unfinished packet or stripe.
+const WRITER_BYTES: usize = 48 << 10;
+/// Smaller pieces of an upload are copied together, because each keeps a whole buffer alive.
+const GATHER_BYTES: usize = 8 << 10;
+
 /// Sends up to `length` bytes of a file, starting at `offset`. Data is read only as fast as the
 /// client consumes it.
-pub(crate) async fn open(dfs: &Client, path: &str, parameters: &Parameters) -> Reply {
+pub(crate) async fn open(dfs: &Client, admitted: &Admitted) -> Reply {
+    let (path, parameters) = (&*admitted.path, &admitted.parameters);
     let max = i64::MAX as u64;
     let offset = parameters.number("offset", max)?.unwrap_or(0);
     let length = parameters.number("length", max)?.unwrap_or(max);
+    let mut share = admitted.account.reserve(RELAY_BYTES).await?;
     let file = dfs.open(path).await?;
     if parameters
         .number(FILE_ID, max)?
@@ -34,10 +49,25 @@ pub(crate) async fn open(dfs: &Client, path: &str, parameters: &Parameters) -> R
         return Err(RemoteException::new(END_OF_FILE, "Cannot seek after EOF"));
     };
     let length = length.min(rest);
-    let mut chunks = file.chunks(offset..offset + length);
+    let members = file.ec_policy().map_or(1, |it| it.data());
+    // A relay copies the data, but holds little of it while its client pauses.
+    let mut chunks = if share.grow_if_spare(length.min(FRAMES_BYTES * u64::from(members))) {
+        file.chunks(offset..offset + length).left_stream()
+    } else {
+        file.relay(offset..offset + length).right_stream()
+    };
     // Read the first bytes now, because errors can only be reported before the response starts.
-    let first = chunks.next_chunk().await?;
-    let bytes = stream::iter(first.map(Ok)).chain(chunks);
+    let first = chunks.try_next().await?;
+    let (mut share, mut unsent) = (Some(share), length);
+    let bytes = stream::iter(first.map(Ok))
+        .chain(chunks)
+        .map_ok(move |chunk: Bytes| {
+            unsent -= chunk.len() as u64;
+            match share.take_if(|_| unsent == 0) {
+                Some(share) => share.attach(chunk),
+                None => chunk,
+            }
+        });
     let headers = [
         (CONTENT_TYPE, "application/octet-stream".to_owned()),
         // On a NameNode, files are served from the same origin as the web UI, so the browser must
@@ -49,19 +79,20 @@ pub(crate) async fn open(dfs: &Client, path: &str, parameters: &Parameters) -> R
 }
 
 /// Responds with a file's checksum.
-pub(crate) async fn checksum(dfs: &Client, path: &str) -> Reply {
-    let checksum = dfs.checksum(path).await?;
+pub(crate) async fn checksum(dfs: &Client, admitted: &Admitted) -> Reply {
+    let _share = admitted.account.reserve(PAGES_BYTES).await?;
+    let checksum = dfs.checksum(&admitted.path).await?;
     json::reply(&json::file_checksum(&checksum))
 }
 
 /// Creates a file from the request body. `authority` is the cluster's name in URIs.
 pub(crate) async fn create(
     dfs: Client,
-    path: &str,
-    parameters: &Parameters,
+    admitted: &Admitted,
     upload: &mut Option<Upload>,
     authority: &str,
 ) -> Reply {
+    let (path, parameters) = (&*admitted.path, &admitted.parameters);
     let options = create_options(parameters)?;
     if let Some(block_size) = parameters.number("blocksize", i64::MAX as u64)? {
         let defaults = dfs.core().server_defaults().await?;
@@ -69,7 +100,7 @@ pub(crate) async fn create(
     }
     let file = path.to_owned();
     let opening = async move { dfs.create_with(&file, &options).await };
-    store(opening, upload).await?;
+    store(opening, admitted.account.clone(), upload).await?;
     let location = format!("hdfs://{authority}{}", escape_path(path));
     let location = HeaderValue::try_from(location).map_err(|_| {
         RemoteException::new(IO, format!("`{authority}' is not a valid URI authority"))
@@ -78,10 +109,10 @@ pub(crate) async fn create(
 }
 
 /// Appends the request body to a file.
-pub(crate) async fn append(dfs: Client, path: &str, upload: &mut Option<Upload>) -> Reply {
-    let file = path.to_owned();
+pub(crate) async fn append(dfs: Client, admitted: &Admitted, upload: &mut Option<Upload>) -> Reply {
+    let file = admitted.path.clone();
     let opening = async move { dfs.append(&file).await };
-    store(opening, upload).await?;
+    store(opening, admitted.account.clone(), upload).await?;
     Ok(StatusCode::OK.into_response())
 }
 
@@ -90,22 +121,24 @@ pub(crate) async fn append(dfs: Client, path: &str, upload: &mut Option<Upload>)
 /// response future, so the write runs in a separate task to avoid being canceled.
 async fn store(
     opening: impl Future<Output = hadal_client::Result<FileWriter>> + Send + 'static,
+    account: Account,
     upload: &mut Option<Upload>,
 ) -> Result<(), RemoteException> {
+    let length = upload
+        .as_ref()
+        .and_then(|it| it.length)
+        .unwrap_or(usize::MAX);
+    let packet = length.min(account.limits.packet_max as usize);
+    let share = account.reserve(WRITER_BYTES + packet).await?;
     let mut upload = upload.take().expect("a request body is stored only once");
     let write_task = tokio::spawn(async move {
         let stored = async {
             let mut output = opening.await?;
-            let mut interruption = None;
-            while let Some(bytes) = upload.next().await {
-                match bytes {
-                    Ok(bytes) => output.write_bytes(bytes).await?,
-                    Err(reason) => {
-                        interruption = Some(reason);
-                        break;
-                    }
-                }
-            }
+            let share = reserve_stripe(share, &account, output.ec_policy(), length).await;
+            let interruption = match &share {
+                Ok(_) => copy(&mut upload, &mut output).await?,
+                Err(error) => Some(error.message.clone()),
+            };
             output.close().await?;
             Ok::<_, hadal_client::Error>(interruption)
         }
@@ -129,6 +162,53 @@ async fn store(
             IO,
             format!("the write was aborted: {error}"),
         )),
+    }
+}
+
+/// Trades `share` for a larger one if the file has turned out to be striped.
+async fn reserve_stripe(
+    share: Share,
+    account: &Account,
+    policy: Option<EcPolicy>,
+    length: usize,
+) -> Result<Share, RemoteException> {
+    let Some(policy) = policy else {
+        return Ok(share);
+    };
+    drop(share);
+    let cell = length.min(policy.cell_size() as usize);
+    account
+        .reserve(WRITER_BYTES + cell * usize::from(policy.width()))
+        .await
+}
+
+/// Writes a body to a file. Returns the reason if the body ends prematurely.
+async fn copy(
+    upload: &mut Upload,
+    output: &mut FileWriter,
+) -> hadal_client::Result<Option<String>> {
+    let mut gathered = Vec::<u8>::new();
+    loop {
+        let mut next = upload.next().await;
+        if let Some(Ok(bytes)) = &mut next
+            && bytes.len() < GATHER_BYTES
+        {
+            gathered.extend_from_slice(&std::mem::take(bytes));
+            if gathered.len() < GATHER_BYTES {
+                continue;
+            }
+        }
+        if !gathered.is_empty() {
+            output
+                .write_bytes(std::mem::take(&mut gathered).into())
+                .await?;
+        }
+        match next {
+            Some(Ok(bytes)) if bytes.is_empty() => {}
+            Some(Ok(bytes)) => output.write_bytes(bytes).await?,
+            Some(Err(reason)) => return Ok(Some(reason)),
+            None => return Ok(None),
+        }
     }
 }
 

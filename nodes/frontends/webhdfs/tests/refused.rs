@@ -92,6 +92,7 @@ async fn rejected_requests_never_reach_a_namenode() {
             authority: "test".into(),
             access: access.clone(),
             service_acls: Default::default(),
+            limits: hadal_webhdfs::Limits::new(16 << 20),
             hosts: Hosts::default(),
             https: false,
             encrypt_data_transfer: false,
