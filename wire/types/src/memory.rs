@@ -72,7 +72,7 @@ impl DatanodeMemory {
             limit,
             buffers: limit / 4,
             streams: limit / 4,
-            http: unit(limit),
+            http: 2 * unit(limit),
         }
     }
 }
@@ -104,6 +104,8 @@ pub struct GatewayMemory {
     pub limit: usize,
     /// Read-ahead, unacknowledged writes and stripes.
     pub streams: usize,
+    /// The chunks and packets of uploads and downloads.
+    pub transfers: usize,
     /// XML bodies and listings.
     pub buffers: usize,
     /// HTTP connections.
@@ -116,8 +118,9 @@ impl GatewayMemory {
     pub fn new(limit: usize) -> Self {
         Self {
             limit,
-            streams: limit / 4,
-            buffers: limit / 8,
+            streams: limit / 8,
+            transfers: limit / 4,
+            buffers: limit / 16,
             connections: limit / 4,
         }
     }
@@ -159,7 +162,7 @@ mod tests {
             for sum in [
                 nn.calls + nn.connections + nn.http + nn.edits + nn.retry_cache + nn.namespace,
                 dn.buffers + dn.streams + dn.http,
-                s3.streams + s3.buffers + s3.connections,
+                s3.streams + s3.transfers + s3.buffers + s3.connections,
             ] {
                 assert!(sum + 32 * MIB <= limit, "{sum} of {limit}");
             }

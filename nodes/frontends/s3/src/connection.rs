@@ -3,7 +3,7 @@
 use crate::handler::{Handler, Peer};
 use futures_util::FutureExt;
 use hadal_auth::PendingConnection;
-use hadal_http::Https;
+use hadal_http::{Https, limit_unsent};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -78,6 +78,9 @@ impl Connection {
             idle_timeout.as_millis().min(i32::MAX as u128) as u32,
         )?;
         let stream = TcpStream::from_std(stream)?;
+        if handler.site.limits_unsent {
+            limit_unsent(&stream)?;
+        }
         let transport: Box<dyn Transport> = match https {
             Some(https) => Box::new(timeout(idle_timeout, https.acceptor().accept(stream)).await??),
             None => Box::new(stream),

@@ -5,6 +5,7 @@ use crate::payload::Progress;
 use crate::query::Query;
 use bytes::Bytes;
 use hadal_client::Client;
+use hadal_http::SharedLimit;
 use s3s::S3Request;
 use std::sync::Arc;
 
@@ -13,6 +14,9 @@ use std::sync::Arc;
 pub(crate) struct Context {
     /// Acts as the owner of the request's access key.
     pub(crate) client: Client,
+    pub(crate) user: Arc<str>,
+    /// Makes users take turns at encoding large responses.
+    pub(crate) thread: Arc<SharedLimit>,
     pub(crate) operation: Operation,
     /// Empty if the request names no bucket.
     pub(crate) bucket: String,

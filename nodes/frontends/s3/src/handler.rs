@@ -6,12 +6,14 @@ use crate::context::Context;
 use crate::encoding::escape_controls;
 use crate::guard::{self, Operation};
 use crate::head::{Domains, Head};
-use crate::limit::{Limit, Share, lock};
+use crate::limit::{Limit, WAIT_TIMEOUT, lock};
 use crate::payload::Payload;
 use crate::{bucket, error, operations};
 use bytes::Bytes;
 use hadal_client::Gateway;
 use hadal_config::s3::S3 as Settings;
+use hadal_http::{Share, SharedLimit, UNCOUNTED_MAX};
+use hadal_types::GatewayMemory;
 use hyper::body::{Body as HttpBody, Frame, Incoming, SizeHint};
 use hyper::header::{CONNECTION, CONTENT_LENGTH, EXPECT, HeaderValue, SERVER};
 use hyper::{Method, Request, Response};
@@ -25,16 +27,33 @@ use std::task::{self, Poll, ready};
 use std::time::Duration;
 use tokio::sync::SetOnce;
 
+const MEMORY_LIMIT: &str = "the gateway's memory limit";
 /// An XML body is held as text, as parsed values, and again in the response.
 const DOCUMENT_COPIES: usize = 3;
-/// Smaller buffers are bounded by the number of connections, so ordinary requests never wait.
-const UNCOUNTED_MAX: usize = 384 << 10;
+/// What an idle connection keeps, mostly in hyper's buffers.
+const CONNECTION_BYTES: usize = 96 << 10;
+/// What a stalled transfer holds outside `s3.stream_memory`.
+const TRANSFER_BYTES: usize = 512 << 10;
+/// The estimate for a page of a listing, decoded and as XML.
+const PAGE_BYTES: usize = 1 << 20;
+/// What Linux queues by default for a client that has stopped reading.
+const SOCKET_BYTES: usize = 4 << 20;
+/// Operations in progress per thread. More would only lengthen its run queue, in which every step
+/// of another user's request waits.
+const CALLS_MAX: usize = 128;
+/// A longer upload depends on its client, so it does not count toward [`CALLS_MAX`].
+const SHORT_UPLOAD_MAX: u64 = 64 << 10;
+/// Keeps clients that retry at once from occupying a thread with their refusals.
+const REFUSAL_DELAY: Duration = Duration::from_secs(1);
 
 /// The settings and limits that all threads share.
 pub(crate) struct Site {
     pub(crate) idle_timeout: Duration,
-    pub(crate) connections: Arc<Limit>,
-    pub(crate) memory: Arc<Limit>,
+    pub(crate) connections: Limit,
+    pub(crate) memory: Limit,
+    transfers: Limit,
+    /// Whether full send queues would not fit in memory.
+    pub(crate) limits_unsent: bool,
     pub(crate) audit: Arc<Audit>,
     lookups: Arc<Throttle>,
     domains: Domains,
@@ -44,11 +63,27 @@ pub(crate) struct Site {
 }
 
 impl Site {
-    pub(crate) fn new(settings: &Settings) -> Self {
+    pub(crate) fn new(settings: &Settings, memory: GatewayMemory) -> Self {
+        let fit = |setting, max: usize, room: usize| match max <= room {
+            true => (setting, max),
+            false => (MEMORY_LIMIT, room),
+        };
+        let connections = fit(
+            "s3.connections_max",
+            settings.connections_max,
+            memory.connections / CONNECTION_BYTES,
+        );
+        let buffers = fit(
+            "s3.buffer_memory",
+            settings.buffer_memory.0 as usize,
+            memory.buffers,
+        );
         Self {
             idle_timeout: Duration::from_millis(settings.idle_timeout.0),
-            connections: Limit::new("s3.connections_max", settings.connections_max),
-            memory: Limit::new("s3.buffer_memory", settings.buffer_memory.0 as usize),
+            connections: Limit::new(connections.0, connections.1),
+            memory: Limit::memory(buffers.0, buffers.1),
+            transfers: Limit::memory(MEMORY_LIMIT, memory.transfers),
+            limits_unsent: settings.connections_max > memory.limit / SOCKET_BYTES,
             audit: Audit::new(settings.log_requests),
             lookups: Arc::default(),
             domains: Domains(settings.domains.as_slice().into()),
@@ -56,6 +91,34 @@ impl Site {
             region: settings.region.as_str().into(),
             bucket_root: settings.bucket_root.as_str().into(),
         }
+    }
+
+    /// Waits for the memory that a request needs until its response has been sent.
+    async fn reserve(
+        &self,
+        user: &Arc<str>,
+        operation: Operation,
+        length: usize,
+    ) -> S3Result<Option<Share>> {
+        use Operation::*;
+        let document = length.saturating_mul(DOCUMENT_COPIES);
+        let (limit, bytes) = match operation {
+            PutObject | UploadPart => (&self.transfers, length.min(TRANSFER_BYTES)),
+            GetObject => (&self.transfers, TRANSFER_BYTES + document),
+            // In an encryption zone, a completion copies the parts.
+            CopyObject | UploadPartCopy | CompleteMultipartUpload => {
+                (&self.transfers, 2 * TRANSFER_BYTES + document)
+            }
+            ListBuckets | ListMultipartUploads | ListObjectVersions | ListObjectsV2
+            | ListObjects | ListParts | GetObjectAttributes => {
+                (&self.memory, PAGE_BYTES + document)
+            }
+            _ => (&self.memory, document),
+        };
+        if bytes <= UNCOUNTED_MAX {
+            return Ok(None);
+        }
+        limit.take(user, bytes).await.map(Some)
     }
 }
 
@@ -72,6 +135,8 @@ pub(crate) struct Handler {
     pub(crate) gateway: Gateway,
     authenticator: Authenticator,
     operations: S3Service,
+    thread: Arc<SharedLimit>,
+    calls: Limit,
 }
 
 impl Handler {
@@ -83,6 +148,8 @@ impl Handler {
                 Arc::clone(&site.lookups),
             ),
             operations: operations::service(site.domains.clone()),
+            thread: SharedLimit::new(None, 1, WAIT_TIMEOUT),
+            calls: Limit::new("s3.threads", CALLS_MAX),
             site,
             gateway,
         }
@@ -98,7 +165,8 @@ impl Handler {
         let has_body = !request.body().is_end_stream();
         let expects_continue = request.headers().contains_key(EXPECT);
 
-        let outcome = self.run(peer, request, &mut record).await;
+        let mut memory = None;
+        let outcome = self.run(peer, request, &mut record, &mut memory).await;
         let mut response = outcome.unwrap_or_else(|error| {
             let error = lock(&record.progress.failure).take().unwrap_or(error);
             record.error = Some(error::describe(&error));
@@ -125,12 +193,11 @@ impl Handler {
         record.status = response.status().as_u16();
         record.is_complete =
             is_head || record.status == 304 || length == Some(0) || response.body().is_end_stream();
-        let _memory = response.extensions_mut().remove();
         response.map(|body| RecordedBody {
             body,
             length,
             record,
-            _memory,
+            memory,
         })
     }
 
@@ -139,6 +206,7 @@ impl Handler {
         peer: &Peer,
         request: Request<Incoming>,
         record: &mut Record,
+        memory: &mut Option<Share>,
     ) -> S3Result<HttpResponse> {
         let site = &self.site;
         let (parts, body) = request.into_parts();
@@ -152,8 +220,13 @@ impl Handler {
         record.user = Some(key.user().into());
         let operation = guard::resolve(&head)?;
         record.operation = Some(operation);
+        let user = Arc::<str>::from(key.user());
         if !peer.admitted.initialized() {
-            drop(peer.admitted.set(site.connections.try_take(key.user(), 1)?));
+            let share = site.connections.try_take(&user, 1);
+            if share.is_err() {
+                tokio::time::sleep(REFUSAL_DELAY).await;
+            }
+            drop(peer.admitted.set(share?));
         }
 
         let client = self.gateway.client(&key, record.address, &record.id);
@@ -162,7 +235,6 @@ impl Handler {
             bucket::require_owner(&client, &bucket::name(&head.bucket)?, &owner).await?;
         }
 
-        let mut memory = None;
         let progress = Arc::clone(&record.progress);
         let payload = Payload::new(
             &mut head,
@@ -171,20 +243,27 @@ impl Handler {
             site.idle_timeout,
             Arc::clone(&progress),
         )?;
+        let is_short = payload.length.is_some_and(|it| it <= SHORT_UPLOAD_MAX);
         let (body, document) = if matches!(operation, Operation::PutObject | Operation::UploadPart)
         {
+            let length = payload.length.map_or(usize::MAX, |it| it as usize);
+            *memory = site.reserve(&user, operation, length).await?;
             (payload.into_stream(), Bytes::new())
         } else {
-            let bytes = DOCUMENT_COPIES * payload.document_length()?;
-            if bytes > UNCOUNTED_MAX {
-                memory = Some(site.memory.take(key.user(), bytes).await?);
-            }
+            let length = payload.document_length()?;
+            *memory = site.reserve(&user, operation, length).await?;
             let document = payload.into_document().await?;
             (document.clone().into(), document)
+        };
+        let _call = match is_short {
+            true => Some(self.calls.take(&user, 1).await?),
+            false => None,
         };
         let mut request = head.take_request(body)?;
         request.extensions_mut().insert(Context {
             client,
+            user,
+            thread: Arc::clone(&self.thread),
             operation,
             bucket: head.bucket,
             key: head.key,
@@ -205,34 +284,13 @@ impl Handler {
         if operation != Operation::GetObject
             && let Some(xml) = response.body().bytes().filter(|it| !it.is_empty())
         {
-            *response.body_mut() = escape_controls(xml).into();
-        }
-        // A page of long keys takes megabytes.
-        if let Some(bytes) = response
-            .body()
-            .bytes()
-            .filter(|it| it.len() > UNCOUNTED_MAX)
-        {
-            let _share =
-                memory.map_or_else(|| site.memory.try_take(key.user(), bytes.len()), Ok)?;
-            *response.body_mut() = Bytes::from_owner(Counted { bytes, _share }).into();
-        } else if let Some(share) = memory {
-            // A slow operation continues while its response is being sent.
-            response.extensions_mut().insert(Arc::new(share));
+            let xml = escape_controls(xml);
+            *response.body_mut() = match memory.take() {
+                Some(share) => share.settle(xml).into(),
+                None => xml.into(),
+            };
         }
         Ok(response)
-    }
-}
-
-/// A buffer that counts against `s3.buffer_memory` until hyper has written all of it.
-struct Counted {
-    bytes: Bytes,
-    _share: Share,
-}
-
-impl AsRef<[u8]> for Counted {
-    fn as_ref(&self) -> &[u8] {
-        &self.bytes
     }
 }
 
@@ -242,7 +300,8 @@ pub(crate) struct RecordedBody {
     /// hyper stops polling once it has this many bytes.
     length: Option<u64>,
     record: Record,
-    _memory: Option<Arc<Share>>,
+    /// A download or a slow operation continues while its response is being sent.
+    memory: Option<Share>,
 }
 
 impl HttpBody for RecordedBody {
@@ -257,13 +316,20 @@ impl HttpBody for RecordedBody {
             body,
             length,
             record,
-            ..
+            memory,
         } = self.get_mut();
-        let frame = ready!(Pin::new(&mut *body).poll_frame(cx));
-        match &frame {
+        let mut frame = ready!(Pin::new(&mut *body).poll_frame(cx));
+        match &mut frame {
             Some(Ok(frame)) => {
                 record.sent += frame.data_ref().map_or(0, Bytes::len) as u64;
                 record.is_complete = *length == Some(record.sent) || body.is_end_stream();
+                if record.is_complete
+                    && record.sent > UNCOUNTED_MAX as u64
+                    && let Some(last) = frame.data_mut()
+                    && let Some(share) = memory.take()
+                {
+                    *last = share.attach(std::mem::take(last));
+                }
             }
             Some(Err(error)) => record.error = Some(error.to_string()),
             None => record.is_complete = true,

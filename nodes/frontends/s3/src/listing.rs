@@ -50,6 +50,7 @@ impl Page {
             .list_keys(&path, &options)
             .await
             .map_err(from_client)?;
+        cx.thread.pace(&cx.user, listed.entries.len()).await;
         let last = listed.entries.last().filter(|_| listed.is_truncated);
         let mut page = Self {
             encoding,

@@ -90,7 +90,7 @@ pub(crate) struct Payload {
     decoder: Option<Box<Decoder>>,
     /// The running hash, and its expected value.
     hash: Option<(digest::Context, Vec<u8>)>,
-    length: Option<u64>,
+    pub(crate) length: Option<u64>,
     trailer_name: Option<String>,
     idle_timeout: Duration,
     progress: Arc<Progress>,

@@ -10,6 +10,7 @@ use hadal_auth::PendingConnections;
 use hadal_client::ClientBuilder;
 use hadal_config::Config;
 use hadal_http::Https;
+use hadal_types::GatewayMemory;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -20,7 +21,9 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 const DEFAULT_THREADS_MAX: usize = 8;
-/// A stalled upload holds a partly filled packet, outside any budget.
+/// Each thread has its own budget, in which one user must leave room for another's stripe.
+const THREAD_STREAM_BYTES: usize = 32 << 20;
+/// A stalled upload holds a partly filled packet.
 const PACKET_MAX: u64 = 256 << 10;
 /// Connections that have not had a request authenticated yet.
 const PENDING_MAX: usize = 2048;
@@ -43,20 +46,23 @@ impl Server {
     pub(crate) async fn start(config: &Config, client: ClientBuilder) -> Result<Self> {
         let settings = &config.s3;
         raise_file_limit(settings.connections_max + PENDING_MAX)?;
+        let memory = GatewayMemory::new(config.memory.limit_bytes());
+        hadal_shard::fit_allocator(memory.limit);
+        let stream_memory = memory.streams.min(settings.stream_memory.0 as usize);
         let threads = match settings.threads {
             0 => std::thread::available_parallelism()?
                 .get()
-                .min(DEFAULT_THREADS_MAX),
+                .min((stream_memory / THREAD_STREAM_BYTES).clamp(1, DEFAULT_THREADS_MAX)),
             threads => threads.into(),
         };
         let client = client
-            .memory_budget(settings.stream_memory.0 as usize / threads)
+            .memory_budget(stream_memory / threads)
             .set(
                 "client.packet_size",
                 config.client.packet_size.0.min(PACKET_MAX),
             )
             .set("tls.prefer_ticket", false);
-        let site = Arc::new(Site::new(settings));
+        let site = Arc::new(Site::new(settings, memory));
         let mut workers = Vec::new();
         for index in 0..threads {
             workers.push(Worker::start(index, &site, client.clone()).await?);
