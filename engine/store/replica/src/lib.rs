@@ -17,6 +17,7 @@
 //! * `replica`: the replica map, and the buffers and the location of each replica.
 //! * `volume`: one data directory, with its extents, slots, restart index, and group commit.
 //! * `adopted`: the formats of the read-only layer that holds the files of an imported HDFS volume.
+//! * `pacer`: lets the caller schedule read-ahead and writeback.
 //! * `options`: options for the store, its volumes, and new replicas.
 //! * `space`: disk space accounting.
 //! * `info`: types that report on replicas and volumes.
@@ -31,6 +32,7 @@ mod info;
 mod layout;
 mod offline;
 mod options;
+mod pacer;
 mod recovery;
 mod replica;
 mod space;
@@ -50,6 +52,7 @@ pub use layout::identity::read as read_identity;
 pub use layout::label::BufferLabel;
 pub use offline::{StoredReplica, compute_checksums, verify_file};
 pub use options::{CreateSpec, StoreIdentity, StoreOptions, VolumeSpec};
+pub use pacer::Pacer;
 pub use replica::location::{CachePolicy, CachedPart};
 pub use replica::names::meta_path;
 pub use replica::writeback::Scheduler;

@@ -10,6 +10,7 @@ pub mod actor;
 pub mod background;
 pub mod cell_crcs;
 mod crc_math;
+pub mod disk_turns;
 pub mod drain;
 mod error_reports;
 pub mod fingerprints;

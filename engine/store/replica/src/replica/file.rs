@@ -36,6 +36,16 @@ pub(crate) struct Handles<D: Disk> {
     pub(crate) direct: Option<Rc<D::File>>,
 }
 
+impl<D: Disk> Clone for Handles<D> {
+    fn clone(&self) -> Self {
+        Self {
+            meta: self.meta.clone(),
+            data: self.data.clone(),
+            direct: self.direct.clone(),
+        }
+    }
+}
+
 /// A reference to a file's current tail record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct TailRef {

@@ -3,11 +3,12 @@
 
 use super::file::ReplicaFile;
 use crate::StoreError;
+use crate::pacer::Pacer;
 use crate::volume::Volume;
 use crate::volume::write_queue::{Member, QueuedWriter};
 use futures_util::future::LocalBoxFuture;
 use hadal_env::{Disk, Env, File, Notify};
-use std::cell::Cell;
+use std::cell::{Cell, OnceCell};
 use std::rc::Rc;
 
 /// The bytes to write back at a time. Short runs leave little to do on close.
@@ -22,6 +23,8 @@ pub(crate) const BACKLOG_MAX: u64 = 2 * LONG_RUN;
 const LONG_RUN_WRITERS: u64 = 32;
 /// The longest that a close waits for others, which is about what four batches cost the disk.
 const LINGER_MS: u64 = 100;
+/// The same on a contended disk, where other users wait meanwhile.
+const PACED_LINGER_MS: u64 = 10;
 
 /// The part of [`Env`] that writeback needs.
 pub trait Scheduler: 'static {
@@ -60,9 +63,17 @@ struct Progress {
     run_max: Cell<u64>,
     is_running: Cell<bool>,
     changed: Notify,
+    pacer: OnceCell<Rc<dyn Pacer>>,
 }
 
 impl Progress {
+    /// Whether the writer's owner schedules the runs, through [`crate::ReplicaWriter::write_back`].
+    fn is_paced(&self) -> bool {
+        self.pacer
+            .get()
+            .is_some_and(|it| it.turn_groups().is_some())
+    }
+
     fn backlog(&self) -> u64 {
         self.target.get().saturating_sub(self.done.get())
     }
@@ -74,9 +85,12 @@ impl Progress {
         data: &D::File,
     ) -> Result<(), StoreError> {
         let next_run = || self.done.get()..self.done.get() + self.backlog().min(self.run_max.get());
-        while !next_run().is_empty() {
+        while !next_run().is_empty() && !self.is_paced() {
             let run = next_run();
             let _turn = volume.shared.write_queue.turn(run.end - run.start).await;
+            if self.is_paced() {
+                break;
+            }
             volume.alive()?;
             volume.check(data.write_back(run.clone()).await)?;
             self.done.set(self.done.get().max(run.end));
@@ -105,7 +119,16 @@ impl Writeback {
         }
     }
 
-    /// Records that an `hsync` has made `length` bytes durable.
+    pub(crate) fn set_pacer(&self, pacer: Rc<dyn Pacer>) {
+        self.progress.pacer.get_or_init(|| pacer);
+    }
+
+    /// Returns the offset up to which writeback has been done or started.
+    pub(crate) fn done(&self) -> u64 {
+        self.progress.done.get()
+    }
+
+    /// Records that `length` bytes have reached the device in another way, such as an `hsync`.
     pub(crate) fn synced(&self, length: u64) {
         self.progress.done.set(length);
         if let Some((writer, _)) = &self.queued {
@@ -117,7 +140,7 @@ impl Writeback {
     pub(crate) fn advance<D: Disk>(&self, file: &ReplicaFile<D>, data: &Rc<D::File>) {
         let (progress, length) = (&self.progress, file.in_place.get());
         let end = length / SHORT_RUN * SHORT_RUN;
-        if end <= progress.done.get() {
+        if end <= progress.done.get() || progress.is_paced() {
             return;
         }
         let Some((writer, scheduler)) = &self.queued else {
@@ -174,7 +197,11 @@ impl Writeback {
         progress.changed.until(|| !progress.is_running.get()).await;
         progress.catch_up(volume, &*handles.data).await?;
         let mut member = writer.join_batch();
-        member.gather(scheduler.delay(LINGER_MS)).await;
+        let linger_ms = match progress.is_paced() {
+            true => PACED_LINGER_MS,
+            false => LINGER_MS,
+        };
+        member.gather(scheduler.delay(linger_ms)).await;
         volume.check(handles.meta.write_back(0..file.meta_length.get()).await)?;
         if member.commit(volume.sync_replicas_dir()).await? {
             file.name_durable.set(true);

@@ -2,6 +2,7 @@
 
 use crate::layout::format::verified;
 use crate::layout::geometry::{Geometry, round_up};
+use crate::pacer::Pacer;
 use crate::replica::Replica;
 use crate::replica::file::Access;
 use crate::replica::location::{
@@ -14,7 +15,7 @@ use bytes::Bytes;
 use futures_util::future::{LocalBoxFuture, ready};
 use futures_util::stream::{FuturesOrdered, StreamExt};
 use hadal_env::{Disk, File, Prefetch};
-use hadal_types::{Block, BlockId, GenerationStamp, WriterCrc};
+use hadal_types::{Block, BlockId, GenerationStamp, StorageUuid, WriterCrc};
 use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -39,6 +40,7 @@ pub struct ReplicaReader<D: Disk> {
     prefetch: Option<LocalBoxFuture<'static, Result<ReadPart, StoreError>>>,
     /// Replaces `prefetch` on a spinning disk.
     turns: Option<Box<Turns>>,
+    pacer: Option<Rc<dyn Pacer>>,
 }
 
 impl<D: Disk> ReplicaStore<D> {
@@ -195,6 +197,7 @@ impl<D: Disk> ReplicaReader<D> {
             reads_ahead: true,
             prefetch: None,
             turns,
+            pacer: None,
         })
     }
 
@@ -202,6 +205,18 @@ impl<D: Disk> ReplicaReader<D> {
     #[must_use]
     pub fn visible_length(&self) -> u64 {
         self.length
+    }
+
+    /// Whether the replica is on a spinning disk.
+    #[must_use]
+    pub fn is_rotational(&self) -> bool {
+        self.replica.volume.shared.is_rotational()
+    }
+
+    /// The storage that holds the replica.
+    #[must_use]
+    pub fn storage(&self) -> StorageUuid {
+        self.replica.volume.storage
     }
 
     /// Bytes per checksum.
@@ -242,6 +257,23 @@ impl<D: Disk> ReplicaReader<D> {
         self.policy = CachePolicy::ShortReads;
     }
 
+    /// Makes the reader read ahead only in the turns of `pacer` while the disk is contended. Other
+    /// reads are for the caller to schedule: see [`Self::needs_turn`].
+    pub fn set_pacer(&mut self, pacer: Rc<dyn Pacer>) {
+        self.pacer = Some(pacer);
+    }
+
+    /// Returns whether [`Self::next`] would start a read from the device without asking the pacer.
+    #[must_use]
+    pub fn needs_turn(&self) -> bool {
+        let group = self.geometry.group as u64;
+        let part = self.position..self.end.min((self.position / group + 1) * group);
+        self.turns.is_none()
+            && self.prefetch.is_none()
+            && !part.is_empty()
+            && (self.access == Access::Direct || !self.source.is_cached(part))
+    }
+
     /// Frees the read-ahead buffer. Call this when the consumer has stalled.
     pub fn rest(&mut self) {
         self.prefetch = None;
@@ -276,6 +308,10 @@ impl<D: Disk> ReplicaReader<D> {
             && self.turns.is_none()
             && self.position < self.end
             && self.cached_range().is_none()
+            && self
+                .pacer
+                .as_ref()
+                .is_none_or(|it| it.turn_groups().is_none())
         {
             let mut read = self.read(self.range());
             self.prefetch = Some(match futures_util::poll!(&mut read) {
@@ -332,9 +368,10 @@ impl<D: Disk> ReplicaReader<D> {
     }
 
     async fn await_turn(&mut self) {
-        let rest = self.range();
+        let (rest, pacer) = (self.range(), self.pacer.as_ref());
         if let Some(turns) = &mut self.turns {
-            Box::pin(turns.advance(&self.replica, &self.source, rest, self.reads_ahead)).await;
+            Box::pin(turns.advance(&self.replica, &self.source, rest, self.reads_ahead, pacer))
+                .await;
         }
     }
 

@@ -1,5 +1,6 @@
 //! Writes to an open replica.
 
+use crate::pacer::Pacer;
 use crate::replica::Replica;
 use crate::replica::body::Body;
 use crate::replica::file::Access;
@@ -7,7 +8,7 @@ use crate::replica::writeback::{Scheduler, Writeback};
 use crate::{ReplicaInfo, ReplicaStore, StoreError};
 use bytes::Bytes;
 use futures_util::lock::MutexGuard;
-use hadal_env::Disk;
+use hadal_env::{Disk, File};
 use hadal_types::{Block, ReplicaState};
 use std::rc::{Rc, Weak};
 
@@ -25,6 +26,8 @@ pub struct ReplicaWriter<D: Disk> {
     /// The number of bytes that the replica had when this writer took over.
     inherited: u64,
     writes_behind: bool,
+    /// The offset at which [`Self::write_back`] continues.
+    written_back: u64,
 }
 
 impl<D: Disk> ReplicaWriter<D> {
@@ -36,6 +39,7 @@ impl<D: Disk> ReplicaWriter<D> {
             token,
             inherited,
             writes_behind: false,
+            written_back: inherited,
         }
     }
 
@@ -73,6 +77,12 @@ impl<D: Disk> ReplicaWriter<D> {
         self.replica.info()
     }
 
+    /// Whether the replica is on a spinning disk.
+    #[must_use]
+    pub fn is_rotational(&self) -> bool {
+        self.replica.volume.shared.is_rotational()
+    }
+
     /// Announces, before the first write, whether [`ReplicaWriter::finish`] will be `durable`. If so,
     /// data goes to the device while more arrives. Otherwise, it is left to the kernel's writeback.
     /// This is a hint, and affects no guarantee.
@@ -89,6 +99,53 @@ impl<D: Disk> ReplicaWriter<D> {
             let synced = replica.meta.borrow().durable;
             body.writeback = durable.then(|| Writeback::new(volume, synced, scheduler));
         }
+    }
+
+    /// Suspends the writeback that [`Self::plan_close`] has set up whenever the disk is contended.
+    pub fn set_pacer(&mut self, pacer: Rc<dyn Pacer>) {
+        if self.is_current()
+            && let Some(guard) = self.replica.body.try_lock()
+            && let Some(writeback) = guard.as_ref().and_then(|it| it.writeback.as_ref())
+        {
+            writeback.set_pacer(pacer);
+        }
+    }
+
+    /// Sends further data to the page cache, so that the caller decides when the device works.
+    /// Returns how many whole groups await [`Self::write_back`].
+    pub fn defer_writes(&mut self) -> u64 {
+        let mut guard = self.replica.body.try_lock().filter(|_| self.is_current());
+        let Some(body) = guard.as_mut().and_then(|it| it.as_mut()) else {
+            return 0;
+        };
+        let done = match std::mem::replace(&mut body.access, Access::Cached) {
+            Access::Direct => body.submitted,
+            Access::Cached => body.writeback.as_ref().map_or(0, Writeback::done),
+        };
+        let durable = self.replica.meta.borrow().durable;
+        self.written_back = self.written_back.max(done).max(durable);
+        body.submitted.saturating_sub(self.written_back) / self.replica.geometry.group as u64
+    }
+
+    /// Moves up to `groups` of the deferred groups to the device. This makes nothing durable.
+    pub async fn write_back(&mut self, groups: u64) -> Result<(), StoreError> {
+        let (replica, start) = (&self.replica, self.written_back);
+        let mut guard = self.hold().await?;
+        let body = self.body(&mut guard);
+        body.drain(replica).await?;
+        let end = body
+            .submitted
+            .min(start + groups * replica.geometry.group as u64);
+        if let Some(file) = body.file.as_ref().filter(|_| start < end) {
+            let data = file.open_data(Access::Cached).await?;
+            replica.volume.check(data.write_back(start..end).await)?;
+            if let Some(writeback) = &body.writeback {
+                writeback.synced(end.max(writeback.done()));
+            }
+        }
+        drop(guard);
+        self.written_back = start.max(end);
+        Ok(())
     }
 
     /// Writes one packet, which may be split into any number of slices. `checksums` holds a

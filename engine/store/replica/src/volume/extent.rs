@@ -2,8 +2,9 @@
 
 use super::group_sync::GroupSync;
 use crate::layout::geometry::SlotClass;
-use hadal_env::Disk;
+use hadal_env::{Disk, File};
 use std::cell::{Cell, OnceCell, RefCell};
+use std::ops::Range;
 
 /// An extent file, named `x<class>_<number>`, with slots of one class. The file has no
 /// header of its own, because each slot's header records the class, extent number and slot index.
@@ -39,6 +40,12 @@ impl<D: Disk> Extent<D> {
     /// Returns where the data starts, after the slot's header.
     pub(crate) fn data_offset(&self, slot: u32) -> u64 {
         self.offset(slot) + self.class.header() as u64
+    }
+
+    /// Returns whether a range of a slot's data is known to be in the page cache.
+    pub(crate) fn is_cached(&self, slot: u32, range: Range<u64>) -> bool {
+        let (file, base) = (self.file.get(), self.data_offset(slot));
+        file.is_some_and(|it| it.is_cached(base + range.start..base + range.end))
     }
 
     /// Records that the write with this sequence number has completed.

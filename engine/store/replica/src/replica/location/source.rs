@@ -67,6 +67,7 @@ pub struct CachedPart<D: Disk> {
 }
 
 /// Keeps a replica's slot from being reused, or its files open, while a reader needs them.
+#[derive(Clone)]
 pub(crate) enum Source<D: Disk> {
     Empty,
     Slot(Rc<SlotLease<D>>),
@@ -147,6 +148,17 @@ impl<D: Disk> Source<D> {
             }
             Self::Adopted(files) => Some((&files.data, range)),
             Self::Empty | Self::Slot(_) => None,
+        }
+    }
+
+    /// Returns whether `range` is known to be in memory.
+    pub(crate) fn is_cached(&self, range: Range<u64>) -> bool {
+        match self {
+            Self::Empty => true,
+            Self::Slot(lease) => lease.extent.is_cached(lease.slot, range),
+            Self::File(..) | Self::Adopted(_) => self
+                .data_span(range)
+                .is_some_and(|(data, range)| data.is_cached(range)),
         }
     }
 

@@ -5,10 +5,11 @@
 //! slow reader then holds no pooled buffers, and the kernel can reclaim what it has not consumed.
 
 use super::Source;
+use crate::pacer::Pacer;
 use crate::replica::Replica;
 use crate::replica::file::Access;
 use futures_util::FutureExt;
-use futures_util::future::{LocalBoxFuture, OptionFuture, join};
+use futures_util::future::{Either, LocalBoxFuture, OptionFuture, join, select};
 use hadal_env::{Disk, File, Prefetch};
 use std::ops::Range;
 use std::rc::Rc;
@@ -35,6 +36,8 @@ pub(crate) struct Turns {
     checksums_end: u64,
     /// The start of the last turn, until the reader has seen it submitted.
     queued: Option<(u64, LocalBoxFuture<'static, ()>)>,
+    /// Whether `queued` waits for a [`Pacer`]. It then resolves only once its data has arrived.
+    is_paced: bool,
 }
 
 impl Turns {
@@ -46,6 +49,7 @@ impl Turns {
             data_end: start,
             checksums_end: start,
             queued: None,
+            is_paced: false,
         }
     }
 
@@ -58,38 +62,65 @@ impl Turns {
         source: &Source<D>,
         rest: Range<u64>,
         reads_ahead: bool,
+        pacer: Option<&Rc<dyn Pacer>>,
     ) {
-        let waiters = &replica.volume.shared.turn_waiters;
-        let lead = match reads_ahead {
-            true => ((rest.start - self.start) / 4).min(TURN_GROUPS / 2 * self.group),
-            false => 0,
-        };
-        if self.queued.is_none() && self.data_end < rest.end && self.data_end <= rest.start + lead {
-            self.request(source, &rest, Arc::strong_count(waiters) as u64);
-        }
-        if let Some((start, submitted)) = &mut self.queued
-            && *start <= rest.start
-        {
-            let _waiting = Arc::clone(waiters);
-            submitted.await;
+        loop {
+            let paced = pacer.and_then(|it| Some((it, it.turn_groups()?)));
+            // Other users must not wait for the turns that were queued before they arrived.
+            if let Some((start, _)) = self.queued.take_if(|_| paced.is_some() && !self.is_paced) {
+                (self.data_end, self.checksums_end) = (start, start);
+            }
+            let consumed = rest.start - self.start;
+            let lead = match paced {
+                _ if !reads_ahead => 0,
+                // A reader that asks late loses its turn to another user.
+                Some((_, groups)) => consumed.min(groups * self.group),
+                None => (consumed / 4).min(TURN_GROUPS / 2 * self.group),
+            };
+            if self.queued.is_none()
+                && self.data_end < rest.end
+                && self.data_end <= rest.start + lead
+            {
+                self.request(replica, source, &rest, paced);
+            }
+            let Some((_, submitted)) = self.queued.as_mut().filter(|it| it.0 <= rest.start) else {
+                return;
+            };
+            let _waiting =
+                (!self.is_paced).then(|| Arc::clone(&replica.volume.shared.turn_waiters));
+            match pacer.filter(|_| !self.is_paced) {
+                Some(pacer) => {
+                    if let Either::Right(_) = select(submitted, pacer.contention()).await {
+                        continue;
+                    }
+                }
+                None => submitted.await,
+            }
             self.queued = None;
-            if !reads_ahead {
-                let geometry = source.own_geometry().unwrap_or(replica.geometry);
-                let end = geometry.whole(self.data_end);
-                let last = end.saturating_sub(geometry.unit as u64)..end;
-                // The reader gets any error when it reaches these bytes.
-                let _ = source.read(replica.clone(), last, Access::Cached).await;
+            if !self.is_paced {
+                if !reads_ahead {
+                    arrival(replica, source, self.data_end).await;
+                }
+                return;
             }
         }
     }
 
-    fn request<D: Disk>(&mut self, source: &Source<D>, rest: &Range<u64>, readers: u64) {
+    fn request<D: Disk>(
+        &mut self,
+        replica: &Rc<Replica<D>>,
+        source: &Source<D>,
+        rest: &Range<u64>,
+        paced: Option<(&Rc<dyn Pacer>, u64)>,
+    ) {
         let (start, group) = (self.data_end, self.group);
+        let readers = Arc::strong_count(&replica.volume.shared.turn_waiters) as u64;
         let mut groups = ROUND_GROUPS / readers;
         if self.may_stop_early {
             groups = groups.min(2 * (rest.start - self.start).div_ceil(group));
         }
         let groups = groups.clamp(TURN_GROUPS_MIN, TURN_GROUPS);
+        let groups = paced.map_or(groups, |it| groups.min(it.1));
         let mut end = (start / group + groups) * group;
         // A short remainder is not worth a seek of its own.
         if rest.end <= end + groups / 2 * group {
@@ -110,9 +141,23 @@ impl Turns {
         let mut checksums = None;
         if self.checksums_end < end {
             self.checksums_end = rest.end.min(end + CHECKSUM_GROUPS * group);
-            let span = source.checksum_span(start..self.checksums_end);
-            checksums = span.map(|(meta, range)| meta.prefetch(range, when));
+            checksums = Some(start..self.checksums_end);
         }
+        self.is_paced = paced.is_some();
+        if let Some((pacer, _)) = paced {
+            let (replica, source, data) = (replica.clone(), source.clone(), data.clone());
+            let load = Box::pin(async move {
+                if let Some((meta, range)) = checksums.and_then(|it| source.checksum_span(it)) {
+                    meta.prefetch(range, Prefetch::Now).await;
+                }
+                data.prefetch(range.clone(), Prefetch::Now).await;
+                arrival(&replica, &source, range.end).await;
+            });
+            self.queued = Some((start, Rc::clone(pacer).in_turn(load)));
+            return;
+        }
+        let span = checksums.and_then(|it| source.checksum_span(it));
+        let checksums = span.map(|(meta, range)| meta.prefetch(range, when));
         let (checksums, data) = (OptionFuture::from(checksums), data.clone());
         let submitted = match when {
             // Submitted concurrently, the checksums could interrupt the data.
@@ -125,4 +170,13 @@ impl Turns {
         };
         self.queued = Some((start, submitted));
     }
+}
+
+/// Waits until a prefetch that ends at `end` has completed.
+async fn arrival<D: Disk>(replica: &Rc<Replica<D>>, source: &Source<D>, end: u64) {
+    let geometry = source.own_geometry().unwrap_or(replica.geometry);
+    let end = geometry.whole(end);
+    let last = end.saturating_sub(geometry.unit as u64)..end;
+    // The reader gets any error when it reaches these bytes.
+    let _ = source.read(replica.clone(), last, Access::Cached).await;
 }

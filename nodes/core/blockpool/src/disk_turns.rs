@@ -1,0 +1,301 @@
+//! Divides a contended disk's time among users.
+//!
+//! An operation starts only while its user is not ahead of any other busy user, in weighted time.
+//! A plain fair queue would not do. A user with one stream has nothing queued between two
+//! operations, and would lose the disk to a user with many streams every time.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+use hadal_proto::sharing::UserShare;
+use hadal_types::Tick;
+
+const MS: u64 = 1_000_000;
+/// How far a user may be ahead and still start an operation. This lets short operations overlap.
+const SLACK_NS: u64 = 10 * MS;
+/// How much time a user can make up for after a pause, for example between two blocks.
+const CREDIT_NS: u64 = 300 * MS;
+/// The longest that the disk waits for the next operation of a user who is behind.
+const ANTICIPATION_NS: u64 = 50 * MS;
+/// A turn ends after this long, so that a stuck operation cannot hold up other users.
+const TURN_MAX_MS: u64 = 2_000;
+/// How long an idle user is remembered.
+const MEMORY_MS: u64 = 5_000;
+
+/// How an operation shares the disk. A user has a queue for each kind, so the user's syncs do not
+/// wait behind all of their bulk transfers.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum TurnKind {
+    /// A sync or a small read. Many run at once, so that the disk can merge and reorder them.
+    Short,
+    /// A transfer of up to about 1 MiB.
+    Long,
+    /// A sequential run on a spinning disk, which other users must not interrupt with seeks.
+    Exclusive,
+}
+
+impl TurnKind {
+    const ALL: [Self; 3] = [Self::Short, Self::Long, Self::Exclusive];
+
+    /// How many turns of this kind a user can have at once. Time is charged afterward, so this
+    /// bounds how far a user gets ahead.
+    const fn depth(self) -> usize {
+        match self {
+            Self::Short => 16,
+            Self::Long => 4,
+            Self::Exclusive => 1,
+        }
+    }
+}
+
+/// Returns how many groups a stream transfers in its next exclusive turn, given the last one. A run
+/// should be worth its seek, but short enough for all streams to get their turns soon.
+#[must_use]
+pub fn next_run(groups: u64, waited_ms: u64, took_ms: u64) -> u64 {
+    match (waited_ms, took_ms) {
+        (4_000.., _) | (_, 160..) => (groups / 2).max(1),
+        (..1_500, ..40) => (groups * 2).min(8),
+        _ => groups,
+    }
+}
+
+/// Identifies a request for a turn. Earlier requests have lower tickets.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Ticket(u64);
+
+#[derive(Debug, Default)]
+struct Account {
+    weight: u16,
+    /// Weighted disk time, in nanoseconds.
+    used: u64,
+    /// Indexed by [`TurnKind`].
+    waiting: [BTreeSet<Ticket>; 3],
+    running: BTreeMap<Ticket, (TurnKind, Tick)>,
+    /// Until when the user's next request counts as following on from the last turn.
+    expected_until: Tick,
+    /// Whether the user's last pause was too long to be worth waiting for.
+    was_late: bool,
+}
+
+impl Account {
+    fn is_waiting(&self) -> bool {
+        self.waiting.iter().any(|it| !it.is_empty())
+    }
+
+    fn is_idle(&self) -> bool {
+        self.running.is_empty() && !self.is_waiting()
+    }
+
+    fn count(&self, kind: TurnKind) -> usize {
+        self.running.values().filter(|it| it.0 == kind).count()
+    }
+
+    fn weighted(&self, ns: u64) -> u64 {
+        ns.saturating_mul(UserShare::DEFAULT_WEIGHT.into()) / u64::from(self.weight.max(1))
+    }
+
+    /// Returns what `used` would be if the oldest running turn ended now.
+    fn standing(&self, now: Tick, uncharged: u64) -> u64 {
+        let started = self.running.values().map(|it| it.1).min().unwrap_or(now);
+        self.used + self.weighted(uncharged.min(now.0 - started.0))
+    }
+
+    /// Ends a running turn. It costs only the time that no other turn has paid for, which leaves out
+    /// its wait in the device's queue.
+    fn end(&mut self, now: Tick, ticket: Ticket, uncharged: &mut u64) {
+        if let Some((_, started)) = self.running.remove(&ticket) {
+            let cost = (now.0 - started.0).min(*uncharged);
+            *uncharged -= cost;
+            self.used += self.weighted(cost);
+            self.expected_until = Tick(now.0 + cost.min(ANTICIPATION_NS));
+        }
+    }
+}
+
+/// The turns of one disk. After each change, and at [`Self::deadline`], call [`Self::poll_grant`]
+/// until it returns `None`.
+#[derive(Debug, Default)]
+pub struct DiskTurns<K> {
+    users: BTreeMap<K, Account>,
+    tickets: u64,
+    /// The weighted time at which a new user starts. It follows the busy user who is furthest behind.
+    level: u64,
+    /// Nanoseconds during which the disk was busy, and that no turn has paid for yet.
+    uncharged: u64,
+    now: Tick,
+}
+
+impl<K: Ord + Clone> DiskTurns<K> {
+    /// Queues an operation behind the user's others of the same kind.
+    pub fn request(&mut self, now: Tick, user: &K, weight: u16, kind: TurnKind) -> Ticket {
+        let now = self.advance(now);
+        let account = self.users.entry(user.clone()).or_insert_with(|| Account {
+            used: self.level,
+            ..Account::default()
+        });
+        account.weight = weight;
+        if account.is_idle() {
+            account.was_late = now > account.expected_until;
+            let credit = account.weighted(CREDIT_NS);
+            account.used = account.used.max(self.level.saturating_sub(credit));
+        }
+        self.tickets += 1;
+        account.waiting[kind as usize].insert(Ticket(self.tickets));
+        Ticket(self.tickets)
+    }
+
+    /// Ends a turn, or withdraws the request for it.
+    pub fn finish(&mut self, now: Tick, user: &K, ticket: Ticket) {
+        let now = self.advance(now);
+        if let Some(account) = self.users.get_mut(user) {
+            account.end(now, ticket, &mut self.uncharged);
+            for queue in &mut account.waiting {
+                queue.remove(&ticket);
+            }
+        }
+    }
+
+    /// Starts the next turn, if one may start now.
+    pub fn poll_grant(&mut self, now: Tick) -> Option<Ticket> {
+        let (now, uncharged) = (self.advance(now), self.uncharged);
+        let mut busy: Vec<_> = (self.users.values_mut())
+            .filter(|it| !it.is_idle() || (!it.was_late && now < it.expected_until))
+            .map(|it| (it.standing(now, uncharged), it))
+            .collect();
+        busy.sort_by_key(|it| it.0);
+        let lowest = busy.first()?.0;
+        self.level = self.level.max(lowest);
+        let running: usize = busy.iter().map(|it| it.1.running.len()).sum();
+        let owner = (busy.iter()).position(|it| it.1.count(TurnKind::Exclusive) > 0);
+        for (at, (standing, account)) in busy.into_iter().enumerate() {
+            if standing > lowest + account.weighted(SLACK_NS) || owner.is_some_and(|it| it != at) {
+                continue;
+            }
+            let can_start = |kind: &TurnKind| {
+                !account.waiting[*kind as usize].is_empty() && account.count(*kind) < kind.depth()
+            };
+            let Some(kind) = TurnKind::ALL.into_iter().find(can_start) else {
+                continue;
+            };
+            if kind == TurnKind::Exclusive && running > account.running.len() {
+                // Users who are further ahead wait too, so that the disk drains.
+                return None;
+            }
+            let ticket = account.waiting[kind as usize].pop_first()?;
+            account.running.insert(ticket, (kind, now));
+            return Some(ticket);
+        }
+        None
+    }
+
+    /// Returns whether any other user is waiting for a turn.
+    #[must_use]
+    pub fn has_others_waiting(&self, user: &K) -> bool {
+        self.users
+            .iter()
+            .any(|(other, it)| it.is_waiting() && other != user)
+    }
+
+    /// Returns when a waiting operation might be able to start even if nothing else happens.
+    #[must_use]
+    pub fn deadline(&self) -> Tick {
+        let expected = self.users.values().map(|it| it.expected_until);
+        expected
+            .filter(|it| *it > self.now)
+            .fold(Tick(self.now.0 + SLACK_NS), Tick::min)
+    }
+
+    /// Returns the current time, which never runs backward although it comes from several shards.
+    fn advance(&mut self, now: Tick) -> Tick {
+        let now = now.max(self.now);
+        self.uncharged = match self.users.values().all(|it| it.running.is_empty()) {
+            true => 0,
+            false => self.uncharged + (now.0 - self.now.0),
+        };
+        self.now = now;
+        self.users.retain(|_, account| {
+            while let Some((&ticket, _)) =
+                (account.running.iter()).find(|(_, it)| now.ms_since(it.1) >= TURN_MAX_MS)
+            {
+                account.end(now, ticket, &mut self.uncharged);
+            }
+            !account.is_idle() || now < account.expected_until.after_ms(MEMORY_MS)
+        });
+        now
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use TurnKind::{Exclusive, Long, Short};
+    use alloc::collections::VecDeque;
+
+    /// A user's streams and weight, the kind of their operations, and the milliseconds that each
+    /// operation and the pause after it take.
+    type Load = (usize, u16, TurnKind, u64, u64);
+
+    /// Returns the percentage of ten seconds that a first-come, first-served disk works for each user.
+    fn shares(loads: [Load; 2]) -> [u64; 2] {
+        let (mut turns, mut served) = (DiskTurns::default(), [0; 2]);
+        let (mut owners, mut device) = (BTreeMap::new(), VecDeque::new());
+        let mut due: Vec<(u64, usize)> = (0..2)
+            .flat_map(|user| core::iter::repeat_n((0, user), loads[user].0))
+            .collect();
+        for ms in 0..10_000 {
+            let now = Tick::from_ms(ms);
+            for (_, user) in due.extract_if(.., |it| it.0 <= ms) {
+                let (_, weight, kind, ..) = loads[user];
+                owners.insert(turns.request(now, &user, weight, kind), user);
+            }
+            while let Some(ticket) = turns.poll_grant(now) {
+                device.push_back((ticket, loads[owners[&ticket]].3));
+            }
+            if let Some((ticket, left_ms)) = device.front_mut() {
+                let user = owners[ticket];
+                served[user] += 1;
+                *left_ms -= 1;
+                if *left_ms == 0 {
+                    turns.finish(now.after_ms(1), &user, *ticket);
+                    due.push((ms + 1 + loads[user].4, user));
+                    device.pop_front();
+                }
+            }
+        }
+        served.map(|ms| ms / 100)
+    }
+
+    #[test]
+    fn one_stream_gets_as_much_time_as_many() {
+        let operations = [(Short, 8), (Long, 15), (Exclusive, 50)];
+        for (many, many_ms) in operations {
+            for (one, one_ms) in operations {
+                let shares = shares([(64, 100, many, many_ms, 1), (1, 100, one, one_ms, 1)]);
+                assert!(
+                    shares.iter().all(|it| *it >= 45),
+                    "{many:?}, {one:?}: {shares:?}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn time_follows_weights() {
+        let [many, one] = shares([(16, 100, Exclusive, 50, 1), (1, 300, Exclusive, 50, 1)]);
+        assert!(many >= 23 && one >= 72, "{many}, {one}");
+    }
+
+    #[test]
+    fn disk_does_not_wait_for_an_occasional_user() {
+        let [busy, occasional] = shares([(16, 100, Exclusive, 50, 1), (1, 100, Short, 8, 100)]);
+        assert!(busy + occasional >= 99 && occasional >= 5);
+    }
+
+    #[test]
+    fn stuck_turn_ends_by_itself() {
+        let mut turns = DiskTurns::default();
+        let [stuck, next] = [0, 1].map(|user| turns.request(Tick(0), &user, 100, Exclusive));
+        assert_eq!(turns.poll_grant(Tick(0)), Some(stuck));
+        assert_eq!(turns.poll_grant(Tick::from_ms(TURN_MAX_MS - 1)), None);
+        assert_eq!(turns.poll_grant(turns.deadline()), Some(next));
+    }
+}
