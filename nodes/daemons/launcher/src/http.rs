@@ -212,6 +212,7 @@ fn console_options(
         is_default: setting.is_default,
     };
     Ok(hadal_console::Options {
+        memory_limit: config.memory.limit_bytes(),
         client: ClientOptions::from_config(config)?,
         identity: identity.in_process(),
         access: access.clone(),

@@ -3,7 +3,7 @@
 use crate::history::{ThreadActivity, quantile};
 use crate::process::{FIRST_THREAD, uptime_ms};
 use crate::query::{Query, conditions};
-use crate::snapshot::{PollResult, Snapshot, count_dead, count_in};
+use crate::snapshot::{PollResult, Snapshot, count_dead, count_in, knows_redundancy};
 use crate::usage::shortages;
 use hadal_namesystem::{IMPORT_HOLDER, NAMENODE_HOLDER, TRUNCATE_HOLDER};
 use hadal_proto::admin::{CallTimes, DatanodeState, DatanodeStatus, JournalStats};
@@ -74,13 +74,13 @@ pub(crate) fn overview(snapshot: &Snapshot, now_ms: u64, has_webhdfs: bool) -> V
         },
         "blocks": stats.map(|stats| json!({
             "total": fs.blocks,
-            "missing": stats.missing,
-            "underReplicated": stats.under_replicated,
+            "missing": knows_redundancy(stats).then_some(stats.missing),
+            "underReplicated": knows_redundancy(stats).then_some(stats.under_replicated),
             "corrupt": stats.corrupt,
             "copying": stats.pending_replication,
             "deleting": stats.pending_deletion,
         })),
-        "groups": stats.map(|stats| groups(&stats.groups)),
+        "groups": stats.map(|stats| groups(&stats.groups, knows_redundancy(stats))),
         "files": stats.map(|stats| json!({
             "inodes": stats.inodes,
             "open": stats.open_files,
@@ -154,14 +154,14 @@ fn by_condition<'a>(
     all
 }
 
-fn groups(stats: &GroupStats) -> Value {
+fn groups(stats: &GroupStats, is_counted: bool) -> Value {
     json!({
         "striped": stats.striped,
         "converted": stats.converted,
         "converting": stats.converting,
-        "lowRedundancy": stats.low_redundancy,
-        "endangered": stats.endangered,
-        "missing": stats.missing,
+        "lowRedundancy": is_counted.then_some(stats.low_redundancy),
+        "endangered": is_counted.then_some(stats.endangered),
+        "missing": is_counted.then_some(stats.missing),
         "unverified": stats.unverified,
     })
 }

@@ -135,6 +135,7 @@ async fn beans(
 ) -> Response {
     let info = fetch_info(&node).await.ok();
     params.reply(jmx::datanode::beans(
+        &jmx::Process::now(node.memory_limit),
         &node.member,
         &host_name,
         info.as_ref(),

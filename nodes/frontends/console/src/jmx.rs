@@ -1,9 +1,11 @@
 //! Serves Hadoop's JMX beans at `/jmx`, for dashboards and exporters built for HDFS.
 //!
-//! Each bean includes the attributes that Hadal has a value for, plus any that common exporters
-//! require.
+//! Every attribute is measured or true by construction. One that is unknown is left out, because an
+//! alert on an invented value can never fire.
 
 mod activity;
+#[cfg(test)]
+mod constants;
 pub(crate) mod datanode;
 pub(crate) mod journalnode;
 pub(crate) mod namenode;
@@ -93,26 +95,42 @@ fn matches(pattern: &str, name: &str) -> bool {
     true
 }
 
-/// Builds a bean from its name, class, and attributes.
+/// Builds a bean from its name, class, and attributes. Attributes that are `null` are left out.
 fn bean(name: &str, class: &str, attributes: Value) -> Value {
     let mut bean = Map::new();
     bean.insert("name".into(), name.into());
     bean.insert("modelerType".into(), class.into());
     if let Value::Object(attributes) = attributes {
-        bean.extend(attributes);
+        bean.extend(attributes.into_iter().filter(|(_, it)| !it.is_null()));
     }
     Value::Object(bean)
 }
 
+/// The resources of the node's process.
+pub(crate) struct Process {
+    usage: Usage,
+    memory_limit: usize,
+}
+
+impl Process {
+    pub(crate) fn now(memory_limit: usize) -> Self {
+        Self {
+            usage: Usage::now(),
+            memory_limit,
+        }
+    }
+}
+
 /// Builds the beans that every Java process has. Hadal has no managed heap or garbage collector, so
 /// all memory is reported as one pool.
-fn process(service: &str, host: &str) -> Vec<Value> {
-    let usage = Usage::now();
+fn jvm(process: &Process, service: &str, host: &str) -> Vec<Value> {
+    let usage = &process.usage;
+    let max_megabytes = process.memory_limit as f64 / f64::from(1 << 20);
     let megabytes = usage.resident_bytes as f64 / f64::from(1 << 20);
     let memory = json!({
         "committed": usage.resident_bytes,
-        "init": 0,
-        "max": usage.resident_bytes,
+        "init": -1,
+        "max": process.memory_limit,
         "used": usage.resident_bytes,
     });
     vec![
@@ -128,26 +146,30 @@ fn process(service: &str, host: &str) -> Vec<Value> {
                 "MemNonHeapMaxM": -1.0,
                 "MemHeapUsedM": megabytes,
                 "MemHeapCommittedM": megabytes,
-                "MemHeapMaxM": megabytes,
-                "MemMaxM": megabytes,
+                "MemHeapMaxM": max_megabytes,
+                "MemMaxM": max_megabytes,
                 "GcCount": 0,
                 "GcTimeMillis": 0,
                 "GcCountConcurrentMarkSweep": 0,
                 "GcTimeMillisConcurrentMarkSweep": 0,
-                "ThreadsRunnable": usage.threads,
             }),
         ),
         bean(
             "java.lang:type=Memory",
             "sun.management.MemoryImpl",
             json!({"HeapMemoryUsage": memory, "NonHeapMemoryUsage": {
-                "committed": 0, "init": 0, "max": -1, "used": 0,
+                "committed": 0, "init": -1, "max": -1, "used": 0,
             }}),
+        ),
+        bean(
+            "java.lang:type=Threading",
+            "sun.management.ThreadImpl",
+            json!({"ThreadCount": usage.threads}),
         ),
         bean(
             "java.lang:type=Runtime",
             "sun.management.RuntimeImpl",
-            json!({"StartTime": started_ms(&usage), "VmName": "none"}),
+            json!({"StartTime": started_ms(usage), "VmName": "none"}),
         ),
         bean(
             "java.lang:type=OperatingSystem",

@@ -109,7 +109,13 @@ async fn beans(
 ) -> Response {
     let state = console.fetch_state().await.ok();
     let (local, nameservice) = (&console.node.member, &console.nameservice);
-    params.reply(jmx::journalnode::beans(local, nameservice, state.as_ref()))
+    let process = jmx::Process::now(console.node.memory_limit);
+    params.reply(jmx::journalnode::beans(
+        &process,
+        local,
+        nameservice,
+        state.as_ref(),
+    ))
 }
 
 async fn is_ready(State(console): State<Arc<Console>>) -> Response {
@@ -167,7 +173,8 @@ pub(crate) mod tests {
             http: None,
             https: false,
         };
-        let beans = jmx::journalnode::beans(&local, "hadal", Some(&state()));
+        let beans =
+            jmx::journalnode::beans(&jmx::Process::now(1 << 30), &local, "hadal", Some(&state()));
         let journal = beans
             .iter()
             .find(|bean| bean["name"] == "Hadoop:service=JournalNode,name=Journal-hadal");

@@ -1,7 +1,7 @@
 //! Serves OpenMetrics for Prometheus at `/metrics`.
 
 use crate::process::{Threads, Usage};
-use crate::snapshot::{Snapshot, count_dead, count_in};
+use crate::snapshot::{Snapshot, count_dead, count_in, knows_redundancy};
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use hadal_proto::activity::FlushCounts;
@@ -158,6 +158,9 @@ impl Collector for NamenodeMetrics {
         build(out, &local.status.software)?;
         namespace_metrics(out, snapshot, &local.stats)?;
         groups(out, &local.stats.groups)?;
+        if knows_redundancy(&local.stats) {
+            redundancy(out, &local.stats)?;
+        }
         availability_zones(out, snapshot)?;
         import(out, snapshot.report.stats.import.as_deref())?;
         journal(out, snapshot, &local.stats)?;
@@ -258,18 +261,12 @@ fn namespace_metrics(
         Gauge "namenode_blocks" = fs.blocks;
         /// Block map entries looked up or scanned. An event should add only the blocks that it affects
         Counter "namenode_block_visits" = stats.block_visits;
-        /// Blocks with no valid replica
-        Gauge "namenode_missing_blocks" = stats.missing;
-        /// Blocks with fewer replicas than their replication factor
-        Gauge "namenode_under_replicated_blocks" = stats.under_replicated;
         /// Blocks with a corrupt replica
         Gauge "namenode_corrupt_blocks" = stats.corrupt;
         /// Blocks being replicated
         Gauge "namenode_pending_replication_blocks" = stats.pending_replication;
         /// Replicas pending deletion
         Gauge "namenode_pending_deletion_replicas" = stats.pending_deletion;
-        /// Blocks with a replica that must move to satisfy their storage policy
-        Gauge "namenode_misplaced_blocks" = stats.misplaced_blocks;
         /// DataNodes examined while choosing targets for new replicas
         Counter "namenode_placement_probes" = stats.placement_probes;
         /// Total number of files and directories
@@ -320,14 +317,15 @@ fn availability_zones(out: &mut DescriptorEncoder<'_>, snapshot: &Snapshot) -> f
     Ok(())
 }
 
-fn groups(out: &mut DescriptorEncoder<'_>, groups: &GroupStats) -> fmt::Result {
+fn redundancy(out: &mut DescriptorEncoder<'_>, stats: &NamenodeStats) -> fmt::Result {
+    let groups = &stats.groups;
     metrics! { out;
-        /// Erasure coding groups in striped files
-        Gauge "namenode_striped_groups" = groups.striped;
-        /// Erasure coding groups in converted files, including unfinished conversions
-        Gauge "namenode_converted_groups" = groups.converted;
-        /// Groups whose conversion is in progress or is being undone
-        Gauge "namenode_converting_groups" = groups.converting;
+        /// Blocks with no valid replica
+        Gauge "namenode_missing_blocks" = stats.missing;
+        /// Blocks with fewer replicas than their replication factor
+        Gauge "namenode_under_replicated_blocks" = stats.under_replicated;
+        /// Blocks with a replica that must move to satisfy their storage policy
+        Gauge "namenode_misplaced_blocks" = stats.misplaced_blocks;
         /// Groups that lack a block. Each also counts as an under-replicated block
         Gauge "namenode_low_redundancy_groups" = groups.low_redundancy;
         /// Groups that cannot survive the loss of another block
@@ -338,6 +336,18 @@ fn groups(out: &mut DescriptorEncoder<'_>, groups: &GroupStats) -> fmt::Result {
         Gauge "namenode_corrupt_groups" = groups.corrupt;
         /// Groups with too many blocks on one rack to survive its loss
         Gauge "namenode_badly_distributed_groups" = groups.badly_distributed;
+    }
+    Ok(())
+}
+
+fn groups(out: &mut DescriptorEncoder<'_>, groups: &GroupStats) -> fmt::Result {
+    metrics! { out;
+        /// Erasure coding groups in striped files
+        Gauge "namenode_striped_groups" = groups.striped;
+        /// Erasure coding groups in converted files, including unfinished conversions
+        Gauge "namenode_converted_groups" = groups.converted;
+        /// Groups whose conversion is in progress or is being undone
+        Gauge "namenode_converting_groups" = groups.converting;
         /// Groups whose parity has not been checked yet
         Gauge "namenode_unverified_groups" = groups.unverified;
     }

@@ -33,6 +33,7 @@ struct Console<S> {
     access_control: Arc<AccessControl>,
     configuration: Vec<Setting>,
     has_webhdfs: bool,
+    memory_limit: usize,
     host_names: ReverseDns,
     is_superuser: Option<SuperuserCheck>,
 }
@@ -55,6 +56,7 @@ pub fn namenode(options: Options, local: Member, cluster: Cluster) -> Result<Rou
         access_control,
         configuration: options.configuration,
         has_webhdfs: options.has_webhdfs,
+        memory_limit: options.memory_limit,
         host_names: ReverseDns::default(),
         is_superuser: options.is_superuser,
     });
@@ -302,13 +304,14 @@ async fn beans<S: Source>(
     session: Session,
 ) -> Response {
     if session.is_none() && console.source.snapshot().await.profile.kerberos {
-        return beans_for_probe(&console.source, &params).await;
+        return beans_for_probe(&console, &params).await;
     }
     // Refresh first, because HDFS's beans are live and scripts read them right after making a
     // change.
     console.source.refresh().await;
     let snapshot = console.source.snapshot().await;
-    let mut beans = jmx::namenode::beans(&snapshot, snapshot.profile.kerberos, &params);
+    let process = jmx::Process::now(console.memory_limit);
+    let mut beans = jmx::namenode::beans(&process, &snapshot, &params);
     if snapshot.local.is_ok()
         && jmx::top_users::is_wanted(&params)
         && let Ok(windows) = console.source.top_users().await
@@ -320,14 +323,15 @@ async fn beans<S: Source>(
 
 /// Serves a client that is exempt from logging in. It must not learn the users' names, and all such
 /// clients together get at most half of the thread that also answers health checks.
-async fn beans_for_probe(source: &impl Source, params: &jmx::QueryParams) -> Response {
+async fn beans_for_probe(console: &Console<impl Source>, params: &jmx::QueryParams) -> Response {
     static NEXT_TURN: Mutex<Option<Instant>> = Mutex::const_new(None);
     let mut next_turn = NEXT_TURN.lock().await;
     if let Some(at) = *next_turn {
         sleep_until(at).await;
     }
-    let (snapshot, started) = (source.snapshot().await, Instant::now());
-    let response = params.reply(jmx::namenode::beans(&snapshot, true, params));
+    let (snapshot, started) = (console.source.snapshot().await, Instant::now());
+    let process = jmx::Process::now(console.memory_limit);
+    let response = params.reply(jmx::namenode::beans(&process, &snapshot, params));
     *next_turn = Some(Instant::now() + started.elapsed());
     response
 }

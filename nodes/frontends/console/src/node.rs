@@ -24,6 +24,7 @@ pub(crate) struct Node {
     readiness_dfs: Dfs,
     pub(crate) identity: Identity,
     pub(crate) member: Member,
+    pub(crate) memory_limit: usize,
     /// The NameNodes whose web UIs this console links to.
     pub(crate) namenodes: Vec<Member>,
 }
@@ -43,6 +44,7 @@ impl Node {
             readiness_dfs,
             identity: options.identity.clone(),
             member,
+            memory_limit: options.memory_limit,
             namenodes,
         })
     }

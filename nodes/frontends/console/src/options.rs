@@ -30,6 +30,8 @@ pub struct Options {
     pub properties: Vec<Setting>,
     /// Whether WebHDFS is served on the same port, which lets the web UI browse files.
     pub has_webhdfs: bool,
+    /// The memory that this process may use, in bytes.
+    pub memory_limit: usize,
     /// Restricts the log and the configuration to authenticated superusers. If `None`, anyone with
     /// access can see them.
     pub is_superuser: Option<SuperuserCheck>,

@@ -157,3 +157,9 @@ pub(crate) fn count_dead(nodes: &[DatanodeStatus]) -> u64 {
         &[DatanodeState::Dead, DatanodeState::DeadInMaintenance],
     )
 }
+
+/// Returns whether the counts of missing and under-replicated blocks, and of damaged groups, mean
+/// anything. A NameNode that has not counted them sends zeros.
+pub(crate) fn knows_redundancy(stats: &NamenodeStats) -> bool {
+    stats.inventory.is_some_and(|it| it.knows_redundancy)
+}

@@ -58,9 +58,8 @@ pub(super) fn namenode(host: &str, stats: &NamenodeStats) -> Value {
         all["FilesInGetListingOps"] = counters.entries_listed.into();
         all["BlockReceivedAndDeletedOps"] = counters.incremental_reports.into();
         all["TransactionsBatchedInSync"] = batched.into();
-        // As in HDFS, these are 0 until their phase has ended.
-        all["FsImageLoadTime"] = counters.load_ms.unwrap_or(0).into();
-        all["SafeModeTime"] = counters.safe_mode_ms.unwrap_or(0).into();
+        all["FsImageLoadTime"] = counters.load_ms.into();
+        all["SafeModeTime"] = counters.safe_mode_ms.into();
         add_rate(&mut all, "Transactions", counters.edits);
         add_rate(&mut all, "Syncs", counters.syncs);
         add_rate(&mut all, "StorageBlockReport", counters.block_reports);
@@ -131,11 +130,11 @@ pub(super) fn datanode(
 }
 
 /// Adds the two attributes of a Hadoop rate. Times are in milliseconds, unless `name` says otherwise.
-fn add_rate(attributes: &mut Value, name: &'static str, timing: Timing) {
-    static WINDOWS: Mutex<BTreeMap<&str, Window>> = Mutex::new(BTreeMap::new());
+pub(super) fn add_rate(attributes: &mut Value, name: &str, timing: Timing) {
+    static WINDOWS: Mutex<BTreeMap<String, Window>> = Mutex::new(BTreeMap::new());
     let mut windows = WINDOWS.lock().unwrap_or_else(PoisonError::into_inner);
     let us = windows
-        .entry(name)
+        .entry(name.to_owned())
         .or_default()
         .mean_us(Instant::now(), timing);
     let scale = if name.ends_with("Nanos") { 1e3 } else { 1e-3 };

@@ -1,6 +1,6 @@
 //! The DataNode's JMX beans.
 
-use super::{activity, bean, process};
+use super::{Process, activity, bean, jvm};
 use crate::options::Member;
 use hadal_proto::activity::DatanodeActivity;
 use hadal_proto::admin::ReportTimes;
@@ -8,13 +8,14 @@ use hadal_proto::transfer::DatanodeInfo;
 use serde_json::{Map, Value, json};
 
 pub(crate) fn beans(
+    process: &Process,
     local: &Member,
     host: &str,
     info: Option<&DatanodeInfo>,
     (counters, times): &(DatanodeActivity, Vec<(String, ReportTimes)>),
     kerberos: bool,
 ) -> Vec<Value> {
-    let mut beans = process("DataNode", host);
+    let mut beans = jvm(process, "DataNode", host);
     if let Some(info) = info {
         beans.extend([
             dataset(info, host),
@@ -39,8 +40,6 @@ fn dataset(info: &DatanodeInfo, host: &str) -> Value {
         "DfsUsed": sum(|report| report.used),
         "Remaining": sum(|report| report.remaining),
         "NumFailedVolumes": info.failed.len(),
-        "LastVolumeFailureDate": 0,
-        "EstimatedCapacityLostTotal": 0,
         "CacheUsed": 0,
         "CacheCapacity": 0,
     });
@@ -56,9 +55,14 @@ fn node(local: &Member, info: &DatanodeInfo, host: &str, kerberos: bool) -> Valu
         .collect();
     let served = info.namenodes.iter();
     let actors = served.map(|served| {
+        let state = match (served.registered, served.active) {
+            (false, _) => "Unknown",
+            (true, true) => "active",
+            (true, false) => "standby",
+        };
         json!({
             "NamenodeAddress": served.name,
-            "NamenodeHaState": if served.active { "active" } else { "standby" },
+            "NamenodeHaState": state,
             "BlockPoolID": served.pool.to_string(),
             "ActorState": if served.registered { "RUNNING" } else { "CONNECTING" },
         })
@@ -69,8 +73,8 @@ fn node(local: &Member, info: &DatanodeInfo, host: &str, kerberos: bool) -> Valu
             "numBlocks": report.blocks,
             "usedSpace": report.used,
             "freeSpace": report.remaining,
-            "reservedSpace": 0,
-            "reservedSpaceForReplicas": 0,
+            "reservedSpace": volume.reserved,
+            "reservedSpaceForReplicas": volume.reserved_for_replicas,
             "storageType": report.storage_type.hdfs_name(),
         });
         (volume.dir.clone(), value)

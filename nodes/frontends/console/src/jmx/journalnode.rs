@@ -1,26 +1,30 @@
 //! The JournalNode's JMX beans.
 
-use super::{bean, process, started_ms};
+use super::{Process, bean, jvm, started_ms};
 use crate::options::Member;
-use crate::process::Usage;
 use hadal_proto::qjournal::JournalState;
 use serde_json::{Map, Value, json};
 
 /// Builds the beans. The journal's bean is named after the nameservice, as in HDFS, where one
 /// JournalNode can host several journals.
-pub(crate) fn beans(local: &Member, nameservice: &str, state: Option<&JournalState>) -> Vec<Value> {
+pub(crate) fn beans(
+    process: &Process,
+    local: &Member,
+    nameservice: &str,
+    state: Option<&JournalState>,
+) -> Vec<Value> {
     let host = local.address.host();
-    let mut beans = process("JournalNode", &host);
+    let mut beans = jvm(process, "JournalNode", &host);
     if let Some(state) = state {
         beans.extend([
-            info(local, nameservice, state),
+            info(process, local, nameservice, state),
             journal(nameservice, state, &host),
         ]);
     }
     beans
 }
 
-fn info(local: &Member, nameservice: &str, state: &JournalState) -> Value {
+fn info(process: &Process, local: &Member, nameservice: &str, state: &JournalState) -> Value {
     let mut journals = Map::new();
     let is_formatted = state.info.is_some().to_string();
     journals.insert(nameservice.to_owned(), json!({"Formatted": is_formatted}));
@@ -29,7 +33,7 @@ fn info(local: &Member, nameservice: &str, state: &JournalState) -> Value {
         "HostAndPort": local.address.to_string(),
         "ClusterIds": clusters.collect::<Vec<_>>(),
         "Version": env!("CARGO_PKG_VERSION"),
-        "JNStartedTimeInMillis": started_ms(&Usage::now()),
+        "JNStartedTimeInMillis": started_ms(&process.usage),
         // HDFS encodes this JSON object as a string.
         "JournalsStatus": Value::Object(journals).to_string(),
     });

@@ -1,17 +1,19 @@
 //! The NameNode's JMX beans.
 
-use super::{QueryParams, activity, process, share, started_ms};
-use crate::process::Usage;
-use crate::snapshot::{LocalState, Snapshot, count_dead, count_in};
+use super::{Process, QueryParams, activity, jvm, share, started_ms};
+use crate::snapshot::{LocalState, Snapshot, count_dead, count_in, knows_redundancy};
+use hadal_proto::activity::Timing;
 use hadal_proto::admin::{CallTimes, DatanodeState, DatanodeStatus, NamenodeStats};
+use hadal_proto::import::ImportPhase;
+use hadal_types::HaState;
 use serde_json::{Map, Value, json};
 
 const CLASS: &str = "org.apache.hadoop.hdfs.server.namenode.FSNamesystem";
 
-pub(crate) fn beans(snapshot: &Snapshot, kerberos: bool, query: &QueryParams) -> Vec<Value> {
+pub(crate) fn beans(process: &Process, snapshot: &Snapshot, query: &QueryParams) -> Vec<Value> {
     let host = snapshot.member.address.host();
-    let mut beans = process("NameNode", &host);
-    beans.push(status(snapshot, kerberos));
+    let mut beans = jvm(process, "NameNode", &host);
+    beans.push(status(snapshot));
     if let Ok(local) = &snapshot.local {
         beans.extend([
             namesystem(snapshot, &local.stats, &host),
@@ -25,11 +27,11 @@ pub(crate) fn beans(snapshot: &Snapshot, kerberos: bool, query: &QueryParams) ->
         ]);
         // This bean lists every DataNode.
         if query.wants("Hadoop:service=NameNode,name=NameNodeInfo") {
-            beans.push(info(snapshot, local));
+            beans.push(info(process, snapshot, local));
         }
         beans.extend([
             activity::namenode(&host, &local.stats),
-            rpc(snapshot, &local.stats.calls, &host),
+            rpc(snapshot, &local.stats, &host),
             rpc_detailed(snapshot, &local.stats.calls, &host),
         ]);
     }
@@ -41,18 +43,16 @@ fn bean(name: &str, class: &str, attributes: Value) -> Value {
     super::bean(&name, class, attributes)
 }
 
-fn status(snapshot: &Snapshot, kerberos: bool) -> Value {
+fn status(snapshot: &Snapshot) -> Value {
     let last = snapshot.changes.iter().rev();
-    let mut last = last.filter(|change| change.active == snapshot.member.name);
+    let mut last =
+        last.filter(|change| [&change.active, &change.before].contains(&&snapshot.member.name));
     let attributes = json!({
         "State": snapshot.state().to_string(),
         "NNRole": "NameNode",
         "HostAndPort": snapshot.member.address.to_string(),
-        "SecurityEnabled": kerberos,
-        "LastHATransitionTime": last.next().map_or(0, |change| change.at_ms),
-        "BytesWithFutureGenerationStamps": 0,
-        "SlowPeersReport": null,
-        "SlowDisksReport": null,
+        "SecurityEnabled": snapshot.profile.kerberos,
+        "LastHATransitionTime": last.next().map(|change| change.at_ms),
     });
     let class = "org.apache.hadoop.hdfs.server.namenode.NameNode";
     bean("NameNodeStatus", class, attributes)
@@ -67,6 +67,7 @@ fn counts(snapshot: &Snapshot, stats: &NamenodeStats) -> Map<String, Value> {
         .iter()
         .map(|node| u64::from(node.failed_volumes))
         .sum();
+    let retired = nodes.iter().filter(|it| snapshot.report.is_retired(it));
     let attributes = json!({
         "CapacityTotal": fs.capacity,
         "CapacityUsed": fs.used,
@@ -77,27 +78,29 @@ fn counts(snapshot: &Snapshot, stats: &NamenodeStats) -> Map<String, Value> {
         "NumEncryptionZones": stats.encryption_zones,
         "PendingReplicationBlocks": stats.pending_replication,
         "PendingReconstructionBlocks": stats.pending_replication,
-        "UnderReplicatedBlocks": stats.under_replicated,
-        "LowRedundancyBlocks": stats.under_replicated,
-        "ScheduledReplicationBlocks": stats.pending_replication,
+        "UnderReplicatedBlocks": if_counted(stats, stats.under_replicated),
+        "LowRedundancyBlocks": if_counted(stats, stats.under_replicated),
         "PendingDeletionBlocks": stats.pending_deletion,
         "NumLiveDataNodes": in_service.count(),
         "NumDeadDataNodes": count_dead(nodes),
         "NumDecomLiveDataNodes": count_in(nodes, &[DatanodeState::Decommissioned]),
-        "NumDecomDeadDataNodes": nodes.iter().filter(|it| snapshot.report.is_retired(it)).count(),
+        "NumDecomDeadDataNodes": (snapshot.state() == HaState::Active).then(|| retired.count()),
         "NumDecommissioningDataNodes": count_in(nodes, &[DatanodeState::Decommissioning]),
         "NumInMaintenanceLiveDataNodes": count_in(nodes, &[DatanodeState::InMaintenance]),
         "NumInMaintenanceDeadDataNodes": count_in(nodes, &[DatanodeState::DeadInMaintenance]),
         "NumEnteringMaintenanceDataNodes": count_in(nodes, &[DatanodeState::EnteringMaintenance]),
         "VolumeFailuresTotal": failed,
-        "EstimatedCapacityLostTotal": 0,
-        "NumStaleStorages": 0,
+        "NumStaleStorages": stats.inventory.map(|it| it.stale_storages),
         "TotalSyncCount": stats.activity.map(|it| it.syncs.count),
     });
     match attributes {
         Value::Object(attributes) => attributes,
         _ => unreachable!("the value was built as an object above"),
     }
+}
+
+fn if_counted(stats: &NamenodeStats, count: u64) -> Option<u64> {
+    knows_redundancy(stats).then_some(count)
 }
 
 fn is_alive(node: &DatanodeStatus) -> bool {
@@ -112,14 +115,12 @@ fn namesystem(snapshot: &Snapshot, stats: &NamenodeStats, host: &str) -> Value {
         "tag.Context": "dfs",
         "tag.HAState": snapshot.state().to_string(),
         "tag.Hostname": host,
-        "MissingBlocks": stats.missing,
-        "MissingReplOneBlocks": 0,
+        "MissingBlocks": if_counted(stats, stats.missing),
         "CorruptBlocks": stats.corrupt,
-        "ExcessBlocks": 0,
+        "ExcessBlocks": stats.inventory.and_then(|it| if_counted(stats, it.excess_blocks)),
         "PostponedMisreplicatedBlocks": stats.postponed,
         "PendingDataNodeMessageCount": stats.pending_datanode_messages,
         "StaleDataNodes": count_in(&snapshot.report.nodes, &[DatanodeState::Stale]),
-        "ExpiredHeartbeats": 0,
         "LastWrittenTransactionId": stats.last_written.0,
         "TransactionsSinceLastCheckpoint": stats.last_applied.0.saturating_sub(stats.last_checkpoint.0),
         "MillisSinceLastLoadedEdits": stats.behind_ms,
@@ -128,12 +129,9 @@ fn namesystem(snapshot: &Snapshot, stats: &NamenodeStats, host: &str) -> Value {
         "CapacityRemainingGB": gigabytes(fs.remaining),
         "CapacityUsedNonDFS": non_dfs_used(snapshot),
         "NumFilesUnderConstruction": stats.open_files,
-        "NumActiveClients": stats.open_files,
-        "BlockCapacity": fs.blocks,
         "TotalFiles": stats.inodes,
-        "SnapshottableDirectories": 0,
-        "Snapshots": 0,
-        "LockQueueLength": 0,
+        "SnapshottableDirectories": stats.inventory.map(|it| it.snapshottable_directories),
+        "Snapshots": stats.inventory.map(|it| it.snapshots),
     });
     for part in [
         extra,
@@ -151,10 +149,10 @@ fn namesystem(snapshot: &Snapshot, stats: &NamenodeStats, host: &str) -> Value {
 fn replicated_blocks(snapshot: &Snapshot, stats: &NamenodeStats) -> Value {
     let groups = &stats.groups;
     json!({
-        "LowRedundancyReplicatedBlocks": stats.under_replicated.saturating_sub(groups.low_redundancy),
-        "CorruptReplicatedBlocks": stats.corrupt.saturating_sub(groups.corrupt),
-        "MissingReplicatedBlocks": stats.missing.saturating_sub(groups.missing),
-        "PendingDeletionReplicatedBlocks": stats.pending_deletion.saturating_sub(groups.pending_deletion),
+        "LowRedundancyReplicatedBlocks": if_counted(stats, stats.under_replicated.saturating_sub(groups.low_redundancy)),
+        "CorruptReplicatedBlocks": if_counted(stats, stats.corrupt.saturating_sub(groups.corrupt)),
+        "MissingReplicatedBlocks": if_counted(stats, stats.missing.saturating_sub(groups.missing)),
+        "PendingDeletionReplicatedBlocks": if_counted(stats, stats.pending_deletion.saturating_sub(groups.pending_deletion)),
         "TotalReplicatedBlocks": snapshot.report.stats.blocks.saturating_sub(groups.striped),
     })
 }
@@ -162,11 +160,11 @@ fn replicated_blocks(snapshot: &Snapshot, stats: &NamenodeStats) -> Value {
 fn block_groups(stats: &NamenodeStats) -> Value {
     let groups = &stats.groups;
     json!({
-        "LowRedundancyECBlockGroups": groups.low_redundancy,
-        "HighestPriorityLowRedundancyECBlocks": groups.endangered,
-        "CorruptECBlockGroups": groups.corrupt,
-        "MissingECBlockGroups": groups.missing,
-        "PendingDeletionECBlocks": groups.pending_deletion,
+        "LowRedundancyECBlockGroups": if_counted(stats, groups.low_redundancy),
+        "HighestPriorityLowRedundancyECBlocks": if_counted(stats, groups.endangered),
+        "CorruptECBlockGroups": if_counted(stats, groups.corrupt),
+        "MissingECBlockGroups": if_counted(stats, groups.missing),
+        "PendingDeletionECBlocks": if_counted(stats, groups.pending_deletion),
         "TotalECBlockGroups": groups.striped + groups.converted,
     })
 }
@@ -186,21 +184,24 @@ fn namesystem_state(snapshot: &Snapshot, stats: &NamenodeStats) -> Value {
     all.insert("FSState".into(), state.into());
     let stale = count_in(&snapshot.report.nodes, &[DatanodeState::Stale]);
     all.insert("NumStaleDataNodes".into(), stale.into());
-    all.insert("FsLockQueueLength".into(), 0.into());
     all.insert("MaxObjects".into(), 0.into());
     bean("FSNamesystemState", CLASS, Value::Object(all))
 }
 
 /// Builds the `NameNodeInfo` bean. As in HDFS, some attributes are strings that contain JSON.
-fn info(snapshot: &Snapshot, local: &LocalState) -> Value {
+fn info(process: &Process, snapshot: &Snapshot, local: &LocalState) -> Value {
     let (fs, stats) = (&snapshot.report.stats, &local.stats);
     let nodes = |predicate: &dyn Fn(&DatanodeStatus) -> bool| {
         let nodes = snapshot.report.nodes.iter().filter(|node| predicate(node));
-        let nodes: Map<String, Value> = nodes
-            .map(|node| node_info(node, snapshot.member.https))
-            .collect();
+        let nodes: Map<String, Value> = nodes.map(|node| node_info(node, snapshot)).collect();
         Value::Object(nodes).to_string()
     };
+    let live = snapshot.report.nodes.iter().filter(|it| is_alive(it));
+    let pool_used: u64 = live.map(|it| it.space().pool_used).sum();
+    let is_import_open = fs
+        .import
+        .as_ref()
+        .is_some_and(|it| it.info.phase == ImportPhase::Open);
     let software = &local.status.software;
     let attributes = json!({
         "Total": fs.capacity,
@@ -209,11 +210,11 @@ fn info(snapshot: &Snapshot, local: &LocalState) -> Value {
         "NonDfsUsedSpace": non_dfs_used(snapshot),
         "PercentUsed": share(fs.used, fs.capacity),
         "PercentRemaining": share(fs.remaining, fs.capacity),
-        "BlockPoolUsedSpace": fs.used,
-        "PercentBlockPoolUsed": share(fs.used, fs.capacity),
+        "BlockPoolUsedSpace": pool_used,
+        "PercentBlockPoolUsed": share(pool_used, fs.capacity),
         "CacheCapacity": 0,
         "CacheUsed": 0,
-        "UpgradeFinalized": true,
+        "UpgradeFinalized": stats.upgrade.is_none() && !is_import_open,
         "RollingUpgradeStatus": stats.upgrade.map(|upgrade| json!({
             "blockPoolId": local.status.info.block_pool_id.to_string(),
             "startTime": upgrade.started_ms,
@@ -226,11 +227,9 @@ fn info(snapshot: &Snapshot, local: &LocalState) -> Value {
         "SoftwareVersion": software,
         "Safemode": local.safe_mode,
         "TotalBlocks": fs.blocks,
-        "NumberOfMissingBlocks": stats.missing,
-        "NumberOfMissingBlocksWithReplicationFactorOne": 0,
-        "CorruptFilesCount": stats.missing,
-        "Threads": Usage::now().threads,
-        "NNStartedTimeInMillis": started_ms(&Usage::now()),
+        "NumberOfMissingBlocks": if_counted(stats, stats.missing),
+        "Threads": process.usage.threads,
+        "NNStartedTimeInMillis": started_ms(&process.usage),
         "LiveNodes": nodes(&is_alive),
         "DeadNodes": nodes(&|node| node.state.is_dead()),
         "DecomNodes": nodes(&|node| node.state == DatanodeState::Decommissioning),
@@ -240,14 +239,21 @@ fn info(snapshot: &Snapshot, local: &LocalState) -> Value {
             "MostRecentCheckpointTxId": stats.last_checkpoint.0.to_string(),
         }).to_string(),
     });
-    bean("NameNodeInfo", CLASS, attributes)
+    let mut info = bean("NameNodeInfo", CLASS, attributes);
+    if stats.upgrade.is_none() {
+        // As in HDFS, this means that no upgrade is in progress.
+        info["RollingUpgradeStatus"] = Value::Null;
+    }
+    info
 }
 
-fn node_info(node: &DatanodeStatus, https: bool) -> (String, Value) {
+fn node_info(node: &DatanodeStatus, snapshot: &Snapshot) -> (String, Value) {
     let space = node.space();
+    let is_decommissioned =
+        node.state == DatanodeState::Decommissioned || snapshot.report.is_retired(node);
     let state = match node.state {
         DatanodeState::Decommissioning => "Decommission In Progress",
-        DatanodeState::Decommissioned => "Decommissioned",
+        _ if is_decommissioned => "Decommissioned",
         DatanodeState::EnteringMaintenance => "Entering Maintenance",
         state if state.is_in_maintenance() => "In Maintenance",
         _ => "In Service",
@@ -264,56 +270,47 @@ fn node_info(node: &DatanodeStatus, https: bool) -> (String, Value) {
         "version": node.software,
         "used": space.used,
         "remaining": space.remaining,
-        "blockPoolUsed": space.used,
-        "blockPoolUsedPercent": share(space.used, space.capacity),
+        "blockPoolUsed": space.pool_used,
+        "blockPoolUsedPercent": share(space.pool_used, space.capacity),
         "volfails": node.failed_volumes,
-        "decommissioned": node.state == DatanodeState::Decommissioned,
+        "decommissioned": is_decommissioned,
     });
-    if https {
+    if snapshot.member.https {
         value["infoSecureAddr"] = node.http_address.to_string().into();
     }
     (node.name.clone(), value)
 }
 
-fn average_ms(total_us: u64, count: u64) -> f64 {
-    match count {
-        0 => 0.0,
-        count => total_us as f64 / 1000.0 / count as f64,
+fn timing(call: &CallTimes) -> Timing {
+    Timing {
+        count: call.count(),
+        total_us: call.total_us,
     }
 }
 
-/// Builds the RPC activity bean. Queue time is reported as zero, because calls only wait in the
-/// event loop and that time is counted as processing time.
-fn rpc(snapshot: &Snapshot, calls: &[CallTimes], host: &str) -> Value {
+fn rpc(snapshot: &Snapshot, stats: &NamenodeStats, host: &str) -> Value {
     let port = snapshot.member.address.port();
-    let count: u64 = calls.iter().map(CallTimes::count).sum();
-    let total_us: u64 = calls.iter().map(|call| call.total_us).sum();
     let class = format!("RpcActivityForPort{port}");
-    let attributes = json!({
-        "tag.port": port.to_string(),
-        "tag.Context": "rpc",
-        "tag.Hostname": host,
-        "RpcQueueTimeNumOps": count,
-        "RpcQueueTimeAvgTime": 0.0,
-        "RpcProcessingTimeNumOps": count,
-        "RpcProcessingTimeAvgTime": average_ms(total_us, count),
-        "CallQueueLength": 0,
-    });
-    bean(&class, &class, attributes)
+    let mut all = json!({"tag.port": port.to_string(), "tag.Context": "rpc", "tag.Hostname": host});
+    if let Some(queue) = &stats.call_queue {
+        let mut processing = Timing::default();
+        stats.calls.iter().for_each(|it| processing += timing(it));
+        // Calls are timed from their arrival.
+        processing.total_us = processing.total_us.saturating_sub(queue.waits.total_us);
+        all["CallQueueLength"] = queue.length.into();
+        activity::add_rate(&mut all, "RpcQueueTime", queue.waits);
+        activity::add_rate(&mut all, "RpcProcessingTime", processing);
+    }
+    bean(&class, &class, all)
 }
 
 fn rpc_detailed(snapshot: &Snapshot, calls: &[CallTimes], host: &str) -> Value {
     let port = snapshot.member.address.port();
     let class = format!("RpcDetailedActivityForPort{port}");
-    let mut all = Map::new();
-    all.insert("tag.port".into(), port.to_string().into());
-    all.insert("tag.Context".into(), "rpcdetailed".into());
-    all.insert("tag.Hostname".into(), host.into());
+    let mut all =
+        json!({"tag.port": port.to_string(), "tag.Context": "rpcdetailed", "tag.Hostname": host});
     for call in calls {
-        let (name, count) = (&call.name, call.count());
-        all.insert(format!("{name}NumOps"), count.into());
-        let average = average_ms(call.total_us, count);
-        all.insert(format!("{name}AvgTime"), average.into());
+        activity::add_rate(&mut all, &call.name, timing(call));
     }
-    bean(&class, &class, Value::Object(all))
+    bean(&class, &class, all)
 }

@@ -92,11 +92,15 @@ fn stats() -> NamenodeStats {
             buckets,
         }],
         activity: Some(Default::default()),
+        inventory: Some(hadal_proto::activity::Inventory {
+            knows_redundancy: true,
+            ..Default::default()
+        }),
         ..NamenodeStats::default()
     }
 }
 
-fn snapshot(state: HaState) -> Snapshot {
+pub(crate) fn snapshot(state: HaState) -> Snapshot {
     let local = LocalState {
         status: NodeStatus {
             name: "nn1".into(),
@@ -248,6 +252,7 @@ fn server(snapshot: Snapshot, access: Access) -> Router {
         access_control,
         configuration: Vec::new(),
         has_webhdfs: true,
+        memory_limit: 1 << 30,
         host_names: ReverseDns::default(),
         is_superuser: None,
     })
@@ -284,6 +289,7 @@ async fn logged_in_users_need_superuser_privileges_for_the_log_and_settings() {
         access_control: AccessControl::new(Access::default(), Hosts::default(), &[]),
         configuration: Vec::new(),
         has_webhdfs: true,
+        memory_limit: 1 << 30,
         host_names: ReverseDns::default(),
         is_superuser: Some(Arc::new(|user: &str| Ok(user == "hdfs"))),
     });
@@ -528,6 +534,24 @@ async fn beans_use_hadoop_names() {
     assert_eq!(reply["beans"][0]["State"], "active");
     let (status, _) = fetch_active("/jmx?get=none").await;
     assert_eq!(status, 400);
+}
+
+#[tokio::test]
+async fn blocks_that_have_not_been_counted_are_not_shown_as_healthy() {
+    let mut standby = snapshot(HaState::Standby);
+    standby.local.as_mut().unwrap().stats.inventory = Some(Default::default());
+    for (path, figure) in [
+        ("/jmx", "Missing"),
+        ("/jmx", "LowRedundancy"),
+        ("/metrics", "\nhadal_namenode_missing_"),
+        ("/api/overview", "\"missing\":1"),
+    ] {
+        assert!(fetch_active(path).await.1.contains(figure), "{figure}");
+        assert!(
+            !fetch(standby.clone(), path).await.1.contains(figure),
+            "{figure}"
+        );
+    }
 }
 
 #[tokio::test]
