@@ -48,6 +48,7 @@ mod standalone;
 mod start;
 
 pub use audit::{AuditLog, AuditText, ContextLimits};
+pub use calls::accounts::{Account, Charge, Purpose, SMALL_REQUEST_BYTES, STALL_MS};
 pub use calls::groups::PROBE_USER_PREFIX;
 pub use calls::log::CallLog;
 pub use calls::log::CallNotes;

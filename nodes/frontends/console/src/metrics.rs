@@ -400,6 +400,16 @@ fn journal(
         /// How long this standby has been lagging
         Gauge "namenode_behind" in Seconds = stats.behind_ms as f64 / 1000.0;
     }
+    if let Some(queue) = stats.call_queue {
+        metrics! { out;
+            /// Client calls that are waiting for their turn or for a failover
+            Gauge "namenode_call_queue_length" = queue.length;
+            /// Total time that client calls have waited before they were evaluated
+            Counter "namenode_call_queue" in Seconds = queue.waits.total_us as f64 / 1e6;
+            /// Memory charged for clients' connections, requests and responses
+            Gauge "namenode_call_memory" in Bytes = queue.memory;
+        }
+    }
     if let Some(remaining_ms) = stats.lease_left_ms {
         metrics! { out;
             /// Time remaining on the lease that allows this NameNode to be active, or 0 if it does

@@ -1,54 +1,64 @@
-//! Connection buffers, with limits on how long a client may keep them full.
+//! A connection's buffers, and the charge for them and for its running calls.
 
-use crate::front_end::ServerContext;
 use bytes::BytesMut;
+use hadal_hadoop::rpc::Call;
 use hadal_hadoop::rpc::sasl::Channel;
-use std::sync::atomic::Ordering;
+use hadal_namenode::{Charge, Purpose, SMALL_REQUEST_BYTES, STALL_MS};
 
 /// Minimum free space for a read between requests. It fits a typical call.
 const IDLE_READ_SPACE: usize = 512;
 /// Minimum free space for a read in the middle of a request.
 const MIN_READ_SPACE: usize = 2 << 10;
-/// Buffer usage is rounded down to a multiple of this size, so that ordinary small calls never have
-/// to update the shared counter.
-const ACCOUNTING_STEP: usize = 32 << 10;
+/// The memory of an idle connection, including its socket.
+pub(crate) const CONNECTION_BYTES: usize = 8 << 10;
+/// The memory of a running call's future. The NameNode charges for its own part of the call.
+const CALL_BYTES: usize = 3 << 10;
+/// A running call keeps its frame, the decoded request, and a copy for retries.
+const REQUEST_COPIES: usize = 3;
+/// Output is charged from this size on.
+const CHARGED_OUTPUT: usize = 4 << 10;
 /// No new calls start while this many bytes are waiting to be sent.
 const OUTPUT_MAX: usize = 256 << 10;
 
-pub(crate) struct Buffers<'a, D> {
-    shared: &'a ServerContext<D>,
+pub(crate) struct Buffers {
     pub(crate) input: BytesMut,
     pub(crate) output: BytesMut,
     /// All frames pass through here on their way from `input` and to `output`.
     pub(crate) channel: Channel,
-    /// The number of bytes that this connection has added to [`ServerContext::buffered`].
-    charged_bytes: usize,
-    /// How long `charged_bytes` has been above zero, in ms.
-    charged_ms: u64,
+    /// Charged to the client's host until the user is known.
+    pub(crate) charge: Charge,
+    /// The length of the large request that is arriving, once there is memory for it.
+    reserved_len: usize,
+    call_bytes: usize,
     /// How long the client has been stalled, in ms. A stall lasts until the client completes its
     /// partial request or reads some response bytes.
     stalled_ms: u64,
 }
 
-impl<'a, D> Buffers<'a, D> {
-    pub(crate) fn new(shared: &'a ServerContext<D>) -> Self {
+fn bytes_of(call: &Call) -> usize {
+    let context = call.header.caller_context.as_ref();
+    CALL_BYTES + REQUEST_COPIES * (call.body.len() + context.map_or(0, prost::Message::encoded_len))
+}
+
+impl Buffers {
+    pub(crate) fn new(charge: Charge) -> Self {
         Self {
-            shared,
             input: BytesMut::new(),
             output: BytesMut::new(),
             channel: Channel::default(),
-            charged_bytes: 0,
-            charged_ms: 0,
+            charge,
+            reserved_len: 0,
+            call_bytes: 0,
             stalled_ms: 0,
         }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.len() == 0
+        self.input_len() + self.output_len() == 0
     }
 
-    fn len(&self) -> usize {
-        self.input.len() + self.channel.requests_len() + self.output_len()
+    fn input_len(&self) -> usize {
+        self.input.len() + self.channel.requests_len()
     }
 
     /// Returns how many bytes are waiting to be sent.
@@ -61,74 +71,115 @@ impl<'a, D> Buffers<'a, D> {
         self.channel.responses(&mut self.output)
     }
 
+    /// Frees the allocations of earlier messages, which are no longer charged.
     fn shrink(&mut self) {
-        (self.input, self.output) = (self.input[..].into(), self.output[..].into());
-        self.channel.shrink();
+        if self.reserved_len == 0 {
+            self.input = self.input[..].into();
+            self.channel.shrink();
+        }
+        if self.charge.bytes(Purpose::Responses) == 0 {
+            self.output = self.output[..].into();
+        }
     }
 
-    /// Makes room for a read. The buffer grows as bytes arrive, regardless of the length that the
-    /// client declares.
+    /// Makes room for a read.
     pub(crate) fn reserve_input(&mut self) {
         if self.input.is_empty() {
             self.input.reserve(IDLE_READ_SPACE);
         } else if self.input.capacity() - self.input.len() < MIN_READ_SPACE {
-            self.input.reserve(self.input.len().max(4 * MIN_READ_SPACE));
+            let missing = self.reserved_len.saturating_sub(self.input_len());
+            self.input.reserve(missing + 4 * MIN_READ_SPACE);
         }
     }
 
-    /// Returns whether to accept more input. A client that does not read its responses gets
-    /// backpressure.
-    pub(crate) fn has_room(&mut self) -> bool {
-        self.set_charged_bytes(self.len() / ACCOUNTING_STEP * ACCOUNTING_STEP);
+    /// Returns whether the request that is arriving must wait for [`Self::reserve_request`].
+    pub(crate) fn needs_reservation(&mut self) -> bool {
+        if self.reserved_len > 0 {
+            // A WRAP message can reveal a longer frame. Waiting again would keep what is held.
+            self.reserve_request();
+            return false;
+        }
+        self.input_len() > 0 && self.channel.announced_len(&self.input) > SMALL_REQUEST_BYTES
+    }
+
+    pub(crate) fn reserve_request(&mut self) {
+        self.reserved_len = self
+            .reserved_len
+            .max(self.channel.announced_len(&self.input));
+        self.update_charge();
+    }
+
+    /// Records that a frame has been taken.
+    pub(crate) fn end_reservation(&mut self) {
+        if std::mem::take(&mut self.reserved_len) > 0 {
+            self.shrink();
+        }
+    }
+
+    pub(crate) fn begin_call(&mut self, call: &Call) {
+        self.call_bytes += bytes_of(call);
+    }
+
+    pub(crate) fn end_call(&mut self, call: &Call) {
+        self.call_bytes -= bytes_of(call);
+    }
+
+    #[inline]
+    pub(crate) fn update_charge(&mut self) {
+        let input = self.input_len() / SMALL_REQUEST_BYTES * SMALL_REQUEST_BYTES;
+        let requests = self.call_bytes + input.max(REQUEST_COPIES * self.reserved_len);
+        self.charge.set(Purpose::Requests, requests);
+        let (length, charged) = (self.output_len(), self.charge.bytes(Purpose::Responses));
+        if length >= CHARGED_OUTPUT {
+            // Sending a part of the buffer frees nothing.
+            let bytes = self.output.capacity() + self.channel.responses_len();
+            self.charge.set(Purpose::Responses, bytes.max(charged));
+        } else if charged > 0 {
+            self.charge.set(Purpose::Responses, 0);
+            self.shrink();
+        }
+    }
+
+    fn is_short_of(&self, purpose: Purpose) -> bool {
+        !self.charge.account().has_room(purpose)
+    }
+
+    fn is_hoarding_responses(&self) -> bool {
+        self.charge.bytes(Purpose::Responses) > 0 && self.is_short_of(Purpose::Responses)
+    }
+
+    /// Returns whether a client that has yet to identify itself has sent more than there is memory
+    /// for.
+    pub(crate) fn is_handshake_too_large(&mut self) -> bool {
+        self.update_charge();
+        self.charge.bytes(Purpose::Requests) > 0 && self.is_short_of(Purpose::Requests)
+    }
+
+    /// Returns whether to accept more input while this many calls are running. A client that does
+    /// not read its responses gets backpressure.
+    #[inline]
+    pub(crate) fn has_room(&mut self, calls: usize) -> bool {
+        self.update_charge();
         self.output_len() < OUTPUT_MAX
-            && (self.charged_bytes == 0 || !self.shared.is_over_memory_budget())
+            && !self.is_hoarding_responses()
+            && (self.reserved_len > 0 || self.charge.account().may_read(calls))
     }
 
     pub(crate) fn note_progress(&mut self) {
         self.stalled_ms = 0;
     }
 
-    /// Advances the timers and returns whether the client is so slow that it should be dropped.
-    pub(crate) fn is_overdue_after(&mut self, elapsed_ms: u64) -> bool {
-        if self.charged_bytes == 0 {
-            // Shrink the buffers. Otherwise they would keep the allocation from their largest
-            // message, and that memory would go untracked.
-            self.shrink();
-        }
+    /// Advances the timer and returns whether the client is so slow that it should be dropped.
+    pub(crate) fn is_overdue_after(&mut self, elapsed_ms: u64, timeout_ms: u64) -> bool {
+        self.shrink();
         if self.is_empty() {
             return false;
         }
         self.stalled_ms += elapsed_ms;
-        let charged_for_full_tick = self.charged_ms > 0;
-        if self.charged_bytes > 0 {
-            self.charged_ms += elapsed_ms;
-        }
-        self.stalled_ms > self.shared.options.client_timeout_ms
-            || (charged_for_full_tick && self.shared.is_over_memory_budget())
-    }
-
-    fn set_charged_bytes(&mut self, bytes: usize) {
-        if bytes + OUTPUT_MAX < self.charged_bytes {
-            // A large message has just been consumed. Copy the remaining bytes to free its
-            // allocation.
-            self.shrink();
-        }
-        if bytes != self.charged_bytes {
-            // If `bytes` is below `charged_bytes`, the addition wraps around and acts as a
-            // subtraction.
-            self.shared
-                .buffered
-                .fetch_add(bytes.wrapping_sub(self.charged_bytes), Ordering::Relaxed);
-            self.charged_bytes = bytes;
-        }
-        if bytes == 0 {
-            self.charged_ms = 0;
-        }
-    }
-}
-
-impl<D> Drop for Buffers<'_, D> {
-    fn drop(&mut self) {
-        self.set_charged_bytes(0);
+        let is_hoarding = || {
+            self.is_hoarding_responses()
+                || (self.reserved_len > 0 && self.is_short_of(Purpose::Requests))
+        };
+        self.stalled_ms > timeout_ms || (self.stalled_ms >= STALL_MS && is_hoarding())
     }
 }

@@ -4,7 +4,7 @@
 //! ready.
 
 use crate::answer::Failure;
-use crate::buffers::Buffers;
+use crate::buffers::{Buffers, CONNECTION_BYTES};
 use crate::front_end::{FrontEnd, Slot, TOO_MANY_CONNECTIONS};
 use crate::login::log_in;
 use crate::rpc_call::{RpcCall, Session};
@@ -20,6 +20,8 @@ use hadal_hadoop::rpc::{
     Authentication, Call, Frame, RpcError, RpcErrorCode, SaslState, put_failure, put_fatal,
     put_success, put_switch_to_simple, take_frame, take_preamble,
 };
+use hadal_namenode::Purpose;
+use std::future::poll_fn;
 use std::io;
 use std::pin::pin;
 use std::rc::Rc;
@@ -45,6 +47,8 @@ const TICK_MS: u64 = 1_000;
 /// and how many bytes it discards.
 const LINGER_MS: u64 = 2_000;
 const LINGER_BYTES: usize = 1 << 20;
+/// Limits what the kernel buffers for a client that is not reading. A cgroup counts that memory.
+const UNSENT_BYTES: usize = 16 << 10;
 
 /// The reason a connection was closed.
 #[derive(Debug, Error)]
@@ -63,6 +67,8 @@ pub(crate) enum ClientError {
     Format(#[from] RpcError),
     #[error("{0}")]
     Refused(String),
+    #[error("{0}")]
+    Busy(String),
     #[error("Connection context already processed")]
     DuplicateContext,
 }
@@ -74,7 +80,15 @@ pub(crate) async fn serve<E: Sockets>(
     mut slot: Slot,
 ) -> Result<(), ClientError> {
     let env = &front_end.env;
-    let mut buffers = Buffers::new(&front_end.shared);
+    stream.limit_unsent(UNSENT_BYTES);
+    let host = format!("(unidentified, at {})", stream.peer_addr().ip());
+    let mut buffers = Buffers::new(
+        front_end
+            .namenode
+            .account(&host)
+            .charge(Purpose::Requests, 0),
+    );
+    drop(host);
     let outcome = async {
         let session = if let Some(kerberos) = &front_end.options().kerberos {
             // Boxed so that its state is freed after the login.
@@ -92,6 +106,13 @@ pub(crate) async fn serve<E: Sockets>(
             .await;
             identified.ok_or(ClientError::Slow)??
         };
+        let busy = |fault: hadal_proto::Fault| ClientError::Busy(fault.message);
+        let _counted = front_end.admit_user(&session.user.name).map_err(busy)?;
+        buffers.charge = session
+            .stream
+            .account()
+            .connect(CONNECTION_BYTES)
+            .map_err(busy)?;
         let outcome = serve_calls(front_end, stream, &mut buffers, &session).await;
         if let Err(ClientError::Sasl(error)) = &outcome
             && front_end.options().kerberos.is_some()
@@ -117,6 +138,12 @@ pub(crate) async fn serve<E: Sockets>(
             exception::AUTHORIZATION,
             reason,
         ),
+        ClientError::Busy(reason) => put_fatal(
+            output,
+            RpcErrorCode::FatalUnauthorized,
+            exception::RETRIABLE,
+            reason,
+        ),
         ClientError::DuplicateContext => {
             put_fatal(
                 output,
@@ -131,7 +158,12 @@ pub(crate) async fn serve<E: Sockets>(
         let output = &mut buffers.output;
         within(env, LINGER_MS, write_all(env, stream, output, LINGER_MS)).await;
         drop(buffers);
-        linger(env, stream, LINGER_BYTES, LINGER_MS).await;
+        // A flood of refused connections must not keep the slots that it was refused.
+        let permit =
+            matches!(error, ClientError::Busy(_)).then(|| front_end.shared.refusals.try_acquire());
+        if !matches!(permit, Some(Err(_))) {
+            linger(env, stream, LINGER_BYTES, LINGER_MS).await;
+        }
     };
     tokio::select! {
         biased;
@@ -159,7 +191,7 @@ pub(crate) async fn refuse<E: Sockets>(env: &E, stream: E::Stream) {
 async fn handshake<E: Sockets>(
     front_end: &FrontEnd<E>,
     stream: &E::Stream,
-    buffers: &mut Buffers<'_, E::Detached>,
+    buffers: &mut Buffers,
 ) -> Result<Session, ClientError> {
     let origin = Origin::from_addresses(stream.peer_addr().ip(), stream.local_addr().ip());
     let mut authentication = receive(stream, buffers, take_preamble).await?;
@@ -189,9 +221,9 @@ async fn handshake<E: Sockets>(
 }
 
 /// Reads until `take` finds a complete handshake message.
-async fn receive<D, T>(
+async fn receive<T>(
     stream: &impl TcpStream,
-    buffers: &mut Buffers<'_, D>,
+    buffers: &mut Buffers,
     take: impl Fn(&mut BytesMut) -> Result<Option<T>, RpcError>,
 ) -> Result<T, ClientError> {
     loop {
@@ -208,10 +240,14 @@ async fn receive<D, T>(
 }
 
 /// Reads at least one byte.
-pub(crate) async fn read_more<D>(
+pub(crate) async fn read_more(
     stream: &impl TcpStream,
-    buffers: &mut Buffers<'_, D>,
+    buffers: &mut Buffers,
 ) -> Result<(), ClientError> {
+    if buffers.is_handshake_too_large() {
+        let reason = "too many logins from this host are unfinished; try again";
+        return Err(ClientError::Busy(reason.into()));
+    }
     buffers.reserve_input();
     match stream.read(&mut buffers.input).await? {
         0 => Err(ClientError::Disconnected),
@@ -222,7 +258,7 @@ pub(crate) async fn read_more<D>(
 async fn serve_calls<E: Sockets>(
     front_end: &Rc<FrontEnd<E>>,
     stream: &E::Stream,
-    buffers: &mut Buffers<'_, E::Detached>,
+    buffers: &mut Buffers,
     session: &Session,
 ) -> Result<(), ClientError> {
     let env = &front_end.env;
@@ -239,6 +275,8 @@ async fn serve_calls<E: Sockets>(
         .map(|token| Box::pin(token.ended(front_end)));
     // Once the token is invalid, running calls finish but no new ones start.
     let mut token_fault = None;
+    // Takes the place of reading while a large request waits for memory.
+    let mut reservation = None;
     loop {
         if running == 0
             && let Some(fault) = token_fault.take()
@@ -246,8 +284,20 @@ async fn serve_calls<E: Sockets>(
             return Err(SaslError::Fault(fault).into());
         }
         let mut wants_input = false;
-        while buffers.has_room() && running < WEIGHT_MAX && !wants_input && token_fault.is_none() {
-            match buffers.channel.take_frame(&mut buffers.input)? {
+        while !wants_input
+            && buffers.has_room(calls.len())
+            && running < WEIGHT_MAX
+            && token_fault.is_none()
+            && reservation.is_none()
+        {
+            let frame = buffers.channel.take_frame(&mut buffers.input)?;
+            if frame.is_some() {
+                buffers.end_reservation();
+            }
+            match frame {
+                None if buffers.needs_reservation() => {
+                    reservation = Some(Box::pin(session.stream.account().room_for_request()));
+                }
                 None => wants_input = true,
                 // If this NameNode is stuck, the client should time out and try another one.
                 Some(Frame::Ping) if env.stuck_shard().is_some() => {}
@@ -267,13 +317,12 @@ async fn serve_calls<E: Sockets>(
                     match open.handle_call(call) {
                         Arrival::Run(call) => {
                             running += weight(&call);
+                            buffers.begin_call(&call);
                             // Boxed, because even an empty set allocates room for one future.
                             calls.push(Box::pin(run(front_end, session, call)));
                         }
                         Arrival::Wait => {}
-                        Arrival::Respond(finished) => {
-                            finished.put(front_end, session, buffers.responses())
-                        }
+                        Arrival::Respond(finished) => finished.put(front_end, session, buffers),
                     }
                 }
                 Some(Frame::Context(_) | Frame::Sasl(_)) => {
@@ -297,8 +346,9 @@ async fn serve_calls<E: Sockets>(
             // Poll finished calls before writing, so that their responses go out together.
             Some(finished) = calls.next() => {
                 running -= weight(&finished.call);
+                buffers.end_call(&finished.call);
                 if let Some(finished) = open.handle_completed(|| env.now(), finished) {
-                    finished.put(front_end, session, buffers.responses());
+                    finished.put(front_end, session, buffers);
                 }
             }
             sent = send(stream, &mut buffers.channel, &mut buffers.output), if has_output => {
@@ -308,11 +358,11 @@ async fn serve_calls<E: Sockets>(
             () = &mut tick, if !is_idle => {
                 tick.set(next_tick());
                 open.expire(env.now());
-                if running >= WEIGHT_MAX && !has_output {
+                if !wants_input && !has_output {
                     // The client is waiting for the NameNode, so this delay is not the client's
                     // fault.
                     buffers.note_progress();
-                } else if buffers.is_overdue_after(TICK_MS) {
+                } else if buffers.is_overdue_after(TICK_MS, front_end.options().client_timeout_ms) {
                     return Err(ClientError::Slow);
                 }
                 if open.is_empty() && buffers.is_empty() {
@@ -326,6 +376,10 @@ async fn serve_calls<E: Sockets>(
                 if read? == 0 {
                     return Ok(());
                 }
+            }
+            Some(()) = OptionFuture::from(reservation.as_mut()) => {
+                reservation = None;
+                buffers.reserve_request();
             }
             // This comes last, so that a call that has already arrived keeps the connection open.
             Some(()) = OptionFuture::from(idle.as_mut()) => return Ok(()),
@@ -378,17 +432,36 @@ async fn run<E: Sockets>(
     call: Rc<Call>,
 ) -> CompletedCall {
     let rpc_call = RpcCall::new(front_end, session, &call);
-    let answer = rpc_call.answer().await;
+    let mut charge = None;
+    let answer = {
+        let mut answering = pin!(rpc_call.answer());
+        poll_fn(|cx| {
+            let poll = answering.as_mut().poll(cx);
+            charge = session
+                .stream
+                .take_response_charge()
+                .filter(|_| poll.is_ready());
+            poll
+        })
+        .await
+    };
+    if let Some(charge) = &mut charge {
+        // A deferred call can keep its answer for seconds.
+        charge.set(Purpose::Responses, answer.as_ref().map_or(0, Vec::len));
+        charge.end_transit();
+    }
     let state = call.header.state_id.and(rpc_call.state());
     CompletedCall {
         call,
         answer,
         state,
+        charge,
     }
 }
 
 impl CompletedCall {
-    fn put<E: Sockets>(self, front_end: &FrontEnd<E>, session: &Session, out: &mut BytesMut) {
+    fn put<E: Sockets>(self, front_end: &FrontEnd<E>, session: &Session, buffers: &mut Buffers) {
+        let out = buffers.responses();
         let Call { header, method, .. } = &*self.call;
         match self.answer {
             Ok(body) => put_success(out, header, self.state, &body),
@@ -410,6 +483,10 @@ impl CompletedCall {
                 );
                 put_failure(out, header, code, class, &message);
             }
+        }
+        if self.charge.is_some() {
+            // The buffer takes over the charge without a gap.
+            buffers.update_charge();
         }
     }
 }

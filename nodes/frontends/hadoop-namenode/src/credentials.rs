@@ -37,6 +37,7 @@ impl ValidToken {
         identifier: Bytes,
     ) -> Result<(Self, KeySecret), Fault> {
         let cancellations = front_end.namenode.tokens_cancelled();
+        let (stream, length) = (front_end.namenode.stream(user), identifier.len());
         let user = ProxiedUser {
             name: user.into(),
             may_be_superuser: true,
@@ -46,11 +47,7 @@ impl ValidToken {
             identifier: identifier.clone(),
         };
         let call = unnumbered_call(user, request);
-        match front_end
-            .send(front_end.namenode.stream(), None, &call)
-            .await?
-            .response
-        {
+        match front_end.send(&stream, None, &call, length).await?.response {
             Response::TokenSecret { holder, password } => Ok((
                 Self {
                     identifier,

@@ -7,6 +7,7 @@ use hadal_auth::{PendingConnection, PendingConnections};
 use hadal_env::Sockets;
 use hadal_hadoop::client::DIFF_REPORTS_MAX;
 use hadal_namenode::LocalCalls;
+use hadal_proto::sharing::{Holder, Resource, Shortage};
 use hadal_proto::{Fault, FaultClass};
 use hadal_quic::{ConnectionCounts, CountedConnection, Limit};
 use hadal_types::{BlockPoolId, LogLimit};
@@ -14,7 +15,6 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::net::IpAddr;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 
@@ -61,12 +61,11 @@ pub(crate) struct ServerContext<D> {
     room_needed: Notify,
     pub(crate) refusals: Arc<Semaphore>,
     pub(crate) login_limit: Limit,
-    /// Connection counts per address. Hadoop clients can claim any user name, so limits can only be
-    /// enforced by address.
+    /// Connection counts per address. Hadoop clients can claim any user name, so a limit per user
+    /// is not enough.
     pub(crate) hosts: ConnectionCounts<IpAddr>,
     pub(crate) logins: Arc<PendingConnections>,
-    /// Total size of partial requests and unsent responses across all connections, in bytes.
-    pub(crate) buffered: AtomicUsize,
+    users: ConnectionCounts<String>,
     /// One permit per snapshot diff report that is being collected.
     pub(crate) diff_reports: Semaphore,
     /// Queues of new connections, indexed by shard.
@@ -94,7 +93,7 @@ impl<D> ServerContext<D> {
             .published(),
             hosts: ConnectionCounts::default(),
             logins: PendingConnections::new(options.logins_max),
-            buffered: AtomicUsize::new(0),
+            users: ConnectionCounts::default(),
             diff_reports: Semaphore::new(DIFF_REPORTS_MAX),
             log_limit: LogLimit::default(),
             inboxes,
@@ -106,8 +105,10 @@ impl<D> ServerContext<D> {
     pub(crate) fn admit(&self, host: IpAddr) -> Result<Admission, Fault> {
         let busy = || Fault::new(FaultClass::Busy, TOO_MANY_CONNECTIONS);
         // A gateway may use most of the connections, but the last ones are kept for other hosts.
-        let host_max = if is_nearly_full(&self.connections) {
-            self.connections.max().div_ceil(64)
+        // Users reach their limit earlier, so that one cannot lock out the others on its host.
+        let max = self.connections.max();
+        let host_max = if self.connections.used() >= max - max / 16 {
+            max.div_ceil(64)
         } else {
             usize::MAX
         };
@@ -144,10 +145,6 @@ impl<D> ServerContext<D> {
         self.connections
             .record_hit("closed an idle connection to make room");
     }
-
-    pub(crate) fn is_over_memory_budget(&self) -> bool {
-        self.buffered.load(Ordering::Relaxed) > self.options.buffered_max
-    }
 }
 
 fn is_nearly_full(limit: &Limit) -> bool {
@@ -166,6 +163,30 @@ pub struct FrontEnd<E: Sockets> {
 impl<E: Sockets> FrontEnd<E> {
     pub(crate) fn options(&self) -> &Options {
         &self.shared.options
+    }
+
+    /// Counts a connection for its user. The last connections are kept for users who have few.
+    pub(crate) fn admit_user(&self, user: &str) -> Result<CountedConnection<String>, Fault> {
+        let ServerContext {
+            connections, users, ..
+        } = &*self.shared;
+        let user_max = match self.shared.is_crowded() {
+            true => connections.max().div_ceil(64),
+            false => usize::MAX,
+        };
+        users.admit(user.to_owned(), user_max).ok_or_else(|| {
+            connections.record_hit(format_args!(
+                "refused user {user:?}, to keep the last connections for users with fewer than {user_max}"
+            ));
+            self.namenode.note_connection_shortage(|| Shortage {
+                resource: Resource::Connections,
+                used: connections.used() as u64,
+                limit: connections.max() as u64,
+                is_exhausted: true,
+                holder: users.largest().map(|(user, count)| Holder { user, amount: count as u64 }),
+            });
+            Fault::new(FaultClass::Busy, TOO_MANY_CONNECTIONS)
+        })
     }
 
     /// Logs a message with rate limiting. Use this for events that clients can trigger repeatedly.

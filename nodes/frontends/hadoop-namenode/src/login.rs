@@ -28,7 +28,7 @@ pub(crate) async fn log_in<E: Sockets>(
     front_end: &FrontEnd<E>,
     kerberos: &Kerberos,
     stream: &E::Stream,
-    buffers: &mut Buffers<'_, E::Detached>,
+    buffers: &mut Buffers,
     slot: &mut Slot,
 ) -> Result<Option<Session>, ClientError> {
     let mut attempt = Attempt {
@@ -73,7 +73,7 @@ struct Attempt<'a, E: Sockets> {
 impl<E: Sockets> Attempt<'_, E> {
     async fn run(
         &mut self,
-        buffers: &mut Buffers<'_, E::Detached>,
+        buffers: &mut Buffers,
     ) -> Result<Option<(Session, Admission)>, ClientError> {
         let (front_end, address) = (self.front_end, self.origin.address);
         while buffers.input.len() < ticket_login::MAGIC.len() {
@@ -101,7 +101,7 @@ impl<E: Sockets> Attempt<'_, E> {
 
     async fn authenticate(
         &mut self,
-        buffers: &mut Buffers<'_, E::Detached>,
+        buffers: &mut Buffers,
     ) -> Result<Identity<ValidToken>, ClientError> {
         let (front_end, Kerberos { acceptor, policy }) = (self.front_end, self.kerberos);
         let mut handshake = Handshake::new(policy, Some(acceptor), || front_end.env.random_u64());
@@ -142,7 +142,7 @@ impl<E: Sockets> Attempt<'_, E> {
             // Every call is checked against the proxy user rules as well, so a NameNode that is
             // still starting can let the client in and redirect its first call.
             let probe = unnumbered_call(session.user.clone(), Request::GetServiceState);
-            if let Err(fault) = namenode.call(env, session.stream, None, probe).await
+            if let Err(fault) = namenode.call(env, &session.stream, None, probe, 0).await
                 && fault.class == FaultClass::Forbidden
             {
                 return Err(fault.into());

@@ -60,10 +60,6 @@ pub struct Options {
     /// The timeout, in ms, for a client that stops reading responses or stalls in the middle of a
     /// request.
     pub client_timeout_ms: u64,
-    /// Memory budget for partial requests and unsent responses across all clients, in bytes. When
-    /// the budget is exceeded, clients that keep holding this memory are dropped after a second or
-    /// two.
-    pub buffered_max: usize,
     /// If set, native clients can trade a Kerberos ticket for a certificate.
     pub login_issuer: Option<crate::LoginIssuer>,
 }
@@ -89,7 +85,6 @@ impl Default for Options {
             connections_max: 100_000,
             descriptors: Limit::descriptors(usize::MAX),
             client_timeout_ms: 60_000,
-            buffered_max: 256 << 20,
             login_issuer: None,
         }
     }

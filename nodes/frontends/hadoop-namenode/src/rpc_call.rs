@@ -55,9 +55,9 @@ impl Session {
         user: ProxiedUser,
     ) -> Self {
         Self {
+            stream: front_end.namenode.stream(&user.name),
             user,
             host: origin.address,
-            stream: front_end.namenode.stream(),
             kerberos: None,
             token: None,
             last_recovery: Cell::new(None),
@@ -103,14 +103,18 @@ impl<E: Sockets> FrontEnd<E> {
     /// still executes only once.
     pub(crate) async fn send(
         &self,
-        stream: LocalStream,
+        stream: &LocalStream,
         service: Option<Service>,
         call: &ClientCall,
+        length: usize,
     ) -> Result<Reply, Fault> {
         let Self { env, namenode, .. } = self;
         let mut deadline = None;
         loop {
-            match namenode.call(env, stream, service, call.clone()).await {
+            match namenode
+                .call(env, stream, service, call.clone(), length)
+                .await
+            {
                 Err(fault) if matches!(fault.class, FaultClass::Busy | FaultClass::Retry) => {
                     let now = env.now();
                     if now > *deadline.get_or_insert(now.after_ms(RETRY_WINDOW_MS)) {
@@ -232,7 +236,12 @@ impl<'a, E: Sockets> RpcCall<'a, E> {
             self.was_checked.set(true);
         }
         self.front_end
-            .send(self.session.stream, self.service, call)
+            .send(
+                &self.session.stream,
+                self.service,
+                call,
+                self.call.body.len(),
+            )
             .await
     }
 
@@ -257,7 +266,14 @@ impl<'a, E: Sockets> RpcCall<'a, E> {
         if self.service != Some(Service::Client) && is_restricted() {
             self.probe().await?;
         }
-        let body = methods::answer(self).await?;
+        let body = methods::answer(self).await;
+        let FrontEnd { env, namenode, .. } = self.front_end;
+        if !self.was_checked.get() && namenode.is_shared() {
+            // A call that never reaches the namespace costs time too, so it waits for a turn.
+            let turn = unnumbered_call(user.clone(), Request::GetServiceState);
+            drop(Box::pin(namenode.call(env, &self.session.stream, None, turn, 0)).await);
+        }
+        let body = body?;
         // The NameNode checks the token, the proxy user rules and the service ACL with every
         // request, but the front end answers some queries without making one.
         if !self.was_checked.get() {

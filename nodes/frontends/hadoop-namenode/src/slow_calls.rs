@@ -7,6 +7,7 @@
 
 use crate::answer::CallResult;
 use hadal_hadoop::rpc::Call;
+use hadal_namenode::Charge;
 use hadal_types::Tick;
 use std::rc::Rc;
 
@@ -32,6 +33,8 @@ pub(crate) struct CompletedCall {
     pub(crate) answer: CallResult,
     /// The latest txid that the response reflects.
     pub(crate) state: Option<i64>,
+    /// Pays for a large answer.
+    pub(crate) charge: Option<Charge>,
 }
 
 /// What to do with a call that has arrived.
@@ -189,6 +192,7 @@ mod tests {
                 call,
                 answer: Ok(Vec::new()),
                 state: None,
+                charge: None,
             },
         )
     }

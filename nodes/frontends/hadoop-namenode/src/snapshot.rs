@@ -58,6 +58,7 @@ impl<E: Sockets> RpcCall<'_, E> {
 
     pub(crate) async fn get_snapshot_diff_report(&self) -> CallResult {
         let request: GetSnapshotDiffRequestProto = self.request()?;
+        let _user_permit = self.session.stream.account().collections.acquire().await;
         let _permit = self.front_end.shared.diff_reports.acquire().await;
         let mut collector = DiffCollector::default();
         let mut next = Some(String::new());

@@ -16,7 +16,7 @@ use sim::hadoop::{CLIENT_PROTOCOL, Connection};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-fn path(value: &str) -> TextProto {
+pub(super) fn path(value: &str) -> TextProto {
     TextProto {
         value: value.into(),
     }
@@ -25,6 +25,15 @@ fn path(value: &str) -> TextProto {
 impl Scene {
     /// Returns the number of requests that have reached the namespace.
     async fn requests(&self) -> u64 {
+        self.stats()
+            .await
+            .requests
+            .iter()
+            .map(|shard| shard.requests)
+            .sum()
+    }
+
+    pub(super) async fn stats(&self) -> admin::NamenodeStats {
         let expect = Expect::node(Role::Namenode, namenode_name(0));
         let namenode = namenode_address(0).into();
         let dialing = CallClient::<admin::AdminProtocol>::dial(self.env.net(), &namenode, &expect);
@@ -35,7 +44,7 @@ impl Scene {
         else {
             panic!("expected NameNode statistics");
         };
-        stats.requests.iter().map(|shard| shard.requests).sum()
+        *stats
     }
 
     async fn is_served(&self) -> bool {
@@ -240,33 +249,6 @@ fn stalled_clients_are_dropped_without_delaying_others() {
         for mut stalled in [silent, partial_frame, not_reading] {
             stalled.read_to_end().await.unwrap();
         }
-    });
-}
-
-#[test]
-fn clients_over_the_buffer_limit_are_dropped_before_the_timeout() {
-    let options = Options {
-        buffered_max: 256 << 10,
-        ..Options::default()
-    };
-    run_with(0, options, async |scene| {
-        let mut hoarders = Vec::new();
-        for _ in 0..8 {
-            let connection = scene.connect_as(namenode_address(0), "ann").await;
-            connection
-                .send(&(512_u32 << 10).to_be_bytes())
-                .await
-                .unwrap();
-            connection.send(&[0; 500 << 10]).await.unwrap();
-            hoarders.push(connection);
-        }
-        assert!(scene.is_served().await);
-        scene.env.world().sleep(Duration::from_secs(5)).await;
-        let mut still_open = 0;
-        for hoarder in hoarders {
-            still_open += usize::from(hoarder.send(&[0]).await.is_ok());
-        }
-        assert_eq!(still_open, 0);
     });
 }
 

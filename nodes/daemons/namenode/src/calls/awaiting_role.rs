@@ -67,6 +67,10 @@ impl<R> AwaitingRole<R> {
         Ok(())
     }
 
+    pub(crate) fn len(&self) -> usize {
+        self.0.borrow().calls.len()
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.0.borrow().calls.is_empty()
     }

@@ -61,6 +61,10 @@ impl ClientPeer {
         }
     }
 
+    pub(crate) fn is_user(&self) -> bool {
+        self.user.is_some()
+    }
+
     /// Checks that this peer may send the request, whichever user it is acting for.
     fn authorize(&self, request: &Request, proxied: Option<&ProxiedUser>) -> Result<(), Fault> {
         let is_own_call = || self.user.is_none() && proxied.is_some_and(|it| it.client.is_none());

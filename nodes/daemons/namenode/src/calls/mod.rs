@@ -2,7 +2,9 @@
 //!
 //! This file defines the table of calls that are waiting for a response.
 
+pub(crate) mod accounts;
 pub(crate) mod awaiting_role;
+pub(crate) mod call_queue;
 pub(crate) mod fair_share;
 pub(crate) mod groups;
 pub(crate) mod latency;
@@ -17,12 +19,15 @@ pub(crate) mod top_users;
 pub(crate) mod usage;
 
 use crate::config::NamenodeConfig;
+use accounts::Accounts;
 use awaiting_role::AwaitingRole;
+use call_queue::CallQueue;
 use fair_share::FairShare;
 use groups::Groups;
 use hadal_env::{Clock, Random};
 use hadal_namesystem::DecidingPolicies;
 use hadal_proto::Fault;
+use hadal_proto::activity::{CallQueueStats, Timing};
 use hadal_proto::admin::{AdminProtocol, NamenodeStats, Pauses, ShardRequests};
 use hadal_proto::datanode::DatanodeProtocol;
 use hadal_quic::{PendingWake, Responder};
@@ -78,6 +83,10 @@ pub(crate) struct Calls {
     pub(crate) awaiting_role: AwaitingRole,
     pub(crate) groups: Rc<Groups>,
     pub(crate) share: FairShare,
+    pub(crate) accounts: Arc<Accounts>,
+    pub(crate) queue: RefCell<CallQueue>,
+    /// See [`CallQueueStats::waits`].
+    pub(crate) waits: RefCell<Timing>,
     pub(crate) top_users: RefCell<TopUsers>,
     pub(crate) queues: Arc<Queues>,
     pub(crate) limits: Limits,
@@ -94,6 +103,7 @@ pub(crate) struct Calls {
 
 impl Calls {
     pub(crate) fn new<E: Clock + Random>(env: &E, config: &NamenodeConfig) -> Self {
+        let accounts = Arc::new(Accounts::new(&config.namesystem.memory));
         Self {
             waiting: RefCell::default(),
             next_ticket: Cell::new(1),
@@ -103,7 +113,10 @@ impl Calls {
             destinations: RefCell::default(),
             awaiting_role: AwaitingRole::new(config.namesystem.awaiting_commit_max),
             groups: Rc::new(Groups::new(config)),
-            share: FairShare::default(),
+            share: FairShare::new(Arc::clone(&accounts.totals)),
+            accounts,
+            queue: RefCell::default(),
+            waits: RefCell::default(),
             top_users: RefCell::default(),
             queues: Arc::default(),
             limits: Limits::default(),
@@ -172,6 +185,13 @@ impl Calls {
             .max()
     }
 
+    /// Charges a response that has just been built, and that waits for the edit `after`.
+    pub(crate) fn note_response(&self, open: &mut OpenCall, bytes: usize, after: TxId) {
+        let after = (after != TxId(0)).then_some(after);
+        self.share
+            .note_response(&mut open.charge, open.is_hadoop_rpc, bytes, after);
+    }
+
     /// Sends a response at the end of the event loop iteration, but not before the edit at txid
     /// `after` is committed.
     pub(crate) fn send<E: Clock + Random>(
@@ -179,8 +199,15 @@ impl Calls {
         env: &E,
         shard: u16,
         after: TxId,
-        answered: CompletedCall,
+        mut answered: CompletedCall,
     ) {
+        // Most responses were charged when their calls were evaluated.
+        if let CompletedCall::Client(open, outcome) = &mut answered
+            && open.charge.in_transit_us() == 0
+        {
+            let bytes = outcome.as_ref().map_or(0, |it| it.response.heap_bytes());
+            self.note_response(open, bytes, after);
+        }
         if let Some(destination) = self.destinations.borrow_mut().get_mut(&shard) {
             return destination.responses.push((after, answered));
         }
@@ -208,6 +235,7 @@ impl Calls {
     /// Fails the calls whose responses are being held on network shards until their edits commit.
     /// Those edits may still be committed later.
     pub(crate) fn fail_held(&self, fault: &Fault) {
+        self.share.release_held(TxId(u64::MAX));
         for Destination { shard, .. } in self.destinations.borrow().values() {
             shard.outbox.abort_held(|answered| answered.failed(fault));
         }
@@ -228,6 +256,11 @@ impl Calls {
     pub(crate) fn add_stats(&self, stats: &mut NamenodeStats) {
         stats.calls = self.sender.log.times.report();
         stats.limits = self.limits.report();
+        stats.call_queue = Some(CallQueueStats {
+            length: (self.queue.borrow().length + self.awaiting_role.len()) as u64,
+            waits: *self.waits.borrow(),
+            memory: self.accounts.totals.bytes(),
+        });
         stats.pauses.clone_from(&self.pauses.borrow());
         stats.leases_recovered = self.leases_recovered.get();
         stats.recovery_lost_bytes = self.recovery_lost_bytes.get();

@@ -64,7 +64,7 @@ impl ResponseSender {
                     self.tokens.sign(env, open.user(), open.block, reply);
                 }
                 self.log.answered(env, &mut open.notes, &outcome);
-                open.responder.answer_deferred(outcome)
+                open.recipient.send(outcome, open.charge)
             }
             CompletedCall::Datanode(responder, mut outcome) => {
                 if let Ok(response) = &mut outcome {

@@ -1,18 +1,17 @@
 //! Delivers client calls to the namespace. A call may have to wait for room in the audit log, for
-//! its user's groups, or for that user's fair share of time. A waiting call only blocks later calls
-//! on the same stream.
+//! its user's groups, or for that user's share of time and memory.
 
-use super::mailbox::{Batches, Mailbox, Posted, Poster, StreamNumber};
+use super::mailbox::{Batches, Mailbox};
+use crate::calls::call_queue::{Lane, QueuedCall};
+use crate::calls::fair_share::TURN;
 use crate::calls::groups;
-use crate::calls::log::ClientPeer;
 use crate::calls::open_call::OpenCall;
 use crate::node::Node;
 use futures_util::FutureExt;
-use hadal_env::{Clock, Conn, Env, Notify};
-use hadal_proto::client::{ClientCall, ClientProtocol, ProxiedUser, Request};
-use hadal_quic::CallRequests;
-use std::cell::RefCell;
-use std::collections::{BTreeMap, VecDeque};
+use futures_util::future::select;
+use hadal_env::{Env, until};
+use hadal_proto::client::{ClientCall, ProxiedUser, Request};
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -21,48 +20,11 @@ use std::time::Duration;
 /// are being evaluated. Mutations have no such limit, because they benefit from large batches: each
 /// journal batch costs a write on every JournalNode.
 const CONSECUTIVE_READS_MAX: usize = 16;
-/// The number of calls that a network shard posts from one stream before yielding to its other
-/// streams.
-const CONSECUTIVE_POSTS_MAX: usize = 64;
 /// The longest time for which waiting calls are served to make up for the thread's other work.
 const TIME_SLICE_MAX: Duration = Duration::from_millis(8);
 
-/// A call and the state needed to respond to it.
-pub(crate) type Opened = (ClientCall, Box<OpenCall>);
-
-/// A client's stream of calls.
-pub(crate) struct ClientStream<C: Conn> {
-    pub(crate) peer: ClientPeer,
-    pub(crate) requests: CallRequests<ClientProtocol, C>,
-}
-
-impl<C: Conn> ClientStream<C> {
-    /// Returns the next call that is not rejected outright, or `None` when the stream ends.
-    async fn next(&mut self, clock: &impl Clock) -> Option<Opened> {
-        loop {
-            let (call, responder) = self.requests.next().await?;
-            let open = OpenCall::new(clock, &self.peer, &call, responder);
-            if let Some(open) = open {
-                return Some((call, open));
-            }
-        }
-    }
-
-    /// Reads calls and posts them to the namespace.
-    pub(crate) async fn post(mut self, env: impl Env, mut poster: Poster<Opened>) {
-        loop {
-            for _ in 0..CONSECUTIVE_POSTS_MAX {
-                let Some(opened) = self.next(&env).await else {
-                    return;
-                };
-                if !poster.post(opened, self.requests.take_read_bytes()).await {
-                    return;
-                }
-            }
-            env.yield_now().await;
-        }
-    }
-}
+/// A stream's number, its call, and the state needed to respond.
+pub(crate) type Opened = (u64, ClientCall, Box<OpenCall>);
 
 /// Counts consecutive reads on a stream.
 #[derive(Clone, Copy, Default)]
@@ -79,18 +41,17 @@ impl Reads {
     }
 }
 
-/// Returns whether a call can run now.
-fn has_turn<E: Env>(node: &Node<E>, (call, open): &Opened) -> bool {
+/// Returns whether a call can skip [`admit`].
+fn is_ready<E: Env>(node: &Node<E>, call: &ClientCall, open: &OpenCall) -> bool {
     let audit = node.config.audit.as_ref();
     audit.is_none_or(|audit| audit.has_room())
         && node.calls.groups.are_fresh(open.user(), open.notes.arrived)
         && node.explained_user(&call.request, open).is_none()
-        && node.calls.share.has_turn(open.user())
 }
 
-/// Waits for everything that a call needs, except for its user's share of time.
-async fn admit<E: Env>(node: Rc<Node<E>>, posted: Posted<Opened>) -> Posted<Opened> {
-    let (call, open) = &posted.call;
+/// Waits for everything that a call needs, except for its user's share.
+async fn admit<E: Env>(node: Rc<Node<E>>, mut queued: QueuedCall) -> QueuedCall {
+    let QueuedCall { call, open, .. } = &queued;
     // Clients and load balancers find the active NameNode with this call, and it is not audited.
     if let Some(audit) = &node.config.audit
         && !matches!(call.request, Request::GetServiceState)
@@ -110,38 +71,17 @@ async fn admit<E: Env>(node: Rc<Node<E>>, posted: Posted<Opened>) -> Posted<Open
         let (cache, arrived) = (&node.calls.groups, open.notes.arrived);
         groups::ensure_known(&node.env, cache, user, open.user(), arrived).await;
     }
-    if let Some(until) = node.calls.share.take_pause(open.user()) {
-        node.env.sleep_until(until).await;
-    }
-    posted
+    queued.is_admitted = true;
+    queued
 }
 
-/// A shard's number, and one of its streams.
-type StreamId = (u16, StreamNumber);
-
-/// The oldest waiting call of a stream.
-struct Head {
-    shard: u16,
-    posted: Posted<Opened>,
-    /// Whether [`admit`] has finished for the call.
-    is_admitted: bool,
-}
-
-/// Serves the calls of all clients. Calls that have to wait for their share take turns by user,
-/// and then by stream. They have no tasks, so a round costs the same however many are waiting.
+/// Serves the calls of all clients. Calls that wait for their share have no tasks, so a round costs
+/// the same however many there are.
 pub(crate) struct ClientCalls<E: Env> {
     pub(crate) node: Rc<Node<E>>,
     /// For the clients that this shard accepts itself. All front ends share it, because stream
     /// numbers are unique only within a mailbox.
     pub(crate) mailbox: Rc<Mailbox<Opened>>,
-    /// For each stream that has a [`Head`], the calls behind it. The limit on a stream's
-    /// outstanding calls also bounds its backlog.
-    backlogs: RefCell<BTreeMap<StreamId, VecDeque<Posted<Opened>>>>,
-    /// The heads by user, except for those that are waiting in [`admit`].
-    heads: RefCell<BTreeMap<String, VecDeque<Head>>>,
-    /// The users in `heads`, in the order of their next turns.
-    users: RefCell<VecDeque<String>>,
-    user_added: Notify,
 }
 
 impl<E: Env> ClientCalls<E> {
@@ -150,10 +90,6 @@ impl<E: Env> ClientCalls<E> {
         let clients = Rc::new(Self {
             node: Rc::clone(node),
             mailbox: Rc::new(mailbox),
-            backlogs: RefCell::default(),
-            heads: RefCell::default(),
-            users: RefCell::default(),
-            user_added: Notify::new(),
         });
         let serving = Rc::clone(&clients).serve_waiting();
         node.env.spawn("namenode waiting client calls", serving);
@@ -170,28 +106,32 @@ impl<E: Env> ClientCalls<E> {
     /// than that user's fair share of time.
     pub(crate) async fn serve_posted(self: Rc<Self>, shard: u16, batches: Batches<Opened>) {
         let (node, count) = (&self.node, self.node.calls.requests_of(shard));
+        let (queue, share) = (&node.calls.queue, &node.calls.share);
         while let Ok(first) = batches.recv().await {
             let queued_batches = (0..batches.len()).map_while(|_| batches.try_recv().ok());
             let (mut last, mut reads) = (None, Reads::default());
-            for posted in std::iter::once(first).chain(queued_batches).flatten() {
+            for (stream, call, open) in std::iter::once(first).chain(queued_batches).flatten() {
                 count.set(count.get() + 1);
-                let (stream, open) = ((shard, posted.stream), &posted.call.1);
                 if last.replace(stream) != Some(stream) {
                     reads = Reads::default();
                 }
-                if let Some(backlog) = self.backlogs.borrow_mut().get_mut(&stream) {
-                    backlog.push_back(posted);
+                if queue.borrow().is_clear_for((shard, stream))
+                    && !reads.at_limit()
+                    && !share.is_round_over(0)
+                    && share.allows(open.charge.account(), open.lane, true)
+                    && is_ready(node, &call, &open)
+                {
+                    reads.count(&call);
+                    node.client_call(shard, call, open);
                     continue;
                 }
-                let is_user_waiting = self.heads.borrow().contains_key(open.user());
-                if reads.at_limit() || is_user_waiting || !has_turn(node, &posted.call) {
-                    self.backlogs.borrow_mut().insert(stream, VecDeque::new());
-                    self.queue(shard, posted, false);
-                    continue;
-                }
-                let (call, open) = posted.call;
-                reads.count(&call);
-                node.client_call(shard, call, open);
+                queue.borrow_mut().push(QueuedCall {
+                    shard,
+                    stream: (open.lane != Lane::Express).then_some((shard, stream)),
+                    call,
+                    open,
+                    is_admitted: false,
+                });
             }
             if !batches.is_empty() {
                 // Yield, or responses would be delayed for as long as this shard keeps posting.
@@ -200,91 +140,98 @@ impl<E: Env> ClientCalls<E> {
         }
     }
 
-    fn queue(&self, shard: u16, posted: Posted<Opened>, is_admitted: bool) {
-        let (mut heads, user) = (self.heads.borrow_mut(), posted.call.1.user());
-        let heads = match heads.get_mut(user) {
-            Some(heads) => heads,
-            None => {
-                self.users.borrow_mut().push_back(user.to_owned());
-                self.user_added.notify();
-                heads.entry(user.to_owned()).or_default()
-            }
-        };
-        heads.push_back(Head {
-            shard,
-            posted,
-            is_admitted,
-        });
-    }
-
     async fn serve_waiting(self: Rc<Self>) {
-        let env = &self.node.env;
+        let (env, calls) = (&self.node.env, &self.node.calls);
+        let added = calls.queue.borrow().added.clone();
+        let has_calls = || calls.queue.borrow().users() > 0;
         loop {
-            if self.users.borrow().is_empty() {
-                self.user_added.changed(self.user_added.mark()).await;
-            }
+            added.until(has_calls).await;
             let yielded = env.now();
             env.yield_now().await;
             // A round is much shorter than a step of background work. Clients get as much time as
             // the other tasks just took, or they would get only a sliver of a busy thread.
             let now = env.now();
             let end = now + now.since(yielded).min(TIME_SLICE_MAX);
-            self.serve_round();
-            while env.now() < end && !self.users.borrow().is_empty() {
-                self.serve_round();
+            let mut blocked = self.serve_round();
+            while blocked.is_none() && has_calls() && env.now() < end {
+                blocked = self.serve_round();
+            }
+            if let Some(mark) = blocked {
+                let freed = pin!(calls.accounts.totals.freed.changed(mark));
+                let arrived = pin!(added.changed(added.mark()));
+                until(env, calls.share.pause_end.get(), select(freed, arrived)).await;
             }
         }
     }
 
-    /// Gives each waiting stream at most one turn.
-    fn serve_round(self: &Rc<Self>) {
-        let share = &self.node.calls.share;
+    /// Serves at most as many turns as there are waiting streams. If all calls have to wait for
+    /// room, returns the mark from which to watch for it.
+    fn serve_round(&self) -> Option<u64> {
+        let calls = &self.node.calls;
+        let (queue, share) = (&calls.queue, &calls.share);
         share.begin_round(self.node.env.now());
-        let users = self.users.borrow().len();
-        for _ in (0..users).take_while(|_| !share.is_round_over()) {
-            let user = self.users.borrow_mut().pop_front().expect("counted above");
-            let next = || self.heads.borrow_mut().get_mut(&user)?.pop_front();
-            let streams = self.heads.borrow()[&user].len();
-            for _ in (0..streams).take_while(|_| !share.is_share_exhausted(&user)) {
-                self.serve_stream(next().expect("counted above"));
-            }
-            if self.heads.borrow()[&user].is_empty() {
-                self.heads.borrow_mut().remove(&user);
-            } else {
-                self.users.borrow_mut().push_back(user);
-            }
+        let (users, streams) = (queue.borrow().users(), queue.borrow().streams());
+        for _ in (0..streams).take_while(|_| !share.is_round_over(users)) {
+            let mark = calls.accounts.totals.freed.mark();
+            let next = queue
+                .borrow_mut()
+                .pop(|account, lane, is_only| share.allows(account, lane, is_only));
+            let Some(queued) = next else {
+                return Some(mark);
+            };
+            let account = queued.open.charge.account();
+            let (user, weight) = (account.id, account.weight());
+            let cost = self.serve_stream(queued, users);
+            queue.borrow_mut().charge(user, cost, weight);
         }
+        None
     }
 
-    /// Serves a stream's calls until one of them has to wait.
-    fn serve_stream(self: &Rc<Self>, head: Head) {
-        let (node, shard, mut posted) = (&self.node, head.shard, head.posted);
-        let (stream, mut reads) = ((shard, posted.stream), Reads::default());
-        let mut is_admitted = head.is_admitted;
+    /// Serves a stream's calls until one of them has to wait, and returns the time that they cost.
+    fn serve_stream(&self, mut queued: QueuedCall, users: usize) -> Duration {
+        let (node, user) = (&self.node, queued.open.charge.account().id);
+        let (queue, share) = (&node.calls.queue, &node.calls.share);
+        let (mut reads, mut cost) = (Reads::default(), Duration::ZERO);
         loop {
-            if !std::mem::take(&mut is_admitted) && !has_turn(node, &posted.call) {
+            if !queued.is_admitted && !is_ready(node, &queued.call, &queued.open) {
                 // Usually, this only has to start a refresh of the user's groups.
-                let mut admission = Box::pin(admit(Rc::clone(node), posted));
+                let mut admission = Box::pin(admit(Rc::clone(node), queued));
                 let Some(admitted) = admission.as_mut().now_or_never() else {
-                    let clients = Rc::clone(self);
-                    let waiting = async move { clients.queue(shard, admission.await, true) };
-                    return node.env.spawn("namenode calls that wait", waiting);
+                    let task_node = Rc::clone(node);
+                    node.env.spawn("namenode calls that wait", async move {
+                        let admitted = admission.await;
+                        task_node.calls.queue.borrow_mut().put_back(admitted);
+                    });
+                    return cost;
                 };
-                posted = admitted;
+                queued = admitted;
             }
-            let (call, open) = posted.call;
+            let QueuedCall {
+                shard,
+                stream,
+                call,
+                open,
+                ..
+            } = queued;
             reads.count(&call);
-            node.client_call(shard, call, open);
-            drop(posted.receipt);
-            let mut backlogs = self.backlogs.borrow_mut();
-            let Some(next) = backlogs.get_mut(&stream).and_then(VecDeque::pop_front) else {
-                backlogs.remove(&stream);
-                return;
-            };
-            if reads.at_limit() || node.calls.share.is_share_exhausted(next.call.1.user()) {
-                return self.queue(shard, next, false);
+            // A job that is killed can leave thousands of expensive calls behind.
+            if open.lane != Lane::Large || !open.recipient.is_gone() {
+                cost += node.client_call(shard, call, open) + share.network_time();
             }
-            posted = next;
+            let Some(next) = queue.borrow_mut().finish(stream) else {
+                return cost;
+            };
+            let account = next.open.charge.account();
+            if reads.at_limit()
+                || account.id != user
+                || (users > 1 && cost >= TURN)
+                || share.is_round_over(users)
+                || !share.allows(account, next.open.lane, false)
+            {
+                queue.borrow_mut().put_back(next);
+                return cost;
+            }
+            queued = next;
         }
     }
 }

@@ -1,19 +1,23 @@
 //! Calls from a front end that runs on one of the NameNode's own shards.
 
 use super::client_calls::Opened;
-use super::mailbox::{Mailbox, StreamNumber};
+use super::mailbox::Mailbox;
+use crate::calls::accounts::{Account, Accounts, Charge, Purpose};
 use crate::calls::log::ClientPeer;
-use crate::calls::open_call::OpenCall;
+use crate::calls::open_call::{OpenCall, Recipient, call_bytes};
 use async_channel::{Receiver, Sender};
 use hadal_admission::Service;
 use hadal_env::Clock;
-use hadal_proto::Fault;
 use hadal_proto::admin::{self, AdminProtocol};
 use hadal_proto::client::{ClientCall, Reply};
+use hadal_proto::sharing::{Resource, Shortage};
+use hadal_proto::{Fault, FaultClass};
 use hadal_quic::Responder;
+use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use tokio::sync::oneshot;
 
 /// The maximum number of admin calls from one shard that may wait for the namespace.
 const ADMIN_CALLS_MAX: usize = 64;
@@ -29,8 +33,26 @@ pub(crate) fn admin_queue() -> (Sender<AdminCall>, Receiver<AdminCall>) {
 pub type StartFrontEnd = Box<dyn FnOnce(LocalCalls)>;
 
 /// One client's stream of calls. If a call has to wait for its turn, later calls queue behind it.
-#[derive(Clone, Copy, Debug)]
-pub struct LocalStream(StreamNumber);
+pub struct LocalStream {
+    number: u64,
+    account: Arc<Account>,
+    response: Cell<Option<Charge>>,
+}
+
+impl LocalStream {
+    /// The account that the stream's calls are charged to.
+    #[must_use]
+    pub fn account(&self) -> &Arc<Account> {
+        &self.account
+    }
+
+    /// Takes the charge for the latest response, if that was large. It holds up other calls, so the
+    /// front end must take it before its task suspends.
+    #[inline]
+    pub fn take_response_charge(&self) -> Option<Charge> {
+        self.response.take()
+    }
+}
 
 /// A front end's handle to the NameNode. Its calls go through the same mailbox as those of native
 /// clients. The front end must limit how many calls each of its clients has in flight.
@@ -38,6 +60,7 @@ pub struct LocalCalls {
     mailbox: Rc<Mailbox<Opened>>,
     admin: Sender<AdminCall>,
     peer: ClientPeer,
+    accounts: Arc<Accounts>,
     tokens_cancelled: Arc<AtomicU64>,
 }
 
@@ -45,11 +68,13 @@ impl LocalCalls {
     pub(crate) fn new(
         mailbox: Rc<Mailbox<Opened>>,
         admin: Sender<AdminCall>,
+        accounts: Arc<Accounts>,
         tokens_cancelled: Arc<AtomicU64>,
     ) -> Self {
         Self {
             mailbox,
             admin,
+            accounts,
             peer: ClientPeer::front_end(),
             tokens_cancelled,
         }
@@ -64,29 +89,63 @@ impl LocalCalls {
 
     /// Creates a stream for a new client.
     #[must_use]
-    pub fn stream(&self) -> LocalStream {
-        LocalStream(self.mailbox.add_stream())
+    pub fn stream(&self, user: &str) -> LocalStream {
+        LocalStream {
+            number: self.mailbox.add_stream(),
+            account: self.account(user),
+            response: Cell::new(None),
+        }
+    }
+
+    /// Looks up or creates an account. This takes a lock.
+    #[must_use]
+    pub fn account(&self, user: &str) -> Arc<Account> {
+        self.accounts.of(user)
+    }
+
+    /// Returns whether several users have made calls in the last few seconds.
+    #[must_use]
+    pub fn is_shared(&self) -> bool {
+        self.accounts.totals.is_shared.load(Ordering::Relaxed)
+    }
+
+    /// Tells the operator that the front end has run out of connections.
+    pub fn note_connection_shortage(&self, describe: impl FnOnce() -> Shortage) {
+        self.accounts
+            .totals
+            .note_shortage(Resource::Connections, describe);
     }
 
     /// Makes a call on behalf of the user in [`ClientCall::proxied`]. The ACL of `service`
-    /// applies to it, regardless of the request.
+    /// applies to it, regardless of the request. `length` is the request's size on the wire.
     ///
     /// # Errors
     /// Returns the same faults that a native client would get from the NameNode.
     pub async fn call(
         &self,
         clock: &impl Clock,
-        stream: LocalStream,
+        stream: &LocalStream,
         service: Option<Service>,
         call: ClientCall,
+        length: usize,
     ) -> Result<Reply, Fault> {
-        let (responder, outcome) = Responder::local();
-        if let Some(mut open) = OpenCall::new(clock, &self.peer, &call, responder) {
+        let (tx, rx) = oneshot::channel();
+        let charge = stream.account.charge(Purpose::Requests, call_bytes(length));
+        if let Some(mut open) =
+            OpenCall::new(clock, &self.peer, &call, Recipient::Local(tx), charge)
+        {
             open.service = service;
             open.is_hadoop_rpc = true;
-            self.mailbox.post(stream.0, (call, open)).await;
+            self.mailbox.post((stream.number, call, open)).await;
         }
-        outcome.await
+        let Ok((outcome, charge)) = rx.await else {
+            let message = "the NameNode stopped before the call's outcome was known; try again";
+            return Err(Fault::new(FaultClass::Retry, message));
+        };
+        if charge.bytes(Purpose::Responses) > 0 {
+            stream.response.set(Some(charge));
+        }
+        outcome
     }
 
     /// Makes an admin call. The front end must already have checked that its user is authorized.

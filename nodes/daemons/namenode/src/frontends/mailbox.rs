@@ -9,33 +9,15 @@ use event_listener::Event;
 use hadal_env::Notify;
 use hadal_types::Planted;
 use std::cell::{Cell, RefCell};
-use std::convert::Infallible;
 use std::rc::Rc;
 
 /// The maximum number of calls in one handoff. Each handoff may wake a thread.
 const BATCH: usize = 128;
 /// The maximum number of batches queued for the other thread.
 const BATCHES_MAX: usize = 16;
-/// A stream attaches a receipt to one call for every `RECEIPT_BYTES` bytes of requests. The receipt
-/// is dropped once that call is no longer queued, and the stream stops reading while two receipts
-/// are outstanding. This bounds the memory used by the stream's queued calls.
-const RECEIPT_BYTES: usize = 256 << 10;
-
-/// Identifies a stream within its network shard.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) struct StreamNumber(u64);
-
-/// A call in the mailbox.
-pub(crate) struct Posted<T> {
-    pub(crate) stream: StreamNumber,
-    pub(crate) call: T,
-    /// The call's receipt, if its stream attached one. Drop it when the call is no longer queued,
-    /// which lets the stream continue reading.
-    pub(crate) receipt: Option<Sender<Infallible>>,
-}
 
 /// The namespace shard's end of a mailbox. Each stream's calls arrive in the order they were made.
-pub(crate) type Batches<T> = Receiver<Vec<Posted<T>>>;
+pub(crate) type Batches<T> = Receiver<Vec<T>>;
 
 /// The network shard's end of a mailbox.
 pub(crate) struct Mailbox<T> {
@@ -45,17 +27,17 @@ pub(crate) struct Mailbox<T> {
 
 /// The batch being built. Only one thread touches it, so no lock is taken until the batch is sent.
 struct BatchBuilder<T> {
-    calls: RefCell<Vec<Posted<T>>>,
+    calls: RefCell<Vec<T>>,
     /// Notified when the batch gets its first call.
     batch_started: Notify,
     /// Streams wait here while the batch is full, and are woken in FIFO order.
     room: Event,
-    batch_tx: Sender<Vec<Posted<T>>>,
+    batch_tx: Sender<Vec<T>>,
 }
 
 impl<T> BatchBuilder<T> {
     /// Adds a call once the batch has room. Returns `false` if the namespace has shut down.
-    async fn add(&self, posted: Posted<T>) -> bool {
+    async fn add(&self, posted: T) -> bool {
         while self.calls.borrow().len() == BATCH {
             self.room.listen().await;
         }
@@ -85,7 +67,7 @@ impl<T> BatchBuilder<T> {
                 continue;
             }
             if self.batch_tx.send(batch).await.is_err() {
-                // Release every stream that is waiting for room or for a receipt.
+                // Release every stream that is waiting for room.
                 self.room.notify(usize::MAX);
                 return drop(self.calls.take());
             }
@@ -115,71 +97,14 @@ impl<T> Mailbox<T> {
         )
     }
 
-    pub(crate) fn add_stream(&self) -> StreamNumber {
-        StreamNumber(self.streams.replace(self.streams.get() + 1))
+    /// Returns a number that identifies a new stream within this shard.
+    pub(crate) fn add_stream(&self) -> u64 {
+        self.streams.replace(self.streams.get() + 1)
     }
 
-    /// Posts a call from a stream that does its own flow control. The call is dropped if the
-    /// namespace has shut down.
-    pub(crate) async fn post(&self, stream: StreamNumber, call: T) {
-        self.batch_builder
-            .add(Posted {
-                stream,
-                call,
-                receipt: None,
-            })
-            .await;
-    }
-
-    /// Adds a stream and returns its poster, which applies backpressure while too many of the
-    /// stream's calls are queued.
-    pub(crate) fn poster(&self) -> Poster<T> {
-        Poster {
-            batch_builder: Rc::clone(&self.batch_builder),
-            stream: self.add_stream(),
-            bytes: 0,
-            outstanding: None,
-        }
-    }
-}
-
-/// Posts the calls of one stream.
-pub(crate) struct Poster<T> {
-    batch_builder: Rc<BatchBuilder<T>>,
-    stream: StreamNumber,
-    /// The number of request bytes since the last receipt was requested.
-    bytes: usize,
-    /// A channel that closes when the most recently requested receipt is dropped.
-    outstanding: Option<Receiver<Infallible>>,
-}
-
-impl<T> Poster<T> {
-    /// Posts a call with the given request size, and waits until the next one may be read. Returns
-    /// `false` if the namespace has shut down.
-    pub(crate) async fn post(&mut self, call: T, bytes: usize) -> bool {
-        self.bytes += bytes;
-        let (mut receipt, mut previous_receipt) = (None, None);
-        if self.bytes >= RECEIPT_BYTES {
-            let (sender, receiver) = async_channel::bounded(1);
-            (receipt, previous_receipt) = (Some(sender), self.outstanding.replace(receiver));
-            self.bytes = 0;
-        }
-        let stream = self.stream;
-        if !self
-            .batch_builder
-            .add(Posted {
-                stream,
-                call,
-                receipt,
-            })
-            .await
-        {
-            return false;
-        }
-        if let Some(previous_receipt) = previous_receipt {
-            let Err(_closed) = previous_receipt.recv().await;
-        }
-        true
+    /// Posts a call. Returns `false` if the namespace has shut down.
+    pub(crate) fn post(&self, call: T) -> impl Future<Output = bool> {
+        self.batch_builder.add(call)
     }
 }
 
@@ -194,14 +119,11 @@ mod tests {
     fn concurrent_calls_are_batched_in_order() {
         let (mailbox, batches, forwarder) = Mailbox::new();
         let mut forwarder = pin!(forwarder);
-        let mut posters = [mailbox.poster(), mailbox.poster()];
         for call in 0..6 {
-            assert_eq!(posters[call % 2].post(call, 1).now_or_never(), Some(true));
+            assert_eq!(mailbox.post(call).now_or_never(), Some(true));
         }
         assert!(forwarder.as_mut().now_or_never().is_none());
-        let batch = batches.try_recv().unwrap();
-        let batch: Vec<_> = batch.iter().map(|it| (it.stream.0, it.call)).collect();
-        assert_eq!(batch, [(0, 0), (1, 1), (0, 2), (1, 3), (0, 4), (1, 5)]);
+        assert_eq!(batches.try_recv().unwrap(), [0, 1, 2, 3, 4, 5]);
     }
 
     /// The namespace stops draining the mailbox for a while, and the streams post far more calls
@@ -212,10 +134,7 @@ mod tests {
         for namespace_ends in [false, true] {
             let (mailbox, batches, forwarder) = Mailbox::new();
             let mut forwarder = pin!(forwarder.fuse());
-            let post = |call| {
-                let mut poster = mailbox.poster();
-                async move { poster.post(call, 1).await }
-            };
+            let post = |call| mailbox.post(call);
             let mut posts: FuturesUnordered<_> = (0..STREAMS).map(post).collect();
             // Returns the number of streams that are still waiting.
             let mut run = || {
@@ -235,26 +154,10 @@ mod tests {
             }
             let mut arrived = Vec::new();
             while let Ok(batch) = batches.try_recv() {
-                arrived.extend(batch.into_iter().map(|posted| posted.call));
+                arrived.extend(batch);
                 run();
             }
             assert!(arrived.into_iter().eq(0..STREAMS));
         }
-    }
-
-    #[test]
-    fn large_waiting_calls_block_only_their_own_stream() {
-        let (mailbox, batches, forwarder) = Mailbox::new();
-        let mut forwarder = pin!(forwarder);
-        let (mut large, mut small) = (mailbox.poster(), mailbox.poster());
-        assert_eq!(large.post((), RECEIPT_BYTES).now_or_never(), Some(true));
-        let mut second = pin!(large.post((), RECEIPT_BYTES));
-        assert_eq!(second.as_mut().now_or_never(), None);
-        assert!(forwarder.as_mut().now_or_never().is_none());
-        let mut waiting = batches.try_recv().unwrap();
-        assert_eq!(second.as_mut().now_or_never(), None);
-        assert_eq!(small.post((), 1).now_or_never(), Some(true));
-        drop(waiting.remove(0));
-        assert_eq!(second.now_or_never(), Some(true));
     }
 }

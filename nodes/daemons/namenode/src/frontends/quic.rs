@@ -1,13 +1,16 @@
 //! Accepts connections and serves their calls.
 
-use super::client_calls::{ClientCalls, ClientStream, Opened};
+use super::client_calls::{ClientCalls, Opened};
+use super::client_stream::ClientStream;
 use super::local::{AdminCall, LocalCalls, StartFrontEnd, admin_queue};
 use super::mailbox::{Batches, Mailbox};
 use super::metasave;
 use crate::audit::Origin;
+use crate::calls::accounts::{Accounts, Charge, Purpose};
+use crate::calls::fair_share::WINDOW_US;
 use crate::calls::log::ClientPeer;
 use crate::calls::queues::{DatanodePeer, Queues};
-use crate::calls::responses::NetworkShard;
+use crate::calls::responses::{CompletedCall, NetworkShard};
 use crate::checkpoint;
 use crate::checkpoint::upgrade;
 use crate::connection::NetConn;
@@ -16,6 +19,7 @@ use crate::images::{fetch, upload};
 use crate::node::takeover::take_over;
 use crate::node::{Node, election};
 use futures_util::future::{FutureExt, select};
+use futures_util::stream::{self, StreamExt};
 use hadal_admission::Service;
 use hadal_env::{Conn, Env, Net};
 use hadal_failover::Command;
@@ -25,8 +29,7 @@ use hadal_proto::ha::{self, HaProtocol};
 use hadal_proto::image::{self, ImageProtocol};
 use hadal_proto::{Fault, FaultClass, Protocol, ProtocolId};
 use hadal_quic::{
-    AppendReceiver, CallRequests, CallStream, Incoming, ReadResponder, Requests, Responder, accept,
-    code,
+    AppendReceiver, CallRequests, CallStream, Incoming, ReadResponder, Requests, Responder, code,
 };
 use hadal_types::{HaState, Planted, Principal, Role, TxId};
 use std::net::IpAddr;
@@ -34,6 +37,10 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+
+/// The memory that a user is charged for a connection, and for each stream of client calls.
+const CONNECTION_BYTES: usize = 34 << 10;
+const STREAM_BYTES: usize = 8 << 10;
 
 /// A mailbox or stream that a network shard hands to the namespace shard.
 pub struct Arrival<C: Conn> {
@@ -47,21 +54,40 @@ enum ArrivalPayload<C: Conn> {
     Mailbox {
         batches: Batches<Opened>,
         admin_calls: async_channel::Receiver<AdminCall>,
-        /// Notifies the network shard that its calls are now being served, and passes it the
-        /// counter for [`LocalCalls::tokens_cancelled`] and the queues for DataNodes.
+        /// Notifies the network shard that its calls are now being served.
         ready_tx: async_channel::Sender<Ready>,
     },
     /// Any other stream.
     Stream(Box<PeerStream<C>>),
 }
 
-type Ready = (Arc<AtomicU64>, Arc<Queues>);
+/// What a shard needs from the namespace shard to serve connections.
+#[derive(Clone)]
+struct Ready {
+    tokens_cancelled: Arc<AtomicU64>,
+    queues: Arc<Queues>,
+    accounts: Arc<Accounts>,
+}
 
-/// A stream that a peer opened.
-enum Accepted<C: Conn> {
-    Client(ClientStream<C>),
-    Datanode(CallRequests<DatanodeProtocol, C>),
-    Other(Box<PeerStream<C>>),
+impl Ready {
+    fn of<E: Env>(node: &Node<E>) -> Self {
+        Self {
+            tokens_cancelled: Arc::clone(&node.calls.tokens_cancelled),
+            queues: Arc::clone(&node.calls.queues),
+            accounts: Arc::clone(&node.calls.accounts),
+        }
+    }
+
+    /// Charges a user's connection or stream. Nodes and gateways pay nothing, and are never refused.
+    fn connect(&self, peer: &Principal, bytes: usize) -> Result<Charge, Fault> {
+        match peer.role {
+            Role::Client | Role::Admin => self.accounts.of(&peer.name).connect(bytes),
+            _ => Ok(self
+                .accounts
+                .of("(cluster)")
+                .charge(Purpose::Connections, 0)),
+        }
+    }
 }
 
 /// A stream from another NameNode or an operator.
@@ -86,19 +112,8 @@ pub(crate) async fn accept_connections<E: Env>(clients: &Rc<ClientCalls<E>>) {
     while let Some(conn) = node.env.net().accept().await {
         let (node, mailbox) = (Rc::clone(node), Rc::clone(&clients.mailbox));
         node.env.clone().spawn("namenode connection", async move {
-            while let Some(accepted) = next_stream(&node.env, &conn, ReadBy::Namespace).await {
-                match accepted {
-                    Accepted::Client(stream) => {
-                        let posting = stream.post(node.env.clone(), mailbox.poster());
-                        node.env.spawn("namenode requests", posting);
-                    }
-                    Accepted::Datanode(requests) => {
-                        let queues = Arc::clone(&node.calls.queues);
-                        post_datanode_calls(&node.env, &conn, 0, requests, queues);
-                    }
-                    Accepted::Other(stream) => serve(&node, 0, *stream),
-                }
-            }
+            let on_other = async |stream| serve(&node, 0, stream);
+            serve_connection(&node.env, &conn, 0, &mailbox, Ready::of(&node), on_other).await;
         });
     }
 }
@@ -125,8 +140,13 @@ pub(crate) fn start_front_end<E: Env>(clients: &Rc<ClientCalls<E>>, start: Start
     let (node, mailbox) = (&clients.node, Rc::clone(&clients.mailbox));
     let (admin, admin_calls) = admin_queue();
     serve_admin_calls(node, 0, admin_calls);
-    let tokens_cancelled = Arc::clone(&node.calls.tokens_cancelled);
-    start(LocalCalls::new(mailbox, admin, tokens_cancelled));
+    let ready = Ready::of(node);
+    start(LocalCalls::new(
+        mailbox,
+        admin,
+        ready.accounts,
+        ready.tokens_cancelled,
+    ));
 }
 
 fn serve_admin_calls<E: Env>(
@@ -160,9 +180,11 @@ pub(crate) async fn take_arrivals<E: Env>(
                 let calls = Rc::clone(clients).serve_posted(source.number, batches);
                 node.env.spawn("namenode client calls", calls);
                 serve_admin_calls(node, source.number, admin_calls);
-                let tokens_cancelled = Arc::clone(&node.calls.tokens_cancelled);
+                node.calls
+                    .share
+                    .add_shard(source.number, node.env.parallelism());
                 // This fails only if the shard has stopped.
-                let _ = ready_tx.try_send((tokens_cancelled, Arc::clone(&node.calls.queues)));
+                let _ = ready_tx.try_send(Ready::of(node));
             }
             ArrivalPayload::Stream(stream) => serve(node, source.number, *stream),
         }
@@ -186,13 +208,18 @@ pub async fn receive<E: Env>(
     env.spawn("namenode mailbox", forwarder);
     let (mailbox, source) = (Rc::new(mailbox), Arc::clone(&shard));
     let (admin, admin_calls) = admin_queue();
-    let (ready_tx, ready_rx) = async_channel::bounded(1);
+    let (ready_tx, ready_rx) = async_channel::bounded::<Ready>(1);
     let ready = async move { ready_rx.recv().await.ok() }.shared();
     if let Some(start) = front_end {
         let (mailbox, ready) = (Rc::clone(&mailbox), ready.clone());
         env.spawn("namenode front end", async move {
-            if let Some((tokens_cancelled, _)) = ready.await {
-                start(LocalCalls::new(mailbox, admin, tokens_cancelled));
+            if let Some(ready) = ready.await {
+                start(LocalCalls::new(
+                    mailbox,
+                    admin,
+                    ready.accounts,
+                    ready.tokens_cancelled,
+                ));
             }
         });
     }
@@ -239,45 +266,39 @@ async fn watch_lag<E: Env>(env: E, shard: Arc<NetworkShard>) {
 async fn relay_streams<E: Env>(
     env: &E,
     conn: &NetConn<E>,
-    mailbox: &Mailbox<Opened>,
+    mailbox: &Rc<Mailbox<Opened>>,
     shard: &Arc<NetworkShard>,
     arrivals: &async_channel::Sender<Arrival<NetConn<E>>>,
-    ready: impl Future<Output = Option<Ready>> + Clone,
+    ready: impl Future<Output = Option<Ready>>,
 ) {
-    while let Some(accepted) = next_stream(env, conn, ReadBy::NetworkShard).await {
-        let other = match accepted {
-            Accepted::Client(stream) => {
-                let posting = stream.post(env.clone(), mailbox.poster());
-                env.spawn("namenode requests", posting);
-                continue;
-            }
-            Accepted::Datanode(requests) => {
-                if !Planted::LoseArrivals.is_on()
-                    && let Some((_, queues)) = ready.clone().await
-                {
-                    post_datanode_calls(env, conn, shard.number, requests, queues);
-                }
-                continue;
-            }
-            Accepted::Other(other) => other,
-        };
-        let (source, payload) = (Arc::clone(shard), ArrivalPayload::Stream(other));
-        if arrivals.send(Arrival { source, payload }).await.is_err() {
-            return;
-        }
-    }
+    let Some(ready) = ready.await else { return };
+    let on_other = async |stream| {
+        let (source, payload) = (Arc::clone(shard), ArrivalPayload::Stream(Box::new(stream)));
+        // The caller notices if the namespace has stopped.
+        drop(arrivals.send(Arrival { source, payload }).await);
+    };
+    serve_connection(env, conn, shard.number, mailbox, ready, on_other).await;
 }
 
 /// Sends the responses produced by the namespace shard.
 async fn send_responses<E: Env>(env: E, shard: Arc<NetworkShard>) {
-    let mut responses = Vec::new();
+    let (mut responses, mut work_us) = (Vec::new(), 0);
     while shard.outbox.take(&mut responses).await {
         let sender = shard.sender.get();
         let sender = sender.expect("the sender is set before the first response");
         // Waking the stream writers right away is cheap, because they run on this thread and only
         // after this task yields.
         for answered in responses.drain(..) {
+            if let CompletedCall::Client(open, _) = &answered {
+                work_us += open.charge.in_transit_us();
+            }
             drop(sender.send(&env, answered));
+        }
+        // The namespace refills the window as fast as it empties. Without a yield, this thread
+        // would send dozens of listings before it polls its sockets again.
+        if work_us >= WINDOW_US / 2 {
+            work_us = 0;
+            env.yield_now().await;
         }
     }
 }
@@ -289,20 +310,41 @@ enum ReadBy {
     NetworkShard,
 }
 
-/// Returns the connection's next stream, or `None` once the connection is closed.
-async fn next_stream<E: Env>(
+/// Serves the streams of clients and DataNodes until the connection closes, and passes all other
+/// streams to `on_other`.
+async fn serve_connection<E: Env>(
     env: &E,
     conn: &NetConn<E>,
-    source: ReadBy,
-) -> Option<Accepted<NetConn<E>>> {
-    loop {
-        let incoming = match accept(conn).await {
-            Ok(incoming) => incoming,
-            Err(error) => {
-                tracing::debug!("connection from {} closed: {error}", conn.peer());
-                return None;
-            }
-        };
+    shard: u16,
+    mailbox: &Rc<Mailbox<Opened>>,
+    ready: Ready,
+    on_other: impl AsyncFn(PeerStream<NetConn<E>>),
+) {
+    // The first stream is reserved too, or a burst of connections would leave none of them a stream.
+    let mut charge = match ready.connect(conn.peer(), CONNECTION_BYTES + STREAM_BYTES) {
+        Ok(charge) => charge,
+        Err(fault) => return conn.close(code::CLOSED, &fault.message),
+    };
+    let source = match shard {
+        0 => ReadBy::Namespace,
+        _ => ReadBy::NetworkShard,
+    };
+    let openings = stream::unfold((), move |()| async move {
+        let accepted = conn.accept().await;
+        if let Err(error) = &accepted {
+            tracing::debug!("connection from {} closed: {error}", conn.peer());
+        }
+        Some((Box::pin(hadal_quic::admit(conn, accepted.ok()?)), ()))
+    });
+    // A later stream can fill a user's small window before an earlier one has sent its prelude. The
+    // transport limits the number of streams. Those of a DataNode must stay in order.
+    let at_once = match conn.peer().role {
+        Role::Client | Role::Admin => usize::MAX,
+        _ => 1,
+    };
+    let mut streams = pin!(openings.buffer_unordered(at_once));
+    while let Some(incoming) = streams.next().await {
+        let Some(incoming) = incoming else { continue };
         let (peer, origin) = (conn.peer().clone(), conn.remote_addr());
         let audit_origin = if conn.peer_used_kerberos() {
             Origin::Kerberos(origin.ip())
@@ -311,13 +353,28 @@ async fn next_stream<E: Env>(
         };
         let stream = match incoming {
             Incoming::Call(ProtocolId::Client, it) => {
-                return Some(Accepted::Client(ClientStream {
-                    peer: ClientPeer::with_origin(peer, audit_origin),
-                    requests: split(env, it),
-                }));
+                let admitted = if charge.bytes(Purpose::Connections) > CONNECTION_BYTES {
+                    charge.set(Purpose::Connections, CONNECTION_BYTES);
+                    Ok(charge.account().charge(Purpose::Connections, STREAM_BYTES))
+                } else {
+                    ready.connect(&peer, STREAM_BYTES)
+                };
+                match admitted {
+                    Ok(charge) => {
+                        let peer = ClientPeer::with_origin(peer, audit_origin);
+                        let accounts = Arc::clone(&ready.accounts);
+                        ClientStream::start(env, it, peer, charge, accounts, Rc::clone(mailbox));
+                    }
+                    Err(fault) => Incoming::Call(ProtocolId::Client, it).refuse(fault.class),
+                }
+                continue;
             }
             Incoming::Call(ProtocolId::Datanode, it) => {
-                return Some(Accepted::Datanode(split(env, it)));
+                let requests = split(env, it);
+                if shard == 0 || !Planted::LoseArrivals.is_on() {
+                    post_datanode_calls(env, conn, shard, requests, Arc::clone(&ready.queues));
+                }
+                continue;
             }
             Incoming::Call(ProtocolId::Admin, it) => Stream::Admin(requests(env, it, source)),
             Incoming::Call(ProtocolId::Ha, it) => Stream::Ha(requests(env, it, source)),
@@ -329,12 +386,13 @@ async fn next_stream<E: Env>(
                 continue;
             }
         };
-        return Some(Accepted::Other(Box::new(PeerStream {
+        on_other(PeerStream {
             peer,
             address: origin.ip(),
             audit_origin,
             stream,
-        })));
+        })
+        .await;
     }
 }
 

@@ -18,6 +18,7 @@ use hadal_qjournal::writer::Writer;
 use hadal_quic::Responder;
 use hadal_types::{HaState, Principal, Role, Tick, TxId};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How long to process waiting calls before yielding to other tasks.
@@ -26,21 +27,51 @@ const TIME_SLICE: Duration = Duration::from_millis(2);
 const READ_LAG_MAX_MS: u64 = 1_000;
 
 impl<E: Env> Node<E> {
-    /// Handles a client call that arrived on the given shard.
-    pub(crate) fn client_call(&self, shard: u16, mut call: ClientCall, open: Box<OpenCall>) {
+    /// Handles a client call that arrived on the given shard, and returns the time that it took.
+    pub(crate) fn client_call(
+        &self,
+        shard: u16,
+        mut call: ClientCall,
+        open: Box<OpenCall>,
+    ) -> Duration {
         let caller = self
             .supply_explained_groups(&mut call.request, &open)
             .and_then(|()| self.known_user(open.user()));
         let caller = match caller {
             Ok(caller) => caller,
-            Err(fault) => return open.answer(Err(fault)),
+            Err(fault) => {
+                open.answer(Err(fault));
+                return Duration::ZERO;
+            }
         };
-        let (share, is_listing) = (&self.calls.share, call.request.cost() == Cost::Listing);
-        let elapsed = share.take(&self.env, &caller.user, |now| {
+        let (share, account) = (&self.calls.share, open.charge.account());
+        let lister = (call.request.cost() == Cost::Listing).then(|| Arc::clone(account));
+        let is_check = matches!(
+            call.request,
+            client::Request::GetServiceState
+                | client::Request::LookUpAccessKey { .. }
+                | client::Request::LookUpDelegationToken { .. }
+        );
+        let user = (!is_check).then_some(account.id);
+        let elapsed = share.take(&self.env, user, |now| {
             self.evaluate_client_call(now, &caller, shard, call, open);
         });
-        if is_listing {
-            share.note_listing(&self.env, &caller.user, elapsed);
+        if let Some(account) = lister {
+            share.note_listing(&self.env, &account, elapsed);
+        }
+        elapsed
+    }
+
+    /// See [`Namesystem::poll_returned_read`].
+    pub(super) fn queue_returned_reads(&self) {
+        let mut slot = self.namesystem.borrow_mut();
+        while let Some((ticket, call)) = slot.as_mut().and_then(Namesystem::poll_returned_read) {
+            if let Some((shard, Waiting::Client(open))) = self.calls.take_waiting(ticket) {
+                self.calls
+                    .queue
+                    .borrow_mut()
+                    .push_resumed(shard, call, open);
+            }
         }
     }
 
@@ -219,6 +250,14 @@ impl<E: Env> Node<E> {
             let mut top_users = self.calls.top_users.borrow_mut();
             top_users.record(open.user(), operation, now, evaluated);
         }
+        // The next call must find this response charged.
+        if let Some((bytes, after)) = namesystem.reply_bytes(ticket) {
+            self.calls.note_response(&mut open, bytes, after);
+        }
+        self.calls
+            .waits
+            .borrow_mut()
+            .record(now.since(open.notes.arrived));
         self.calls.wait(ticket, shard, Waiting::Client(open));
         self.kick();
     }
@@ -601,7 +640,7 @@ pub(crate) fn serve_queues<E: Env>(node: &Rc<Node<E>>) {
     });
 }
 
-/// Processes the waiting calls once the role change has finished, whether or not this NameNode
+/// Queues the waiting calls once the role change has finished, whether or not this NameNode
 /// became active.
 pub(crate) fn release_waiting_calls<E: Env>(node: &Rc<Node<E>>) {
     if node.calls.awaiting_role.is_empty() || node.is_changing_role() || node.is_suspended() {
@@ -609,7 +648,8 @@ pub(crate) fn release_waiting_calls<E: Env>(node: &Rc<Node<E>>) {
     }
     let until = node.env.now() + TIME_SLICE;
     while let Some(first) = node.calls.awaiting_role.pop() {
-        node.client_call(first.shard, first.call, first.responder);
+        let mut queue = node.calls.queue.borrow_mut();
+        queue.push_resumed(first.shard, first.call, first.responder);
         if node.env.now() >= until {
             return node.kick();
         }

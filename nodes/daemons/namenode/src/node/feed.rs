@@ -81,7 +81,9 @@ pub(crate) async fn run<E: Env>(node: Rc<Node<E>>) {
 
 impl<E: Env> Node<E> {
     /// Queues a call to be answered once `page` is filled.
-    pub(super) fn queue_feed_call(&self, shard: u16, open: Box<OpenCall>, page: &EventPage) {
+    pub(super) fn queue_feed_call(&self, shard: u16, mut open: Box<OpenCall>, page: &EventPage) {
+        // A slow JournalNode must not keep the window closed.
+        open.charge.end_transit();
         let call = FeedCall {
             shard,
             open,

@@ -253,6 +253,7 @@ impl<E: Env> Node<E> {
 
     /// Records that a majority of JournalNodes have all edits up to `txid` on disk.
     fn handle_committed(&self, txid: TxId) {
+        self.calls.share.release_held(txid);
         if let Some(namesystem) = self.namesystem.borrow_mut().as_mut()
             && txid > namesystem.committed()
         {

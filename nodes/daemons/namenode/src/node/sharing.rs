@@ -64,11 +64,13 @@ impl<E: Env> Node<E> {
         }
     }
 
-    fn apply_shares(&self, _shares: &UserShares) {}
+    fn apply_shares(&self, shares: &UserShares) {
+        self.calls.accounts.apply_shares(shares);
+    }
 
     /// Returns what this NameNode itself is short of.
     fn shortages(&self) -> Vec<Shortage> {
-        let mut shortages = Vec::new();
+        let mut shortages = self.calls.accounts.totals.shortages(self.env.now());
         shortages.extend(
             self.namesystem
                 .borrow()

@@ -21,6 +21,7 @@ impl<E: Env> Node<E> {
         loop {
             let mut is_idle = !self.execute_outputs();
             self.begin_walks();
+            self.queue_returned_reads();
             self.supply_keys();
             self.roll_and_purge_segments();
             is_idle &= !election::turn(self);

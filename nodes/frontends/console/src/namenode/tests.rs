@@ -68,6 +68,7 @@ fn stats() -> NamenodeStats {
     buckets[0] = 3;
     buckets[5] = 1;
     NamenodeStats {
+        call_queue: Some(Default::default()),
         ranger_policy_version: Some(12),
         state: HaState::Active,
         epoch: Epoch(4),

@@ -1,7 +1,9 @@
 //! WRAP messages, which carry the ordinary stream of frames in signed or encrypted pieces.
 
 use super::SaslError;
-use crate::rpc::{Frame, RpcErrorCode, SASL_CALL, SaslState, put_fatal_for, take_frame};
+use crate::rpc::{
+    Frame, RpcErrorCode, SASL_CALL, SaslState, frame_length, put_fatal_for, take_frame,
+};
 use bytes::{Buf, BufMut, BytesMut};
 use hadal_auth::sasl::Layer;
 use hadal_auth::{AuthError, WeakCipher};
@@ -93,6 +95,14 @@ impl Channel {
     #[must_use]
     pub fn requests_len(&self) -> usize {
         self.0.as_ref().map_or(0, |it| it.requests.len())
+    }
+
+    /// Returns the declared length of the frame that is arriving, or of its WRAP message if that is
+    /// longer. Returns 0 if neither is known yet.
+    #[must_use]
+    pub fn announced_len(&self, input: &[u8]) -> usize {
+        let length = |bytes: &[u8]| frame_length(bytes).ok().flatten().unwrap_or(0);
+        length(input).max(self.0.as_ref().map_or(0, |it| length(&it.requests)))
     }
 
     /// Returns how many bytes of responses are waiting for [`Self::flush`].

@@ -1,0 +1,235 @@
+//! The client calls that wait to be evaluated. They take turns by user, in proportion to the
+//! users' weights, and then by stream. Each is charged to its user's memory, which bounds the queue.
+
+use super::accounts::Account;
+use super::open_call::OpenCall;
+use hadal_env::Notify;
+use hadal_fairness::Turns;
+use hadal_proto::client::{ClientCall, Cost, Request};
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+/// A user's calls wait in separate lanes, because different limits apply to them.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Lane {
+    /// Keeps a client's session alive, so it overtakes the user's other calls.
+    Express,
+    Small,
+    /// The response can be large.
+    Large,
+}
+
+impl Lane {
+    pub(crate) fn of(request: &Request) -> Self {
+        match request {
+            Request::GetServiceState
+            | Request::RenewLease { .. }
+            | Request::RenewAllLeases
+            | Request::LookUpAccessKey { .. }
+            | Request::LookUpDelegationToken { .. } => Self::Express,
+            _ => match request.cost() {
+                Cost::Listing | Cost::LongResponse => Self::Large,
+                Cost::Small | Cost::Walk => Self::Small,
+            },
+        }
+    }
+}
+
+/// A shard's number, and the number of one of its streams.
+pub(crate) type StreamId = (u16, u64);
+
+pub(crate) struct QueuedCall {
+    pub(crate) shard: u16,
+    /// The stream whose later calls wait for this one, if any.
+    pub(crate) stream: Option<StreamId>,
+    pub(crate) call: ClientCall,
+    pub(crate) open: Box<OpenCall>,
+    /// Whether the call has already waited for the audit log and for its user's groups.
+    pub(crate) is_admitted: bool,
+}
+
+/// The oldest call of each of a user's streams, by lane, with the number of its turn.
+#[derive(Default)]
+struct Heads([VecDeque<(u64, QueuedCall)>; 3]);
+
+impl Heads {
+    fn count(&self) -> usize {
+        self.0.iter().map(VecDeque::len).sum()
+    }
+
+    fn next_lane(&self, allows: &impl Fn(&Account, Lane, bool) -> bool) -> Option<Lane> {
+        let is_only = self.count() == 1;
+        let firsts = self.0.iter().filter_map(VecDeque::front);
+        firsts
+            .filter(|(_, it)| allows(it.open.charge.account(), it.open.lane, is_only))
+            .min_by_key(|(turn, it)| (it.open.lane != Lane::Express, *turn))
+            .map(|(_, it)| it.open.lane)
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct CallQueue {
+    /// By account ID.
+    heads: BTreeMap<u64, Heads>,
+    /// One item for each head.
+    turns: Turns<u64, ()>,
+    last_turn: u64,
+    /// For each stream that has a head, the calls behind it.
+    backlogs: BTreeMap<StreamId, VecDeque<QueuedCall>>,
+    /// The calls between [`Self::push`] and [`Self::finish`].
+    pub(crate) length: usize,
+    /// Notified when a call gets to the front of an empty lane.
+    pub(crate) added: Notify,
+}
+
+impl CallQueue {
+    /// Returns whether a new call on this stream would overtake nobody.
+    pub(crate) fn is_clear_for(&self, stream: StreamId) -> bool {
+        self.length == 0 || (self.heads.is_empty() && !self.backlogs.contains_key(&stream))
+    }
+
+    pub(crate) fn users(&self) -> usize {
+        self.heads.len()
+    }
+
+    pub(crate) fn streams(&self) -> usize {
+        self.turns.len()
+    }
+
+    pub(crate) fn push(&mut self, queued: QueuedCall) {
+        self.length += 1;
+        match queued.stream.map(|stream| self.backlogs.entry(stream)) {
+            Some(Entry::Occupied(backlog)) => return backlog.into_mut().push_back(queued),
+            Some(Entry::Vacant(backlog)) => {
+                backlog.insert(VecDeque::new());
+            }
+            None => {}
+        }
+        self.put_back(queued);
+    }
+
+    /// Queues a call that was held elsewhere after its first turn.
+    pub(crate) fn push_resumed(&mut self, shard: u16, call: ClientCall, open: Box<OpenCall>) {
+        self.push(QueuedCall {
+            shard,
+            stream: None,
+            call,
+            open,
+            is_admitted: true,
+        });
+    }
+
+    /// Lets a call from [`Self::pop`] or [`Self::finish`] wait for another turn.
+    pub(crate) fn put_back(&mut self, queued: QueuedCall) {
+        let user = queued.open.charge.account().id;
+        let lane = &mut self.heads.entry(user).or_default().0[queued.open.lane as usize];
+        if lane.is_empty() {
+            self.added.notify();
+        }
+        self.last_turn += 1;
+        lane.push_back((self.last_turn, queued));
+        self.turns.push(&user, ());
+    }
+
+    /// Takes the next call that `allows` accepts. Its last argument says whether the call is its
+    /// user's only head.
+    pub(crate) fn pop(
+        &mut self,
+        allows: impl Fn(&Account, Lane, bool) -> bool,
+    ) -> Option<QueuedCall> {
+        // Other threads can change the verdict, so it is asked for only once.
+        let mut lane = None;
+        let (user, ()) = self.turns.pop_if(|user, _| {
+            lane = self.heads[user].next_lane(&allows);
+            lane.is_some()
+        })?;
+        let heads = self.heads.get_mut(&user).expect("each turn has a head");
+        let head = lane.and_then(|lane| heads.0[lane as usize].pop_front());
+        if heads.count() == 0 {
+            self.heads.remove(&user);
+        }
+        Some(head.expect("the lane was chosen for its first call").1)
+    }
+
+    /// Records that a call has been evaluated, and returns the next one on its stream.
+    pub(crate) fn finish(&mut self, stream: Option<StreamId>) -> Option<QueuedCall> {
+        self.length -= 1;
+        let next = self.backlogs.get_mut(&stream?)?.pop_front();
+        if next.is_none() {
+            self.backlogs.remove(&stream?);
+        }
+        next
+    }
+
+    pub(crate) fn charge(&mut self, user: u64, time: Duration, weight: u16) {
+        self.turns.charge(&user, time, weight.into());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::calls::accounts::{Accounts, Purpose};
+    use crate::calls::log::ClientPeer;
+    use crate::calls::open_call::Recipient;
+    use hadal_proto::sharing::{UserShare, UserShares};
+    use hadal_types::{CallId, ClientId, Principal, Role, TxId};
+    use sim::World;
+
+    #[test]
+    fn time_follows_weights_and_not_the_number_of_streams() {
+        let world = World::new(1);
+        let env = world.env_of(world.add_client("nn1"));
+        let (accounts, mut queue) = (Accounts::new(&Default::default()), CallQueue::default());
+        for (stream, user) in (0..).zip(["many"; 50].into_iter().chain(["one", "favored"])) {
+            let principal = Principal {
+                role: Role::Client,
+                name: user.into(),
+            };
+            let peer = ClientPeer::new(principal, [10, 0, 0, 1].into());
+            let call = ClientCall {
+                client: ClientId(1),
+                call: CallId(1),
+                seen: TxId(0),
+                from_standby: false,
+                proxied: None,
+                request: Request::GetFsStats,
+                trace: None,
+                context: None,
+                supports_encryption: true,
+            };
+            let recipient = Recipient::Local(tokio::sync::oneshot::channel().0);
+            let charge = accounts.of(user).charge(Purpose::Requests, 0);
+            let open = OpenCall::new(&env, &peer, &call, recipient, charge).unwrap();
+            queue.push(QueuedCall {
+                shard: 0,
+                stream: Some((0, stream)),
+                call,
+                open,
+                is_admitted: true,
+            });
+        }
+        let mut shares = UserShares::default();
+        shares.set(
+            "favored",
+            Some(UserShare {
+                weight: 400,
+                limit_percent: None,
+            }),
+        );
+        accounts.apply_shares(&shares);
+        let mut turns = BTreeMap::<String, u32>::new();
+        for _ in 0..600 {
+            let queued = queue.pop(|_, _, _| true).unwrap();
+            let account = queued.open.charge.account();
+            *turns.entry(queued.open.user().into()).or_default() += 1;
+            queue.charge(account.id, Duration::from_micros(100), account.weight());
+            queue.put_back(queued);
+        }
+        assert_eq!(
+            [turns["many"], turns["one"], turns["favored"]],
+            [100, 100, 400]
+        );
+    }
+}
