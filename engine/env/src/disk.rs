@@ -267,6 +267,14 @@ pub trait DiskBuf: AsRef<[u8]> + AsMut<[u8]> + Send + Sync + 'static {
         Bytes::copy_from_slice(&self.as_ref()[range])
     }
 
+    /// Turns the buffer into the bytes in `range`, without a copy unless memory is scarce.
+    fn into_bytes(self, range: Range<usize>) -> Bytes
+    where
+        Self: Sized,
+    {
+        Bytes::from_owner(self).slice(range)
+    }
+
     /// Returns a part of the buffer for writing.
     ///
     /// # Panics

@@ -77,6 +77,11 @@ impl ShardBuf {
         }
     }
 
+    /// A stalled peer holds on to what it is sent, and must not be able to pin the whole pool.
+    fn is_scarce(&self) -> bool {
+        matches!(self.holder.lease(), Lease::Pool(lease) if lease.is_scarce())
+    }
+
     fn part(&self, range: &Range<usize>) -> NonNull<[u8]> {
         assert!(
             range.start <= range.end && range.end <= self.bytes,
@@ -113,12 +118,18 @@ impl DiskBuf for ShardBuf {
         } else {
             self.frozen.start.min(range.start)..self.frozen.end.max(range.end)
         };
-        // A stalled peer holds on to what it is sent, and must not be able to pin the whole pool.
-        if matches!(self.holder.lease(), Lease::Pool(lease) if lease.is_scarce()) {
+        if self.is_scarce() {
             return Bytes::copy_from_slice(&self.as_ref()[range]);
         }
         let _lease = self.holder.share();
         Bytes::from_owner(FrozenPart { part, _lease })
+    }
+
+    fn into_bytes(self, range: Range<usize>) -> Bytes {
+        if self.is_scarce() {
+            return Bytes::copy_from_slice(&self.as_ref()[range]);
+        }
+        Bytes::from_owner(self).slice(range)
     }
 
     fn range_mut(&mut self, range: Range<usize>) -> &mut [u8] {

@@ -452,6 +452,13 @@ mod tests {
     }
 
     #[test]
+    fn stalled_readers_pin_at_most_half_of_the_pool() {
+        let pool = Pool::new(8 << 20);
+        let _parts = [(); 20].map(|()| buf_now(&pool, 1 << 20).into_bytes(0..1));
+        assert_eq!(pool.used_bytes(), 3 << 20);
+    }
+
+    #[test]
     #[should_panic(expected = "overlaps the shared bytes 0..30")]
     fn bytes_between_shared_ranges_are_frozen() {
         let mut buf = buf_now(&Pool::new(4 << 20), 1);

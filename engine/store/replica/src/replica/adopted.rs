@@ -7,7 +7,7 @@ use crate::volume::Volume;
 use crate::{LocalReplicaFile, ReadPart, StoreError, checksums_of};
 use bytes::Bytes;
 use futures_util::lock::Mutex;
-use hadal_env::{Disk, File, OpenOptions};
+use hadal_env::{Disk, DiskBuf, File, OpenOptions};
 use hadal_types::{Block, CrcType, WriterCrc};
 use std::cell::{Cell, OnceCell, RefCell};
 use std::io::ErrorKind;
@@ -224,7 +224,7 @@ impl<D: Disk> AdoptedFiles<D> {
         if self.volume.check(count)? < wanted.end {
             return Err(self.truncated());
         }
-        Ok(Bytes::from_owner(buf).slice(wanted))
+        Ok(buf.into_bytes(wanted))
     }
 
     /// Reads the part at `position`. `end` must be a chunk boundary or the end of the replica.

@@ -4,7 +4,7 @@ use crate::layout::geometry::round_up;
 use crate::replica::Replica;
 use crate::{ReadPart, StoreError};
 use bytes::Bytes;
-use hadal_env::Disk;
+use hadal_env::{Disk, DiskBuf};
 use std::ops::Range;
 use store_record::checksum::crc32c;
 
@@ -31,13 +31,7 @@ impl Published {
         let stop = round_up(end, geometry.bytes_per_checksum as u64).min(self.end());
         let [from, to] = [start, stop].map(|it| (it - self.offset) as usize);
         let checksums = self.checksums[geometry.chunks(from)..geometry.chunks(to)].to_vec();
-        part(
-            replica,
-            self.data.clone(),
-            from,
-            (start, stop, end),
-            checksums,
-        )
+        visible_part(replica, self.data.slice(from..to), start, end, checksums)
     }
 }
 
@@ -59,29 +53,35 @@ pub(crate) fn truncated_error<D: Disk>(
 /// only the bytes before `end` are visible to readers.
 pub(super) fn part<D: Disk>(
     replica: &Replica<D>,
-    buf: impl AsRef<[u8]> + Send + 'static,
+    buf: D::Buf,
     at: usize,
     (position, stop, end): (u64, u64, u64),
+    checksums: Vec<u32>,
+) -> Result<ReadPart, StoreError> {
+    let data = buf.into_bytes(at..at + (stop - position) as usize);
+    visible_part(replica, data, position, end, checksums)
+}
+
+fn visible_part<D: Disk>(
+    replica: &Replica<D>,
+    mut data: Bytes,
+    position: u64,
+    end: u64,
     mut checksums: Vec<u32>,
 ) -> Result<ReadPart, StoreError> {
-    let end = end.min(stop);
-    if end < stop {
+    if end < position + data.len() as u64 {
         // The last chunk is only partly visible, so the visible portion needs its own checksum.
         // Verify the whole chunk first, or the new checksum could mask corruption.
         let chunk = replica.geometry.bytes_per_checksum as u64;
-        let last = at + (end.saturating_sub(1) / chunk * chunk - position) as usize;
-        let (visible_end, chunk_end) = (
-            at + (end - position) as usize,
-            at + (stop - position) as usize,
-        );
+        let last = (end.saturating_sub(1) / chunk * chunk - position) as usize;
         let crc = checksums.last_mut().expect("a part has at least one chunk");
-        if crc32c(&buf.as_ref()[last..chunk_end]) != *crc {
+        if crc32c(&data[last..]) != *crc {
             return Err(StoreError::bad_checksum(replica.id));
         }
-        *crc = crc32c(&buf.as_ref()[last..visible_end]);
+        data.truncate((end - position) as usize);
+        *crc = crc32c(&data[last..]);
     }
     let checksums: Vec<u8> = checksums.iter().flat_map(|crc| crc.to_le_bytes()).collect();
-    let data = Bytes::from_owner(buf).slice(at..at + (end - position) as usize);
     Ok(ReadPart {
         offset: position,
         data,
