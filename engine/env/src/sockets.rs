@@ -68,6 +68,13 @@ pub trait TcpStream: 'static {
     /// Shuts down the write half. Data that was already written is still delivered.
     fn shutdown(&self);
 
+    /// Makes writes wait while the kernel holds `bytes` that it has yet to send.
+    fn limit_unsent(&self, _bytes: usize) {}
+
+    /// Limits the kernel's memory for bytes that have yet to be read. With `None`, the kernel adapts
+    /// it to the connection's speed, as it does at first.
+    fn limit_unread(&self, _bytes: Option<usize>) {}
+
     /// The remote address.
     fn peer_addr(&self) -> SocketAddr;
 

@@ -11,6 +11,7 @@ use std::future::poll_fn;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, Shutdown, SocketAddr};
 use std::ops::Range;
+use std::os::fd::AsRawFd;
 use std::pin::pin;
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
@@ -24,6 +25,8 @@ const KEEPALIVE: Duration = Duration::from_secs(60);
 /// If a send blocks for longer than this, the pages being sent may have been evicted from the
 /// cache.
 const EVICTION_TIME: Duration = Duration::from_millis(100);
+/// The socket option that says which buffer sizes the kernel must not adapt.
+const SO_BUF_LOCK: libc::c_int = 72;
 /// How long a probe waits for an ICMP error.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(250);
 
@@ -101,6 +104,29 @@ impl TcpStream for ShardStream {
     fn shutdown(&self) {
         // This fails only if the connection is already closed.
         drop(SockRef::from(&*self.socket.borrow()).shutdown(Shutdown::Write));
+    }
+
+    fn limit_unsent(&self, bytes: usize) {
+        // Unlike a smaller send buffer, this does not limit the bytes in flight on a long path.
+        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
+        drop(SockRef::from(&*self.socket.borrow()).set_tcp_notsent_lowat(bytes));
+    }
+
+    fn limit_unread(&self, bytes: Option<usize>) {
+        let socket = self.socket.borrow();
+        if let Some(bytes) = bytes {
+            // Linux doubles the value.
+            return drop(SockRef::from(&*socket).set_recv_buffer_size(bytes / 2));
+        }
+        // Before Linux 5.14 this fails, and the limit stays.
+        let locks: libc::c_int = 0;
+        let (value, length) = (
+            (&raw const locks).cast(),
+            size_of_val(&locks) as libc::socklen_t,
+        );
+        let fd = socket.as_raw_fd();
+        // SAFETY: The socket is open, and `value` points to `length` bytes that outlive the call.
+        unsafe { libc::setsockopt(fd, libc::SOL_SOCKET, SO_BUF_LOCK, value, length) };
     }
 
     fn peer_addr(&self) -> SocketAddr {

@@ -333,6 +333,17 @@ impl<C: Conn> FrameReceiver<C> {
         }
     }
 
+    /// Waits for the header of the next frame, and returns the length of its `aux` and payload.
+    /// Returns 0 if [`Self::next`] will not find a frame. This method is cancel safe.
+    pub async fn peek_length(&mut self) -> usize {
+        if !matches!(self.reader.fill(APPEND_HEAD_LEN).await, Ok(true)) {
+            return 0;
+        }
+        AppendFrame::from_bytes(self.reader.peek()).map_or(0, |head| {
+            head.aux_length as usize + head.payload_length as usize
+        })
+    }
+
     /// Returns the next frame after verifying its size limits, checksum and sequence number.
     /// Returns `None` at the end of the stream. The stream has ended cleanly only if the last frame
     /// was a [`FrameKind::Finish`]. This method is cancel safe.

@@ -56,6 +56,23 @@ pub fn user_of(token: &BlockToken) -> Option<&str> {
     core::str::from_utf8(Content::parse(token)?.user).ok()
 }
 
+/// Returns a token that names `user` and grants nothing. Where no token is required, it tells
+/// another DataNode whom to charge for a stream.
+#[must_use]
+pub fn unsigned(user: &str) -> BlockToken {
+    let grant = Grant {
+        user,
+        block: BlockId(0),
+        access: Access::Read,
+        datanodes: Vec::new(),
+    };
+    let mut bytes = grant.encode_unsigned(0, 0);
+    bytes.extend_from_slice(&[0; MAC_LEN]);
+    BlockToken {
+        bytes: bytes.into(),
+    }
+}
+
 /// Returns how many bytes of its block a token allows reading. Does not verify the token.
 #[must_use]
 pub fn read_limit(token: &BlockToken) -> u64 {

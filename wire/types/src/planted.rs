@@ -275,6 +275,12 @@ faults! {
     ReplayStaleBuffers,
     /// Bytes are acknowledged from a write buffer although no disk space is reserved for them.
     SkipReservation,
+    /// A DataNode charges the streams of all clients to one user.
+    PoolAllUsers,
+    /// A writer keeps its buffer between frames although its user has no memory left.
+    KeepUnchargedBuffer,
+    /// Frames wait for memory in one queue, wherever they are in their pipelines.
+    WaitForAnyFrame,
     /// Readers of an open replica do not see the final partial chunk.
     HideTail,
     /// Readers of an open replica see all received data, even if downstream nodes have not

@@ -37,6 +37,8 @@ pub struct ReplicaReader<D: Disk> {
     position: u64,
     end: u64,
     reads_ahead: bool,
+    /// See [`Self::limit_parts`]. This is a whole number of chunks.
+    part_max: Option<u64>,
     prefetch: Option<LocalBoxFuture<'static, Result<ReadPart, StoreError>>>,
     /// Replaces `prefetch` on a spinning disk.
     turns: Option<Box<Turns>>,
@@ -195,6 +197,7 @@ impl<D: Disk> ReplicaReader<D> {
             position,
             end,
             reads_ahead: true,
+            part_max: None,
             prefetch: None,
             turns,
             pacer: None,
@@ -274,6 +277,16 @@ impl<D: Disk> ReplicaReader<D> {
             && (self.access == Access::Direct || !self.source.is_cached(part))
     }
 
+    /// Limits parts to about `bytes`, for a caller that is short of memory. Meanwhile, only the kernel
+    /// reads ahead. There are no cached parts either, because a socket would pin their pages.
+    pub fn limit_parts(&mut self, bytes: Option<usize>) {
+        let chunk = self.geometry.bytes_per_checksum;
+        self.part_max = bytes.map(|it| it.next_multiple_of(chunk) as u64);
+        if bytes.is_some() {
+            self.rest();
+        }
+    }
+
     /// Frees the read-ahead buffer. Call this when the consumer has stalled.
     pub fn rest(&mut self) {
         self.prefetch = None;
@@ -305,6 +318,7 @@ impl<D: Disk> ReplicaReader<D> {
         }
         self.position = part.offset + part.data.len() as u64;
         if self.reads_ahead
+            && self.part_max.is_none()
             && self.turns.is_none()
             && self.position < self.end
             && self.cached_range().is_none()
@@ -378,7 +392,7 @@ impl<D: Disk> ReplicaReader<D> {
     /// Returns the range of the next part, if that part can be sent straight from the page cache by
     /// [`Self::next_cached`].
     fn cached_range(&self) -> Option<Range<u64>> {
-        if self.policy != CachePolicy::HotData {
+        if self.policy != CachePolicy::HotData || self.part_max.is_some() {
             return None;
         }
         let chunk = self.geometry.bytes_per_checksum as u64;
@@ -456,12 +470,19 @@ impl<D: Disk> ReplicaReader<D> {
 
     /// Reads the first part of `range`.
     fn read(&self, mut range: Range<u64>) -> LocalBoxFuture<'static, Result<ReadPart, StoreError>> {
+        let mut access = self.access;
+        if let Some(max) = self.part_max {
+            range.end = range.end.min(range.start + max);
+            if self.policy != CachePolicy::Never {
+                access = Access::Cached;
+            }
+        }
         if let Some(buffer) = self.published.iter().find(|it| it.end() > range.start) {
             if buffer.offset <= range.start {
                 return Box::pin(ready(buffer.read(&self.replica, range)));
             }
             range.end = range.end.min(buffer.offset);
         }
-        self.source.read(self.replica.clone(), range, self.access)
+        self.source.read(self.replica.clone(), range, access)
     }
 }

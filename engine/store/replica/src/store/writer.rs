@@ -252,6 +252,16 @@ impl<D: Disk> ReplicaWriter<D> {
         Ok(body.received())
     }
 
+    /// Returns the size of the buffer that [`Self::rest`] would free.
+    #[must_use]
+    pub fn buffer_bytes(&self) -> usize {
+        let guard = self.replica.body.try_lock();
+        let buffer = guard
+            .as_ref()
+            .and_then(|body| body.as_ref()?.gather.as_ref());
+        buffer.map_or(0, |it| it.as_ref().len())
+    }
+
     /// Flushes the received data and frees the buffers of an idle writer. The next write acquires
     /// new buffers.
     pub async fn rest(&mut self) -> Result<(), StoreError> {
