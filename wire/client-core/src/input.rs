@@ -553,7 +553,7 @@ impl<R: Runtime> DfsInputStream<R> {
             ReadFailure::Mismatch(_) | ReadFailure::Corrupt(_) => {
                 self.choice.handle_damage(node.datanode)
             }
-            ReadFailure::Token(_) | ReadFailure::Other(_) => {
+            ReadFailure::Token(_) | ReadFailure::Busy(_) | ReadFailure::Other(_) => {
                 self.choice.handle_failure(node.datanode)
             }
         }
@@ -570,7 +570,7 @@ impl<R: Runtime> DfsInputStream<R> {
                     .handle_mismatch(&bad, at, block.locations.len())
             }
             ReadFailure::Corrupt(_) => true,
-            ReadFailure::Token(_) | ReadFailure::Other(_) => false,
+            ReadFailure::Token(_) | ReadFailure::Busy(_) | ReadFailure::Other(_) => false,
         };
         tracing::debug!(
             "failed to read {} from {}: {reason}",

@@ -56,6 +56,9 @@ pub(super) enum ReadFailure {
     /// The DataNode reported that its own replica is corrupt.
     #[error("{0}")]
     Corrupt(String),
+    /// The DataNode refused the stream, perhaps only because this user has too many.
+    #[error("{0}")]
+    Busy(String),
     /// Any other failure of the node or the connection.
     #[error("{0}")]
     Other(String),
@@ -105,6 +108,9 @@ impl<R: Runtime> Source<R> {
             opened.map_err(|error| match error.fault() {
                 Some(fault) if fault.class == FaultClass::InvalidToken => {
                     ReadFailure::Token(fault.message.clone())
+                }
+                Some(fault) if fault.class == FaultClass::Busy => {
+                    ReadFailure::Busy(error.to_string())
                 }
                 _ => ReadFailure::other(&error),
             })

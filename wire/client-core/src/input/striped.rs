@@ -80,6 +80,8 @@ impl<R: Runtime> DfsInputStream<R> {
                 // To a reader with faulty memory, every member would look corrupt.
                 ReadFailure::Mismatch(_) if !has_data => {}
                 ReadFailure::Mismatch(_) | ReadFailure::Corrupt(_) => bad.push(replica),
+                // A gateway's other users should not avoid the node.
+                ReadFailure::Busy(_) => {}
                 ReadFailure::Token(_) | ReadFailure::Other(_) => {
                     shared.hedging.lock().avoid(shared.runtime.now(), node);
                 }
