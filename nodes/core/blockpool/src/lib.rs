@@ -27,6 +27,7 @@ pub mod recovery;
 pub mod scanner;
 pub mod schedule;
 pub mod sharing;
+pub mod stream_budget;
 
 pub use actor::{Actor, ActorConfig, ActorOutput, Failure};
 pub use background::{DiskTime, WorkClass};

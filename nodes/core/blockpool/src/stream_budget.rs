@@ -1,0 +1,347 @@
+//! Divides a DataNode's streams and their memory among users.
+//!
+//! | Memory | If the user has none left |
+//! |---|---|
+//! | What a connection or a stream needs to exist, and a full receive window | It is refused |
+//! | Buffers that make a stream faster | The stream does without |
+//! | A large frame, or the sources of a decoded read | The stream waits |
+//!
+//! A frame is held until the next node of its pipeline takes it, so nodes that simply waited for
+//! memory could wait for each other. Therefore each wait has a [`Rank`], and a user may overdraw
+//! once per rank. By induction on the rank, every overdraft ends, and so does every wait.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::ToString;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::time::Duration;
+use hadal_fairness::{Pool, Turns};
+use hadal_proto::sharing::{Holder, Resource, Shortage, UserShares};
+use hadal_types::{Planted, Tick};
+
+/// Every stream can move this many bytes at a time without further charges.
+pub const SMALL_PART_BYTES: usize = 16 << 10;
+/// A stream's task, a small part, and two more in the transport.
+const STREAM_BYTES: u64 = 4 * SMALL_PART_BYTES as u64;
+/// The state of a QUIC connection.
+const CONNECTION_BYTES: u64 = 32 << 10;
+/// Larger buffers get only half of a user's share, so that many streams can have smaller ones.
+const MODEST_BUFFER_BYTES: u64 = 2 << 20;
+/// The number of users who can overdraw at one rank.
+const OVERDRAFTS_MAX: usize = 4;
+/// How long a shortage is reported after a stream was refused or had to wait.
+const SHORTAGE_MS: u64 = 30_000;
+
+/// A user's name.
+pub type User = Arc<str>;
+
+/// What work depends on while it holds memory.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Rank {
+    /// A frame with this many nodes downstream depends only on frames with fewer.
+    Frame(usize),
+    /// Decoding depends only on plain reads, which never wait.
+    Decode,
+}
+
+/// Something that a user holds. Amounts are in bytes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Charge {
+    /// A client's QUIC connection.
+    Connection,
+    /// One of `datanode.streams_max`, and the least memory that a stream needs.
+    Stream,
+    /// The receive window of a writer that sends faster than it is served.
+    Window(u64),
+    /// Buffers within the user's share.
+    Buffers(u64),
+    /// Buffers beyond the user's share.
+    Overdraft(Rank, u64),
+}
+
+struct Supply {
+    resource: Resource,
+    pool: Pool<User>,
+    /// Whether it ran short since the last report.
+    was_short: bool,
+    short_until: Tick,
+}
+
+impl Supply {
+    fn new(resource: Resource, capacity: u64) -> Self {
+        Self {
+            resource,
+            pool: Pool::new(capacity),
+            was_short: false,
+            short_until: Tick(0),
+        }
+    }
+
+    /// Returns whether `amount` more would keep a user within `eighths` of their share.
+    fn fits(&self, shares: &UserShares, user: &User, amount: u64, eighths: u64) -> bool {
+        let (pool, held) = (&self.pool, self.pool.held(user));
+        let mut share = held + pool.available(user);
+        if let Some(percent) = shares.get(user).limit_percent {
+            let limit = pool.capacity() * u64::from(percent) / 100;
+            if limit > pool.user_max() {
+                share = pool.capacity().saturating_sub(pool.used() - held);
+            }
+            // However low the limit, it allows one of anything.
+            if held > 0 {
+                share = share.min(limit);
+            }
+        }
+        8 * (held + amount) <= eighths * share
+    }
+
+    fn shortage(&self, is_exhausted: bool) -> Shortage {
+        let holder = self.pool.largest_holder();
+        Shortage {
+            resource: self.resource,
+            used: self.pool.used(),
+            limit: self.pool.capacity(),
+            is_exhausted,
+            holder: holder.map(|(user, amount)| Holder {
+                user: user.to_string(),
+                amount,
+            }),
+        }
+    }
+
+    fn require(
+        &mut self,
+        shares: &UserShares,
+        user: &User,
+        amount: u64,
+        eighths: u64,
+    ) -> Result<(), Shortage> {
+        if self.fits(shares, user, amount, eighths) {
+            return Ok(());
+        }
+        self.was_short = true;
+        Err(self.shortage(true))
+    }
+
+    fn report(&mut self, now: Tick) -> Option<Shortage> {
+        if core::mem::take(&mut self.was_short) {
+            self.short_until = now.after_ms(SHORTAGE_MS);
+        }
+        let is_exhausted = now < self.short_until;
+        (is_exhausted || 5 * self.pool.used() >= 4 * self.pool.capacity())
+            .then(|| self.shortage(is_exhausted))
+    }
+}
+
+struct Queue<T> {
+    waiting: Turns<User, (u64, T)>,
+    overdrawn: BTreeSet<User>,
+}
+
+/// What each user holds on a DataNode. `T` identifies a waiting stream.
+pub struct StreamBudget<T> {
+    shares: UserShares,
+    streams: Supply,
+    memory: Supply,
+    buffers: Supply,
+    queues: BTreeMap<Rank, Queue<T>>,
+}
+
+impl<T> StreamBudget<T> {
+    /// Creates a budget with `memory_bytes` for connections, streams and windows.
+    #[must_use]
+    pub fn new(streams: u32, memory_bytes: u64, buffer_bytes: u64) -> Self {
+        Self {
+            shares: UserShares::default(),
+            streams: Supply::new(Resource::Streams, streams.into()),
+            memory: Supply::new(Resource::StreamMemory, memory_bytes),
+            buffers: Supply::new(Resource::StreamMemory, buffer_bytes),
+            queues: BTreeMap::new(),
+        }
+    }
+
+    /// Applies the operator's weights and limits. Users keep what they hold.
+    pub fn set_shares(&mut self, shares: UserShares) {
+        self.shares = shares;
+    }
+
+    /// Returns the number of open streams.
+    #[must_use]
+    pub fn streams(&self) -> u32 {
+        self.streams.pool.used() as u32
+    }
+
+    /// Admits a connection, unless it would leave too little for the user's streams.
+    pub fn admit_connection(&mut self, user: &User) -> Result<Charge, Shortage> {
+        self.memory
+            .require(&self.shares, user, CONNECTION_BYTES, 6)?;
+        self.memory.pool.take(user, CONNECTION_BYTES);
+        Ok(Charge::Connection)
+    }
+
+    /// Admits a stream, unless it would leave too little for the windows of the user's writers.
+    pub fn admit_stream(&mut self, user: &User) -> Result<Charge, Shortage> {
+        self.streams.require(&self.shares, user, 1, 8)?;
+        self.memory.require(&self.shares, user, STREAM_BYTES, 7)?;
+        self.streams.pool.take(user, 1);
+        self.memory.pool.take(user, STREAM_BYTES);
+        Ok(Charge::Stream)
+    }
+
+    /// Lets a writer fill its receive window. Waiting would not help, because the window fills
+    /// meanwhile.
+    pub fn admit_window(&mut self, user: &User, bytes: u64) -> Result<Charge, Shortage> {
+        self.memory.require(&self.shares, user, bytes, 8)?;
+        self.memory.pool.take(user, bytes);
+        Ok(Charge::Window(bytes))
+    }
+
+    /// Grants buffers that a stream can do without, unless they would leave too little for frames.
+    pub fn try_buffers(&mut self, user: &User, bytes: u64) -> Option<Charge> {
+        let eighths = if bytes > MODEST_BUFFER_BYTES { 4 } else { 6 };
+        self.buffers
+            .fits(&self.shares, user, bytes, eighths)
+            .then(|| {
+                self.buffers.pool.take(user, bytes);
+                Charge::Buffers(bytes)
+            })
+    }
+
+    /// Returns whether slow streams should give up their buffers.
+    #[must_use]
+    pub fn is_contended(&self) -> bool {
+        4 * self.buffers.pool.used() > self.buffers.pool.capacity()
+    }
+
+    /// Queues a request for buffers, which [`Self::poll_granted`] answers. The stream must not hold
+    /// the result of another request. `is_waiting` tells which requests are still wanted.
+    pub fn request(
+        &mut self,
+        user: &User,
+        mut rank: Rank,
+        bytes: u64,
+        waiter: T,
+        is_waiting: impl Fn(&T) -> bool,
+    ) {
+        if Planted::WaitForAnyFrame.is_on() {
+            rank = Rank::Frame(0);
+        }
+        let queue = self.queues.entry(rank).or_insert_with(|| Queue {
+            waiting: Turns::default(),
+            overdrawn: BTreeSet::new(),
+        });
+        if queue.waiting.len() as u64 > 2 * self.streams.pool.used() {
+            queue.waiting.retain(|_, (_, waiter)| is_waiting(waiter));
+        }
+        self.buffers.was_short |= !queue.waiting.is_empty();
+        queue.waiting.push(user, (bytes, waiter));
+    }
+
+    /// Grants the next request, if any can be granted. Call this after each request and release.
+    pub fn poll_granted(&mut self) -> Option<(T, User, Charge)> {
+        let Self {
+            shares,
+            buffers,
+            queues,
+            ..
+        } = self;
+        queues
+            .iter_mut()
+            .find_map(|(rank, Queue { waiting, overdrawn })| {
+                let (user, (bytes, waiter)) = waiting.pop_if(|user, (bytes, _)| {
+                    buffers.fits(shares, user, *bytes, 8)
+                        || (overdrawn.len() < OVERDRAFTS_MAX && !overdrawn.contains(user))
+                })?;
+                let charge = if buffers.fits(shares, &user, bytes, 8) {
+                    Charge::Buffers(bytes)
+                } else {
+                    overdrawn.insert(user.clone());
+                    Charge::Overdraft(*rank, bytes)
+                };
+                buffers.pool.take(&user, bytes);
+                waiting.charge(
+                    &user,
+                    Duration::from_nanos(bytes),
+                    shares.get(&user).weight.into(),
+                );
+                Some((waiter, user, charge))
+            })
+    }
+
+    /// Takes back what a user was granted.
+    pub fn release(&mut self, user: &User, charge: Charge) {
+        match charge {
+            Charge::Connection => self.memory.pool.release(user, CONNECTION_BYTES),
+            Charge::Stream => {
+                self.streams.pool.release(user, 1);
+                self.memory.pool.release(user, STREAM_BYTES);
+            }
+            Charge::Window(bytes) => self.memory.pool.release(user, bytes),
+            Charge::Buffers(bytes) => self.buffers.pool.release(user, bytes),
+            Charge::Overdraft(rank, bytes) => {
+                self.buffers.pool.release(user, bytes);
+                let queue = self
+                    .queues
+                    .get_mut(&rank)
+                    .expect("queues are never removed");
+                queue.overdrawn.remove(user);
+            }
+        }
+    }
+
+    /// Returns the resources that recently ran short or are nearly used up.
+    pub fn shortages(&mut self, now: Tick) -> Vec<Shortage> {
+        let memory = [self.buffers.report(now), self.memory.report(now)];
+        let memory = memory
+            .into_iter()
+            .flatten()
+            .max_by_key(|it| it.is_exhausted);
+        self.streams.report(now).into_iter().chain(memory).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use core::iter::from_fn;
+
+    const MIB: u64 = 1 << 20;
+
+    fn fill(budget: &mut StreamBudget<()>, user: &str) -> usize {
+        from_fn(|| budget.admit_stream(&user.into()).ok()).count()
+    }
+
+    #[test]
+    fn careless_users_leave_streams_and_are_named() {
+        let mut budget = StreamBudget::new(256, 128 * MIB, 64 * MIB);
+        assert_eq!(fill(&mut budget, "ann"), 192);
+        let shortage = budget.shortages(Tick(0)).remove(0);
+        assert!(shortage.is_exhausted && shortage.holder.unwrap().user == "ann");
+        assert!(budget.shortages(Tick(0).after_ms(SHORTAGE_MS)).is_empty());
+        assert_eq!(["bob", "eve"].map(|it| fill(&mut budget, it)), [48, 12]);
+    }
+
+    #[test]
+    fn each_kind_of_memory_leaves_room_for_the_next() {
+        let (mut budget, ann) = (StreamBudget::new(4096, 128 * MIB, 64 * MIB), "ann".into());
+        while budget.admit_connection(&ann).is_ok() {}
+        assert_eq!(fill(&mut budget, "ann"), 192);
+        assert_eq!(from_fn(|| budget.admit_window(&ann, MIB).ok()).count(), 12);
+        assert_eq!(from_fn(|| budget.try_buffers(&ann, 8 * MIB)).count(), 3);
+        assert_eq!(from_fn(|| budget.try_buffers(&ann, MIB)).count(), 12);
+        assert!(budget.try_buffers(&"bob".into(), 8 * MIB).is_some());
+        assert!(fill(&mut budget, "bob") > 0);
+    }
+
+    #[test]
+    fn stuck_frames_block_neither_lower_ranks_nor_other_users() {
+        let mut budget = StreamBudget::new(256, MIB, 4 * MIB);
+        let mut request = |user: &str, hops| {
+            budget.request(&user.into(), Rank::Frame(hops), 2 * MIB, (), |()| true);
+            budget.poll_granted().map(|it| it.2)
+        };
+        let stuck = from_fn(|| request("ann", 1)).last().unwrap();
+        assert!(request("ann", 0).is_some() && request("bob", 1).is_some());
+        budget.release(&"ann".into(), stuck);
+        assert_eq!(from_fn(|| budget.poll_granted()).count(), 1);
+    }
+}
