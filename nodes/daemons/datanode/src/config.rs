@@ -112,6 +112,12 @@ pub struct DatanodeConfig {
     /// The maximum number of open block streams (writes, reads, and transfers). Additional streams
     /// are rejected (HDFS `dfs.datanode.max.transfer.threads`).
     pub streams_max: u32,
+    /// The memory for connections, open streams and receive windows, on all shards.
+    pub stream_memory_bytes: usize,
+    /// The memory for the frames and buffers of streams, on all shards.
+    pub buffer_memory_bytes: usize,
+    /// The receive window of a QUIC stream, in bytes.
+    pub stream_window: usize,
     /// How long writers can still resume their open replicas after a restart for an upgrade, in
     /// milliseconds. If the restart takes longer, the replicas cannot be resumed.
     pub restart_replica_expiration_ms: u64,

@@ -32,6 +32,7 @@ mod start;
 mod transfer;
 mod volumes;
 
+pub use common::streams::Lease;
 pub use config::{
     Admission, DatanodeConfig, DiskConfig, DiskHost, NamenodeList, NamenodePeer, volume_dir,
 };
@@ -44,5 +45,5 @@ pub use shard::short_circuit::LocalReads;
 pub use start::{FirstShard, OtherShard, federated_shards, run, shards};
 pub use transfer::read::BlockRead;
 pub use transfer::upstream::AckSink;
-pub use transfer::upstream::FrameSource;
+pub use transfer::upstream::{Arrival, FrameSource};
 pub use volumes::known::accept_volume;

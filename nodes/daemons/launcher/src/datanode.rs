@@ -1,9 +1,10 @@
 //! Implements `hadal datanode`.
 
 use crate::data_dirs::data_dirs;
+use crate::descriptors::DescriptorBudget;
 use crate::disk_host::{ProcessHost, may_start};
 use crate::process::{
-    Endpoints, SideShard, identity, load, run_daemon, spawn_side_shard, transport,
+    Endpoints, SideShard, identity, load, resources, run_daemon, spawn_side_shard, transport,
 };
 use crate::rack::datanode_rack;
 use crate::security::NodeSecurity;
@@ -17,7 +18,7 @@ use hadal_datanode::{DatanodeConfig, NamenodeList, NamenodePeer, RunError};
 use hadal_proto::transfer::pause_timeout_ms;
 use hadal_quic::TransportOptions;
 use hadal_shard::{Cores, POOL_BYTES_MIN, Resources, ShardOptions, TmpfsBuffers};
-use hadal_types::{PARTITION_COUNT, Role};
+use hadal_types::{DatanodeMemory, PARTITION_COUNT, Role};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -115,19 +116,32 @@ fn pins(section: &Datanode, shards: u16) -> Result<Vec<usize>> {
 const RESERVE_BYTES_MIN: usize = 4 << 20;
 
 /// Returns `datanode.buffer_pool`, which includes the write buffers.
-fn pool_bytes(section: &Datanode) -> usize {
+fn pool_bytes(config: &Config) -> usize {
+    let section = &config.datanode;
     match section.buffer_pool.0 {
-        0 => Resources::available().pool_bytes(section.streams_max as usize),
+        0 => resources(config).pool_bytes(section.streams_max as usize),
         bytes => usize::try_from(bytes).unwrap_or(usize::MAX),
     }
 }
 
+fn memory(config: &Config) -> DatanodeMemory {
+    DatanodeMemory::new(config.memory.limit_bytes())
+}
+
+/// Returns the receive window of a QUIC stream. It cannot shrink later, so a small node starts with
+/// one that hundreds of writers can fill at once.
+fn stream_window(config: &Config) -> usize {
+    let largest = TransportOptions::default().stream_window as usize;
+    (memory(config).streams / 1024).clamp(256 << 10, largest)
+}
+
 /// Divides a shard's part of `datanode.buffer_pool`. Returns the bytes that all disks share, and
 /// those reserved for each disk.
-fn buffer_bytes(section: &Datanode, shards: u16) -> (usize, usize) {
+fn buffer_bytes(config: &Config, shards: u16) -> (usize, usize) {
+    let section = &config.datanode;
     let write_buffers = TmpfsBuffers::installed().map_or(0, TmpfsBuffers::capacity_bytes);
-    let total = pool_bytes(section) - write_buffers;
-    let total = (total / usize::from(shards)).max(total.min(POOL_BYTES_MIN));
+    let total = pool_bytes(config) - write_buffers;
+    let total = (total / usize::from(shards)).max(total.min(POOL_BYTES_MIN / 2));
     // Keep the reserves small even with few disks, because each added disk gets one on top.
     let reserve = total / 2 / section.dirs.len().max(8);
     (total - reserve * section.dirs.len(), reserve)
@@ -245,7 +259,7 @@ fn settings(
         dirs: dirs.iter().map(nameservice_dir_of).collect(),
         storage_types,
         state_dir: state_dir.map(nameservice_dir_of),
-        volume_buffer_bytes: (buffer_bytes(section, shards).1 / nameservices as usize)
+        volume_buffer_bytes: (buffer_bytes(config, shards).1 / nameservices as usize)
             .max(RESERVE_BYTES_MIN),
         address: section.address.clone(),
         host_name: host_names::for_datanode(section)?,
@@ -264,6 +278,11 @@ fn settings(
         peer_check_interval_ms: section.peer_check_interval.0,
         stream_timeout_ms: section.stream_timeout.0.max(1),
         streams_max: section.streams_max,
+        stream_memory_bytes: memory(config).streams,
+        // At most half of this is in the pool for longer than a disk operation.
+        buffer_memory_bytes: (memory(config).buffers / 2)
+            .min(pool_bytes(config).saturating_mul(3) / 2),
+        stream_window: stream_window(config),
         restart_replica_expiration_ms: section.restart_replica_expiration.0,
         slow_write_ms: section.slow_write.0,
         balance_bytes_per_s: section.balance_bandwidth.0,
@@ -305,7 +324,7 @@ pub fn datanode(args: &NodeArgs) -> Result<i32> {
     {
         hadal_shard::register_disk(dir);
     }
-    write_buffers::set_up(&config, &id, pool_bytes(section) / 4)?;
+    write_buffers::set_up(&config, &id, pool_bytes(&config) / 4)?;
     let cluster = config.cluster.clone();
     let acls = service_acls::start(&config, move |user| groups::read_now(&cluster, user))?;
     let settings: Result<Vec<DatanodeConfig>> = config
@@ -313,11 +332,14 @@ pub fn datanode(args: &NodeArgs) -> Result<i32> {
         .iter()
         .map(|view| settings(&config, view, &id, shards, &acls))
         .collect();
-    let settings = settings?;
+    let mut settings = settings?;
+    for nameservice in &mut settings {
+        nameservice.streams_max = DescriptorBudget::of(&config, Role::Datanode).streams;
+    }
     let served = settings.iter().map(|it| it.nameservice.clone()).collect();
     let namenodes = namenode_list(args.clone(), served);
     let local_reads = section.local_reads;
-    let buffers = buffer_bytes(section, shards).0;
+    let buffers = buffer_bytes(&config, shards).0;
     let options = |shard: u16, name: String| ShardOptions {
         pin: pins.get(usize::from(shard)).copied(),
         ..ShardOptions::new(name).buffer_pool_bytes(buffers)
@@ -328,6 +350,10 @@ pub fn datanode(args: &NodeArgs) -> Result<i32> {
         concurrent_streams: section
             .streams_max
             .saturating_add(config.cluster.user_streams),
+        stream_window: stream_window(&config) as u32,
+        // Streams that wait for memory must not fill the connection's window, or those that have
+        // memory could not finish their frames.
+        user_window: memory(&config).streams.clamp(64 << 20, 512 << 20) as u32,
         ..transport(&config.cluster)
     };
     let bind = bind::datanode_bind_address(&config);

@@ -18,6 +18,8 @@ pub(crate) struct DescriptorBudget {
     pub(crate) http_control: usize,
     /// For Hadoop RPC, data transfers, short-circuit reads and WebHDFS together.
     pub(crate) clients: Limit,
+    /// The number of block streams whose files fit in the rest.
+    pub(crate) streams: u32,
 }
 
 impl DescriptorBudget {
@@ -48,6 +50,8 @@ impl DescriptorBudget {
             .max(1);
         Self {
             http_control,
+            streams: streams.min((reserved - reserved.min(RESERVED_MIN) / 2) / FILES_PER_STREAM)
+                as u32,
             clients: Limit::descriptors(limit - reserved - http_control).published(),
         }
     }

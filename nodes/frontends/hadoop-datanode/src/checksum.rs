@@ -3,7 +3,6 @@
 use crate::client::{Client, ClientError};
 use crate::slow_response::respond_with;
 use crate::status::status_of;
-use hadal_datanode::LocalShard;
 use hadal_env::Sockets;
 use hadal_hadoop::hdfs::ChecksumTypeProto;
 use hadal_hadoop::transfer::{
@@ -71,7 +70,7 @@ async fn respond<E: Sockets>(
     options: BlockChecksumOptionsProto,
 ) -> Result<(), ClientError> {
     let response = async {
-        match compute(&client.front_end.shard, request, options).await {
+        match compute(client, request, options).await {
             Ok(checksum) => BlockOpResponseProto {
                 checksum_response: Some(checksum),
                 ..BlockOpResponseProto::new(Status::Success, "")
@@ -83,7 +82,7 @@ async fn respond<E: Sockets>(
 }
 
 async fn compute<E: Sockets>(
-    shard: &LocalShard<E>,
+    client: &Client<E>,
     request: Request,
     options: BlockChecksumOptionsProto,
 ) -> Result<OpBlockChecksumResponseProto, Fault> {
@@ -91,7 +90,7 @@ async fn compute<E: Sockets>(
         let message = "UnsupportedOperation: stripeLength, which only HDFS DataNodes use";
         return Err(Fault::new(FaultClass::Unsupported, message));
     }
-    match shard.call(request).await? {
+    match client.front_end.shard.call(client.host(), request).await? {
         Response::Checksum { checksum } => Ok(OpBlockChecksumResponseProto {
             bytes_per_crc: checksum.bytes_per_crc,
             crc_per_block: checksum.crcs_per_block,

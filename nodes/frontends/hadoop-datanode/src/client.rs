@@ -3,6 +3,7 @@
 use crate::front_end::{Admission, FrontEnd};
 use crate::protected::{Protected, Security};
 use bytes::{Buf, BytesMut};
+use hadal_datanode::Arrival;
 use hadal_env::{Sockets, TcpStream, until, within, write_all};
 use hadal_hadoop::access::Origin;
 use hadal_hadoop::rpc::RpcError;
@@ -15,18 +16,15 @@ use hadal_types::Tick;
 use prost::Message;
 use std::fmt::Display;
 use std::io;
+use std::net::IpAddr;
 use std::pin::pin;
 use std::rc::Rc;
-use std::sync::Arc;
 use thiserror::Error;
-use tokio::sync::OwnedSemaphorePermit;
 
 /// The read size while waiting for operations.
 const SMALL_READ: usize = 4 << 10;
 /// The read size while receiving packets, which fits several of the Java client's 64 KiB packets.
 const LARGE_READ: usize = 256 << 10;
-/// Packets larger than this need a permit from a memory budget that all clients share.
-const LARGE_PACKET: usize = 1 << 20;
 
 /// The reason a connection ended.
 #[derive(Debug, Error)]
@@ -62,6 +60,10 @@ pub(crate) struct Client<E: Sockets> {
 impl<E: Sockets> Client<E> {
     pub(crate) fn env(&self) -> &E {
         self.front_end.env()
+    }
+
+    pub(crate) fn host(&self) -> IpAddr {
+        self.stream.peer_addr().ip().to_canonical()
     }
 
     /// Returns whether the client runs on this host.
@@ -154,8 +156,8 @@ impl<E: Sockets> Client<E> {
 #[derive(Default)]
 pub(crate) struct Input {
     pub(crate) buffer: BytesMut,
-    /// The permit for a large packet, held until the caller asks for the next packet.
-    permit: Option<OwnedSemaphorePermit>,
+    /// The last argument to [`Self::packet`], which the size of `buffer` follows.
+    max_bytes: usize,
     /// The deadline for the rest of the current packet to arrive.
     deadline: Option<Tick>,
 }
@@ -242,20 +244,24 @@ impl Input {
     pub(crate) async fn packet<E: Sockets>(
         &mut self,
         client: &Client<E>,
-    ) -> Result<Packet, ClientError> {
+        max_bytes: usize,
+    ) -> Result<Arrival<Packet>, ClientError> {
         let (env, shared) = (client.env(), &client.front_end.shared);
-        if self.deadline.is_none() && self.permit.take().is_some() {
-            // Replace the buffer to free its large allocation, now that the permit has been
-            // released.
+        if max_bytes < std::mem::replace(&mut self.max_bytes, max_bytes) {
+            // Free the large allocation, which is no longer paid for.
             self.buffer = BytesMut::from(&self.buffer[..]);
         }
         loop {
             if let Some(packet) = take_packet(&mut self.buffer).map_err(ClientError::Format)? {
                 self.deadline = None;
-                return Ok(packet);
+                return Ok(Arrival::Whole(packet));
             }
             let length = packet_length(&self.buffer).map_err(ClientError::Format)?;
             let wrapped_len = client.security.pending_len();
+            let needed = length.unwrap_or(0).max(wrapped_len);
+            if needed > max_bytes {
+                return Ok(Arrival::TooLarge(needed));
+            }
             let deadline = match self.deadline {
                 _ if self.buffer.is_empty() && wrapped_len == 0 => Tick::NEVER,
                 Some(deadline) => deadline,
@@ -264,19 +270,12 @@ impl Input {
                     .insert(env.now().after_ms(shared.options.client_timeout_ms)),
             };
             let read_more = async {
-                let kib = length.unwrap_or(0).max(wrapped_len) >> 10;
-                let held = self.permit.as_ref().map(OwnedSemaphorePermit::num_permits);
-                if kib > held.unwrap_or(LARGE_PACKET >> 10) {
-                    // Clients that waited while holding a smaller permit could deadlock.
-                    self.permit = None;
-                    let permit = Arc::clone(&shared.large_packets).acquire_many_owned(kib as u32);
-                    self.permit = Some(permit.await.expect("the semaphore is never closed"));
-                }
                 let missing = length.map_or(SMALL_READ, |length| length - self.buffer.len());
                 let missing = missing.max(wrapped_len);
                 if self.buffer.capacity() - self.buffer.len() < missing {
                     // Reserve more than the missing bytes, since more packets will follow.
-                    self.buffer.reserve(missing.max(LARGE_READ));
+                    let allowed = max_bytes.saturating_sub(self.buffer.len());
+                    self.buffer.reserve(missing.max(allowed.min(LARGE_READ)));
                 }
                 self.fill(client).await
             };

@@ -8,7 +8,7 @@ use hadal_auth::PendingConnections;
 use hadal_auth::RefusedLogin;
 use hadal_datanode::LocalShard;
 use hadal_env::Sockets;
-use hadal_hadoop::transfer::{BaseHeaderProto, Operation, PACKET_LEN_MAX};
+use hadal_hadoop::transfer::{BaseHeaderProto, Operation};
 use hadal_proto::client::BlockToken;
 use hadal_proto::{Fault, FaultClass};
 use hadal_quic::{ConnectionCounts, CountedConnection, Limit};
@@ -18,7 +18,7 @@ use std::hash::Hash;
 use std::net::IpAddr;
 use std::sync::Arc;
 use store_replica::{Borrower, Loan};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 /// What an operator must raise to get more connections of any kind.
 const SETTING: &str = "hadoop.datanode_connections_max and the open file limit";
@@ -94,8 +94,6 @@ pub(crate) struct ServerContext<D> {
     pub(crate) logged_in: Arc<PendingConnections>,
     /// Records evictions from `waiting` and `logged_in`.
     pub(crate) idle_limit: Limit,
-    /// Permits for large packets, one per KiB.
-    pub(crate) large_packets: Arc<Semaphore>,
     /// Job queues, indexed by shard.
     pub(crate) inboxes: Vec<Sender<Job<D>>>,
     log_limit: LogLimit,
@@ -103,14 +101,11 @@ pub(crate) struct ServerContext<D> {
 
 impl<D> ServerContext<D> {
     pub(crate) fn new(options: Options, inboxes: Vec<Sender<Job<D>>>) -> Self {
-        // Always leave room for at least one maximum-size packet.
-        let large_packets = options.large_packets.max(2 * PACKET_LEN_MAX);
         Self {
             waiting: PendingConnections::new(options.waiting_max),
             logged_in: PendingConnections::new(options.waiting_max),
             idle_limit: Limit::uncounted("hadoop_idle_connections", SETTING, options.waiting_max)
                 .published(),
-            large_packets: Arc::new(Semaphore::new(large_packets >> 10)),
             log_limit: LogLimit::default(),
             inboxes,
             options,

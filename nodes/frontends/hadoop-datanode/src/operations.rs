@@ -114,7 +114,15 @@ pub(crate) async fn serve<E: Sockets>(
             Ok(true) => timeout_ms = client.front_end.options().next_operation_ms,
             Ok(false) => {
                 drop(input);
-                return linger(client.env(), &client.stream, LINGER_BYTES, LINGER_MS).await;
+                // Refused writers must not use up their host's connections.
+                let linger = std::pin::pin!(linger(
+                    client.env(),
+                    &client.stream,
+                    LINGER_BYTES,
+                    LINGER_MS
+                ));
+                client.unless_evicted(linger).await;
+                return;
             }
             Err(error @ (ClientError::Format(_) | ClientError::Rpc(_))) => {
                 return client.log(format_args!("was rejected: {error}"));

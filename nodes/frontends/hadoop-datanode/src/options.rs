@@ -64,8 +64,6 @@ pub struct Options {
     /// Maximum number of idle connections. Beyond this limit, the busiest hosts lose their oldest
     /// ones. Connections that have completed a SASL handshake are counted separately.
     pub waiting_max: usize,
-    /// Memory budget for packets larger than 1 MiB, in bytes, shared by all clients.
-    pub large_packets: usize,
 }
 
 impl Default for Options {
@@ -93,7 +91,6 @@ impl Default for Options {
             connections_max: 16_384,
             descriptors: Limit::descriptors(usize::MAX),
             waiting_max: 1024,
-            large_packets: 256 << 20,
         }
     }
 }

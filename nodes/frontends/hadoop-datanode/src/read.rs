@@ -4,8 +4,8 @@ use crate::client::{Client, ClientError, Input};
 use crate::parts::Parts;
 use crate::status::status_of;
 use bytes::{Buf, Bytes, BytesMut};
-use hadal_datanode::{BlockRead, LocalShard};
-use hadal_env::{Sockets, WatchedDisk, within};
+use hadal_datanode::BlockRead;
+use hadal_env::{Sockets, TcpStream, WatchedDisk, within};
 use hadal_hadoop::transfer::{
     BlockOpResponseProto, ClientReadStatusProto, DataChecksum, OpReadBlockProto, PacketHeaderProto,
     ReadOpChecksumInfoProto, Status, packet_length, put_message, put_packet_head, take_message,
@@ -18,9 +18,8 @@ use store_replica::{CachedPart, ReadPart};
 /// Maximum amount of data per packet. HDFS uses 64 KiB packets, which take twice as many system
 /// calls on both sides.
 const PACKET_BYTES: usize = 128 << 10;
-/// How long a send to a slow client may hold a disk buffer. After that, the unsent data is copied
-/// out of the buffer.
-const BUFFER_HOLD_MS: u64 = 100;
+/// The most that the kernel holds for a read at full speed. This is Linux's default.
+const UNSENT_BYTES: usize = 4 << 20;
 
 /// Sends a range of a block. Returns whether the connection can be reused.
 pub(crate) async fn read_block<E: Sockets>(
@@ -31,7 +30,7 @@ pub(crate) async fn read_block<E: Sockets>(
     let block = &request.header.base_header.block;
     let shard = &client.front_end.shard;
     shard.record(|it| it.readers.record(client.is_local()));
-    let mut read = match open(shard, request).await {
+    let mut read = match open(client, request).await {
         Ok(read) => read,
         Err(fault) => {
             let reason = fault.message;
@@ -43,7 +42,10 @@ pub(crate) async fn read_block<E: Sockets>(
             return Ok(true);
         }
     };
-    let sent = send_range(client, &mut read, request.send_checksums()).await;
+    let mut limit = None;
+    let sent = send_range(client, &mut read, request.send_checksums(), &mut limit).await;
+    // Until the client responds, the data may still be in the socket's buffer.
+    let lease = read.take_lease();
     let range = read.close();
     let status = match sent {
         Ok(Ok(())) => receive_status(client, input).await,
@@ -55,6 +57,10 @@ pub(crate) async fn read_block<E: Sockets>(
         }
         Err(error) => Err(error),
     };
+    drop(lease);
+    if limit.is_some() {
+        client.stream.limit_unsent(UNSENT_BYTES);
+    }
     match status {
         Ok(Some(Status::ChecksumOk | Status::Success)) => return Ok(true),
         Ok(Some(other)) => client.log(format_args!("read {block} and reported {other:?}")),
@@ -83,7 +89,7 @@ async fn receive_status<E: Sockets>(
 }
 
 async fn open<E: Sockets>(
-    shard: &LocalShard<E>,
+    client: &Client<E>,
     request: &OpReadBlockProto,
 ) -> Result<BlockRead<E>, Fault> {
     let (base, offset) = (&request.header.base_header, request.offset);
@@ -96,7 +102,7 @@ async fn open<E: Sockets>(
         trace: None,
         purpose: ReadPurpose::Client,
     };
-    let read = shard.read(&header).await?;
+    let read = client.front_end.shard.read(client.host(), &header).await?;
     let visible = read.reply.visible_length;
     // HDFS treats a negative length as the replica's visible length.
     let length = if request.len.cast_signed() < 0 {
@@ -115,10 +121,12 @@ async fn open<E: Sockets>(
 }
 
 /// Sends the response and all packets. The inner error reports a failure to read the replica.
+/// `limit` tracks the [`BlockRead::part_max`] that has been applied to the socket.
 async fn send_range<E: Sockets>(
     client: &Client<E>,
     read: &mut BlockRead<E>,
     has_checksums: bool,
+    limit: &mut Option<usize>,
 ) -> Result<Result<(), Fault>, ClientError> {
     let (chunk, start) = (read.reply.bytes_per_checksum, read.reply.start);
     let checksum = if has_checksums {
@@ -152,7 +160,15 @@ async fn send_range<E: Sockets>(
     if is_wrapped {
         client.send(&mut out).await?;
     }
+    if read.reply.end.saturating_sub(start) > UNSENT_BYTES as u64 {
+        client.stream.limit_unsent(UNSENT_BYTES);
+    }
     while !read.is_finished() {
+        if *limit != read.part_max() {
+            *limit = read.part_max();
+            client.stream.limit_unsent(limit.unwrap_or(UNSENT_BYTES));
+            client.security.shrink();
+        }
         match read.next_cached().await {
             Ok(Some(part)) => {
                 client.send(&mut out).await?;
@@ -184,11 +200,17 @@ async fn send_parts<E: Sockets>(
     read: &mut BlockRead<E>,
     out: &mut Parts,
 ) -> Result<(), ClientError> {
-    if let Some(sent) = within(client.env(), BUFFER_HOLD_MS, client.send(&mut *out)).await {
+    if let Some(sent) = within(
+        client.env(),
+        BlockRead::<E>::STALL_MS,
+        client.send(&mut *out),
+    )
+    .await
+    {
         return sent;
     }
-    read.rest();
-    client.send(out.copy_to_bytes(out.remaining())).await
+    let rest = out.copy_to_bytes(out.remaining());
+    Box::pin(read.stalled(client.send(rest))).await
 }
 
 /// Sends each packet in `out` as its own wrapped message.

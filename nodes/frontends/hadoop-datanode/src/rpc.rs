@@ -491,7 +491,11 @@ impl<'a, E: Sockets> Session<'a, E> {
     }
 
     async fn describe(&self) -> Result<DatanodeInfo, Exception> {
-        match self.front_end.shard.call(Request::GetDatanodeInfo).await? {
+        let shard = &self.front_end.shard;
+        match shard
+            .call(self.origin.address, Request::GetDatanodeInfo)
+            .await?
+        {
             Response::DatanodeInfo { info } => Ok(info),
             other => Err(Exception::unexpected(other.name())),
         }

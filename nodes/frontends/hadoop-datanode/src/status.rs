@@ -10,6 +10,7 @@ pub(crate) struct Failure {
     /// Index of the failed node in the pipeline, where 0 is the local node.
     pub(crate) node: usize,
     pub(crate) status: Status,
+    pub(crate) is_busy: bool,
     /// A human-readable description of the failure.
     pub(crate) reason: String,
 }
@@ -24,6 +25,7 @@ impl Failure {
         Self {
             node,
             status: status_of(fault.class),
+            is_busy: fault.class == FaultClass::Busy,
             reason: fault.message,
         }
     }

@@ -1,7 +1,6 @@
 //! Serves TRANSFER_BLOCK, which copies a replica to a node that is joining a pipeline.
 
 use crate::client::{Client, ClientError};
-use crate::front_end::FrontEnd;
 use crate::slow_response::respond_with;
 use crate::status::Failure;
 use crate::target::targets_of;
@@ -15,7 +14,7 @@ pub(crate) async fn transfer_block<E: Sockets>(
     request: &OpTransferBlockProto,
 ) -> Result<(), ClientError> {
     let response = async {
-        match copy(&client.front_end, request).await {
+        match copy(client, request).await {
             Ok(()) => BlockOpResponseProto::new(Status::Success, ""),
             Err(failure) => client.failed(failure.status, failure.reason),
         }
@@ -24,10 +23,10 @@ pub(crate) async fn transfer_block<E: Sockets>(
 }
 
 async fn copy<E: Sockets>(
-    front_end: &FrontEnd<E>,
+    client: &Client<E>,
     request: &OpTransferBlockProto,
 ) -> Result<(), Failure> {
-    let base = &request.header.base_header;
+    let (front_end, base) = (&*client.front_end, &request.header.base_header);
     let targets = targets_of(
         front_end,
         base,
@@ -43,7 +42,7 @@ async fn copy<E: Sockets>(
     };
     front_end
         .shard
-        .call(request)
+        .call(client.host(), request)
         .await
         .map(drop)
         .map_err(Failure::here)

@@ -3,13 +3,12 @@
 use crate::chunker::{Chunker, stored_chunk};
 use crate::client::{Client, ClientError, Input};
 use crate::framer::Framer;
-use crate::front_end::FrontEnd;
 use crate::probe::{PROBE_INTERVAL_MS, find_dead};
 use crate::slow_response::SlowResponse;
 use crate::status::Failure;
 use crate::target::{forget, link, targets_of};
 use bytes::{Bytes, BytesMut};
-use hadal_datanode::{AckSink, FrameSource, LocalShard, PipelineError};
+use hadal_datanode::{AckSink, Arrival, FrameSource, PipelineError};
 use hadal_env::{Sockets, TcpStream, pause, when_woken, within};
 use hadal_hadoop::hdfs::parse_storage;
 use hadal_hadoop::transfer::{
@@ -21,7 +20,6 @@ use hadal_proto::transfer::{
     ReadBlock, ReadPurpose, WriteBlock, WriteStage, ack_timeout_ms, ack_timeout_step_ms,
 };
 use hadal_proto::{Fault, FaultClass};
-use hadal_quic::Frame;
 use hadal_types::{Block, ClientId, GenerationStamp, Tick};
 use std::cell::{Cell, RefCell};
 use std::convert::Infallible;
@@ -35,6 +33,9 @@ const FLUSH_DELAY_MS: u64 = 1;
 /// The average interval between heartbeat acks. The first can take three times as long, which must
 /// be less than the socket timeout that `hadal client-config` sets.
 const KEEP_ALIVE_MS: u64 = 2_000;
+/// The socket's receive buffer for a writer that is short of memory. With less, TCP stalls on
+/// loopback, where a segment has 64 KiB.
+const LIMITED_WINDOW_BYTES: usize = 256 << 10;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Phase {
@@ -77,10 +78,7 @@ pub(crate) async fn write_block<E: Sockets>(
     })?;
     let response = SlowResponse::new(started);
     let translated = response
-        .during(
-            client,
-            pin!(translate(&client.front_end, request, checksum)),
-        )
+        .during(client, pin!(translate(client, request, checksum)))
         .await;
     let (header, chunker) = match translated {
         Ok(translated) => translated,
@@ -96,7 +94,12 @@ pub(crate) async fn write_block<E: Sockets>(
         sending: Mutex::new(()),
     };
     let mut acks = pipeline;
-    let mut receiving = pin!(shard.write(&header, PacketSource { pipeline, input }, &mut acks));
+    let packets = PacketSource {
+        pipeline,
+        input,
+        is_limited: false,
+    };
+    let mut receiving = pin!(shard.write(client.host(), &header, packets, &mut acks));
     let watchdog = pin!(pipeline.watchdog(&header));
     let setup_timeout = pin!(pipeline.setup_timeout(started));
     let serving = async {
@@ -145,11 +148,14 @@ async fn fail_setup<E: Sockets>(
         .checked_sub(1)
         .and_then(|at| request.targets.get(at))
     {
-        forget(
-            &client.front_end.shard,
-            &request.header.base_header,
-            bad_target,
-        );
+        // A node that refused this user is still the right peer for the others.
+        if !failure.is_busy {
+            forget(
+                &client.front_end.shard,
+                &request.header.base_header,
+                bad_target,
+            );
+        }
         response.first_bad_link = Some(link(bad_target));
     }
     client.send(slow.finish(response)).await
@@ -318,12 +324,13 @@ impl<E: Sockets> AckSink for &Pipeline<'_, E> {
 struct PacketSource<'a, E: Sockets> {
     pipeline: &'a Pipeline<'a, E>,
     input: &'a mut Input,
+    is_limited: bool,
 }
 
 impl<E: Sockets> FrameSource for PacketSource<'_, E> {
-    async fn next_frame(&mut self) -> Result<Frame, PipelineError> {
+    async fn next_frame(&mut self, max_bytes: usize) -> Result<Arrival, PipelineError> {
         let phase = &self.pipeline.phase;
-        let mut read = pin!(self.read_frame());
+        let mut read = pin!(self.read_frame(max_bytes));
         // This task is also the one that fails the pipeline, so it needs no wakeup.
         std::future::poll_fn(|cx| match phase.get() {
             Phase::Failed => Err(upstream_error(ClientError::Disconnected)).into(),
@@ -331,24 +338,38 @@ impl<E: Sockets> FrameSource for PacketSource<'_, E> {
         })
         .await
     }
+
+    fn limit_window(&mut self, is_limited: bool) -> Option<usize> {
+        if std::mem::replace(&mut self.is_limited, is_limited) != is_limited {
+            let bytes = is_limited.then_some(LIMITED_WINDOW_BYTES);
+            self.pipeline.client.stream.limit_unread(bytes);
+        }
+        Some(LIMITED_WINDOW_BYTES)
+    }
 }
 
 impl<E: Sockets> PacketSource<'_, E> {
-    async fn read_frame(&mut self) -> Result<Frame, PipelineError> {
+    async fn read_frame(&mut self, max_bytes: usize) -> Result<Arrival, PipelineError> {
         let Pipeline { client, framer, .. } = self.pipeline;
         loop {
             if let Some(frame) = framer.borrow_mut().poll_frame() {
-                return Ok(frame);
+                return Ok(Arrival::Whole(frame));
             }
             let has_unflushed = framer.borrow().has_unflushed();
             let packet = if has_unflushed {
-                within(client.env(), FLUSH_DELAY_MS, self.input.packet(client)).await
+                within(
+                    client.env(),
+                    FLUSH_DELAY_MS,
+                    self.input.packet(client, max_bytes),
+                )
+                .await
             } else {
-                Some(self.input.packet(client).await)
+                Some(self.input.packet(client, max_bytes).await)
             };
             let mut framer = framer.borrow_mut();
             match packet.transpose().map_err(upstream_error)? {
-                Some(packet) => framer
+                Some(Arrival::TooLarge(length)) => return Ok(Arrival::TooLarge(length)),
+                Some(Arrival::Whole(packet)) => framer
                     .handle_packet(&packet, self.input.has_packet())
                     .map_err(PipelineError::here)?,
                 None => framer.handle_pause(),
@@ -359,11 +380,11 @@ impl<E: Sockets> PacketSource<'_, E> {
 
 /// Translates the request into Hadal's native form and creates the chunker for its packets.
 async fn translate<E: Sockets>(
-    front_end: &FrontEnd<E>,
+    client: &Client<E>,
     request: &OpWriteBlockProto,
     checksum: DataChecksum,
 ) -> Result<(WriteBlock, Chunker), Failure> {
-    let base = &request.header.base_header;
+    let (front_end, base) = (&*client.front_end, &request.header.base_header);
     let known = base.block.block();
     let old = known.generation_stamp;
     let acked = request.min_bytes_rcvd;
@@ -419,7 +440,7 @@ async fn translate<E: Sockets>(
     let chunker = if is_new || matches!(stage, WriteStage::CloseRecovery { .. }) {
         Chunker::new(checksum, header.bytes_per_checksum, 0, Bytes::new())
     } else {
-        let end = replica_end(&front_end.shard, &header, old).await;
+        let end = replica_end(client, &header, old).await;
         let (chunk, tail) = end.map_err(Failure::here)?;
         header.bytes_per_checksum = chunk;
         Chunker::new(checksum, chunk, acked, tail)
@@ -430,7 +451,7 @@ async fn translate<E: Sockets>(
 /// Returns the replica's chunk size and the bytes after its last chunk boundary. Both are needed
 /// because the client resumes exactly at the end of the block and may use a different chunk size.
 async fn replica_end<E: Sockets>(
-    shard: &LocalShard<E>,
+    client: &Client<E>,
     header: &WriteBlock,
     old: GenerationStamp,
 ) -> Result<(u32, Bytes), Fault> {
@@ -447,7 +468,8 @@ async fn replica_end<E: Sockets>(
         trace: None,
         purpose: ReadPurpose::Client,
     };
-    let mut read = shard.read_for_writer(&request).await?;
+    let shard = &client.front_end.shard;
+    let mut read = shard.read_for_writer(client.host(), &request).await?;
     let chunk = read.reply.bytes_per_checksum;
     let tail_len = (length % u64::from(chunk)) as usize;
     if tail_len == 0 {

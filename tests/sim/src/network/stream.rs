@@ -93,7 +93,8 @@ impl ModelSend {
                     handle.key,
                     self.stream,
                     handle.side,
-                    Item::Data(part),
+                    // As on a real network, the receiver does not hold the sender's memory.
+                    Item::Data(Bytes::copy_from_slice(&part)),
                 );
             }
         }

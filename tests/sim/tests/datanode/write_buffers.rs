@@ -144,7 +144,10 @@ fn slow_logs_do_not_wait_for_each_others_buffers() {
         plan.world.disk.pool_bytes = 16 << 20;
         plan.world.disk.write_buffer_bytes = write_buffer_bytes;
         plan.world.disk.hiccup_one_in = 0;
-        plan.tune = Rc::new(|config| config.store = StoreOptions::default());
+        plan.tune = Rc::new(|config| {
+            config.store = StoreOptions::default();
+            config.streams_max = 512;
+        });
         let (scene, data) = (Scene::ready(&plan), content(1, 2_000));
         let mut writers: Vec<_> = (1..=200)
             .map(|id| scene.begin(block(id, 1, 0), &[0], &data[..500], FrameKind::Flush))

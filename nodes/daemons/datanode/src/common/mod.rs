@@ -5,6 +5,7 @@ pub(crate) mod background;
 pub(crate) mod balance;
 pub(crate) mod eviction;
 pub(crate) mod links;
+pub(crate) mod streams;
 pub(crate) mod tokens;
 
 use crate::config::DatanodeConfig;
@@ -20,6 +21,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use streams::Streams;
 use tokens::Keys;
 
 /// The maximum number of concurrent transfers requested by NameNodes, per data directory.
@@ -33,8 +35,8 @@ const GROUPS_PER_DISK: usize = 4;
 /// Holds the keys for one nameservice, along with counters whose limits apply to the whole DataNode
 /// regardless of the number of shards and nameservices.
 pub(crate) struct Common {
-    /// Open block streams.
-    pub(crate) streams: Counter,
+    /// Open block streams and their memory.
+    pub(crate) streams: Streams,
     /// Writers that may still be waiting for a response from this node, such as the error that
     /// explains why their stream was closed.
     pub(crate) writers: Counter,
@@ -71,7 +73,7 @@ pub(crate) struct Common {
 impl Common {
     pub(crate) fn new(config: &DatanodeConfig) -> Arc<Self> {
         Arc::new(Self {
-            streams: Counter::default(),
+            streams: Streams::new(config),
             writers: Counter::default(),
             copies: Semaphore::new(COPIES_PER_DISK * config.dirs.len().max(1)),
             relocations: Semaphore::new(config.dirs.len().max(1)),

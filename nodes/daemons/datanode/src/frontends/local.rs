@@ -1,5 +1,6 @@
 //! The interface that a shard offers to front ends running on its thread.
 
+use crate::common::streams::Owner;
 use crate::common::tokens::KEY_WAIT_MS;
 use crate::shard::notice::Notice;
 use crate::shard::pools::Pools;
@@ -17,7 +18,7 @@ use hadal_proto::transfer::{ReadBlock, Request, Response, WriteBlock};
 use hadal_proto::{Fault, admin};
 use hadal_token::{Access, Credential, Refusal};
 use hadal_types::{Block, BlockId, BlockPoolId, Principal, Role, shard_of};
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::ops::Range;
 use std::pin::pin;
 use std::sync::Arc;
@@ -33,7 +34,7 @@ const LOGIN_POLL_MS: u64 = 200;
 ///
 /// A front end does not know who its clients are, so any client with a valid block token is given
 /// access. Methods that take a block fail with `WrongShard` unless this shard owns the block (see
-/// [`Self::owner_of`]).
+/// [`Self::owner_of`]). `host` is always the client's address.
 pub struct LocalShard<E: Env> {
     pools: Pools<E>,
     /// The principal used for all requests. This is the DataNode itself, which may present any
@@ -114,9 +115,16 @@ impl<E: Env> LocalShard<E> {
     /// # Errors
     /// Fails if the token is invalid, the replica is missing or outdated, or there are too many
     /// streams.
-    pub async fn read(&self, request: &ReadBlock) -> Result<BlockRead<E>, Fault> {
+    pub async fn read(&self, host: IpAddr, request: &ReadBlock) -> Result<BlockRead<E>, Fault> {
         let shard = self.pools.of(&request.pool);
-        read::open(shard, &self.caller, request, CachePolicy::HotData).await
+        read::open(
+            shard,
+            &self.caller,
+            Some(host),
+            request,
+            CachePolicy::HotData,
+        )
+        .await
     }
 
     /// Handles a client that hung up without confirming the checksums of `range`, which comes from
@@ -130,9 +138,21 @@ impl<E: Env> LocalShard<E> {
     ///
     /// # Errors
     /// Fails for the same reasons as [`Self::read`].
-    pub async fn read_for_writer(&self, request: &ReadBlock) -> Result<BlockRead<E>, Fault> {
+    pub async fn read_for_writer(
+        &self,
+        host: IpAddr,
+        request: &ReadBlock,
+    ) -> Result<BlockRead<E>, Fault> {
         let (shard, policy) = (self.pools.of(&request.pool), CachePolicy::HotData);
-        read::open_with(shard, &self.caller, request, policy, Access::ANY_WRITE).await
+        read::open_with(
+            shard,
+            &self.caller,
+            Some(host),
+            request,
+            policy,
+            Access::ANY_WRITE,
+        )
+        .await
     }
 
     /// Receives a block as the first node in its pipeline and reports the outcome to `acks`. This
@@ -140,6 +160,7 @@ impl<E: Env> LocalShard<E> {
     /// replica for recovery.
     pub async fn write(
         &self,
+        host: IpAddr,
         header: &WriteBlock,
         frames: impl FrameSource,
         acks: &mut impl AckSink,
@@ -147,6 +168,7 @@ impl<E: Env> LocalShard<E> {
         receive_from(
             self.pools.of(&header.pool),
             &self.caller,
+            Some(host),
             header,
             frames,
             acks,
@@ -159,11 +181,11 @@ impl<E: Env> LocalShard<E> {
     ///
     /// # Errors
     /// Returns the fault if the request fails.
-    pub async fn call(&self, request: Request) -> Result<Response, Fault> {
+    pub async fn call(&self, host: IpAddr, request: Request) -> Result<Response, Fault> {
         let shard = request
             .pool()
             .map_or(self.pools.first(), |pool| self.pools.of(pool));
-        calls::transfer(shard, &self.caller, request).await
+        calls::transfer(shard, &self.caller, Some(host), request).await
     }
 
     /// Checks that `token` grants `access` to the block, even if this DataNode has no replica.
@@ -211,7 +233,8 @@ impl<E: Env> LocalShard<E> {
     ) -> Result<Loan, Fault> {
         let shard = self.pools.of(pool);
         calls::check_short_circuit(shard, &self.caller, pool, block, token).await?;
-        let (_counted, store) = (shard.count_stream()?, shard.store()?);
+        let owner = Owner::of(&self.caller, Some(Ipv4Addr::LOCALHOST.into()), token);
+        let (_stream, store) = (shard.open_stream(owner)?, shard.store()?);
         read::step(
             shard,
             block,

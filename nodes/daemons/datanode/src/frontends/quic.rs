@@ -6,9 +6,8 @@ use crate::shard::pools::Pools;
 use crate::transfer::{calls, read, receive};
 use hadal_env::{Conn, Env, Net};
 use hadal_proto::{FaultClass, ProtocolId};
-use hadal_quic::{Incoming, PEER_EVICTION_PERIOD_MS, admit};
-use hadal_types::Principal;
-use std::net::IpAddr;
+use hadal_quic::{Incoming, PEER_EVICTION_PERIOD_MS, admit, code};
+use hadal_types::Role;
 use std::rc::Rc;
 
 /// Serves the peers that connect to this thread. Only the first thread has a `service` and handles
@@ -46,6 +45,19 @@ async fn serve_connection<E: Env>(
     service: Option<Rc<BlockPoolService<E>>>,
     conn: NetConn<E>,
 ) {
+    let (shard, caller) = (pools.first(), conn.peer());
+    let admit_client = || {
+        shard
+            .common
+            .streams
+            .admit_connection(caller.name.as_str().into())
+    };
+    let _lease = match (caller.role == Role::Client).then(admit_client).transpose() {
+        Ok(lease) => lease,
+        Err(shortage) => {
+            return conn.close(code::CLOSED, &shard.refuse(&caller.name, &shortage).message);
+        }
+    };
     let (net, peer) = (pools.first().env.net(), conn.remote_addr());
     let is_local = peer.ip().is_loopback() || net.source_ip(peer) == Some(peer.ip());
     loop {
@@ -60,8 +72,7 @@ async fn serve_connection<E: Env>(
         let (pools, service, conn) = (pools.clone(), service.clone(), conn.clone());
         env.spawn("datanode stream header", async move {
             if let Some(incoming) = admit(&conn, stream).await {
-                let (caller, address) = (conn.peer().clone(), conn.remote_addr().ip());
-                serve_stream(&pools, service, caller, address, is_local, incoming);
+                serve_stream(&pools, service, conn, is_local, incoming);
             }
         });
     }
@@ -70,29 +81,33 @@ async fn serve_connection<E: Env>(
 fn serve_stream<E: Env>(
     pools: &Pools<E>,
     service: Option<Rc<BlockPoolService<E>>>,
-    caller: Principal,
-    address: IpAddr,
+    conn: NetConn<E>,
     is_local: bool,
     incoming: Incoming<NetConn<E>>,
 ) {
     let env = &pools.first().env;
+    let (caller, address) = (conn.peer(), conn.remote_addr().ip());
+    let host = matches!(caller.role, Role::Client | Role::Admin).then_some(address);
     match (incoming, service) {
         (Incoming::Append(ProtocolId::Transfer, stream), _) => {
             let shard = Rc::clone(pools.for_write_stream(&stream));
             shard.activity.update(|it| it.writers.record(is_local));
-            env.spawn("datanode write", receive::receive(shard, caller, stream));
+            env.spawn(
+                "datanode write",
+                receive::receive(shard, caller.clone(), host, stream),
+            );
         }
         (Incoming::Read(ProtocolId::Transfer, stream), _) => {
             let shard = Rc::clone(pools.for_read_stream(&stream));
             shard.activity.update(|it| it.readers.record(is_local));
-            env.spawn("datanode read", read::serve_read(shard, caller, stream));
+            env.spawn("datanode read", read::serve_read(shard, conn, host, stream));
         }
         (Incoming::Call(ProtocolId::Transfer, stream), _) => {
             let (requests, writer) = stream.split();
             env.spawn("datanode answers", writer);
             env.spawn(
                 "datanode calls",
-                calls::serve_transfer(pools.clone(), caller, requests),
+                calls::serve_transfer(pools.clone(), caller.clone(), host, requests),
             );
         }
         (Incoming::Call(ProtocolId::Admin, stream), Some(service)) => {
@@ -100,7 +115,7 @@ fn serve_stream<E: Env>(
             env.spawn("datanode answers", writer);
             env.spawn(
                 "datanode admin",
-                admin::serve(service, caller, address, requests),
+                admin::serve(service, caller.clone(), address, requests),
             );
         }
         (other, _) => other.refuse(FaultClass::Unsupported),

@@ -76,7 +76,7 @@ pub(crate) async fn heartbeat<E: Env>(
         unreachable: service.common.links.get(Isolation::unreachable),
         storages,
         transfers: service.common.copies.get(),
-        streams: service.common.streams.get(),
+        streams: service.common.streams.count(),
         acknowledged,
         wants_report,
         executed: offer_service.executed(acknowledged),

@@ -55,7 +55,7 @@ pub(crate) fn datanode_info<E: Env>(
             .unwrap_or_default(),
         software: service.config.software.clone(),
         uptime_ms: service.env.now().ms_since(service.started),
-        streams: service.common.streams.get(),
+        streams: service.common.streams.count(),
         copies: service.common.copies.get(),
         volumes: volumes.into_values().collect(),
         failed: failed.into_values().collect(),

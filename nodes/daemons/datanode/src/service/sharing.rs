@@ -19,7 +19,9 @@ pub(super) fn handle_shares<E: Env>(service: &BlockPoolService<E>, shares: UserS
     service.env.count_event("user share updates");
 }
 
-fn apply_shares<E: Env>(_service: &BlockPoolService<E>, _shares: &UserShares) {}
+fn apply_shares<E: Env>(service: &BlockPoolService<E>, shares: &UserShares) {
+    service.common.streams.budget().set_shares(shares.clone());
+}
 
 /// Returns the whole DataNode's usage, for a heartbeat.
 pub(super) fn usage<E: Env>(service: &BlockPoolService<E>) -> NodeUsage {
@@ -41,6 +43,6 @@ fn take_usage<E: Env>(_service: &BlockPoolService<E>) -> Vec<StreamUsage> {
 }
 
 /// Returns what this DataNode is short of.
-fn shortages<E: Env>(_service: &BlockPoolService<E>) -> Vec<Shortage> {
-    Vec::new()
+fn shortages<E: Env>(service: &BlockPoolService<E>) -> Vec<Shortage> {
+    service.common.streams.budget().shortages(service.env.now())
 }

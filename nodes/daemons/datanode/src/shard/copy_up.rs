@@ -1,6 +1,7 @@
 //! Converts a replica that was adopted from HDFS before a writer or a recovery changes it.
 
 use super::Shard;
+use crate::common::streams::Owner;
 use crate::error::fault_of;
 use hadal_env::Env;
 use hadal_proto::Fault;
@@ -20,7 +21,7 @@ pub(crate) async fn copy_up<E: Env>(shard: &Rc<Shard<E>>, id: BlockId) -> Result
         return Ok(());
     }
     let (tx, rx) = async_channel::bounded(1);
-    let (owner, stream) = (Rc::clone(shard), shard.count_stream()?);
+    let (owner, stream) = (Rc::clone(shard), shard.open_stream(Owner::internal())?);
     // A separate task, so that the copy continues if the caller stops waiting.
     shard.env.spawn("datanode copy-up", async move {
         let env = &owner.env;

@@ -19,6 +19,7 @@ pub(crate) mod upkeep;
 use crate::common::activity::ShardActivity;
 use crate::common::background::BackgroundTask;
 use crate::common::eviction::Eviction;
+use crate::common::streams::{Owner, Stream};
 use crate::common::{Common, Counter, CounterGuard};
 use crate::config::{DatanodeConfig, volume_dir};
 use crate::volumes::dir::Device;
@@ -30,6 +31,7 @@ use hadal_env::{Env, Net, Notify, Runtime, WatchedDisk};
 use hadal_proto::client::BlockToken;
 use hadal_proto::datanode::ChangeKind;
 use hadal_proto::erasure::Fingerprint;
+use hadal_proto::sharing::{Resource, Shortage};
 use hadal_proto::storage::StorageType;
 use hadal_proto::transfer::WriteBlock;
 use hadal_proto::{Fault, FaultClass};
@@ -439,21 +441,29 @@ impl<E: Env> Shard<E> {
     }
 
     /// Counts an open block stream until the returned guard is dropped.
-    pub(crate) fn count_stream(&self) -> Result<CounterGuard, Fault> {
+    pub(crate) fn open_stream(&self, owner: Owner) -> Result<Rc<Stream>, Fault> {
         if self.eviction.is_shutting_down() {
             return Err(self.eviction.fault(&self.config.name));
         }
-        let (streams, limit) = (&self.common.streams, self.config.streams_max);
-        streams.try_increment(limit).ok_or_else(|| {
-            let (name, open) = (&self.config.name, streams.get());
-            let message = format!(
-                "{name} has {open} open block streams, and the limit is {limit} (datanode.streams_max)"
-            );
-            if let Some(suppressed) = self.may_log() {
-                tracing::warn!("refused a stream: {message}{suppressed}");
-            }
-            Fault::new(FaultClass::Busy, message).with_value(100)
-        })
+        let admitted = self.common.streams.admit(&owner).map(Rc::new);
+        admitted.map_err(|shortage| self.refuse(&owner.user, &shortage))
+    }
+
+    /// Logs that a user has run out of a resource, and returns the fault for that user. Only the log
+    /// names the largest holder.
+    pub(crate) fn refuse(&self, user: &str, shortage: &Shortage) -> Fault {
+        let (resource, setting) = match shortage.resource {
+            Resource::Streams => ("block streams", "datanode.streams_max"),
+            _ => ("stream memory", "the DataNode's memory limit"),
+        };
+        let message = format!(
+            "{user} has used up their share of the {resource} on {}: close some files, or raise {setting} or the user's limit (`hadal share`)",
+            self.config.name
+        );
+        if let Some(suppressed) = self.may_log() {
+            tracing::warn!("refused a stream: {message}; {shortage}{suppressed}");
+        }
+        Fault::new(FaultClass::Busy, message).with_value(100)
     }
 
     /// Counts a balancer move until the returned guard is dropped.

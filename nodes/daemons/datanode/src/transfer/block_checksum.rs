@@ -4,6 +4,8 @@
 //! from the stored CRCs.
 
 use super::group::{DecodedRead, may_be_converted};
+use super::read_memory::ReadMemory;
+use crate::common::streams::Stream;
 use crate::error::fault_of;
 use crate::shard::Shard;
 use bytes::Bytes;
@@ -24,22 +26,22 @@ const CELLS_MAX: u64 = 1 << 20;
 /// this DataNode.
 pub(crate) async fn block_checksum<E: Env>(
     shard: &Rc<Shard<E>>,
+    stream: &Rc<Stream>,
     block: Block,
     kind: BlockChecksumKind,
 ) -> Result<BlockChecksum, Fault> {
-    // This reads the whole replica, so count it as a read stream.
-    let _count = shard.count_stream()?;
     // A missing internal block is decoded by the DataNode that computes the group's checksum.
     if may_be_converted(shard, block) {
-        return Box::pin(decoded_checksum(shard, block, kind)).await;
+        return Box::pin(decoded_checksum(shard, stream, block, kind)).await;
     }
     shard.disk_of(block.id).check(DiskHealth::ReadsHang)?;
-    let checksum = stored_checksum(shard, block, kind);
+    let checksum = stored_checksum(shard, stream, block, kind);
     shard.unless_reads_hang(block.id, checksum).await?
 }
 
 async fn stored_checksum<E: Env>(
     shard: &Rc<Shard<E>>,
+    stream: &Rc<Stream>,
     block: Block,
     kind: BlockChecksumKind,
 ) -> Result<BlockChecksum, Fault> {
@@ -50,6 +52,8 @@ async fn stored_checksum<E: Env>(
         .open_located(block, 0, block.length, CachePolicy::ShortReads)
         .await
         .map_err(|error| fault_of(&error))?;
+    let memory = ReadMemory::new(stream, block.length);
+    reader.limit_parts(memory.part_max);
     let mut checksum = PrefixChecksum::new(block, kind, reader.writer_crc())?;
     while let Some(part) = reader.next().await.map_err(|error| fault_of(&error))? {
         if let Err(fault) = checksum.update(&part, reader.bytes_per_checksum()) {
@@ -63,10 +67,11 @@ async fn stored_checksum<E: Env>(
 /// Like [`block_checksum`], but gets the data from the other DataNodes of the block's group.
 pub(super) async fn decoded_checksum<E: Env>(
     shard: &Rc<Shard<E>>,
+    stream: &Rc<Stream>,
     block: Block,
     kind: BlockChecksumKind,
 ) -> Result<BlockChecksum, Fault> {
-    let reader = DecodedRead::open(shard, block, 0, block.length).await?;
+    let reader = DecodedRead::open(shard, stream, block, 0, block.length).await?;
     let mut reader = reader.ok_or_else(|| not_found(block))?;
     let mut checksum = PrefixChecksum::new(block, kind, reader.writer_crc())?;
     while let Some(part) = reader.next().await? {

@@ -6,6 +6,7 @@ use super::group::converted_length;
 use super::group_checksum::group_checksum;
 use super::reopening::{finalized_stamp, require_writable};
 use super::{copy, recovery};
+use crate::common::streams::Owner;
 use crate::common::tokens::{check_pipeline, check_read_limit, require_datanode, require_operator};
 use crate::error::fault_of;
 use crate::shard::Shard;
@@ -18,11 +19,13 @@ use hadal_proto::{Fault, FaultClass};
 use hadal_quic::CallRequests;
 use hadal_token::Access;
 use hadal_types::{Block, BlockPoolId, Principal};
+use std::net::IpAddr;
 use std::rc::Rc;
 
 pub(crate) async fn serve_transfer<E: Env, C: Conn>(
     pools: Pools<E>,
     caller: Principal,
+    host: Option<IpAddr>,
     mut requests: CallRequests<TransferProtocol, C>,
 ) {
     let caller = Rc::new(caller);
@@ -31,7 +34,7 @@ pub(crate) async fn serve_transfer<E: Env, C: Conn>(
         let (shard, caller) = (Rc::clone(shard), Rc::clone(&caller));
         let env = shard.env.clone();
         env.spawn("datanode call", async move {
-            responder.answer(transfer(&shard, &caller, request).await)
+            responder.answer(transfer(&shard, &caller, host, request).await)
         });
     }
 }
@@ -103,6 +106,7 @@ pub(crate) async fn check_short_circuit<E: Env>(
 pub(crate) async fn transfer<E: Env>(
     shard: &Rc<Shard<E>>,
     caller: &Principal,
+    host: Option<IpAddr>,
     request: Request,
 ) -> Result<Response, Fault> {
     let store = shard.store();
@@ -134,7 +138,8 @@ pub(crate) async fn transfer<E: Env>(
         } => {
             check(shard, caller, &pool, block, &token, Access::Read).await?;
             check_read_limit(&token, block.id, block.length)?;
-            let checksum = block_checksum(shard, block, kind).await?;
+            let stream = shard.open_stream(Owner::of(caller, host, &token))?;
+            let checksum = block_checksum(shard, &stream, block, kind).await?;
             Ok(Response::Checksum { checksum })
         }
         Request::GetGroupChecksum {
@@ -153,7 +158,9 @@ pub(crate) async fn transfer<E: Env>(
                 Access::Read,
             )
             .await?;
-            let checksum = Box::pin(group_checksum(shard, *group, length, kind, &token)).await?;
+            let stream = shard.open_stream(Owner::of(caller, host, &token))?;
+            let checksum =
+                Box::pin(group_checksum(shard, &stream, *group, length, kind, &token)).await?;
             Ok(Response::Checksum { checksum })
         }
         Request::InitReplicaRecovery {
@@ -247,7 +254,7 @@ pub(crate) async fn transfer<E: Env>(
             if finalized_stamp(shard, block.id).is_some() {
                 Box::pin(require_writable(shard, block.id, &token)).await?;
             }
-            let _count = shard.count_stream()?;
+            let _stream = shard.open_stream(Owner::of(caller, host, &token))?;
             let stamp = block.generation_stamp;
             copy::copy_block(shard, block.id, stamp, WriteStage::TransferRbw, &targets)
                 .await
@@ -262,7 +269,7 @@ pub(crate) async fn transfer<E: Env>(
         } => {
             require_operator(caller.role, "ReplaceBlock")?;
             shard.check_block(&pool, block.id)?;
-            let _stream = shard.count_stream()?;
+            let _stream = shard.open_stream(Owner::internal())?;
             let _move = shard.begin_move()?;
             let (stamp, stage) = (block.generation_stamp, WriteStage::Replace { delete_hint });
             copy::copy_block(shard, block.id, stamp, stage, &[target])

@@ -5,6 +5,7 @@
 use super::block_checksum::{block_checksum, decoded_checksum};
 use super::group::locate;
 use super::recovery::{call, is_local};
+use crate::common::streams::Stream;
 use crate::shard::Shard;
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -25,6 +26,7 @@ const HOLDERS_MAX: usize = 2;
 /// checked for the group's ID.
 pub(crate) async fn group_checksum<E: Env>(
     shard: &Rc<Shard<E>>,
+    stream: &Rc<Stream>,
     mut located: LocatedGroup,
     length: u64,
     kind: BlockChecksumKind,
@@ -53,7 +55,6 @@ pub(crate) async fn group_checksum<E: Env>(
             return Err(fault(FaultClass::Unsupported, "only blocks have cell CRCs"));
         }
     };
-    let _count = shard.count_stream()?;
     if located.members.is_empty() {
         let Some((found, _)) = locate(shard, block.id).await? else {
             return Err(fault(
@@ -70,7 +71,14 @@ pub(crate) async fn group_checksum<E: Env>(
     let indices = (0..policy.data()).take(prefix.needed().max(1));
     let queries = indices.clone().map(|index| {
         let holders = located.members.iter().filter(move |it| it.index == index);
-        ask_holders(shard, holders, prefix.member(index), member_kind, token)
+        ask_holders(
+            shard,
+            stream,
+            holders,
+            prefix.member(index),
+            member_kind,
+            token,
+        )
     });
     let responses = join_all(queries).await;
     let mut members = Vec::new();
@@ -78,7 +86,7 @@ pub(crate) async fn group_checksum<E: Env>(
     for (index, response) in indices.zip(responses) {
         members.push(match response {
             Some(checksum) => checksum,
-            None => decoded_checksum(shard, prefix.member(index), member_kind).await?,
+            None => decoded_checksum(shard, stream, prefix.member(index), member_kind).await?,
         });
     }
 
@@ -105,6 +113,7 @@ pub(crate) async fn group_checksum<E: Env>(
 /// Returns the checksum of an internal block from the first holder that can compute it.
 async fn ask_holders<E: Env>(
     shard: &Rc<Shard<E>>,
+    stream: &Rc<Stream>,
     holders: impl Iterator<Item = &LocatedMember>,
     block: Block,
     kind: BlockChecksumKind,
@@ -118,7 +127,7 @@ async fn ask_holders<E: Env>(
     };
     for LocatedMember { target, .. } in holders.take(HOLDERS_MAX) {
         let response = if is_local(shard, target, block.id) {
-            let checksum = block_checksum(shard, block, kind).await;
+            let checksum = block_checksum(shard, stream, block, kind).await;
             checksum.map(|checksum| Response::Checksum { checksum })
         } else {
             call(shard, target, block.id, &request).await

@@ -2,12 +2,16 @@
 //! them. A converted block that is not stored here is relayed or decoded instead.
 
 use super::group::{DecodedRead, may_be_converted};
+use super::read_memory::ReadMemory;
 use super::repair::ANY_STAMP;
-use crate::common::CounterGuard;
+use super::stages::first;
+use crate::common::streams::{Lease, Owner, Stream};
 use crate::common::tokens::{check_read_limit, require_datanode};
 use crate::error::fault_of;
 use crate::shard::{Shard, VolumeDisk, scanner};
+use async_channel::Receiver;
 use bytes::Bytes;
+use futures_util::FutureExt;
 use hadal_blockpool::WorkClass;
 use hadal_env::{Conn, DiskHealth, Env};
 use hadal_proto::frame::FrameKind;
@@ -16,13 +20,36 @@ use hadal_proto::{Fault, FaultClass, encode};
 use hadal_quic::ReadResponder;
 use hadal_token::Access;
 use hadal_types::{Block, Principal, ReplicaState, StorageUuid, Tick};
+use std::net::IpAddr;
 use std::ops::Range;
+use std::pin::pin;
 use std::rc::Rc;
 use store_replica::{CachePolicy, CachedPart, ReadPart, ReplicaReader, StoreError};
 
+/// A decoded read closes its sources once its client has paused for this long.
+const SOURCES_HOLD_MS: u64 = 3_000;
+
+/// Makes `guard` live until the transport has dropped `data`, which it does once the peer has it.
+fn attach(data: Bytes, guard: impl Send + 'static) -> Bytes {
+    struct Guarded<G> {
+        data: Bytes,
+        _guard: G,
+    }
+    impl<G> AsRef<[u8]> for Guarded<G> {
+        fn as_ref(&self) -> &[u8] {
+            &self.data
+        }
+    }
+    Bytes::from_owner(Guarded {
+        data,
+        _guard: guard,
+    })
+}
+
 pub(crate) async fn serve_read<E: Env, C: Conn>(
     shard: Rc<Shard<E>>,
-    caller: Principal,
+    conn: C,
+    host: Option<IpAddr>,
     stream: ReadResponder<C>,
 ) {
     let header: ReadBlock = match stream.header() {
@@ -34,7 +61,7 @@ pub(crate) async fn serve_read<E: Env, C: Conn>(
             return;
         }
     };
-    let mut read = match open(&shard, &caller, &header, CachePolicy::HotData).await {
+    let mut read = match open(&shard, conn.peer(), host, &header, CachePolicy::HotData).await {
         Ok(opened) => opened,
         Err(fault) => {
             stream.refuse(fault).await;
@@ -50,8 +77,9 @@ pub(crate) async fn serve_read<E: Env, C: Conn>(
             return;
         }
     };
+    let mut undelivered: Option<Receiver<()>> = None;
     loop {
-        let (kind, offset, aux, data) = match read.next().await {
+        let (kind, offset, aux, mut data) = match read.next().await {
             Ok(Some(part)) => (FrameKind::Data, part.offset, part.checksums, part.data),
             Ok(None) => (
                 FrameKind::Finish,
@@ -66,13 +94,41 @@ pub(crate) async fn serve_read<E: Env, C: Conn>(
                 Bytes::new(),
             ),
         };
+        // The transport would take as much as the reader's window allows, so a read that is short of
+        // memory keeps only two parts in flight.
+        let mut previous = None;
+        if read.is_finished() {
+            if let Some(lease) = read.take_lease() {
+                data = attach(data, lease);
+            }
+        } else if kind == FrameKind::Data && read.part_max().is_some() {
+            let (tx, rx) = async_channel::bounded(1);
+            data = attach(data, tx);
+            previous = undelivered.replace(rx);
+        }
         let mut data = [data];
         let payload = match kind {
             FrameKind::Data => &mut data[..],
             _ => &mut [],
         };
-        let sent = sender.send(kind, 0, offset, aux, payload);
-        match shard.within(shard.send_timeout_ms(), sent).await {
+        let outcome = {
+            let mut send = pin!(async {
+                let sent = sender.send(kind, 0, offset, aux, payload).await;
+                if let Some(previous) = previous.filter(|_| sent.is_ok()) {
+                    first(
+                        pin!(previous.recv().map(drop)),
+                        Box::pin(conn.closed().map(drop)),
+                    )
+                    .await;
+                }
+                sent
+            });
+            match shard.within(BlockRead::<E>::STALL_MS, send.as_mut()).await {
+                None => Box::pin(shard.within(shard.send_timeout_ms(), read.stalled(send))).await,
+                sent => sent,
+            }
+        };
+        match outcome {
             Some(Ok(_)) if kind == FrameKind::Data => {}
             Some(Ok(_)) => return sender.finish(),
             Some(Err(error)) => {
@@ -102,7 +158,8 @@ pub struct BlockRead<E: Env> {
     purpose: ReadPurpose,
     reader: Reader<E>,
     started: Tick,
-    _counted: CounterGuard,
+    stream: Rc<Stream>,
+    memory: ReadMemory,
     _span: tracing::Span,
 }
 
@@ -121,6 +178,9 @@ fn background_class(purpose: ReadPurpose) -> Option<WorkClass> {
 }
 
 impl<E: Env> BlockRead<E> {
+    /// A send that takes longer than this many milliseconds must continue in [`Self::stalled`].
+    pub const STALL_MS: u64 = 100;
+
     /// Reads the next part into memory, or returns `None` at the end. The client verifies the
     /// checksums.
     ///
@@ -129,7 +189,15 @@ impl<E: Env> BlockRead<E> {
     pub async fn next(&mut self) -> Result<Option<ReadPart>, Fault> {
         let (end, chunk) = (self.reply.end, self.reply.bytes_per_checksum);
         let part = self.next_whole_chunks().await?;
-        let part = part.map(|part| part.truncated(end, chunk as usize));
+        let mut part = part.map(|part| part.truncated(end, chunk as usize));
+        if let (Some(part), Some(_)) = (&mut part, self.part_max()) {
+            // The part may be a slice of a much larger buffer.
+            part.data = Bytes::copy_from_slice(&part.data);
+            let remaining = end.saturating_sub(part.offset);
+            self.memory
+                .handle_part(&self.stream, part.data.len(), remaining);
+            self.limit_parts();
+        }
         Ok(part.inspect(|part| self.count_bytes(part.data.len() as u64)))
     }
 
@@ -154,20 +222,57 @@ impl<E: Env> BlockRead<E> {
         let (rest, chunk) = (reader.range(), Some(self.reply.bytes_per_checksum));
         let length = rest.end - rest.start;
         let opened = Box::pin(DecodedRead::open_converted(
-            shard, block, rest.start, length, chunk,
+            shard,
+            &self.stream,
+            block,
+            rest.start,
+            length,
+            chunk,
         ))
         .await?;
         let mut decoded = opened.filter(|it| it.reply.end == rest.end).ok_or(fault)?;
+        decoded.part_max = self.memory.part_max;
         let part = decoded.next().await;
         self.reader = Reader::Decoded(decoded);
         part
     }
 
-    /// Frees the read-ahead buffer.
-    pub fn rest(&mut self) {
-        if let Reader::Stored(reader, _) = &mut self.reader {
-            reader.rest();
+    /// Returns the size of a part if this read is short of memory. The transport must then buffer no
+    /// more than two parts.
+    #[must_use]
+    pub fn part_max(&self) -> Option<usize> {
+        self.memory.part_max
+    }
+
+    fn limit_parts(&mut self) {
+        match &mut self.reader {
+            Reader::Stored(reader, _) => reader.limit_parts(self.memory.part_max),
+            Reader::Decoded(decoded) => decoded.part_max = self.memory.part_max,
         }
+    }
+
+    /// Returns the memory of a finished read, to be kept until the transport has sent everything.
+    pub fn take_lease(&mut self) -> Option<Lease> {
+        self.memory.lease.take()
+    }
+
+    /// Completes a `send` to a slow client, and frees what this read does not need meanwhile.
+    pub async fn stalled<T>(&mut self, send: impl Future<Output = T>) -> T {
+        let mut send = pin!(send);
+        self.memory.handle_stall(&self.stream);
+        self.limit_parts();
+        match &mut self.reader {
+            Reader::Stored(reader, _) => reader.rest(),
+            Reader::Decoded(decoded) => {
+                if !self.stream.is_contended()
+                    && let Some(sent) = self.shard.within(SOURCES_HOLD_MS, send.as_mut()).await
+                {
+                    return sent;
+                }
+                decoded.rest();
+            }
+        }
+        send.await
     }
 
     /// Returns the next part if it can be sent from the page cache. If this returns `None`, call
@@ -220,7 +325,7 @@ impl<E: Env> Drop for BlockRead<E> {
 
 /// See [`crate::LocalShard::check_abandoned_read`].
 pub(crate) async fn check_abandoned<E: Env>(shard: &Rc<Shard<E>>, block: Block, range: Range<u64>) {
-    let (Ok(store), Ok(_counted)) = (shard.store(), shard.count_stream()) else {
+    let Ok(store) = shard.store() else {
         return;
     };
     let (now, Range { start, end }) = (shard.env.now(), range);
@@ -235,6 +340,9 @@ pub(crate) async fn check_abandoned<E: Env>(shard: &Rc<Shard<E>>, block: Block, 
     if is_suspect != Some(true) {
         return;
     }
+    let Ok(_stream) = shard.open_stream(Owner::internal()) else {
+        return;
+    };
     let reader = store.open_located(block, start, end - start, CachePolicy::ShortReads);
     // `guarded` hands a corrupt replica to the scanner.
     if let Ok(mut reader) = guarded(shard, block, reader).await {
@@ -294,16 +402,18 @@ async fn guarded<E: Env, T>(
 pub(crate) async fn open<E: Env>(
     shard: &Rc<Shard<E>>,
     caller: &Principal,
+    host: Option<IpAddr>,
     header: &ReadBlock,
     policy: CachePolicy,
 ) -> Result<BlockRead<E>, Fault> {
-    open_with(shard, caller, header, policy, Access::Read).await
+    open_with(shard, caller, host, header, policy, Access::Read).await
 }
 
 /// Like [`open`], but requires `access` of a client's token.
 pub(crate) async fn open_with<E: Env>(
     shard: &Rc<Shard<E>>,
     caller: &Principal,
+    host: Option<IpAddr>,
     header: &ReadBlock,
     policy: CachePolicy,
     access: Access,
@@ -320,7 +430,10 @@ pub(crate) async fn open_with<E: Env>(
     }
     // Take a stream slot only after checking the token, so that unauthorized readers do not use up
     // slots.
-    let count = shard.count_stream()?;
+    let stream = shard.open_stream(match background_class(purpose) {
+        Some(_) => Owner::internal(),
+        None => Owner::of(caller, host, &header.token),
+    })?;
     let started = shard.env.now();
     let (offset, limit) = (header.offset, hadal_token::read_limit(&header.token));
     check_read_limit(&header.token, block.id, offset)?;
@@ -329,7 +442,7 @@ pub(crate) async fn open_with<E: Env>(
     let (mut reply, reader) = match stored {
         Err(fault) if purpose == ReadPurpose::Client => {
             let open = Box::pin(DecodedRead::open_converted(
-                shard, block, offset, length, None,
+                shard, &stream, block, offset, length, None,
             ));
             let decoded = open.await?.ok_or(fault)?;
             (decoded.reply.clone(), Reader::Decoded(decoded))
@@ -340,15 +453,17 @@ pub(crate) async fn open_with<E: Env>(
     reply.end = reply.end.min(limit);
     reply.visible_length = reply.visible_length.min(limit);
     let mut read = BlockRead {
+        memory: ReadMemory::new(&stream, reply.end.saturating_sub(reply.start)),
         reply,
         shard: Rc::clone(shard),
         block,
         purpose,
         reader,
         started,
-        _counted: count,
+        stream,
         _span: span,
     };
+    read.limit_parts();
     if ends_mid_chunk {
         // The last chunk needs a new checksum, so it cannot be sent from the page cache.
         read.forgo_cached_parts();

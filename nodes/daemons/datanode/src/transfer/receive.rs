@@ -12,6 +12,7 @@ use super::stages::{Stages, first};
 use super::upstream::{AckSink, FrameSource};
 use super::{group, kept_stamp};
 use crate::common::CounterGuard;
+use crate::common::streams::{Owner, Stream};
 use crate::common::tokens::{check_pipeline, require_datanode};
 use crate::error::fault_of;
 use crate::shard::{Shard, VolumeDisk};
@@ -28,6 +29,7 @@ use hadal_proto::{Fault, FaultClass};
 use hadal_quic::AppendReceiver;
 use hadal_token::Access;
 use hadal_types::{Block, DatanodeUuid, Principal, Role};
+use std::net::IpAddr;
 use std::pin::pin;
 use std::rc::Rc;
 use store_replica::{ReplicaInfo, ReplicaWriter};
@@ -37,12 +39,13 @@ use tracing::Instrument;
 pub(crate) async fn receive<E: Env, C: Conn>(
     shard: Rc<Shard<E>>,
     caller: Principal,
+    host: Option<IpAddr>,
     stream: AppendReceiver<C>,
 ) {
     let header: Result<WriteBlock, _> = stream.header();
     let (frames, mut acks) = stream.into_parts();
     match header {
-        Ok(header) => receive_from(&shard, &caller, &header, frames, &mut acks).await,
+        Ok(header) => receive_from(&shard, &caller, host, &header, frames, &mut acks).await,
         Err(error) => {
             let fault = Fault::new(FaultClass::BadRequest, error.to_string());
             report(&mut acks, PipelineError::here(fault)).await;
@@ -56,6 +59,7 @@ pub(crate) async fn receive<E: Env, C: Conn>(
 pub(crate) async fn receive_from<E: Env>(
     shard: &Rc<Shard<E>>,
     caller: &Principal,
+    host: Option<IpAddr>,
     header: &WriteBlock,
     mut frames: impl FrameSource,
     acks: &mut impl AckSink,
@@ -67,9 +71,14 @@ pub(crate) async fn receive_from<E: Env>(
     // The next node's span becomes a child of this one.
     let header = &WriteBlock {
         trace: hadal_trace::context_of(&traced).or(header.trace),
+        // The next node has no other way to tell whom to charge.
+        token: match header.token.bytes.is_empty() && !shard.common.keys.are_required() {
+            true => hadal_token::unsigned(&Owner::of(caller, host, &header.token).user),
+            false => header.token.clone(),
+        },
         ..header.clone()
     };
-    let outcome = receive_block(shard, caller, header, &mut frames, acks)
+    let outcome = receive_block(shard, caller, host, header, &mut frames, acks)
         .inspect(|outcome| match outcome {
             Ok(()) => tracing::debug!("finished"),
             Err(failure) => tracing::debug!("{}", failure.fault),
@@ -124,12 +133,13 @@ async fn report(acks: &mut impl AckSink, PipelineError { bad_node, fault }: Pipe
 async fn receive_block<E: Env>(
     shard: &Rc<Shard<E>>,
     caller: &Principal,
+    host: Option<IpAddr>,
     header: &WriteBlock,
     frames: &mut impl FrameSource,
     acks: &mut impl AckSink,
 ) -> Result<(), PipelineError> {
     let mark = shard.eviction.mark();
-    let _counted = admit(shard, caller, header)
+    let (stream, _move) = admit(shard, caller, host, header)
         .await
         .map_err(PipelineError::here)?;
     // Calls from front ends carry this DataNode's own identity.
@@ -153,7 +163,7 @@ async fn receive_block<E: Env>(
     let (syncs, slow_ms) = (header.sync_on_close, shard.config.slow_write_ms);
     let receiver = BlockReceiver::new(header.block, next_node, syncs, slow_ms);
     let _striped = (header.block.id.is_grouped()).then(|| shard.striped_writers.count());
-    let stages = Stages::new(shard, header, receiver, &writer);
+    let stages = Stages::new(shard, header, &stream, receiver, &writer);
     let (mut sender, mut next_acks) = downstream
         .map(|next| (next.sender, (next.acks, next.address)))
         .unzip();
@@ -194,8 +204,9 @@ async fn receive_block<E: Env>(
 async fn admit<E: Env>(
     shard: &Shard<E>,
     caller: &Principal,
+    host: Option<IpAddr>,
     header: &WriteBlock,
-) -> Result<(CounterGuard, Option<CounterGuard>), Fault> {
+) -> Result<(Rc<Stream>, Option<CounterGuard>), Fault> {
     shard.check_block(&header.pool, header.block.id)?;
     if is_copy(header) {
         require_datanode(caller.role, "replica transfer")?;
@@ -213,7 +224,10 @@ async fn admit<E: Env>(
             Box::pin(require_writable(shard, id, token)).await?;
         }
     }
-    let stream = shard.count_stream()?;
+    let stream = shard.open_stream(match is_copy(header) {
+        true => Owner::internal(),
+        false => Owner::of(caller, host, &header.token),
+    })?;
     let copy = match header.stage {
         WriteStage::Replace { .. } => Some(shard.begin_move()?),
         _ => None,
@@ -241,7 +255,7 @@ async fn set_up<E: Env>(
             }
             // A writer that tolerates pauses sends no frames during setup, but closes the stream if
             // it finds that the next node is dead. Stop dialing when that happens.
-            match select(dial, pin!(frames.next_frame())).await {
+            match select(dial, pin!(frames.next_frame(0))).await {
                 Either::Left((downstream, _)) => downstream,
                 Either::Right(_) => Err(PipelineError::upstream(
                     "the writer abandoned the pipeline setup",

@@ -189,7 +189,7 @@ impl<E: Env> Replicas<'_, E> {
     ) -> Result<Option<(Range<u64>, u32)>, Fault> {
         let read = async {
             let source =
-                Source::open(self.shard, holder, block, range, ReadPurpose::Rebuild).await?;
+                Source::open(self.shard, holder, block, range, ReadPurpose::Rebuild, None).await?;
             source.take_intact(data).await
         };
         let outcome = self

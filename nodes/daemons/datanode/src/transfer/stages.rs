@@ -13,7 +13,9 @@
 
 use super::downstream::unless_isolated;
 use super::incoming::is_copy;
-use super::upstream::{AckSink, FrameSource};
+use super::upstream::{AckSink, Arrival, FrameSource};
+use super::write_memory::WriteMemory;
+use crate::common::streams::Stream;
 use crate::error::fault_of;
 use crate::shard::timeouts::{ERROR_ACK_WAIT_MS, addresses_of};
 use crate::shard::{NetConn, Shard, VolumeDisk, fingerprints};
@@ -22,9 +24,11 @@ use futures_util::future::{Either, FusedFuture, LocalBoxFuture, poll_immediate, 
 use hadal_blockpool::fingerprints::RunningCrc;
 use hadal_blockpool::flushes::{Flushes, Upkeep};
 use hadal_blockpool::receiver::{Durability, Work, durability_of};
+use hadal_blockpool::stream_budget::Rank;
 use hadal_blockpool::{BlockReceiver, PipelineError};
 use hadal_env::{Env, until, when_woken};
 use hadal_proto::frame::FrameKind;
+use hadal_proto::sharing::Shortage;
 use hadal_proto::transfer::{WriteBlock, WriteStage, ack_timeout_ms};
 use hadal_quic::{AckReceiver, AppendSender, Frame, STALL_MS};
 use hadal_types::{Planted, Tick};
@@ -55,6 +59,7 @@ impl From<PipelineError> for Stop {
 struct Destination<'a, E: Env> {
     writer: &'a mut ReplicaWriter<VolumeDisk<E>>,
     flushes: Flushes,
+    memory: WriteMemory<'a>,
     /// A timer that fires no later than the schedule's deadline.
     alarm: Option<(Tick, LocalBoxFuture<'a, ()>)>,
 }
@@ -66,10 +71,13 @@ type NextAcks<E> = Option<(AckReceiver<NetConn<E>>, SocketAddr)>;
 pub(super) struct Stages<'a, E: Env> {
     shard: &'a Shard<E>,
     header: &'a WriteBlock,
+    stream: &'a Stream,
     pub(super) receiver: RefCell<BlockReceiver>,
     /// The CRC of the data so far, if this is an internal block.
     pub(super) running: RefCell<Option<Box<RunningCrc>>>,
     is_interrupted: Cell<bool>,
+    /// Set by upkeep, which may have made the replica's buffer smaller.
+    may_shrink: Cell<bool>,
     has_forwarded_all: Cell<bool>,
     visibility: Visibility<VolumeDisk<E>>,
 }
@@ -78,6 +86,7 @@ impl<'a, E: Env> Stages<'a, E> {
     pub(super) fn new(
         shard: &'a Shard<E>,
         header: &'a WriteBlock,
+        stream: &'a Stream,
         receiver: BlockReceiver,
         writer: &ReplicaWriter<VolumeDisk<E>>,
     ) -> Self {
@@ -85,9 +94,11 @@ impl<'a, E: Env> Stages<'a, E> {
         Self {
             shard,
             header,
+            stream,
             receiver: RefCell::new(receiver),
             running: RefCell::new(fingerprints::begin(&info)),
             is_interrupted: Cell::new(false),
+            may_shrink: Cell::new(false),
             has_forwarded_all: Cell::new(false),
             visibility: writer.visibility(),
         }
@@ -148,22 +159,52 @@ impl<'a, E: Env> Stages<'a, E> {
         let mut to = Destination {
             writer,
             flushes: Flushes::new(env.now(), shard.config.stream_timeout_ms),
+            memory: WriteMemory::new(self.stream, shard.config.stream_window),
             alarm: None,
         };
         // A writer begins by resending what the previous pipeline did not acknowledge, but does not
         // say where that ends. It is a few MiB at most.
         let caught_up_at = env.now().after_ms(shard.work_timeout_ms());
-        let (mut following, mut unyielded) = (None, 0);
+        let mut following: Option<Result<Arrival, PipelineError>> = None;
+        let mut unyielded = 0;
         loop {
-            let mut frame = match following.take() {
-                Some(frame) => self.wait(&mut to, pin!(ready(frame))).await??,
-                None => self.wait(&mut to, pin!(frames.next_frame())).await??,
+            let arrival = match following.take() {
+                Some(arrival) => Some(self.wait(&mut to, pin!(ready(arrival))).await?),
+                None => {
+                    let mut arrival = pin!(frames.next_frame(to.memory.frame_max()));
+                    let arrival = poll_fn(|cx| match self.may_shrink.take() {
+                        true => Poll::Ready(None),
+                        false => arrival.as_mut().poll(cx).map(Some),
+                    });
+                    self.wait(&mut to, pin!(arrival)).await?
+                }
+            };
+            let mut frame = match arrival.transpose()? {
+                Some(Arrival::Whole(frame)) => frame,
+                Some(Arrival::TooLarge(length)) => {
+                    let needed = to.memory.handle_large(frames, length);
+                    if let Some(bytes) = needed.map_err(|it| self.refuse(&it))? {
+                        Box::pin(self.reserve_frame(&mut to, length, bytes)).await?;
+                    }
+                    continue;
+                }
+                None => {
+                    let bytes = to.writer.buffer_bytes();
+                    to.memory.shrink(bytes);
+                    if !to.memory.may_keep(|| bytes) {
+                        Box::pin(self.upkeep(to.writer, Upkeep::Rest)).await?;
+                    }
+                    continue;
+                }
             };
             let (head, arrived) = (frame.head, env.now());
             if !is_copy(self.header) {
                 shard.common.background.handle_client(arrived);
             }
             self.store(to.writer, &mut frame, next.is_some()).await?;
+            if !to.memory.may_keep(|| to.writer.buffer_bytes()) {
+                Box::pin(self.upkeep(to.writer, Upkeep::Rest)).await?;
+            }
             let (stored, length) = (env.now(), to.writer.info().block.length);
             self.visibility.accept(length, arrived >= caught_up_at);
             let work = self
@@ -173,6 +214,8 @@ impl<'a, E: Env> Stages<'a, E> {
             if let Some(next) = next {
                 self.wait(&mut to, pin!(self.forward(next, frame)))
                     .await??;
+            } else {
+                drop(frame);
             }
             let wanted = match work {
                 Work::Flush(wanted) => wanted,
@@ -182,10 +225,19 @@ impl<'a, E: Env> Stages<'a, E> {
             if Planted::AckQueuedFrames.is_on() {
                 self.receiver.borrow_mut().handle_done(head.sequence, 0);
             }
-            if wanted != Durability::Received {
-                following = poll_immediate(frames.next_frame()).await;
+            let pays_per_frame = to.memory.pays_per_frame();
+            if wanted != Durability::Received || pays_per_frame {
+                following = poll_immediate(frames.next_frame(to.memory.usual_frame_max())).await;
             }
-            let following = following.iter().flatten().next().map(|it: &Frame| &it.head);
+            let following = following.iter().flatten().next();
+            if pays_per_frame {
+                let paid = to.memory.handle_following(frames, following);
+                paid.map_err(|it| self.refuse(&it))?;
+            }
+            let following = match following {
+                Some(Arrival::Whole(frame)) => Some(&frame.head),
+                _ => None,
+            };
             if let Some(durability) = to.flushes.handle_stored(stored, wanted, following) {
                 let busy_ms = stored.ms_since(arrived) + self.flush(to.writer, durability).await?;
                 self.receiver
@@ -207,6 +259,25 @@ impl<'a, E: Env> Stages<'a, E> {
         }
         self.has_forwarded_all.set(true);
         self.wait(&mut to, pin!(pending())).await
+    }
+
+    fn refuse(&self, shortage: &Shortage) -> PipelineError {
+        PipelineError::here(self.shard.refuse(self.stream.user(), shortage))
+    }
+
+    /// Waits for the `bytes` of memory that a frame of `length` bytes needs.
+    async fn reserve_frame<'s>(
+        &'s self,
+        to: &mut Destination<'s, E>,
+        length: usize,
+        bytes: usize,
+    ) -> Result<(), Stop> {
+        let (shard, rank) = (self.shard, Rank::Frame(self.header.targets.len()));
+        let lease = shard.within(shard.work_timeout_ms(), self.stream.reserve(rank, bytes));
+        let lease = self.wait(to, pin!(lease)).await?;
+        let lease = lease.ok_or_else(|| PipelineError::here(shard.busy(self.header.block)))?;
+        to.memory.handle_reserved(length, lease);
+        Ok(())
     }
 
     /// Waits for a peer, and meanwhile does the work on the replica that falls due.
@@ -242,6 +313,7 @@ impl<'a, E: Env> Stages<'a, E> {
                     Either::Left((output, upkeep)) => return Ok(upkeep.await.map(|()| output)?),
                     Either::Right((outcome, _)) => outcome?,
                 }
+                self.may_shrink.set(true);
             }
         }
     }

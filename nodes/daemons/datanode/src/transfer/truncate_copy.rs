@@ -8,6 +8,7 @@
 use super::incoming::remove_replica;
 use super::read::step;
 use super::recovery::freeze_replica;
+use crate::common::streams::Owner;
 use crate::error::fault_of;
 use crate::shard::Shard;
 use crate::shard::notice::{Notice, PartSender, SourcePart};
@@ -33,7 +34,7 @@ pub(crate) async fn init_copy<E: Env>(
     let store = shard.store()?;
     if store.get(block.id).is_none() {
         let (tx, rx) = async_channel::bounded(1);
-        let (owner, stream) = (Rc::clone(shard), shard.count_stream()?);
+        let (owner, stream) = (Rc::clone(shard), shard.open_stream(Owner::internal())?);
         // A separate task, so that the copy continues if the primary stops waiting.
         shard.env.spawn("datanode truncate copy", async move {
             drop(tx.try_send(create(&owner, block, source).await));

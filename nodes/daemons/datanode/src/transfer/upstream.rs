@@ -6,11 +6,29 @@ use hadal_env::Conn;
 use hadal_proto::frame::Ack;
 use hadal_quic::{AckSender, Frame, FrameReceiver};
 
+/// What a writer has sent next.
+pub enum Arrival<T = Frame> {
+    /// It has arrived in full.
+    Whole(T),
+    /// It needs this many bytes of memory, and stays in the transport until they are allowed.
+    TooLarge(usize),
+}
+
 /// The source of a block's frames.
 pub trait FrameSource {
     /// Returns the next frame. Frames are numbered from 0, and this is not called again after the
-    /// frame that finishes the block. This method is cancel safe.
-    fn next_frame(&mut self) -> impl Future<Output = Result<Frame, PipelineError>>;
+    /// frame that finishes the block. The source may buffer about `max_bytes`, and frees any larger
+    /// buffer. This method is cancel safe.
+    fn next_frame(
+        &mut self,
+        max_bytes: usize,
+    ) -> impl Future<Output = Result<Arrival, PipelineError>>;
+
+    /// Limits the transport's receive window or lifts that limit, and returns the limit in bytes.
+    /// Returns `None` if the window is always [`crate::DatanodeConfig::stream_window`].
+    fn limit_window(&mut self, _is_limited: bool) -> Option<usize> {
+        None
+    }
 }
 
 /// The destination for a block's acks.
@@ -21,12 +39,16 @@ pub trait AckSink {
 }
 
 impl<C: Conn> FrameSource for FrameReceiver<C> {
-    async fn next_frame(&mut self) -> Result<Frame, PipelineError> {
+    async fn next_frame(&mut self, max_bytes: usize) -> Result<Arrival, PipelineError> {
+        let length = self.peek_length().await;
+        if length > max_bytes {
+            return Ok(Arrival::TooLarge(length));
+        }
         let frame = self
             .next()
             .await
             .map_err(|error| PipelineError::upstream(error.to_string()))?;
-        frame.ok_or_else(|| {
+        frame.map(Arrival::Whole).ok_or_else(|| {
             PipelineError::upstream("the writer closed the stream before the end of the block")
         })
     }

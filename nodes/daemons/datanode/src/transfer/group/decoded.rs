@@ -1,10 +1,12 @@
 //! Reads a member that is not stored on this shard, by relaying it from its holder or decoding it.
 
 use super::chunker::Chunker;
-use super::lockstep::Lockstep;
+use super::lockstep::{Lockstep, STEP_BYTES};
 use super::{locate, retry};
+use crate::common::streams::{Lease, Stream};
 use crate::shard::Shard;
 use hadal_blockpool::group::{Goal, Plan};
+use hadal_blockpool::stream_budget::{Rank, SMALL_PART_BYTES};
 use hadal_env::Env;
 use hadal_proto::Fault;
 use hadal_proto::erasure::{BlockGroup, Fingerprint, LocatedGroup, Verification};
@@ -16,6 +18,8 @@ use store_replica::{CreateSpec, ReadPart};
 /// How long to wait for a source's response, and for each step, while there are other sources.
 const QUICK_OPEN_MS: u64 = 1_000;
 const QUICK_STEP_MS: u64 = 3_000;
+/// What a source holds besides its receive window: a frame and a step.
+const SOURCE_BYTES: u64 = (1 << 20) + STEP_BYTES;
 
 /// Returns whether this shard lacks a block that might be a data block of a converted group.
 /// Clients decode striped groups themselves.
@@ -55,6 +59,9 @@ fn index_of(group: &BlockGroup, block: Block) -> Option<u8> {
 /// because a client would blame a replica on this DataNode.
 pub(crate) struct DecodedRead<E: Env> {
     shard: Rc<Shard<E>>,
+    stream: Rc<Stream>,
+    /// The largest part, if the caller is short of memory.
+    pub(crate) part_max: Option<usize>,
     plan: Plan,
     index: u8,
     recorded: Option<Fingerprint>,
@@ -62,7 +69,7 @@ pub(crate) struct DecodedRead<E: Env> {
     pub(crate) reply: ReadReply,
     /// The offset of the next step.
     position: u64,
-    reads: Option<Lockstep<E>>,
+    reads: Option<(Lockstep<E>, Lease)>,
     chunker: Chunker,
     /// The position at which the read last ran out of sources and gave them all another chance.
     retried_at: Option<u64>,
@@ -72,6 +79,7 @@ impl<E: Env> DecodedRead<E> {
     /// Returns `None` if the block is not in a complete group. The caller must check the token.
     pub(crate) async fn open(
         shard: &Rc<Shard<E>>,
+        stream: &Rc<Stream>,
         block: Block,
         offset: u64,
         length: u64,
@@ -79,13 +87,17 @@ impl<E: Env> DecodedRead<E> {
         let Some(group) = locate(shard, block.id).await? else {
             return Ok(None);
         };
-        Box::pin(Self::open_in(shard, group, block, offset, length, None)).await
+        Box::pin(Self::open_in(
+            shard, stream, group, block, offset, length, None,
+        ))
+        .await
     }
 
     /// Like [`Self::open`], but only for a block that this shard lacks and that is known to be in a
     /// converted group. `chunk` overrides the number of bytes per checksum.
     pub(crate) async fn open_converted(
         shard: &Rc<Shard<E>>,
+        stream: &Rc<Stream>,
         block: Block,
         offset: u64,
         length: u64,
@@ -94,12 +106,13 @@ impl<E: Env> DecodedRead<E> {
         let Some(group) = locate_converted(shard, block).await else {
             return Ok(None);
         };
-        let read = Self::open_in(shard, group, block, offset, length, chunk).await?;
+        let read = Self::open_in(shard, stream, group, block, offset, length, chunk).await?;
         Ok(read.map(Box::new))
     }
 
     async fn open_in(
         shard: &Rc<Shard<E>>,
+        stream: &Rc<Stream>,
         (located, verification): (LocatedGroup, Verification),
         block: Block,
         offset: u64,
@@ -119,6 +132,8 @@ impl<E: Env> DecodedRead<E> {
         let position = if is_empty { reply.end } else { reply.start };
         let mut read = Self {
             shard: Rc::clone(shard),
+            stream: Rc::clone(stream),
+            part_max: None,
             plan: Plan::new(located, verification, Goal::Read(index)),
             index,
             recorded,
@@ -130,10 +145,10 @@ impl<E: Env> DecodedRead<E> {
         };
         read.avoid_silent_peers();
         // Connect now, because Hadoop's protocol cannot report an error after the response.
-        let reads = read.connect().await?;
+        let (reads, lease) = read.connect().await?;
         let model = recorded.unwrap_or_else(|| reads.fingerprints()[0]);
         read.reply.writer_crc = model.writer_crc;
-        read.reads = Some(reads);
+        read.reads = Some((reads, lease));
         Ok(Some(read))
     }
 
@@ -152,6 +167,11 @@ impl<E: Env> DecodedRead<E> {
 
     pub(crate) fn is_finished(&self) -> bool {
         self.chunker.remaining.is_empty()
+    }
+
+    /// Closes the sources and frees their memory, until the next part is wanted.
+    pub(crate) fn rest(&mut self) {
+        self.reads = None;
     }
 
     /// Returns the next part, or `None` at the end.
@@ -173,12 +193,13 @@ impl<E: Env> DecodedRead<E> {
 
     /// Returns `None` if the step has to be repeated with other sources.
     async fn step(&mut self) -> Result<Option<ReadPart>, Fault> {
-        let mut reads = match self.reads.take() {
+        let (mut reads, lease) = match self.reads.take() {
             Some(reads) => reads,
             None => self.connect().await?,
         };
         let (shard, timeout_ms) = (&self.shard, self.timeout_ms(QUICK_STEP_MS));
         shard.common.background.handle_client(shard.env.now());
+        reads.step_bytes = self.part_max.map_or(STEP_BYTES, |it| it as u64);
         let Some((range, inputs)) = reads.read(shard, &mut self.plan, timeout_ms).await else {
             return Ok(None);
         };
@@ -187,7 +208,7 @@ impl<E: Env> DecodedRead<E> {
             return Ok(None);
         }
         self.position = range.end;
-        self.reads = Some(reads);
+        self.reads = (range.end < self.reply.end).then_some((reads, lease));
         let data = data.expect("a pass computes the wanted member");
         Ok(self.chunker.push(data))
     }
@@ -211,7 +232,7 @@ impl<E: Env> DecodedRead<E> {
     }
 
     /// Opens enough sources to continue at the current position.
-    async fn connect(&mut self) -> Result<Lockstep<E>, Fault> {
+    async fn connect(&mut self) -> Result<(Lockstep<E>, Lease), Fault> {
         loop {
             let Ok(pass) = self.plan.next_pass() else {
                 if self.retried_at.replace(self.position) == Some(self.position) {
@@ -225,10 +246,17 @@ impl<E: Env> DecodedRead<E> {
                 self.position..self.reply.end,
                 self.timeout_ms(QUICK_OPEN_MS),
             );
-            let (shard, plan, purpose) = (&*self.shard, &mut self.plan, ReadPurpose::Decode);
-            let opened = Lockstep::open(shard, plan, pass, range, purpose, timeout_ms).await;
+            let (shard, stream) = (&*self.shard, &self.stream);
+            let length = range.end.saturating_sub(range.start) + SMALL_PART_BYTES as u64;
+            let each = length.min(SOURCE_BYTES + shard.config.stream_window as u64) as usize;
+            let lease = stream.reserve(Rank::Decode, pass.sources().count() * each);
+            let lease = shard.within(shard.work_timeout_ms(), lease).await;
+            let lease = lease.ok_or_else(|| shard.busy(self.block()))?;
+            let (plan, purpose, user) =
+                (&mut self.plan, ReadPurpose::Decode, Some(&**stream.user()));
+            let opened = Lockstep::open(shard, plan, pass, range, purpose, user, timeout_ms).await;
             if let Some(reads) = opened {
-                return Ok(reads);
+                return Ok((reads, lease));
             }
         }
     }

@@ -16,12 +16,13 @@ use hadal_proto::{Fault, FaultClass};
 use std::ops::Range;
 
 /// Bytes per member and step. Even with the smallest chunks, a step's checksums fit in one frame.
-const STEP_BYTES: u64 = 512 << 10;
+pub(super) const STEP_BYTES: u64 = 512 << 10;
 
 /// A pass and its open sources. A method that returns `None` has told the plan which sources
 /// failed, and the caller continues with the plan's next pass.
 pub(super) struct Lockstep<E: Env> {
     pub(super) pass: Pass,
+    pub(super) step_bytes: u64,
     sources: Vec<Source<E>>,
     remaining: Range<u64>,
 }
@@ -33,19 +34,21 @@ impl<E: Env> Lockstep<E> {
         pass: Pass,
         range: Range<u64>,
         purpose: ReadPurpose,
+        user: Option<&str>,
         timeout_ms: u64,
     ) -> Option<Self> {
         let located = plan.located();
         let opened = join_all(pass.sources().map(|source| {
             let member = &located.members[source];
             let block = located.group.member(member.index);
-            let open = Source::open(shard, &member.target, block, range.clone(), purpose);
+            let open = Source::open(shard, &member.target, block, range.clone(), purpose, user);
             shard.within(timeout_ms, Box::pin(open))
         }))
         .await;
         let sources = unless_any_failed(shard, plan, &pass, opened)?;
         Some(Self {
             pass,
+            step_bytes: STEP_BYTES,
             sources,
             remaining: range,
         })
@@ -70,7 +73,7 @@ impl<E: Env> Lockstep<E> {
         // If the sources are ahead, nothing below has to wait.
         shard.env.yield_now().await;
         let start = self.remaining.start;
-        let end = self.remaining.end.min(start + STEP_BYTES);
+        let end = self.remaining.end.min(start + self.step_bytes);
         self.remaining.start = end;
         let sources = self.sources.iter_mut();
         let taken = join_all(sources.map(|it| shard.within(timeout_ms, it.take(end)))).await;

@@ -68,13 +68,14 @@ pub(crate) struct Source<E: Env> {
 }
 
 impl<E: Env> Source<E> {
-    /// Requests the part of `range` that lies within `block`.
+    /// Requests the part of `range` that lies within `block`. The holder charges `user`, if any.
     pub(crate) async fn open(
         shard: &Shard<E>,
         holder: &ReplicaTarget,
         block: Block,
         range: Range<u64>,
         purpose: ReadPurpose,
+        user: Option<&str>,
     ) -> Result<Self, Fault> {
         let identity = shard.identity()?;
         let remaining = range.start.min(block.length)..range.end.min(block.length);
@@ -83,7 +84,7 @@ impl<E: Env> Source<E> {
             block,
             offset: remaining.start,
             length: remaining.end - remaining.start,
-            token: Default::default(),
+            token: user.map(hadal_token::unsigned).unwrap_or_default(),
             trace: None,
             purpose,
         };
@@ -235,7 +236,14 @@ pub(crate) async fn serve_own_member<E: Env>(shard: Rc<Shard<E>>, request: Membe
         role: Role::Datanode,
         name: shard.config.name.clone(),
     };
-    let opened = read::open(&shard, &caller, &request.header, CachePolicy::ShortReads).await;
+    let opened = read::open(
+        &shard,
+        &caller,
+        None,
+        &request.header,
+        CachePolicy::ShortReads,
+    )
+    .await;
     let mut read = match opened {
         Ok(read) => read,
         Err(fault) => return drop(request.reply.try_send(Err(fault))),

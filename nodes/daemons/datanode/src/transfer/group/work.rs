@@ -131,7 +131,7 @@ impl<E: Env> Worker<'_, E> {
         let range = 0..group.member(group.policy.data()).length;
         let timeout_ms = shard.config.stream_timeout_ms;
         let mut reads =
-            Lockstep::<E>::open(shard, plan, pass, range, self.purpose, timeout_ms).await?;
+            Lockstep::<E>::open(shard, plan, pass, range, self.purpose, None, timeout_ms).await?;
         let siblings = reads.fingerprints();
         let model_of = |index: u8| {
             let recorded = work.verification.of(index);
