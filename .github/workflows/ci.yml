@@ -58,7 +58,7 @@ jobs:
         steps:
           - deny sweeps planted upgrades previous_release suites programs import
           - crates fuzz ranger_engine operator benchmarks comparison
-          - large_cluster large_ui
+          - large_cluster large_ui fairness
           - faults faults_kerberos soak addresses packages image
           - seed_loops combinations combinations_hdfs
           - events events_hdfs

@@ -172,6 +172,11 @@ impl Cluster {
         &self.nodes
     }
 
+    /// The clients' configuration.
+    pub(crate) fn config(&self) -> &Config {
+        &self.config
+    }
+
     /// Adds DataNodes until there are `datanodes` in total.
     pub(crate) fn grow(&mut self, datanodes: u16) -> Result<()> {
         self.nodes.grow(datanodes);

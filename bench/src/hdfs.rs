@@ -7,7 +7,7 @@
 
 pub(crate) mod apache;
 mod block_reports;
-mod disks;
+pub(crate) mod disks;
 pub mod import;
 pub(crate) mod java;
 mod plan;

@@ -22,7 +22,7 @@ mod outages;
 mod probe;
 mod recorder;
 mod results;
-mod rpc;
+pub(crate) mod rpc;
 mod servers;
 mod testbed;
 mod timeline;

@@ -36,6 +36,7 @@ pub mod idle_peers;
 pub mod image;
 pub mod large_cluster;
 pub mod large_namespace;
+pub mod large_trees;
 pub mod load;
 pub mod memory;
 pub mod namespace;

@@ -8,8 +8,8 @@ use hadal_bench::report::{BenchmarkResult, Document};
 use hadal_bench::settings::{Settings, normalize};
 use hadal_bench::{
     backends, background, block_report, compare, cores, curves, disk, edits, failover, fairness,
-    flush, goals, hdfs, idle_peers, image, memory, namespace, network, pipeline, quic, ranger,
-    recovery, replicas, restart, s3, small_files, snapshots,
+    flush, goals, hdfs, idle_peers, image, large_trees, memory, namespace, network, pipeline, quic,
+    ranger, recovery, replicas, restart, s3, small_files, snapshots,
 };
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -67,7 +67,7 @@ enum Benchmark {
     Failover,
     /// Impact on other clients when one user runs counts, listings, renames and deletes on very
     /// large trees.
-    Fairness,
+    LargeTrees,
     /// The life of a snapshot of a very large directory, and its impact on other clients.
     Snapshots,
     /// Appending records with a flush after each one.
@@ -134,6 +134,9 @@ enum BenchCommand {
         #[arg(long, conflicts_with = "hdfs")]
         allow_slow: bool,
     },
+    /// Run one user's careless jobs against nodes with 512 MiB, and write a report to `--out`. Fails
+    /// if a node or another user is harmed. Requires root, a C compiler and libfuse3.
+    Fairness,
     /// Compare disk I/O on threads with io_uring, and write a report to `--out`.
     Backends,
     /// Compare the S3 gateway with SeaweedFS and MinIO, and write a report to `--out`. Requires
@@ -201,7 +204,7 @@ fn measure(benchmark: Benchmark, settings: &Settings) -> Result<BenchmarkResult>
         Benchmark::Restart => restart::run(settings),
         Benchmark::Memory => memory::run(settings),
         Benchmark::Failover => failover::run(settings),
-        Benchmark::Fairness => fairness::run(settings),
+        Benchmark::LargeTrees => large_trees::run(settings),
         Benchmark::Snapshots => snapshots::run(settings),
         Benchmark::Flush => flush::run(settings),
         Benchmark::Recovery => recovery::run(settings),
@@ -226,7 +229,7 @@ const ALL: [Benchmark; 20] = [
     Benchmark::Replicas,
     Benchmark::IdlePeers,
     Benchmark::Failover,
-    Benchmark::Fairness,
+    Benchmark::LargeTrees,
     Benchmark::Snapshots,
     Benchmark::Flush,
     Benchmark::Recovery,
@@ -365,6 +368,23 @@ fn run_backends(options: &Options, command: &str) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
+fn run_fairness(options: &Options, command: &str) -> Result<ExitCode> {
+    let environment = print_environment(options);
+    let (report, has_passed) = fairness::run(&options.settings)?;
+    // A partial run must not overwrite the published page.
+    if options.settings.operations.is_empty() {
+        let page = page(
+            "One careless job on a shared cluster",
+            command,
+            &environment,
+            &report,
+        );
+        std::fs::create_dir_all(&options.out)?;
+        std::fs::write(options.out.join("fairness.md"), page)?;
+    }
+    Ok(ExitCode::from(if has_passed { 0 } else { FAILED }))
+}
+
 fn run_s3(options: &Options, command: String) -> Result<ExitCode> {
     let settings = &options.settings;
     let environment = print_environment(options);
@@ -461,6 +481,7 @@ fn run(arguments: &Arguments, command: String) -> Result<ExitCode> {
     hadal_launcher::apply_disk_backend(&hadal_config::load(None, std::env::vars(), &[])?.config);
     match &arguments.benchmark {
         BenchCommand::Backends => run_backends(&arguments.options, &command),
+        BenchCommand::Fairness => run_fairness(&arguments.options, &command),
         BenchCommand::S3 => run_s3(&arguments.options, command),
         BenchCommand::One(benchmark) => run_benchmarks(&[*benchmark], &arguments.options, command),
         BenchCommand::All => run_benchmarks(&ALL, &arguments.options, command),

@@ -41,13 +41,13 @@ pub struct Settings {
     /// files (failover, snapshots, import, s3).
     #[arg(long, global = true)]
     pub files: Option<usize>,
-    /// Calls per second of the clients whose latency is measured (fairness, snapshots).
+    /// Calls per second of the clients whose latency is measured (large-trees, snapshots).
     #[arg(long, global = true)]
     pub rate: Option<f64>,
     /// What to run. For namespace: mkdirs, create, open, fileStatus, rename or delete. For hdfs:
     /// workload names. For network: cpu or links. For snapshots: flat (the default) or tree.
     /// For backends: benchmark names. For large-cluster: event names. For s3: 4KiB, 1MiB, 256MiB or
-    /// list.
+    /// list. For fairness: jobs, protocols, 2-shards or 8-shards.
     #[arg(long = "op", global = true, value_name = "OP", value_delimiter = ',')]
     pub operations: Vec<String>,
     /// Blocks per storage to measure, one value per row (block-report), or in total (large-cluster).

@@ -38,7 +38,7 @@ impl Cluster {
         self.client(&self.superuser()?, true)
     }
 
-    fn client(&self, identity: &Identity, local_reads: bool) -> Result<Dfs> {
+    pub(crate) fn client(&self, identity: &Identity, local_reads: bool) -> Result<Dfs> {
         let client = &self.config.client;
         let namenodes = self.config.cluster.namenodes.iter();
         let mut options =

@@ -2,7 +2,7 @@
 
 use super::java::SOURCES;
 use crate::hosts::{Host, finish};
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use rustix::fs::{Advice, fadvise, getxattr, syncfs};
 use serde::{Deserialize, Serialize};
 use std::ffi::OsStr;
@@ -11,6 +11,7 @@ use std::io;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::time::Duration;
 
 /// The transfer rate of a modeled disk.
 pub(super) const BYTES_PER_SECOND: f64 = 200e6;
@@ -18,10 +19,10 @@ pub(super) const BYTES_PER_SECOND: f64 = 200e6;
 pub(super) const DIRTY_BYTES_MAX: u64 = 256 << 20;
 
 /// A shell script that undoes a change to the machine. It runs on drop, or when this process dies.
-pub(super) struct Undo(Child);
+pub(crate) struct Undo(Child);
 
 impl Undo {
-    fn new(script: &str, argument: impl AsRef<OsStr>) -> Result<Self> {
+    pub(crate) fn new(script: &str, argument: impl AsRef<OsStr>) -> Result<Self> {
         let mut shell = Command::new("sh");
         shell
             .args(["-c", &format!("read -r _; {script}"), "sh"])
@@ -68,19 +69,23 @@ pub(super) struct DiskWork {
 }
 
 /// One modeled spinning disk with ext4 for each DataNode host. The model is `hdfs/spindle.c`.
-pub(super) struct Spindles {
+pub(crate) struct Spindles {
     dir: PathBuf,
     mounts: Vec<Undo>,
 }
 
 impl Spindles {
     pub(super) fn create(dir: &Path) -> Result<Self> {
+        Self::with_speed(dir, BYTES_PER_SECOND)
+    }
+
+    pub(crate) fn with_speed(dir: &Path, bytes_per_second: f64) -> Result<Self> {
         let program = dir.join("spindle");
         let mut compiler = Command::new("cc");
         compiler
             .current_dir(SOURCES)
             .args(["-O2", "-I/usr/include/fuse3", "spindle.c", "-lfuse3"])
-            .arg(format!("-DBYTES_PER_SECOND={BYTES_PER_SECOND}"));
+            .arg(format!("-DBYTES_PER_SECOND={bytes_per_second}"));
         finish(compiler.arg("-o").arg(&program))
             .context("cannot build the model of a spinning disk: install gcc and libfuse3-dev")?;
         let mut spindles = Self {
@@ -144,19 +149,38 @@ impl Spindles {
 
     /// Creates a volume for a system's DataNode, and returns its entry for the list of volumes. The
     /// storage type keeps all files off it, except those with the policy `COLD`.
-    pub(super) fn volume(&self, system: &str, host: Host) -> Result<String> {
+    pub(crate) fn volume(&self, system: &str, host: Host) -> Result<String> {
         let dir = self.mount(host).join(system);
         fs::create_dir_all(&dir)?;
         Ok(format!("[ARCHIVE]{}", dir.display()))
+    }
+
+    /// Waits until the disks transfer nothing but the DataNodes' probes.
+    pub(crate) fn wait_until_idle(&self) -> Result<()> {
+        let mut before = 0;
+        for _ in 0..300 {
+            let bytes: u64 = self.settled_work()?.iter().map(|it| it.bytes).sum();
+            if bytes - before < 512 << 10 {
+                return Ok(());
+            }
+            before = bytes;
+            std::thread::sleep(Duration::from_millis(200));
+        }
+        bail!("the disks are still busy after a minute")
+    }
+
+    /// Drops the disks' clean file data from the page cache.
+    pub(crate) fn evict(&self) -> io::Result<()> {
+        Host::SERVERS
+            .into_iter()
+            .try_for_each(|host| evict(&self.mount(host)))
     }
 
     /// Runs `work` with no file data in the page cache. Also returns what all the disks did for it,
     /// including the writeback that it left behind.
     pub(super) fn observe<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<(T, DiskWork)> {
         let before = self.settled_work()?;
-        for host in Host::SERVERS {
-            evict(&self.mount(host))?;
-        }
+        self.evict()?;
         let result = work()?;
         let mut total = DiskWork::default();
         for (now, before) in self.settled_work()?.iter().zip(before) {

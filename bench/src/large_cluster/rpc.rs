@@ -20,11 +20,11 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A client with one connection and one call at a time. Like Hadoop's, it retries a call with the
 /// same ID, and tries the other NameNode if it loses the connection or reaches a standby.
-pub(super) struct Rpc {
+pub(crate) struct Rpc {
     namenodes: [SocketAddr; 2],
     /// The NameNode that served the last call.
     pub(super) current: usize,
-    pub(super) id: u64,
+    pub(crate) id: u64,
     user: String,
     retry_pause: Duration,
     calls: i32,
@@ -32,7 +32,7 @@ pub(super) struct Rpc {
 }
 
 impl Rpc {
-    pub(super) fn new(namenodes: [SocketAddr; 2], user: &str, retry_pause: Duration) -> Self {
+    pub(crate) fn new(namenodes: [SocketAddr; 2], user: &str, retry_pause: Duration) -> Self {
         static CLIENTS: AtomicU64 = AtomicU64::new(1);
         let id = CLIENTS.fetch_add(1, Ordering::Relaxed);
         Self {
@@ -46,7 +46,7 @@ impl Rpc {
         }
     }
 
-    pub(super) async fn call<R: Message + Default>(
+    pub(crate) async fn call<R: Message + Default>(
         &mut self,
         method: &str,
         request: impl Message,
