@@ -88,6 +88,10 @@ pub(crate) struct DiskCell {
     state: RefCell<DiskState>,
     /// Counts completed operations and crashes, the only events that change the medium's contents.
     changes: Cell<u64>,
+    /// Nonzero after [`SimDisk::serialize`].
+    ns_per_byte: Cell<u64>,
+    /// When the serialized transfers so far will have ended.
+    idle_at: Cell<u64>,
 }
 
 impl DiskCell {
@@ -97,6 +101,8 @@ impl DiskCell {
             number,
             state: RefCell::new(DiskState::new(config, rng)),
             changes: Cell::new(0),
+            ns_per_byte: Cell::new(0),
+            idle_at: Cell::new(0),
         })
     }
 
@@ -174,6 +180,30 @@ impl SimDisk {
         }
     }
 
+    /// Makes transfers queue for the device, so that they slow each other down. Reads always miss
+    /// the page cache, and cached writes reach the device only in [`File::write_back`].
+    pub fn serialize(&self, ns_per_byte: u64) {
+        self.cell.ns_per_byte.set(ns_per_byte);
+    }
+
+    /// Queues a request's transfer, and returns the nanoseconds until it ends.
+    fn occupy(&self, request: &Request) -> u64 {
+        let bytes = match request {
+            Request::Read { range, .. } => range.len() as u64,
+            Request::Write {
+                write,
+                direct: true,
+                ..
+            } => write.length,
+            Request::WriteBack { bytes } => *bytes,
+            _ => return 0,
+        };
+        let (cell, now) = (&self.cell, self.shared.now.get());
+        cell.idle_at
+            .update(|it| it.max(now) + bytes * cell.ns_per_byte.get());
+        cell.idle_at.get() - now
+    }
+
     /// Submits an operation and waits for its result. Never returns if the calling process has
     /// exited.
     async fn perform_op(&self, path: &Path, request: Request, buf: Option<SimBuf>) -> Outcome {
@@ -192,6 +222,7 @@ impl SimDisk {
                     .collect()
             },
         );
+        let queued = self.occupy(&request);
         let (op, delay) = self.cell.state.borrow_mut().submit(
             self.node,
             self.incarnation,
@@ -200,7 +231,7 @@ impl SimDisk {
             buf,
         );
         self.shared.arm_in(
-            delay,
+            delay.saturating_add(queued),
             Fire::Disk {
                 cell: Rc::clone(&self.cell),
                 op,
@@ -580,7 +611,17 @@ impl File for SimFile {
 
     /// Returns a random result, because the kernel can evict pages at any time.
     fn is_cached(&self, _: Range<u64>) -> bool {
-        self.disk.cell.state.borrow_mut().rng.chance(2, 3)
+        self.disk.cell.ns_per_byte.get() == 0 && self.disk.cell.state.borrow_mut().rng.chance(2, 3)
+    }
+
+    async fn write_back(&self, range: Range<u64>) -> Result<(), DiskError> {
+        if self.disk.cell.ns_per_byte.get() == 0 {
+            return Ok(());
+        }
+        let bytes = range.end - range.start;
+        self.disk
+            .done(&self.path, Request::WriteBack { bytes })
+            .await
     }
 
     async fn truncate(&self, length: u64) -> Result<(), DiskError> {

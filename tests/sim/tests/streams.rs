@@ -4,6 +4,7 @@
 mod access_control;
 mod damage;
 mod dials;
+mod disk_turns;
 mod first_block;
 mod hot_swap;
 mod identity;

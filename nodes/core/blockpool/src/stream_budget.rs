@@ -164,6 +164,12 @@ impl<T> StreamBudget<T> {
         self.shares = shares;
     }
 
+    /// Returns the weight that the operator has given a user, or the default.
+    #[must_use]
+    pub fn weight(&self, user: &str) -> u16 {
+        self.shares.get(user).weight
+    }
+
     /// Returns the number of open streams.
     #[must_use]
     pub fn streams(&self) -> u32 {

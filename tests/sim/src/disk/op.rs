@@ -63,6 +63,10 @@ pub(super) enum Request {
         direct: bool,
         dsync: bool,
     },
+    /// Takes time, but changes nothing.
+    WriteBack {
+        bytes: u64,
+    },
     SyncData {
         inode: u64,
     },
@@ -95,7 +99,7 @@ impl Request {
             | Self::Length { .. } => DiskOp::Directory,
             Self::Rename { .. } => DiskOp::Rename,
             Self::RemoveFile { .. } | Self::RemoveDirAll { .. } => DiskOp::Remove,
-            Self::SyncDir { .. } | Self::SyncData { .. } => DiskOp::Sync,
+            Self::SyncDir { .. } | Self::WriteBack { .. } | Self::SyncData { .. } => DiskOp::Sync,
             Self::Lock { .. } => DiskOp::Lock,
             Self::Read { .. } => DiskOp::Read,
             Self::Write { .. } => DiskOp::Write,

@@ -173,6 +173,7 @@ impl DiskState {
                 }))
             }
             Request::Lock { path } => self.lock(&clean(&path), owner),
+            Request::WriteBack { .. } => Ok(Reply::Done),
             Request::Length { inode } => Ok(Reply::Length(self.inode(inode)?.live.length())),
             other => {
                 match fault {

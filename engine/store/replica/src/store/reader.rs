@@ -270,11 +270,13 @@ impl<D: Disk> ReplicaReader<D> {
     #[must_use]
     pub fn needs_turn(&self) -> bool {
         let group = self.geometry.group as u64;
-        let part = self.position..self.end.min((self.position / group + 1) * group);
+        let length = self.part_max.unwrap_or(group - self.position % group);
+        let part = self.position..self.end.min(self.position + length);
+        let is_direct = self.access == Access::Direct && self.part_max.is_none();
         self.turns.is_none()
             && self.prefetch.is_none()
             && !part.is_empty()
-            && (self.access == Access::Direct || !self.source.is_cached(part))
+            && (is_direct || !self.source.is_cached(part))
     }
 
     /// Limits parts to about `bytes`, for a caller that is short of memory. Meanwhile, only the kernel

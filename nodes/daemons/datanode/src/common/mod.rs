@@ -3,10 +3,12 @@
 pub(crate) mod activity;
 pub(crate) mod background;
 pub(crate) mod balance;
+pub(crate) mod disk_queue;
 pub(crate) mod eviction;
 pub(crate) mod links;
 pub(crate) mod streams;
 pub(crate) mod tokens;
+pub(crate) mod usage;
 
 use crate::config::DatanodeConfig;
 use activity::Activity;
@@ -23,6 +25,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use streams::Streams;
 use tokens::Keys;
+use usage::Usage;
 
 /// The maximum number of concurrent transfers requested by NameNodes, per data directory.
 /// Additional transfers wait. Their number is bounded by the NameNode's limit on outstanding
@@ -52,6 +55,7 @@ pub(crate) struct Common {
     pub(crate) moves: Counter,
     pub(crate) balance: Arc<BalanceBudget>,
     pub(crate) background: Arc<Background>,
+    pub(crate) usage: Arc<Usage>,
     pub(crate) keys: Keys,
     pub(crate) activity: Activity,
     /// This nameservice's volumes that have not been loaded yet, and so may hold any replica.
@@ -82,6 +86,7 @@ impl Common {
             moves: Counter::default(),
             balance: Arc::new(BalanceBudget::new(config.balance_bytes_per_s)),
             background: Arc::new(Background::new(config.background_percent)),
+            usage: Arc::default(),
             keys: Keys::new(config.block_tokens),
             activity: Activity::default(),
             loading_volumes: Counter::default(),
@@ -109,6 +114,7 @@ impl Common {
             moves: self.moves.clone(),
             balance: Arc::clone(&self.balance),
             background: Arc::clone(&self.background),
+            usage: Arc::clone(&self.usage),
             keys: Keys::new(config.block_tokens),
             activity: Activity::default(),
             loading_volumes: Counter::default(),

@@ -1,5 +1,6 @@
 //! Charges streams and their memory to users, on all shards. [`StreamBudget`] makes the decisions.
 
+use super::usage::{Meter, Usage};
 use crate::config::DatanodeConfig;
 use async_channel::Sender;
 use hadal_blockpool::stream_budget::{Charge, Rank, StreamBudget, User};
@@ -67,11 +68,11 @@ impl Streams {
         Ok(self.lease(user, charge))
     }
 
-    pub(crate) fn admit(&self, owner: &Owner) -> Result<Stream, Shortage> {
+    pub(crate) fn admit(&self, owner: &Owner, usage: &Usage) -> Result<Stream, Shortage> {
         let charge = self.budget().admit_stream(&owner.user)?;
         Ok(Stream {
             slot: self.lease(owner.user.clone(), charge),
-            host: owner.host,
+            meter: usage.open(&owner.user, owner.host),
         })
     }
 
@@ -118,16 +119,12 @@ impl Drop for Lease {
 /// An admitted block stream. See [`StreamBudget`] for the kinds of memory that it can ask for.
 pub(crate) struct Stream {
     slot: Lease,
-    host: Option<IpAddr>,
+    pub(crate) meter: Arc<Meter>,
 }
 
 impl Stream {
     pub(crate) fn user(&self) -> &User {
         &self.slot.user
-    }
-
-    pub(crate) fn host(&self) -> Option<IpAddr> {
-        self.host
     }
 
     pub(crate) fn is_internal(&self) -> bool {

@@ -4,7 +4,7 @@ use super::BlockPoolService;
 use hadal_admission::front_ends;
 use hadal_blockpool::sharing::merge_shares;
 use hadal_env::Env;
-use hadal_proto::sharing::{NodeUsage, Shortage, StreamUsage, UserShares};
+use hadal_proto::sharing::{NodeUsage, Shortage, UserShares};
 
 /// Handles new shares from this nameservice's active NameNode.
 pub(super) fn handle_shares<E: Env>(service: &BlockPoolService<E>, shares: UserShares) {
@@ -32,14 +32,9 @@ pub(super) fn usage<E: Env>(service: &BlockPoolService<E>) -> NodeUsage {
         .recent_usage
         .borrow_mut();
     NodeUsage {
-        rows: recent.update(service.env.now(), take_usage(service)),
+        rows: recent.update(service.env.now(), service.common.usage.take()),
         shortages: [shortages(service), front_ends::shortages()].concat(),
     }
-}
-
-/// Returns the streams that are open now, and the traffic since the last call.
-fn take_usage<E: Env>(_service: &BlockPoolService<E>) -> Vec<StreamUsage> {
-    Vec::new()
 }
 
 /// Returns what this DataNode is short of.

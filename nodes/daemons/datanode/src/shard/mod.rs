@@ -10,6 +10,7 @@ pub(crate) mod fingerprints;
 pub(crate) mod hangs;
 pub(crate) mod jobs;
 pub(crate) mod notice;
+pub(crate) mod pacing;
 pub(crate) mod pools;
 pub(crate) mod scanner;
 pub(crate) mod short_circuit;
@@ -445,7 +446,11 @@ impl<E: Env> Shard<E> {
         if self.eviction.is_shutting_down() {
             return Err(self.eviction.fault(&self.config.name));
         }
-        let admitted = self.common.streams.admit(&owner).map(Rc::new);
+        let admitted = self
+            .common
+            .streams
+            .admit(&owner, &self.common.usage)
+            .map(Rc::new);
         admitted.map_err(|shortage| self.refuse(&owner.user, &shortage))
     }
 

@@ -6,7 +6,7 @@ use hadal_env::{Address, Env};
 use hadal_proto::client::ReplicaTarget;
 use hadal_proto::transfer::ack_timeout_step_ms;
 use hadal_proto::{Fault, FaultClass};
-use hadal_types::BlockId;
+use hadal_types::{BlockId, Tick};
 use std::fmt;
 use std::future::Future;
 
@@ -43,6 +43,12 @@ impl<E: Env> Shard<E> {
     /// node is dead.
     pub(crate) fn work_timeout_ms(&self) -> u64 {
         (self.config.stream_timeout_ms / 2).max(1)
+    }
+
+    /// Returns until when a writer may wait for its turn on a disk. A frame can wait twice, and must
+    /// still be acknowledged in time, or the pipeline would drop this node.
+    pub(crate) fn turn_deadline(&self) -> Tick {
+        self.env.now().after_ms(self.config.stream_timeout_ms / 4)
     }
 
     /// Returns how long a failed stream may take to finish its disk work. This is less than the

@@ -8,6 +8,7 @@ use super::read_memory::ReadMemory;
 use crate::common::streams::Stream;
 use crate::error::fault_of;
 use crate::shard::Shard;
+use crate::shard::pacing::{StreamPacer, next_in_turn};
 use bytes::Bytes;
 use hadal_env::{DiskHealth, Env};
 use hadal_proto::transfer::{BlockChecksum, BlockChecksumKind};
@@ -55,7 +56,18 @@ async fn stored_checksum<E: Env>(
     let memory = ReadMemory::new(stream, block.length);
     reader.limit_parts(memory.part_max);
     let mut checksum = PrefixChecksum::new(block, kind, reader.writer_crc())?;
-    while let Some(part) = reader.next().await.map_err(|error| fault_of(&error))? {
+    let pacer = StreamPacer::for_reader(shard, stream, &mut reader);
+    loop {
+        let part = shard
+            .within(
+                shard.work_timeout_ms(),
+                next_in_turn(pacer.as_deref(), &mut reader),
+            )
+            .await;
+        let part = part.ok_or_else(|| shard.busy(block))?;
+        let Some(part) = part.map_err(|error| fault_of(&error))? else {
+            break;
+        };
         if let Err(fault) = checksum.update(&part, reader.bytes_per_checksum()) {
             shard.check_replica(block.id).await;
             return Err(fault);

@@ -8,6 +8,7 @@ use super::stages::first;
 use crate::common::streams::{Lease, Owner, Stream};
 use crate::common::tokens::{check_read_limit, require_datanode};
 use crate::error::fault_of;
+use crate::shard::pacing::{StreamPacer, next_in_turn};
 use crate::shard::{Shard, VolumeDisk, scanner};
 use async_channel::Receiver;
 use bytes::Bytes;
@@ -160,9 +161,14 @@ pub struct BlockRead<E: Env> {
     started: Tick,
     stream: Rc<Stream>,
     memory: ReadMemory,
+    pacer: Option<Rc<StreamPacer<E>>>,
     _span: tracing::Span,
 }
 
+#[expect(
+    clippy::large_enum_variant,
+    reason = "nearly all reads are of stored replicas"
+)]
 enum Reader<E: Env> {
     Stored(ReplicaReader<VolumeDisk<E>>, StorageUuid),
     Decoded(Box<DecodedRead<E>>),
@@ -203,6 +209,7 @@ impl<E: Env> BlockRead<E> {
 
     fn count_bytes(&self, bytes: u64) {
         self.shard.activity.update(|it| it.bytes_read += bytes);
+        self.stream.meter.add_read(bytes);
     }
 
     async fn next_whole_chunks(&mut self) -> Result<Option<ReadPart>, Fault> {
@@ -214,7 +221,13 @@ impl<E: Env> BlockRead<E> {
         if let Some(class) = background_class(self.purpose) {
             return Box::pin(next_in_background(shard, block, class, storage, reader)).await;
         }
-        let fault = match step(shard, block, reader.next()).await {
+        let part = step(
+            shard,
+            block,
+            pin!(next_in_turn(self.pacer.as_deref(), reader)),
+        )
+        .await;
+        let fault = match part {
             Err(fault) if self.purpose == ReadPurpose::Client => fault,
             outcome => return outcome,
         };
@@ -284,6 +297,11 @@ impl<E: Env> BlockRead<E> {
         let Reader::Stored(reader, _) = &mut self.reader else {
             return Ok(None);
         };
+        // On a spinning disk, this reads ahead, which takes its own turns.
+        let _turn = self
+            .pacer
+            .as_ref()
+            .map(|it| it.bypass(self.shard.env.now()));
         match step(&self.shard, self.block, reader.next_cached()).await {
             Err(_) if may_be_converted(&self.shard, self.block) => Ok(None),
             outcome => Ok(outcome?.inspect(|it| self.count_bytes(it.range.end - it.range.start))),
@@ -439,7 +457,7 @@ pub(crate) async fn open_with<E: Env>(
     check_read_limit(&header.token, block.id, offset)?;
     let length = header.length.min(limit - offset);
     let stored = open_stored(shard, header, length, policy).await;
-    let (mut reply, reader) = match stored {
+    let (mut reply, mut reader) = match stored {
         Err(fault) if purpose == ReadPurpose::Client => {
             let open = Box::pin(DecodedRead::open_converted(
                 shard, &stream, block, offset, length, None,
@@ -453,6 +471,10 @@ pub(crate) async fn open_with<E: Env>(
     reply.end = reply.end.min(limit);
     reply.visible_length = reply.visible_length.min(limit);
     let mut read = BlockRead {
+        pacer: match &mut reader {
+            Reader::Stored(reader, _) => StreamPacer::for_reader(shard, &stream, reader),
+            Reader::Decoded(_) => None,
+        },
         memory: ReadMemory::new(&stream, reply.end.saturating_sub(reply.start)),
         reply,
         shard: Rc::clone(shard),

@@ -15,6 +15,7 @@ use crate::common::CounterGuard;
 use crate::common::streams::{Owner, Stream};
 use crate::common::tokens::{check_pipeline, require_datanode};
 use crate::error::fault_of;
+use crate::shard::pacing::StreamPacer;
 use crate::shard::{Shard, VolumeDisk};
 use futures_util::FutureExt;
 use futures_util::future::{Either, select};
@@ -163,7 +164,8 @@ async fn receive_block<E: Env>(
     let (syncs, slow_ms) = (header.sync_on_close, shard.config.slow_write_ms);
     let receiver = BlockReceiver::new(header.block, next_node, syncs, slow_ms);
     let _striped = (header.block.id.is_grouped()).then(|| shard.striped_writers.count());
-    let stages = Stages::new(shard, header, &stream, receiver, &writer);
+    let pacer = StreamPacer::for_writer(shard, &stream, &mut writer);
+    let stages = Stages::new(shard, header, &stream, pacer.as_deref(), receiver, &writer);
     let (mut sender, mut next_acks) = downstream
         .map(|next| (next.sender, (next.acks, next.address)))
         .unzip();
@@ -191,7 +193,16 @@ async fn receive_block<E: Env>(
     let durably = stages.receiver.borrow().syncs_at_end();
     let (owner, request) = (Rc::clone(shard), header.clone());
     let running = stages.running.take();
-    let finalized = async move { finalize(&owner, &request, writer, running, durably).await };
+    let closer = pacer.clone();
+    let finalized = async move {
+        let _turn = match &closer {
+            Some(pacer) if pacer.is_contended() => {
+                Some(Box::pin(pacer.closing_turn(&mut writer)).await)
+            }
+            pacer => pacer.as_ref().map(|it| it.bypass(owner.env.now())),
+        };
+        finalize(&owner, &request, writer, running, durably).await
+    };
     shard.detach_on(hang, finalized).await??;
     stages.receiver.borrow_mut().handle_finalized();
     stages

@@ -17,10 +17,12 @@ use super::upstream::{AckSink, Arrival, FrameSource};
 use super::write_memory::WriteMemory;
 use crate::common::streams::Stream;
 use crate::error::fault_of;
+use crate::shard::pacing::StreamPacer;
 use crate::shard::timeouts::{ERROR_ACK_WAIT_MS, addresses_of};
 use crate::shard::{NetConn, Shard, VolumeDisk, fingerprints};
 use futures_util::FutureExt;
 use futures_util::future::{Either, FusedFuture, LocalBoxFuture, poll_immediate, select};
+use hadal_blockpool::disk_turns::TurnKind;
 use hadal_blockpool::fingerprints::RunningCrc;
 use hadal_blockpool::flushes::{Flushes, Upkeep};
 use hadal_blockpool::receiver::{Durability, Work, durability_of};
@@ -72,6 +74,7 @@ pub(super) struct Stages<'a, E: Env> {
     shard: &'a Shard<E>,
     header: &'a WriteBlock,
     stream: &'a Stream,
+    pacer: Option<&'a StreamPacer<E>>,
     pub(super) receiver: RefCell<BlockReceiver>,
     /// The CRC of the data so far, if this is an internal block.
     pub(super) running: RefCell<Option<Box<RunningCrc>>>,
@@ -87,6 +90,7 @@ impl<'a, E: Env> Stages<'a, E> {
         shard: &'a Shard<E>,
         header: &'a WriteBlock,
         stream: &'a Stream,
+        pacer: Option<&'a StreamPacer<E>>,
         receiver: BlockReceiver,
         writer: &ReplicaWriter<VolumeDisk<E>>,
     ) -> Self {
@@ -95,6 +99,7 @@ impl<'a, E: Env> Stages<'a, E> {
             shard,
             header,
             stream,
+            pacer,
             receiver: RefCell::new(receiver),
             running: RefCell::new(fingerprints::begin(&info)),
             is_interrupted: Cell::new(false),
@@ -201,7 +206,9 @@ impl<'a, E: Env> Stages<'a, E> {
             if !is_copy(self.header) {
                 shard.common.background.handle_client(arrived);
             }
+            let turn = self.pacer.map(|it| it.bypass(arrived));
             self.store(to.writer, &mut frame, next.is_some()).await?;
+            drop(turn);
             if !to.memory.may_keep(|| to.writer.buffer_bytes()) {
                 Box::pin(self.upkeep(to.writer, Upkeep::Rest)).await?;
             }
@@ -239,12 +246,24 @@ impl<'a, E: Env> Stages<'a, E> {
                 _ => None,
             };
             if let Some(durability) = to.flushes.handle_stored(stored, wanted, following) {
+                let _turn = match self.pacer.filter(|_| durability == Durability::Synced) {
+                    Some(pacer) if pacer.is_contended() => {
+                        let mut turn = Box::pin(pacer.turn(TurnKind::Short, shard.turn_deadline()));
+                        Some(self.wait(&mut to, turn.as_mut()).await?)
+                    }
+                    pacer => pacer.map(|it| it.bypass(stored)),
+                };
                 let busy_ms = stored.ms_since(arrived) + self.flush(to.writer, durability).await?;
                 self.receiver
                     .borrow_mut()
                     .handle_done(head.sequence, busy_ms);
             }
             to.flushes.handle_ready(env.now());
+            if let Some(pacer) = self.pacer
+                && let Some(groups) = pacer.due_groups(to.writer)
+            {
+                Box::pin(self.write_back(&mut to, pacer, groups)).await?;
+            }
             if Planted::ShowUnacked.is_on() {
                 self.visibility.extend_to(u64::MAX);
             }
@@ -259,6 +278,20 @@ impl<'a, E: Env> Stages<'a, E> {
         }
         self.has_forwarded_all.set(true);
         self.wait(&mut to, pin!(pending())).await
+    }
+
+    /// Moves deferred data to a contended disk. The frame has been forwarded by now, so the nodes of a
+    /// pipeline wait for their turns at the same time.
+    async fn write_back<'s>(
+        &'s self,
+        to: &mut Destination<'s, E>,
+        pacer: &StreamPacer<E>,
+        groups: u64,
+    ) -> Result<(), Stop> {
+        let _turn = self
+            .wait(to, pin!(pacer.bulk_turn(self.shard.turn_deadline())))
+            .await?;
+        Ok(to.writer.write_back(groups).await.map_err(failed_here)?)
     }
 
     fn refuse(&self, shortage: &Shortage) -> PipelineError {
@@ -350,6 +383,7 @@ impl<'a, E: Env> Stages<'a, E> {
             .map_err(failed_here)?;
         let bytes = u64::from(head.payload_length);
         shard.activity.update(|it| it.bytes_written += bytes);
+        self.stream.meter.add_written(bytes);
         if let Some(running) = self.running.borrow_mut().as_mut() {
             running.add(head.offset, bytes, aux);
         }

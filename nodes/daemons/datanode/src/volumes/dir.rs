@@ -1,5 +1,6 @@
 //! A disk, and a nameservice's data directory on it.
 
+use crate::common::disk_queue::DiskQueue;
 use crate::common::{Common, CounterGuard};
 use crate::config::{DatanodeConfig, volume_dir};
 use crate::error::RunError;
@@ -22,6 +23,7 @@ pub(crate) struct Device {
     /// Never reused, even if another disk takes this one's path.
     pub(crate) number: usize,
     pub(crate) watch: IoWatch,
+    pub(crate) queue: DiskQueue,
     /// Each shard holds a clone until it has released the write buffers of the closed disk.
     pub(crate) closing: Arc<()>,
     /// The [`Disk::file_system`] and the account of its space, once a volume has been opened.
