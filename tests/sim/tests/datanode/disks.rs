@@ -453,3 +453,35 @@ fn epoch_on_a_late_disk_counts() {
     host.wait(3);
     host.assert_first_namenode_is_ignored();
 }
+
+#[test]
+fn full_datanode_keeps_rollback_data_and_recovers_by_deleting() {
+    let host = Host::start(Plan::new(1));
+    host.fill();
+    let (disk, namenode) = (host.disk(), &host.scene.namenodes[0]);
+    disk.set_capacity(0);
+    let blocks: Vec<_> = (1..=4).map(|id| block(id, 1, 0)).collect();
+    let set_aside = Action::SetAside {
+        blocks: blocks[2..].to_vec(),
+        upgrade: TxId(5),
+    };
+    namenode.queue_command("dn1", 1, 1, set_aside);
+    host.wait(3);
+    assert_eq!(host.readable(), 4, "a full disk lost replicas");
+    host.restart();
+    host.wait(5);
+    host.assert_storages(2);
+    let used = disk.used();
+    namenode.queue_command("dn1", 1, 2, Action::Invalidate { blocks });
+    host.wait(10);
+    assert_eq!(host.readable(), 0);
+    assert!(disk.used() + 70_000 < used, "deleting freed no space");
+}
+
+#[test]
+#[cfg(planted_faults)]
+#[should_panic(expected = "a full disk lost replicas")]
+fn planted_failure_on_a_full_directory_is_detected() {
+    let _planted = hadal_types::plant(&[hadal_types::Planted::FailOnFullRename]);
+    full_datanode_keeps_rollback_data_and_recovers_by_deleting();
+}

@@ -1,6 +1,9 @@
 //! Tests in which the disk runs out of blocks, inodes and directory entries.
 
 use super::*;
+use crate::layout::geometry::SlotClass;
+use crate::store::upkeep::EXTENT_ROUNDS;
+use crate::volume::slot_lease::reserve_slot;
 use hadal_types::TxId;
 
 const UPGRADE: TxId = TxId(50);
@@ -138,5 +141,152 @@ fn startup_on_a_full_disk_survives_short_extents_and_corrupt_replicas() {
         let (store, _) = open(&disk, larger_extents).await;
         assert_eq!(read_all(&store, 1).await, Ok(content(1, 5_000)));
         assert!(disk.content("/d1/replicas/blk_2") == content(2, 40_001));
+    });
+}
+
+/// Leaves replicas 0, 4 and 8 with freed slots between them, on a disk with little room.
+async fn thinned_out(disk: &MemDisk) -> Store {
+    disk.set_room(300 << 10);
+    let store = open_buffered(disk, small(), PLENTY).await;
+    for n in 0..12 {
+        put(&store, n, 10, &content(n, 9_000), chunk(512)).await;
+    }
+    for n in (0..12).filter(|n| n % 4 != 0) {
+        drop(store.delete(id(n), gs(10)).await.unwrap());
+    }
+    store
+}
+
+#[test]
+fn deleted_small_replicas_make_room_for_a_large_one() {
+    let run = async |restarts: bool| {
+        let mut disk = MemDisk::default();
+        let mut store = thinned_out(&disk).await;
+        if restarts {
+            disk = disk.after_crash(Keep::Mask(0));
+            disk.set_room(300 << 10);
+            store = open(&disk, small()).await.0;
+        }
+        store.refresh_space().await;
+        assert!(store.volumes()[0].remaining <= 60 << 10);
+        upkeep(&store).await.unwrap();
+        store.refresh_space().await;
+        assert!(store.volumes()[0].remaining > 235 << 10);
+        put(&store, 20, 10, &content(20, 130 << 10), chunk(512)).await;
+    };
+    block_on(run(false));
+    block_on(run(true));
+}
+
+#[test]
+fn crash_while_holes_are_punched_and_reused_loses_nothing() {
+    let run = async |step| {
+        let disk = MemDisk::default();
+        let store = thinned_out(&disk).await;
+        disk.inject(step, Fault::Crash);
+        let work = async {
+            upkeep(&store).await?;
+            let mut writer = store.create_rbw(id(12), gs(10), chunk(512)).await?;
+            send(&mut writer, &content(12, 9_000), 0, 9_000).await?;
+            writer.finish(true).await
+        };
+        let is_done = work.await.is_ok();
+        let (store, report) = open(&disk.after_crash(Keep::Sectors(step)), small()).await;
+        assert!(report.corrupt.is_empty(), "{report:?}");
+        upkeep(&store).await.unwrap();
+        for n in 0..12 + u64::from(is_done) {
+            let expected = (n % 4 == 0).then(|| content(n, 9_000));
+            assert!(
+                read_all(&store, n).await.ok() == expected,
+                "step {step}, block {n}"
+            );
+        }
+        is_done
+    };
+    assert!((0..100).any(|step| block_on(run(step))));
+}
+
+#[test]
+fn reserved_slot_keeps_its_space_among_holes() {
+    block_on(async {
+        let disk = MemDisk::default();
+        let store = thinned_out(&disk).await;
+        upkeep(&store).await.unwrap();
+        let volume = store.find(id(0)).unwrap().volume.clone();
+        let reserved = reserve_slot(&volume, SlotClass(1)).await.unwrap();
+        upkeep(&store).await.unwrap();
+        drop(reserved);
+
+        let disk = disk.after_crash(Keep::Cached);
+        disk.inject(0, Fault::Exhausted);
+        let (store, _) = open(&disk, small()).await;
+        let volume = store.find(id(0)).unwrap().volume.clone();
+        let slot = reserve_slot(&volume, SlotClass(1)).await.unwrap().occupy();
+        let file = slot.file().await.unwrap();
+        volume
+            .write_bytes(file, &[0; 9_000], slot.offset())
+            .await
+            .unwrap();
+        assert!(reserve_slot(&volume, SlotClass(1)).await.is_err());
+    });
+}
+
+#[test]
+#[cfg(planted_faults)]
+#[should_panic(expected = "OutOfSpace")]
+fn planted_reuse_of_holes_is_detected() {
+    let _planted = hadal_types::plant(&[hadal_types::Planted::ReuseHoles]);
+    reserved_slot_keeps_its_space_among_holes();
+}
+
+#[test]
+fn ballast_is_spent_only_on_freeing_space_and_comes_back() {
+    block_on(async {
+        let disk = MemDisk::default();
+        let options = StoreOptions {
+            ballast_bytes: 8 << 10,
+            ..small()
+        };
+        let (store, _) = open(&disk, options).await;
+        let has_ballast = || disk.names("/d1").iter().any(|it| it == "ballast");
+        put(&store, 1, 10, &content(1, 5_000), chunk(512)).await;
+        upkeep(&store).await.unwrap();
+        let mut writer = store.create_rbw(id(2), gs(10), chunk(512)).await.unwrap();
+        disk.inject(0, Fault::FullEvenIfReserved);
+        assert!(
+            send(&mut writer, &content(2, 90_000), 0, 90_000)
+                .await
+                .is_err()
+        );
+        assert!(has_ballast());
+        disk.inject(0, Fault::FullEvenIfReserved);
+        drop(store.delete(id(1), gs(10)).await.unwrap());
+        assert!(!has_ballast());
+        for _ in 0..EXTENT_ROUNDS {
+            upkeep(&store).await.unwrap();
+        }
+        assert!(has_ballast());
+    });
+}
+
+#[test]
+fn writer_without_a_reservation_leaves_part_of_the_reserve() {
+    block_on(async {
+        let disk = MemDisk::default();
+        disk.set_room(2 << 20);
+        disk.put("/filler", vec![0; 1_800 << 10]);
+        let options = StoreOptions {
+            reserved_bytes: None,
+            ..small()
+        };
+        let (store, _) = open(&disk, options).await;
+        let mut writer = store.create_rbw(id(1), gs(10), chunk(512)).await.unwrap();
+        let (data, mut end) = (content(1, 300 << 10), 0);
+        while send(&mut writer, &data, end, end + 4_096).await.is_ok() {
+            writer.flush().await.unwrap();
+            end += 4_096;
+        }
+        writer.finish(true).await.unwrap();
+        assert!(store.volumes()[0].used < 220 << 10);
     });
 }

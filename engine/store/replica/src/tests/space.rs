@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::store::upkeep::EXTENT_ROUNDS;
+use hadal_env::Space;
 
 #[test]
 fn open_replica_takes_space_in_proportion_to_its_length() {
@@ -121,4 +122,67 @@ fn full_disk_during_the_move_to_own_files_leaves_nothing_behind() {
             assert_eq!(store.volumes()[0].used, 0, "{k}");
         }
     });
+}
+
+fn open_two(specs: &[VolumeSpec; 2]) -> Store {
+    let opened = Store::open(MemDisk::default(), specs.to_vec(), identity(), small());
+    block_on(opened).unwrap().0
+}
+
+fn space(capacity: u64, available: u64) -> Space {
+    Space {
+        capacity,
+        available,
+        free_inodes: None,
+    }
+}
+
+#[test]
+fn directories_on_one_file_system_are_counted_once() {
+    let mut specs = [volume(1), volume(2)];
+    specs[1].space = specs[0].space.sibling();
+    let store = open_two(&specs);
+    specs.iter().for_each(|it| it.space.set(space(1_000, 800)));
+    let totals = || {
+        let live = store.volumes().into_iter().filter(|it| it.failed.is_none());
+        live.fold((0, 0), |sum, it| {
+            (sum.0 + it.capacity, sum.1 + it.remaining)
+        })
+    };
+    specs[0].space.use_bytes(100);
+    specs[0].space.reserve(600);
+    assert_eq!(totals(), (1_000, 200));
+    assert_eq!(store.choose_storage(201, |_| true), None);
+    block_on(store.close_volume(StorageUuid(1), true));
+    assert_eq!(totals(), (1_000, 800));
+    specs[1].space.set(Space {
+        free_inodes: Some(1),
+        ..space(1_000, 800)
+    });
+    assert_eq!(totals(), (1_000, 0));
+}
+
+#[test]
+fn volumes_of_unequal_size_or_age_fill_evenly() {
+    for disks in [[(200, 200), (1_800, 1_800)], [(1_000, 500), (1_000, 1_000)]] {
+        let specs = [volume(1), volume(2)];
+        let store = open_two(&specs);
+        for (spec, (capacity, available)) in specs.iter().zip(disks) {
+            spec.space.set(space(capacity, available));
+        }
+        let mut chosen = Vec::new();
+        for _ in 0..900 {
+            let index = store.choose_storage(1, |_| true).unwrap().0 as usize - 1;
+            specs[index].space.took(1);
+            chosen.push(index);
+        }
+        let free = specs.map(|it| 100 * it.space.free() / it.space.capacity());
+        assert!(free[0].abs_diff(free[1]) <= 5, "{free:?}");
+        assert!(
+            chosen
+                .chunks(20)
+                .all(|it| it.contains(&0) && it.contains(&1)),
+            "a disk was idle"
+        );
+    }
 }
