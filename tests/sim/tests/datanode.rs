@@ -14,5 +14,6 @@ mod scene;
 mod striped;
 mod tokens;
 mod trash;
+mod users;
 mod volumes;
 mod write_buffers;

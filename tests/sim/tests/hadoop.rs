@@ -4,6 +4,7 @@ mod careless_calls;
 mod rpc;
 mod sick_nodes;
 mod silent_nodes;
+mod stream_memory;
 mod striping;
 mod transfer;
 mod transfer_sasl;

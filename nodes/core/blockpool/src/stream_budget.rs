@@ -309,6 +309,7 @@ impl<T> StreamBudget<T> {
 mod tests {
     use super::*;
     use core::iter::from_fn;
+    use hadal_proto::sharing::UserShare;
 
     const MIB: u64 = 1 << 20;
 
@@ -324,6 +325,23 @@ mod tests {
         assert!(shortage.is_exhausted && shortage.holder.unwrap().user == "ann");
         assert!(budget.shortages(Tick(0).after_ms(SHORTAGE_MS)).is_empty());
         assert_eq!(["bob", "eve"].map(|it| fill(&mut budget, it)), [48, 12]);
+    }
+
+    #[test]
+    fn operator_limit_replaces_the_default_and_allows_one_stream() {
+        for (percent, streams) in [(1, 1), (25, 10), (100, 40)] {
+            let mut shares = UserShares::default();
+            shares.set(
+                "ann",
+                Some(UserShare {
+                    limit_percent: Some(percent),
+                    ..UserShare::default()
+                }),
+            );
+            let mut budget = StreamBudget::new(40, 128 * MIB, 64 * MIB);
+            budget.set_shares(shares);
+            assert_eq!(fill(&mut budget, "ann"), streams);
+        }
     }
 
     #[test]

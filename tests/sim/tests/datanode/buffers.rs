@@ -53,14 +53,14 @@ fn idle_writers_release_their_buffers() {
     }
 }
 
-/// Stalled readers hold all the buffers. Other clients are promptly told that the DataNode is busy,
-/// and are served once the stalled readers have been dropped.
+/// The pool is far smaller than the budget, so stalled readers hold all the buffers. Other clients
+/// are promptly told that the DataNode is busy, and are served once those readers are dropped.
 #[test]
 fn datanode_reports_busy_until_stalled_readers_are_dropped() {
     let scene = Scene::ready(&plan(1));
     let data = content(1, 250_000);
     scene.put(block(1, 1, 0), &data, &[0]);
-    let stalled: Vec<_> = (0..6)
+    let stalled: Vec<_> = (0..12)
         .map(|_| scene.open_reader(0, 1).expect("open a reader"))
         .collect();
     scene.world.run_for(Duration::from_secs(1));

@@ -579,7 +579,10 @@ impl Scene {
 
     /// Reads all readable bytes of a replica, verifying each chunk's checksum.
     pub(crate) fn read(&self, index: usize, id: u64) -> Result<Vec<u8>, Fault> {
-        let mut frames = self.open_reader(index, id)?;
+        self.read_to_end(self.open_reader(index, id)?)
+    }
+
+    pub(crate) fn read_to_end(&self, mut frames: Frames) -> Result<Vec<u8>, Fault> {
         self.with_timeout(async move {
             let mut bytes = Vec::new();
             loop {
@@ -650,6 +653,29 @@ pub(crate) struct Writer {
 }
 
 impl Writer {
+    /// Sends a whole block in frames of `size` bytes, and waits until it is finalized.
+    pub(crate) async fn put(mut self, data: &[u8], size: usize) -> Result<(), Fault> {
+        for (offset, piece) in (0..).step_by(size).zip(data.chunks(size)) {
+            let aux = piece.chunks(CHUNK).flat_map(|it| crc32c(it).to_le_bytes());
+            self.frame(
+                FrameKind::Data,
+                offset,
+                aux.collect(),
+                piece.to_vec().into(),
+            )
+            .await?;
+        }
+        let last = self
+            .frame(
+                FrameKind::Finish,
+                data.len() as u64,
+                Bytes::new(),
+                Bytes::new(),
+            )
+            .await?;
+        self.await_ack(Some(last)).await
+    }
+
     async fn frame(
         &mut self,
         kind: FrameKind,

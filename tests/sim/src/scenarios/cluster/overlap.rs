@@ -62,6 +62,10 @@ fn tune_datanode<const RACKS: usize>(index: usize, config: &mut DatanodeConfig) 
     config.failed_volumes_tolerated = 1;
     // The ledger reads every extent at each fault.
     config.store.extent_bytes = 128 << 10;
+    // Some nodes are short of memory, so their streams use small parts and keep no buffers.
+    if index % 4 == 1 {
+        config.buffer_memory_bytes = 64 << 10;
+    }
     // The default timeouts, because their order decides which node a writer blames.
     config.stream_timeout_ms = 60_000;
     config.disk_timeout_ms = 5_000;

@@ -60,6 +60,10 @@ fn tune_datanode<const LAYOUT: usize>(index: usize, config: &mut DatanodeConfig)
     // The model understands only slots, and rereads a whole extent whenever it changes.
     config.store.slot_flushes = u32::MAX;
     config.store.extent_bytes = 128 << 10;
+    // Some nodes are short of memory, so their streams use small parts and keep no buffers.
+    if index % 4 == 1 {
+        config.buffer_memory_bytes = 64 << 10;
+    }
 }
 
 impl Testbed {
