@@ -159,18 +159,14 @@ wire_enum! {
         0 => NamespaceMemory,
         /// A NameNode's memory for requests and responses, in bytes.
         1 => CallMemory,
-        /// The calls in progress on a NameNode.
-        2 => Calls,
         /// Open connections.
-        3 => Connections,
+        2 => Connections,
         /// A DataNode's block streams.
-        4 => Streams,
+        3 => Streams,
         /// A DataNode's memory for streams, in bytes.
-        5 => StreamMemory,
-        /// A DataNode's space for replicas, in bytes.
-        6 => DiskSpace,
+        4 => StreamMemory,
         /// An HTTP server's memory, in bytes.
-        7 => HttpMemory,
+        5 => HttpMemory,
     }
 }
 
@@ -181,11 +177,9 @@ impl Resource {
         match self {
             Self::NamespaceMemory => "namespace_memory",
             Self::CallMemory => "call_memory",
-            Self::Calls => "calls",
             Self::Connections => "connections",
             Self::Streams => "streams",
             Self::StreamMemory => "stream_memory",
-            Self::DiskSpace => "disk_space",
             Self::HttpMemory => "http_memory",
         }
     }
@@ -203,7 +197,7 @@ impl Resource {
 
     fn amount(self, value: u64) -> String {
         match self {
-            Self::Calls | Self::Connections | Self::Streams => value.to_string(),
+            Self::Connections | Self::Streams => value.to_string(),
             _ => format!("{:.1} MiB", value as f64 / f64::from(1 << 20)),
         }
     }
@@ -282,7 +276,8 @@ wire_struct! {
 }
 
 impl NodeShortage {
-    /// Keeps one entry for each resource. An item has the same parts as an entry.
+    /// Keeps one entry for each resource. An item has the same parts as an entry, and the items of
+    /// one node must be adjacent.
     pub fn worst<'a>(all: impl Iterator<Item = (&'a str, &'a Shortage, u32)>) -> Vec<Self> {
         let severity = |it: &Shortage| {
             (
@@ -291,11 +286,15 @@ impl NodeShortage {
             )
         };
         let mut worst: BTreeMap<Resource, (&str, &Shortage, u32)> = BTreeMap::new();
+        let mut last_nodes = BTreeMap::new();
         for (node, shortage, other_nodes) in all {
             let entry = worst
                 .entry(shortage.resource)
                 .or_insert((node, shortage, 0));
-            entry.2 = entry.2.saturating_add(other_nodes).saturating_add(1);
+            // A node can have several pools of one resource.
+            if last_nodes.insert(shortage.resource, node) != Some(node) {
+                entry.2 = entry.2.saturating_add(other_nodes).saturating_add(1);
+            }
             if severity(shortage) > severity(entry.1) {
                 (entry.0, entry.1) = (node, shortage);
             }

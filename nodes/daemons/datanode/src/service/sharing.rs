@@ -14,13 +14,9 @@ pub(super) fn handle_shares<E: Env>(service: &BlockPoolService<E>, shares: UserS
         .into_iter()
         .map(|it| it.shares.borrow().clone());
     let shares = merge_shares(all);
-    apply_shares(service, &shares);
     front_ends::apply_shares(&shares);
+    service.common.streams.budget().set_shares(shares);
     service.env.count_event("user share updates");
-}
-
-fn apply_shares<E: Env>(service: &BlockPoolService<E>, shares: &UserShares) {
-    service.common.streams.budget().set_shares(shares.clone());
 }
 
 /// Returns the whole DataNode's usage, for a heartbeat.

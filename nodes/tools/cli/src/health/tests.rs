@@ -309,7 +309,7 @@ fn only_recent_frequent_elections_are_reported() {
 fn shortage_names_the_worst_node_and_its_largest_holder() {
     let short_of = |resource, is_exhausted| {
         move |it: &mut Nameservice| {
-            let all = [("a", 200), ("b", 210)].map(|(node, used)| NodeShortage {
+            let all = [("a", 200), ("b", 205), ("b", 210)].map(|(node, used)| NodeShortage {
                 node: node.into(),
                 shortage: Shortage {
                     resource,
