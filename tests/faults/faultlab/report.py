@@ -9,7 +9,7 @@ from collections.abc import Iterable
 from .clients import HadalClient, HadoopClient
 from .experiment import Experiment, Outcome
 from .faults import KINDS
-from .resources import MIN_LIFETIME, Usage
+from .resources import MIN_LIFETIME, UNITS, Usage
 from .s3 import S3Client
 from .system import SOURCE
 
@@ -81,11 +81,11 @@ def _recovery(outcomes: list[Outcome]) -> str:
 
 def _resources(processes: list[Usage]) -> str:
     def row(usage: Usage) -> list[str]:
-        series = [", ".join(f"{it:.0f}" for it in usage.quarters(unit)) for unit in usage.samples]
+        series = [", ".join(f"{it:.0f}" for it in usage.quarters(unit)) for unit in UNITS]
         verdict = "**grows**" if usage.leaks() else "flat" if usage.is_judged else "not judged"
         return [usage.node, f"{usage.lifetime / 60:.0f}", *series, verdict]
 
-    header = ["Node", "Minutes", "Resident MiB", "File descriptors", "Verdict"]
+    header = ["Node", "Minutes", *(it[0].upper() + it[1:] for it in UNITS), "Verdict"]
     return table(header, map(row, processes))
 
 

@@ -2,20 +2,26 @@
 
 import ctypes
 import os
+import re
 import statistics
 import time
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from .node import Node
+from .node import NAMENODE, Node
 from .system import WORK, HarnessError, spawn
 
 _INTERVAL = 2
 #: Seconds that a process must live to be judged. The retry cache alone takes ten minutes to fill.
 MIN_LIFETIME = 30 * 60
-#: Growth counts if it exceeds this fraction plus the slack.
-_TOLERANCE = 0.1
-_SLACK = {"MiB": 8, "descriptors": 8}
+HEAP, CODE, DESCRIPTORS = "MiB of heap", "MiB of code", "descriptors"
+#: A NameNode's heap, less its namespace and its retry cache, which grow with the workload.
+UNEXPLAINED = "MiB unexplained"
+UNITS = (HEAP, UNEXPLAINED, CODE, DESCRIPTORS)
+#: Growth counts if it exceeds a fraction plus a slack. Code is not judged, because the kernel maps
+#: and evicts the executable's pages as it likes.
+_TOLERANCES = {HEAP: (0.1, 8), UNEXPLAINED: (0, 2), DESCRIPTORS: (0.1, 8)}
+_EXPLAINED = ("hadal_namenode_namespace_footprint_bytes", "hadal_namenode_retry_cache_bytes")
 _PR_SET_THP_DISABLE = 41
 
 
@@ -36,7 +42,7 @@ class Usage:
 
     node: str
     lifetime: float = 0
-    samples: dict[str, list[float]] = field(default_factory=lambda: {it: [] for it in _SLACK})
+    samples: dict[str, list[float]] = field(default_factory=dict)
 
     @property
     def is_judged(self) -> bool:
@@ -44,17 +50,20 @@ class Usage:
 
     def quarters(self, unit: str) -> list[float]:
         """Returns the median of each quarter of the lifetime, to ignore spikes during faults."""
-        values = self.samples[unit]
+        if not (values := self.samples.get(unit)):
+            return []
         bounds = [(len(values) * n // 4, len(values) * (n + 1) // 4) for n in range(4)]
         return [statistics.median(values[start : max(end, start + 1)]) for start, end in bounds]
 
     def leaks(self) -> list[str]:
         found = []
-        for unit, slack in _SLACK.items():
+        for unit, (fraction, slack) in _TOLERANCES.items():
+            if unit not in self.samples:
+                continue
             # The first quarter is the warmup, in which caches and pools fill.
             _, before, _, after = self.quarters(unit)
-            if self.is_judged and after > before * (1 + _TOLERANCE) + slack:
-                found.append(f"{self.node} grew from {before:.0f} to {after:.0f} {unit}")
+            if self.is_judged and after > before * (1 + fraction) + slack:
+                found.append(f"{self.node} grew from {before:.1f} to {after:.1f} {unit}")
         return found
 
 
@@ -62,7 +71,10 @@ class Monitor:
     def __init__(self, nodes: list[Node]):
         self._nodes = nodes
         self._processes: dict[object, Usage] = {}
+        #: The latest sum of `_EXPLAINED` for each NameNode's process, in MiB.
+        self._explained: dict[object, float] = {}
         spawn(self._sample_forever)
+        spawn(self._scrape_forever)
 
     def processes(self) -> list[Usage]:
         return list(self._processes.values())
@@ -73,21 +85,34 @@ class Monitor:
         oldest = {usage.node: usage for usage in by_age}
         return [oldest[node.name] for node in self._nodes if node.name in oldest]
 
+    def _scrape_forever(self) -> None:
+        """Has its own thread, because a faulty node may not respond."""
+        while True:
+            for node in self._nodes:
+                if node.role is NAMENODE and (process := node.process):
+                    values = list(map(node.metrics().get, _EXPLAINED))
+                    if None not in values:
+                        self._explained[process] = sum(values) / 2**20
+            time.sleep(5 * _INTERVAL)
+
     def _sample_forever(self) -> None:
         start, first_seen = time.monotonic(), {}
         with open(WORK / "resources.csv", "w", buffering=1) as file:
-            print("seconds,node,pid,resident_mib,descriptors", file=file)
+            print("seconds", "node", "pid", *UNITS, sep=",", file=file)
             while True:
                 for node in self._nodes:
                     process, now = node.process, time.monotonic()
                     if not process or not (sample := _sample(process.pid)):
                         continue
+                    if process in self._explained:
+                        sample[UNEXPLAINED] = round(sample[HEAP] - self._explained[process], 1)
                     usage = self._processes.get(process) or Usage(node.name)
                     usage.lifetime = now - first_seen.setdefault(process, now)
                     for unit, value in sample.items():
-                        usage.samples[unit].append(value)
+                        usage.samples.setdefault(unit, []).append(value)
                     self._processes[process] = usage
-                    row = (round(now - start), node.name, process.pid, *sample.values())
+                    values = (sample.get(unit, "") for unit in UNITS)
+                    row = (round(now - start), node.name, process.pid, *values)
                     print(*row, sep=",", file=file)
                 time.sleep(_INTERVAL)
 
@@ -95,9 +120,12 @@ class Monitor:
 def _sample(pid: int) -> dict[str, float] | None:
     """Returns None if the process has exited."""
     try:
-        pages = int(Path(f"/proc/{pid}/statm").read_text().split()[1])
+        status = Path(f"/proc/{pid}/status").read_text()
         descriptors = len(os.listdir(f"/proc/{pid}/fd"))
     except OSError:
         return None
-    resident = round(pages * os.sysconf("SC_PAGE_SIZE") / 2**20, 1)
-    return {"MiB": resident, "descriptors": descriptors} if pages else None
+    mib = {kind: int(kib) / 1024 for kind, kib in re.findall(r"Rss(\w+):\s+(\d+)", status)}
+    if not mib:
+        return None
+    heap = mib["Anon"] + mib["Shmem"]
+    return {HEAP: round(heap, 1), CODE: round(mib["File"], 1), DESCRIPTORS: descriptors}

@@ -11,7 +11,7 @@ from .conversions import await_conversion
 from .counter import Counter
 from .history import History
 from .ledger import File, Ledger
-from .resources import MIN_LIFETIME, Usage
+from .resources import DESCRIPTORS, HEAP, MIN_LIFETIME, UNEXPLAINED, Usage
 from .system import HarnessError
 from .workload import Step, Worker
 
@@ -155,10 +155,15 @@ class ConversionTest(unittest.TestCase):
 
 class ResourcesTest(unittest.TestCase):
     def leaks(self, memory, descriptors) -> list[str]:
-        return Usage("nn1", MIN_LIFETIME, {"MiB": memory, "descriptors": descriptors}).leaks()
+        return Usage("nn1", MIN_LIFETIME, {HEAP: memory, DESCRIPTORS: descriptors}).leaks()
 
     def test_warmup_and_peaks_are_not_leaks(self):
         self.assertFalse(self.leaks([10] * 20 + [100] * 80, [40] * 95 + [400] * 5))
+
+    def test_slow_growth_is_a_leak_unless_the_namespace_explains_it(self):
+        heap = [15, 18, 20, 24]
+        self.assertTrue(Usage("nn1", MIN_LIFETIME, {HEAP: heap, UNEXPLAINED: heap}).leaks())
+        self.assertFalse(Usage("nn1", MIN_LIFETIME, {HEAP: heap, UNEXPLAINED: [9] * 4}).leaks())
 
     def test_steady_growth(self):
         self.assertTrue(self.leaks(list(range(100, 200)), [40] * 100))
