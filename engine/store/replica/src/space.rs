@@ -27,7 +27,7 @@ struct Account {
 /// What all directories on one file system have taken from it, in bytes.
 #[derive(Debug, Default)]
 struct Claims {
-    /// Never decreases. Freed space shows when the file system is next queried.
+    /// Only changes matter. The space of deleted files shows when the file system is next queried.
     allocated: AtomicU64,
     reserved: AtomicU64,
 }
@@ -82,6 +82,11 @@ impl DiskSpace {
     /// Records that `bytes` bytes were allocated from the file system.
     pub(crate) fn took(&self, bytes: u64) {
         self.0.claims.allocated.fetch_add(bytes, Relaxed);
+    }
+
+    /// Records that `bytes` bytes were returned to the file system.
+    pub(crate) fn returned(&self, bytes: u64) {
+        subtract(&self.0.claims.allocated, bytes);
     }
 
     pub(crate) fn reserved(&self) -> u64 {

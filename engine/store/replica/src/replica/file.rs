@@ -423,7 +423,9 @@ impl<D: Disk> ReplicaFile<D> {
 
     async fn shrink(&self, file: &D::File, length: &Cell<u64>, end: u64) -> Result<(), StoreError> {
         self.volume.check(file.truncate(end).await)?;
-        self.volume.shared.free_bytes(length.replace(end) - end);
+        let freed = length.replace(end) - end;
+        self.volume.shared.free_bytes(freed);
+        self.volume.shared.space().returned(freed);
         Ok(())
     }
 

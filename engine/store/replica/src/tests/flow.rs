@@ -324,8 +324,10 @@ fn space_is_reserved_used_and_released() {
             .await
             .unwrap();
         writer.finish(true).await.unwrap();
+        let estimate = store.volumes()[0].remaining;
         store.refresh_space().await;
         let now = store.volumes()[0].clone();
+        assert_eq!(now.remaining, estimate);
         assert_eq!((now.reserved, now.replicas), (0, 1));
         assert!(now.used >= 100 << 10 && now.used <= 160 << 10, "{now:?}");
         assert_eq!(now.remaining, start.remaining - now.used);
