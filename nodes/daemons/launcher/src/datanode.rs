@@ -17,7 +17,7 @@ use hadal_config::config::{Config, Datanode, DiskKind, Member};
 use hadal_datanode::{DatanodeConfig, NamenodeList, NamenodePeer, RunError};
 use hadal_proto::transfer::pause_timeout_ms;
 use hadal_quic::TransportOptions;
-use hadal_shard::{Cores, POOL_BYTES_MIN, Resources, ShardOptions, TmpfsBuffers};
+use hadal_shard::{Cores, POOL_BYTES_MIN, ShardOptions, TmpfsBuffers};
 use hadal_types::{DatanodeMemory, PARTITION_COUNT, Role};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -80,9 +80,10 @@ const DEFAULT_SHARDS_MAX: u16 = 16;
 ///
 /// # Errors
 /// Fails if the shard count exceeds the number of block partitions or available ports.
-pub fn datanode_shards(section: &Datanode) -> Result<u16> {
+pub fn datanode_shards(config: &Config) -> Result<u16> {
+    let section = &config.datanode;
     let shards = match section.shards {
-        0 => Resources::available().shards(DEFAULT_SHARDS_MAX),
+        0 => resources(config).shards(DEFAULT_SHARDS_MAX),
         shards => shards,
     };
     if usize::from(shards) > PARTITION_COUNT {
@@ -296,7 +297,7 @@ fn settings(
 
 /// Fails if the DataNode would reject its settings, or could not determine its rack.
 pub(crate) fn check_settings(config: &Config, id: &str) -> Result<()> {
-    let shards = datanode_shards(&config.datanode)?;
+    let shards = datanode_shards(config)?;
     pins(&config.datanode, shards)?;
     Directories::of(config)?;
     settings(config, config, id, shards, &ServiceAcls::default()).map(drop)
@@ -313,7 +314,7 @@ pub fn datanode(args: &NodeArgs) -> Result<i32> {
         .clone()
         .context("specify the DataNode's ID with --id")?;
     let section = &config.datanode;
-    let shards = datanode_shards(section)?;
+    let shards = datanode_shards(&config)?;
     let pins = pins(section, shards)?;
     let identity = identity(&config, Role::Datanode, &id)?;
     let dirs = data_dirs(section)?.0;

@@ -95,10 +95,7 @@ fn udp_ports(config: &Config, role: Role, id: &str) -> Result<(SocketAddr, u16)>
             config.journalnode.bind_host,
         ),
         Role::DataNode => {
-            return Ok((
-                datanode_bind_address(config),
-                datanode_shards(&config.datanode)?,
-            ));
+            return Ok((datanode_bind_address(config), datanode_shards(config)?));
         }
     };
     let member = member.with_context(|| format!("the configuration has no {role:?} {id}"))?;
