@@ -16,6 +16,9 @@ const SLACK_NS: u64 = 10 * MS;
 const CREDIT_NS: u64 = 300 * MS;
 /// The longest that the disk waits for the next operation of a user who is behind.
 const ANTICIPATION_NS: u64 = 50 * MS;
+/// Runs are shorter than this. A longer turn was held up by other work, such as a journal commit,
+/// which its user should not pay for.
+const COST_MAX_NS: u64 = 250 * MS;
 /// A turn ends after this long, so that a stuck operation cannot hold up other users.
 const TURN_MAX_MS: u64 = 2_000;
 /// How long an idle user is remembered.
@@ -47,14 +50,38 @@ impl TurnKind {
     }
 }
 
-/// Returns how many groups a stream transfers in its next exclusive turn, given the last one. A run
-/// should be worth its seek, but short enough for all streams to get their turns soon.
-#[must_use]
-pub fn next_run(groups: u64, waited_ms: u64, took_ms: u64) -> u64 {
-    match (waited_ms, took_ms) {
-        (4_000.., _) | (_, 160..) => (groups / 2).max(1),
-        (..1_500, ..40) => (groups * 2).min(8),
-        _ => groups,
+/// How much a stream transfers in an exclusive turn. A run should be worth its seek, but short
+/// enough for all streams to get their turns soon.
+#[derive(Clone, Copy, Debug)]
+pub struct Run {
+    /// From 1 to 8 of the replica store's groups.
+    pub groups: u64,
+    /// A longer wait for a turn shortens the run.
+    wait_max_ms: u64,
+}
+
+impl Run {
+    /// A reader's first run.
+    pub const READS: Self = Self {
+        groups: 2,
+        wait_max_ms: 4_000,
+    };
+    /// A writer's first run. Waiting runs are dirty pages, and if there are many of those, the kernel
+    /// writes them back out of turn.
+    pub const WRITES: Self = Self {
+        groups: 1,
+        wait_max_ms: 1_000,
+    };
+
+    /// Adapts the run to the last turn.
+    #[must_use]
+    pub fn next(mut self, waited_ms: u64, took_ms: u64) -> Self {
+        if waited_ms >= self.wait_max_ms || took_ms >= 160 {
+            self.groups = (self.groups / 2).max(1);
+        } else if waited_ms < self.wait_max_ms / 2 && took_ms < 60 {
+            self.groups = (self.groups * 2).min(8);
+        }
+        self
     }
 }
 
@@ -105,7 +132,7 @@ impl Account {
         if let Some((_, started)) = self.running.remove(&ticket) {
             let cost = (now.0 - started.0).min(*uncharged);
             *uncharged -= cost;
-            self.used += self.weighted(cost);
+            self.used += self.weighted(cost.min(COST_MAX_NS));
             self.expected_until = Tick(now.0 + cost.min(ANTICIPATION_NS));
         }
     }

@@ -43,6 +43,8 @@ pub struct ReplicaReader<D: Disk> {
     /// Replaces `prefetch` on a spinning disk.
     turns: Option<Box<Turns>>,
     pacer: Option<Rc<dyn Pacer>>,
+    /// Whether reads bypass the page cache until the disk is no longer contended.
+    avoids_cache: bool,
 }
 
 impl<D: Disk> ReplicaStore<D> {
@@ -201,6 +203,7 @@ impl<D: Disk> ReplicaReader<D> {
             prefetch: None,
             turns,
             pacer: None,
+            avoids_cache: false,
         })
     }
 
@@ -269,14 +272,46 @@ impl<D: Disk> ReplicaReader<D> {
     /// Returns whether [`Self::next`] would start a read from the device without asking the pacer.
     #[must_use]
     pub fn needs_turn(&self) -> bool {
-        let group = self.geometry.group as u64;
-        let length = self.part_max.unwrap_or(group - self.position % group);
-        let part = self.position..self.end.min(self.position + length);
-        let is_direct = self.access == Access::Direct && self.part_max.is_none();
+        let part = self.next_range();
         self.turns.is_none()
             && self.prefetch.is_none()
             && !part.is_empty()
-            && (is_direct || !self.source.is_cached(part))
+            && (self.is_direct() || !self.source.is_cached(part))
+    }
+
+    /// Keeps the next read from setting off the kernel's read-ahead, which would continue outside of
+    /// the reader's turn. Call this at the start of the turn.
+    pub async fn begin_turn(&mut self) {
+        if self.is_direct() {
+            return;
+        }
+        // Once the kernel reads ahead, any cached read keeps it going.
+        self.avoids_cache = self.source.open_direct(self.end - self.position).await;
+        if self.avoids_cache {
+            return;
+        }
+        let Range { start, mut end } = self.next_range();
+        // A client that scans a block in short reads should not pay a seek for each.
+        if start > 0 && self.source.is_cached(start - 1..start) {
+            end = self.length.min(start + self.geometry.group as u64);
+        }
+        self.source.load(&self.replica, start..end).await;
+    }
+
+    fn next_range(&self) -> Range<u64> {
+        let group = self.geometry.group as u64;
+        let length = self.part_max.unwrap_or(group - self.position % group);
+        self.position..self.end.min(self.position + length)
+    }
+
+    fn is_direct(&self) -> bool {
+        self.avoids_cache || (self.access == Access::Direct && self.part_max.is_none())
+    }
+
+    fn is_paced(&self) -> bool {
+        self.pacer
+            .as_ref()
+            .is_some_and(|it| it.turn_groups().is_some())
     }
 
     /// Limits parts to about `bytes`, for a caller that is short of memory. Meanwhile, only the kernel
@@ -304,6 +339,7 @@ impl<D: Disk> ReplicaReader<D> {
     /// [`StoreError::Corrupt`] if it is corrupt, or the error from a failed read.
     pub async fn next(&mut self) -> Result<Option<ReadPart>, StoreError> {
         self.await_turn().await;
+        self.avoids_cache = self.avoids_cache && self.is_paced();
         let read = match self.prefetch.take() {
             Some(read) => read,
             None if self.position < self.end => self.read(self.range()),
@@ -324,10 +360,7 @@ impl<D: Disk> ReplicaReader<D> {
             && self.turns.is_none()
             && self.position < self.end
             && self.cached_range().is_none()
-            && self
-                .pacer
-                .as_ref()
-                .is_none_or(|it| it.turn_groups().is_none())
+            && !self.is_paced()
         {
             let mut read = self.read(self.range());
             self.prefetch = Some(match futures_util::poll!(&mut read) {
@@ -394,7 +427,7 @@ impl<D: Disk> ReplicaReader<D> {
     /// Returns the range of the next part, if that part can be sent straight from the page cache by
     /// [`Self::next_cached`].
     fn cached_range(&self) -> Option<Range<u64>> {
-        if self.policy != CachePolicy::HotData || self.part_max.is_some() {
+        if self.policy != CachePolicy::HotData || self.part_max.is_some() || self.avoids_cache {
             return None;
         }
         let chunk = self.geometry.bytes_per_checksum as u64;
@@ -478,6 +511,9 @@ impl<D: Disk> ReplicaReader<D> {
             if self.policy != CachePolicy::Never {
                 access = Access::Cached;
             }
+        }
+        if self.avoids_cache {
+            access = Access::Direct;
         }
         if let Some(buffer) = self.published.iter().find(|it| it.end() > range.start) {
             if buffer.offset <= range.start {

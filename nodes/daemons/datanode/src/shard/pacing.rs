@@ -7,7 +7,7 @@ use super::{Shard, VolumeDisk};
 use crate::common::streams::Stream;
 use crate::volumes::dir::Device;
 use futures_util::future::{Either, LocalBoxFuture, OptionFuture, select};
-use hadal_blockpool::disk_turns::{Ticket, TurnKind, next_run};
+use hadal_blockpool::disk_turns::{Run, Ticket, TurnKind};
 use hadal_env::Env;
 use hadal_types::{StorageUuid, Tick};
 use std::cell::Cell;
@@ -25,8 +25,7 @@ pub(crate) struct StreamPacer<E: Env> {
     device: Arc<Device>,
     user: Arc<str>,
     is_rotational: bool,
-    /// The groups to transfer in the next turn.
-    run: Cell<u64>,
+    run: Cell<Run>,
     announce_at: Cell<Tick>,
 }
 
@@ -50,7 +49,7 @@ impl<E: Env> Drop for Turn<'_, E> {
                 let waited_ms = self.started.ms_since(self.requested);
                 pacer
                     .run
-                    .update(|run| next_run(run, waited_ms, now.ms_since(self.started)));
+                    .update(|run| run.next(waited_ms, now.ms_since(self.started)));
             }
         }
     }
@@ -63,6 +62,7 @@ impl<E: Env> StreamPacer<E> {
         stream: &Stream,
         storage: StorageUuid,
         is_rotational: bool,
+        run: Run,
     ) -> Option<Rc<Self>> {
         let volume = shard.volume(storage).filter(|_| !stream.is_internal())?;
         Some(Rc::new(Self {
@@ -70,7 +70,7 @@ impl<E: Env> StreamPacer<E> {
             device: Arc::clone(&volume.device),
             user: Arc::clone(stream.user()),
             is_rotational,
-            run: Cell::new(if is_rotational { 2 } else { 1 }),
+            run: Cell::new(run),
             announce_at: Cell::default(),
         }))
     }
@@ -80,7 +80,13 @@ impl<E: Env> StreamPacer<E> {
         stream: &Stream,
         reader: &mut ReplicaReader<VolumeDisk<E>>,
     ) -> Option<Rc<Self>> {
-        let pacer = Self::new(shard, stream, reader.storage(), reader.is_rotational())?;
+        let pacer = Self::new(
+            shard,
+            stream,
+            reader.storage(),
+            reader.is_rotational(),
+            Run::READS,
+        )?;
         reader.set_pacer(pacer.clone());
         Some(pacer)
     }
@@ -90,7 +96,13 @@ impl<E: Env> StreamPacer<E> {
         stream: &Stream,
         writer: &mut ReplicaWriter<VolumeDisk<E>>,
     ) -> Option<Rc<Self>> {
-        let pacer = Self::new(shard, stream, writer.info().storage, writer.is_rotational())?;
+        let pacer = Self::new(
+            shard,
+            stream,
+            writer.info().storage,
+            writer.is_rotational(),
+            Run::WRITES,
+        )?;
         writer.set_pacer(pacer.clone());
         Some(pacer)
     }
@@ -145,7 +157,7 @@ impl<E: Env> StreamPacer<E> {
     }
 
     /// Waits until the reader may read its next part.
-    async fn read_turn(&self, reader: &ReplicaReader<VolumeDisk<E>>) -> Turn<'_, E> {
+    async fn read_turn(&self, reader: &mut ReplicaReader<VolumeDisk<E>>) -> Turn<'_, E> {
         let (now, rest) = (self.shard.env.now(), reader.range());
         let bypass = self.bypass(now);
         if !self.is_contended() || !reader.needs_turn() {
@@ -157,7 +169,9 @@ impl<E: Env> StreamPacer<E> {
             true => TurnKind::Short,
             false => TurnKind::Long,
         };
-        Box::pin(self.turn(kind, Tick::NEVER)).await
+        let turn = Box::pin(self.turn(kind, Tick::NEVER)).await;
+        Box::pin(reader.begin_turn()).await;
+        turn
     }
 
     /// Returns how many groups the writer must write back before it takes another frame.
@@ -196,7 +210,7 @@ pub(crate) async fn next_in_turn<E: Env>(
 
 impl<E: Env> Pacer for StreamPacer<E> {
     fn turn_groups(&self) -> Option<u64> {
-        self.is_contended().then(|| self.run.get())
+        self.is_contended().then(|| self.run.get().groups)
     }
 
     fn contention(&self) -> LocalBoxFuture<'_, ()> {

@@ -262,6 +262,12 @@ impl<'a, E: Env> Stages<'a, E> {
             if let Some(pacer) = self.pacer
                 && let Some(groups) = pacer.due_groups(to.writer)
             {
+                // Large frames must not outrun the turns.
+                let groups = groups.max(
+                    head.payload_length
+                        .div_ceil(shard.config.store.group_bytes)
+                        .into(),
+                );
                 Box::pin(self.write_back(&mut to, pacer, groups)).await?;
             }
             if Planted::ShowUnacked.is_on() {

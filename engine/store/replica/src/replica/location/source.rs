@@ -8,7 +8,7 @@ use crate::replica::file::{Access, Handles, ReplicaFile};
 use crate::volume::slot_lease::SlotLease;
 use crate::{ReadPart, StoreError};
 use futures_util::future::{LocalBoxFuture, ready};
-use hadal_env::{Disk, File};
+use hadal_env::{Disk, File, Prefetch};
 use std::cell::Cell;
 use std::ops::Range;
 use std::rc::Rc;
@@ -151,6 +151,20 @@ impl<D: Disk> Source<D> {
         }
     }
 
+    /// Prepares direct reads of `length` more bytes. Returns `false` if they should stay cached.
+    pub(crate) async fn open_direct(&mut self, length: u64) -> bool {
+        match self {
+            Self::File(file, handles) if length >= LONG_READ => {
+                // The cached handle still works if the file has been removed.
+                if handles.direct.is_none() {
+                    handles.direct = file.open_data(Access::Direct).await.ok();
+                }
+                handles.direct.is_some()
+            }
+            _ => false,
+        }
+    }
+
     /// Returns whether `range` is known to be in memory.
     pub(crate) fn is_cached(&self, range: Range<u64>) -> bool {
         match self {
@@ -159,6 +173,25 @@ impl<D: Disk> Source<D> {
             Self::File(..) | Self::Adopted(_) => self
                 .data_span(range)
                 .is_some_and(|(data, range)| data.is_cached(range)),
+        }
+    }
+
+    /// Loads `range` into the page cache, and nothing beyond it.
+    pub(crate) async fn load(&self, replica: &Rc<Replica<D>>, range: Range<u64>) {
+        if let Some((data, range)) = self.data_span(range) {
+            data.prefetch(range.clone(), Prefetch::Now).await;
+            self.arrival(replica, range).await;
+        }
+    }
+
+    /// Waits until a prefetch of `range` has completed.
+    pub(super) async fn arrival(&self, replica: &Rc<Replica<D>>, range: Range<u64>) {
+        let geometry = self.own_geometry().unwrap_or(replica.geometry);
+        let end = geometry.whole(range.end);
+        let last = end.saturating_sub(geometry.unit as u64)..end;
+        if range.start <= last.start && !last.is_empty() {
+            // The reader gets any error when it reaches these bytes.
+            let _ = self.read(replica.clone(), last, Access::Cached).await;
         }
     }
 

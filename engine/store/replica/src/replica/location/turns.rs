@@ -7,7 +7,6 @@
 use super::Source;
 use crate::pacer::Pacer;
 use crate::replica::Replica;
-use crate::replica::file::Access;
 use futures_util::FutureExt;
 use futures_util::future::{Either, LocalBoxFuture, OptionFuture, join, select};
 use hadal_env::{Disk, File, Prefetch};
@@ -99,7 +98,7 @@ impl Turns {
             self.queued = None;
             if !self.is_paced {
                 if !reads_ahead {
-                    arrival(replica, source, self.data_end).await;
+                    source.arrival(replica, 0..self.data_end).await;
                 }
                 return;
             }
@@ -145,13 +144,12 @@ impl Turns {
         }
         self.is_paced = paced.is_some();
         if let Some((pacer, _)) = paced {
-            let (replica, source, data) = (replica.clone(), source.clone(), data.clone());
+            let (replica, source) = (replica.clone(), source.clone());
             let load = Box::pin(async move {
                 if let Some((meta, range)) = checksums.and_then(|it| source.checksum_span(it)) {
                     meta.prefetch(range, Prefetch::Now).await;
                 }
-                data.prefetch(range.clone(), Prefetch::Now).await;
-                arrival(&replica, &source, range.end).await;
+                source.load(&replica, range).await;
             });
             self.queued = Some((start, Rc::clone(pacer).in_turn(load)));
             return;
@@ -170,13 +168,4 @@ impl Turns {
         };
         self.queued = Some((start, submitted));
     }
-}
-
-/// Waits until a prefetch that ends at `end` has completed.
-async fn arrival<D: Disk>(replica: &Rc<Replica<D>>, source: &Source<D>, end: u64) {
-    let geometry = source.own_geometry().unwrap_or(replica.geometry);
-    let end = geometry.whole(end);
-    let last = end.saturating_sub(geometry.unit as u64)..end;
-    // The reader gets any error when it reaches these bytes.
-    let _ = source.read(replica.clone(), last, Access::Cached).await;
 }
