@@ -33,6 +33,8 @@ struct Pace {
     consumed: u64,
     /// Whether the consumer fell behind in the previous period.
     was_slow: bool,
+    /// Whether the consumer is waiting for a chunk.
+    is_reading: bool,
 }
 
 fn lock(pace: &Mutex<Pace>) -> MutexGuard<'_, Pace> {
@@ -47,7 +49,8 @@ async fn watch(pace: Weak<Mutex<Pace>>) {
         let Some(pace) = pace.upgrade() else { return };
         let mut pace = lock(&pace);
         let consumed = std::mem::take(&mut pace.consumed);
-        pace.was_slow = consumed < PACE_BYTES;
+        // If it is the disk that is slow, short reads would only add seeks.
+        pace.was_slow = consumed < PACE_BYTES && !pace.is_reading;
         if pace.was_slow {
             pace.parked = None;
         }
@@ -84,6 +87,7 @@ impl RelayReader {
             if let Some(pace) = &self.pace {
                 let mut pace = lock(pace);
                 pace.consumed += end - start;
+                pace.is_reading = false;
                 pace.parked = ahead.filter(|_| end < self.rest.length());
             }
             self.rest.seek(end);
@@ -94,6 +98,7 @@ impl RelayReader {
     /// Returns a stream over all remaining bytes, if the consumer and the budget warrant one.
     fn read_ahead(&self) -> Option<(Reader, Reservation)> {
         let mut pace = lock(self.pace.as_deref()?);
+        pace.is_reading = true;
         if pace.was_slow && pace.consumed < PACE_BYTES {
             return None;
         }
