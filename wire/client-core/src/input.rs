@@ -148,6 +148,11 @@ impl<R: Runtime> DfsInputStream<R> {
         is_spare.then(|| budget.try_reserve(bytes))?
     }
 
+    /// Returns whether the same user's other streams have taken the memory for optional streams.
+    pub(crate) fn user_holds_spare_memory(&self) -> bool {
+        self.dfs.shared.budget.held() > 2 * FRAME_BYTES && self.reserve_spare_buffer().is_none()
+    }
+
     /// Creates a reader for a single block, on which the caller can use [`Self::last_chunk`]. The
     /// reader stops at the end of that block, regardless of the file's length, and never decrypts.
     pub(crate) fn for_block(

@@ -9,6 +9,7 @@ use crate::error::ClientError;
 use bytes::Bytes;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// The maximum length of a chunk, in bytes.
 const CHUNK_MAX: u64 = 128 << 10;
@@ -16,6 +17,11 @@ const CHUNK_MAX: u64 = 128 << 10;
 pub(super) const PACE_PERIOD: Duration = Duration::from_secs(1);
 /// A consumer keeps up if it takes this many bytes per period.
 const PACE_BYTES: u64 = 2 << 20;
+/// A short read that takes this long has queued for a disk.
+const CONGESTED: Duration = Duration::from_millis(40);
+/// How long a relay then waits for read-ahead. Some S3 clients give up after three silent seconds.
+const BACKOFF: Duration = Duration::from_secs(2);
+const RESERVE_PAUSE: Duration = Duration::from_millis(50);
 
 /// Reads a stream in chunks that share no memory with it.
 pub struct RelayReader {
@@ -23,6 +29,8 @@ pub struct RelayReader {
     rest: Reader,
     /// `None` if the range fits in one chunk.
     pace: Option<Arc<Mutex<Pace>>>,
+    /// The earliest time for another short read, if the last one met congestion.
+    backoff_until: Option<Instant>,
 }
 
 #[derive(Default)]
@@ -64,6 +72,7 @@ impl RelayReader {
         Self {
             rest: reader,
             pace: None,
+            backoff_until: None,
         }
     }
 
@@ -80,9 +89,26 @@ impl RelayReader {
                 tokio::spawn(watch(Arc::downgrade(self.pace.insert(Arc::default()))));
             }
             let mut ahead = self.read_ahead();
+            // Short reads would spend the user's disk time on seeks, so leave it to their streams
+            // that do read ahead.
+            let backoff_until = self.backoff_until.take();
+            while ahead.is_none()
+                && backoff_until.is_some_and(|it| Instant::now() < it)
+                && self.rest.length() - start > PACE_BYTES
+                && self.rest.0.user_holds_spare_memory()
+            {
+                tokio::time::sleep(RESERVE_PAUSE).await;
+                ahead = self.read_ahead();
+            }
             let chunk = match &mut ahead {
                 Some((reader, _)) => copy(reader, end).await?,
-                None => copy(&mut self.rest.range(start..end), end).await?,
+                None => {
+                    let started = Instant::now();
+                    let chunk = copy(&mut self.rest.range(start..end), end).await?;
+                    let now = Instant::now();
+                    self.backoff_until = (now - started >= CONGESTED).then(|| now + BACKOFF);
+                    chunk
+                }
             };
             if let Some(pace) = &self.pace {
                 let mut pace = lock(pace);
