@@ -10,6 +10,7 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
+use tokio::sync::Notify;
 
 /// The cache does not delay a revocation, because the NameNode checks the key on every call.
 const LIFETIME: Duration = Duration::from_secs(10);
@@ -21,6 +22,7 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(50);
 pub(super) struct Secrets {
     gateway: Gateway,
     cache: Arc<Mutex<HashMap<String, (AccessKey, Instant)>>>,
+    key_added: Arc<Notify>,
     throttle: Arc<Throttle>,
 }
 
@@ -29,6 +31,7 @@ impl Secrets {
         Self {
             gateway,
             cache: Arc::default(),
+            key_added: Arc::default(),
             throttle,
         }
     }
@@ -39,22 +42,31 @@ impl Secrets {
             Some((key, fetched)) if fetched.elapsed() < LIFETIME => return Ok(key),
             entry => entry.is_some(),
         };
-        let first_lookup = async {
-            // A request that was ahead in the queue may have had the same key.
-            match self.cached(id) {
-                Some((key, _)) => Ok(key),
-                None => self.fetch(id).await,
-            }
-        };
         let lookup = Box::pin(async {
             if is_known {
                 self.fetch(id).await
             } else {
-                self.throttle.run(address, first_lookup).await
+                // A job's requests leave the queue together once one has fetched their key. On a
+                // busy thread, passing the turn from each to the next would take minutes.
+                tokio::select! {
+                    biased;
+                    key = self.until_cached(id) => Ok(key),
+                    outcome = self.throttle.run(address, self.fetch(id)) => outcome,
+                }
             }
         });
         let outcome = tokio::time::timeout(LOOKUP_TIMEOUT, lookup).await;
         outcome.map_err(|_| unavailable())?
+    }
+
+    async fn until_cached(&self, id: &str) -> AccessKey {
+        loop {
+            let added = self.key_added.notified();
+            if let Some((key, _)) = self.cached(id) {
+                return key;
+            }
+            added.await;
+        }
     }
 
     fn cached(&self, id: &str) -> Option<(AccessKey, Instant)> {
@@ -71,7 +83,12 @@ impl Secrets {
         if cache.len() >= CACHED_MAX {
             cache.clear();
         }
-        cache.insert(id.into(), (key.clone(), Instant::now()));
+        if cache
+            .insert(id.into(), (key.clone(), Instant::now()))
+            .is_none()
+        {
+            self.key_added.notify_waiters();
+        }
         Ok(key)
     }
 }
