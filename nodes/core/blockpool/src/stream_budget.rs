@@ -79,19 +79,17 @@ impl Supply {
 
     /// Returns whether `amount` more would keep a user within `eighths` of their share.
     fn fits(&self, shares: &UserShares, user: &User, amount: u64, eighths: u64) -> bool {
-        let (pool, held) = (&self.pool, self.pool.held(user));
-        let mut share = held + pool.available(user);
-        if let Some(percent) = shares.get(user).limit_percent {
-            let limit = pool.capacity() * u64::from(percent) / 100;
-            if limit > pool.user_max() {
-                share = pool.capacity().saturating_sub(pool.used() - held);
-            }
-            // However low the limit, it allows one of anything.
-            if held > 0 {
-                share = share.min(limit);
-            }
-        }
-        8 * (held + amount) <= eighths * share
+        let held = self.pool.held(user);
+        let share = held + self.pool.available(user);
+        // However low a limit is, it allows one of anything.
+        let limit = self.limit(shares, user).filter(|_| held > 0);
+        8 * (held + amount) <= eighths * limit.map_or(share, |it| it.min(share))
+    }
+
+    /// Returns the operator's limit for a user, if it is lower than the default.
+    fn limit(&self, shares: &UserShares, user: &User) -> Option<u64> {
+        let percent = u64::from(shares.get(user).limit_percent?);
+        Some(self.pool.capacity() * percent / 100).filter(|it| *it < self.pool.user_max())
     }
 
     fn shortage(&self, is_exhausted: bool) -> Shortage {
@@ -118,8 +116,10 @@ impl Supply {
         if self.fits(shares, user, amount, eighths) {
             return Ok(());
         }
-        self.was_short = true;
-        Err(self.shortage(true))
+        // Reaching the operator's limit is no shortage.
+        let is_exhausted = self.limit(shares, user).is_none();
+        self.was_short |= is_exhausted;
+        Err(self.shortage(is_exhausted))
     }
 
     fn report(&mut self, now: Tick) -> Option<Shortage> {
@@ -238,7 +238,8 @@ impl<T> StreamBudget<T> {
         if queue.waiting.len() as u64 > 2 * self.streams.pool.used() {
             queue.waiting.retain(|_, (_, waiter)| is_waiting(waiter));
         }
-        self.buffers.was_short |= !queue.waiting.is_empty();
+        self.buffers.was_short |=
+            queue.waiting.waiting(user) > 0 && self.buffers.limit(&self.shares, user).is_none();
         queue.waiting.push(user, (bytes, waiter));
     }
 
@@ -328,8 +329,8 @@ mod tests {
     }
 
     #[test]
-    fn operator_limit_replaces_the_default_and_allows_one_stream() {
-        for (percent, streams) in [(1, 1), (25, 10), (100, 40)] {
+    fn operator_limit_lowers_the_share_and_allows_one_stream() {
+        for (percent, streams) in [(1, 1), (25, 10), (100, 30)] {
             let mut shares = UserShares::default();
             shares.set(
                 "ann",

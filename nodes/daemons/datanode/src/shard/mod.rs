@@ -466,7 +466,10 @@ impl<E: Env> Shard<E> {
             self.config.name
         );
         if let Some(suppressed) = self.may_log() {
-            tracing::warn!("refused a stream: {message}; {shortage}{suppressed}");
+            match shortage.is_exhausted {
+                true => tracing::warn!("refused a stream: {message}; {shortage}{suppressed}"),
+                false => tracing::info!("refused a stream: {message}{suppressed}"),
+            }
         }
         Fault::new(FaultClass::Busy, message).with_value(100)
     }
