@@ -2,8 +2,8 @@
 //!
 //! | Memory | If the user has none left |
 //! |---|---|
-//! | What a connection or a stream needs to exist, and a full receive window | It is refused |
-//! | Buffers that make a stream faster | The stream does without |
+//! | What a connection or a stream needs to exist, and a full QUIC window | It is refused |
+//! | Buffers and TCP windows that make a stream faster | The stream does without |
 //! | A large frame, or the sources of a decoded read | The stream waits |
 //!
 //! A frame is held until the next node of its pipeline takes it, so nodes that simply waited for
@@ -199,6 +199,14 @@ impl<T> StreamBudget<T> {
         self.memory.require(&self.shares, user, bytes, 8)?;
         self.memory.pool.take(user, bytes);
         Ok(Charge::Window(bytes))
+    }
+
+    /// Grants a window that can shrink, unless it would leave too little for those that cannot.
+    pub fn try_window(&mut self, user: &User, bytes: u64) -> Option<Charge> {
+        self.memory.fits(&self.shares, user, bytes, 4).then(|| {
+            self.memory.pool.take(user, bytes);
+            Charge::Window(bytes)
+        })
     }
 
     /// Grants buffers that a stream can do without, unless they would leave too little for frames.

@@ -33,9 +33,6 @@ const FLUSH_DELAY_MS: u64 = 1;
 /// The average interval between heartbeat acks. The first can take three times as long, which must
 /// be less than the socket timeout that `hadal client-config` sets.
 const KEEP_ALIVE_MS: u64 = 2_000;
-/// The socket's receive buffer for a writer that is short of memory. With less, TCP stalls on
-/// loopback, where a segment has 64 KiB.
-const LIMITED_WINDOW_BYTES: usize = 256 << 10;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Phase {
@@ -97,7 +94,7 @@ pub(crate) async fn write_block<E: Sockets>(
     let packets = PacketSource {
         pipeline,
         input,
-        is_limited: false,
+        window: None,
     };
     let mut receiving = pin!(shard.write(client.host(), &header, packets, &mut acks));
     let watchdog = pin!(pipeline.watchdog(&header));
@@ -324,7 +321,7 @@ impl<E: Sockets> AckSink for &Pipeline<'_, E> {
 struct PacketSource<'a, E: Sockets> {
     pipeline: &'a Pipeline<'a, E>,
     input: &'a mut Input,
-    is_limited: bool,
+    window: Option<usize>,
 }
 
 impl<E: Sockets> FrameSource for PacketSource<'_, E> {
@@ -339,12 +336,11 @@ impl<E: Sockets> FrameSource for PacketSource<'_, E> {
         .await
     }
 
-    fn limit_window(&mut self, is_limited: bool) -> Option<usize> {
-        if std::mem::replace(&mut self.is_limited, is_limited) != is_limited {
-            let bytes = is_limited.then_some(LIMITED_WINDOW_BYTES);
+    fn limit_window(&mut self, bytes: Option<usize>) -> bool {
+        if std::mem::replace(&mut self.window, bytes) != bytes {
             self.pipeline.client.stream.limit_unread(bytes);
         }
-        Some(LIMITED_WINDOW_BYTES)
+        true
     }
 }
 

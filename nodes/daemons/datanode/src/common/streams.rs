@@ -141,6 +141,12 @@ impl Stream {
         Ok(streams.lease(user.clone(), charge))
     }
 
+    pub(crate) fn try_window(&self, bytes: usize) -> Option<Lease> {
+        let Lease { streams, user, .. } = &self.slot;
+        let charge = streams.budget().try_window(user, bytes as u64)?;
+        Some(streams.lease(user.clone(), charge))
+    }
+
     pub(crate) fn try_buffers(&self, bytes: usize) -> Option<Lease> {
         let Lease { streams, user, .. } = &self.slot;
         let charge = streams.budget().try_buffers(user, bytes as u64)?;

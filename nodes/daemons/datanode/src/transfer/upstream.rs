@@ -24,10 +24,10 @@ pub trait FrameSource {
         max_bytes: usize,
     ) -> impl Future<Output = Result<Arrival, PipelineError>>;
 
-    /// Limits the transport's receive window or lifts that limit, and returns the limit in bytes.
-    /// Returns `None` if the window is always [`crate::DatanodeConfig::stream_window`].
-    fn limit_window(&mut self, _is_limited: bool) -> Option<usize> {
-        None
+    /// Limits the transport's receive window, or lifts the limit. Returns `false` if the window is
+    /// always [`crate::DatanodeConfig::stream_window`].
+    fn limit_window(&mut self, _bytes: Option<usize>) -> bool {
+        false
     }
 }
 

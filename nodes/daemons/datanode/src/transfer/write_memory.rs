@@ -18,6 +18,10 @@ const FULL_FRAME_BYTES: usize = (1 << 20) + APPEND_AUX_CAP;
 const SLOW_BUFFER_BYTES: usize = 256 << 10;
 /// A writer is filling its window once this many bytes in a row were already waiting.
 const BACKLOG_BYTES: usize = 64 << 10;
+/// The TCP window of a writer below full speed.
+const LIMITED_WINDOW_BYTES: usize = 256 << 10;
+/// The TCP window of a writer that cannot pay for one. The kernel drops what no longer fits.
+const UNPAID_WINDOW_BYTES: usize = 64 << 10;
 
 pub(super) struct WriteMemory<'a> {
     stream: &'a Stream,
@@ -28,6 +32,8 @@ pub(super) struct WriteMemory<'a> {
     /// The length of a frame that was paid for separately.
     frame: Option<(usize, Lease)>,
     window: Option<Lease>,
+    /// Lasts until full speed, because every shrinking of the window can cost a retransmission.
+    is_window_unpaid: bool,
     backlog: usize,
 }
 
@@ -40,6 +46,7 @@ impl<'a> WriteMemory<'a> {
             buffer: None,
             frame: None,
             window: None,
+            is_window_unpaid: false,
             backlog: 0,
         }
     }
@@ -75,12 +82,18 @@ impl<'a> WriteMemory<'a> {
     }
 
     fn cover_window(&mut self, source: &mut impl FrameSource) -> Result<(), Shortage> {
-        let is_limited = !self.try_full_speed();
-        let bytes = source
-            .limit_window(is_limited)
-            .unwrap_or(self.stream_window);
-        if is_limited && self.window.is_none() {
-            self.window = Some(self.stream.admit_window(bytes)?);
+        if self.try_full_speed() {
+            self.is_window_unpaid = false;
+            source.limit_window(None);
+        } else if self.window.is_none() && !self.is_window_unpaid {
+            if !source.limit_window(Some(LIMITED_WINDOW_BYTES)) {
+                self.window = Some(self.stream.admit_window(self.stream_window)?);
+            } else if let Some(lease) = self.stream.try_window(LIMITED_WINDOW_BYTES) {
+                self.window = Some(lease);
+            } else {
+                self.is_window_unpaid = true;
+                source.limit_window(Some(UNPAID_WINDOW_BYTES));
+            }
         }
         Ok(())
     }
