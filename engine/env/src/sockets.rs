@@ -68,6 +68,11 @@ pub trait TcpStream: 'static {
     /// Shuts down the write half. Data that was already written is still delivered.
     fn shutdown(&self);
 
+    /// Returns whether the peer is known to have closed the connection, even if bytes are unread.
+    fn is_peer_closed(&self) -> bool {
+        false
+    }
+
     /// Makes writes wait while the kernel holds `bytes` that it has yet to send.
     fn limit_unsent(&self, _bytes: usize) {}
 

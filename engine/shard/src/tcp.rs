@@ -106,6 +106,12 @@ impl TcpStream for ShardStream {
         drop(SockRef::from(&*self.socket.borrow()).shutdown(Shutdown::Write));
     }
 
+    fn is_peer_closed(&self) -> bool {
+        let socket = self.socket.borrow();
+        let ready = futures_util::FutureExt::now_or_never(socket.ready(Interest::READABLE));
+        matches!(ready, Some(Ok(ready)) if ready.is_read_closed())
+    }
+
     fn limit_unsent(&self, bytes: usize) {
         // Unlike a smaller send buffer, this does not limit the bytes in flight on a long path.
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);

@@ -359,6 +359,10 @@ async fn serve_calls<E: Sockets>(
                 tick.set(next_tick());
                 open.expire(env.now());
                 if !wants_input && !has_output {
+                    // Otherwise, all the queued calls of a killed job would still be evaluated.
+                    if stream.is_peer_closed() {
+                        return Err(ClientError::Disconnected);
+                    }
                     // The client is waiting for the NameNode, so this delay is not the client's
                     // fault.
                     buffers.note_progress();

@@ -49,22 +49,30 @@ pub(crate) struct QueuedCall {
     pub(crate) is_admitted: bool,
 }
 
-/// The oldest call of each of a user's streams, by lane, with the number of its turn.
+/// The oldest call of each of a user's streams.
 #[derive(Default)]
-struct Heads([VecDeque<(u64, QueuedCall)>; 3]);
+struct Heads {
+    lanes: [VecDeque<QueuedCall>; 3],
+    /// How far small calls have fallen behind large ones. The two lanes share the user's time, so
+    /// that a job's backlog does not hold up the user's other work.
+    small_credit: Duration,
+}
 
 impl Heads {
     fn count(&self) -> usize {
-        self.0.iter().map(VecDeque::len).sum()
+        self.lanes.iter().map(VecDeque::len).sum()
     }
 
     fn next_lane(&self, allows: &impl Fn(&Account, Lane, bool) -> bool) -> Option<Lane> {
         let is_only = self.count() == 1;
-        let firsts = self.0.iter().filter_map(VecDeque::front);
-        firsts
-            .filter(|(_, it)| allows(it.open.charge.account(), it.open.lane, is_only))
-            .min_by_key(|(turn, it)| (it.open.lane != Lane::Express, *turn))
-            .map(|(_, it)| it.open.lane)
+        let order = match self.small_credit.is_zero() {
+            true => [Lane::Express, Lane::Large, Lane::Small],
+            false => [Lane::Express, Lane::Small, Lane::Large],
+        };
+        order.into_iter().find(|lane| {
+            let first = self.lanes[*lane as usize].front();
+            first.is_some_and(|it| allows(it.open.charge.account(), *lane, is_only))
+        })
     }
 }
 
@@ -74,7 +82,6 @@ pub(crate) struct CallQueue {
     heads: BTreeMap<u64, Heads>,
     /// One item for each head.
     turns: Turns<u64, ()>,
-    last_turn: u64,
     /// For each stream that has a head, the calls behind it.
     backlogs: BTreeMap<StreamId, VecDeque<QueuedCall>>,
     /// The calls between [`Self::push`] and [`Self::finish`].
@@ -123,12 +130,11 @@ impl CallQueue {
     /// Lets a call from [`Self::pop`] or [`Self::finish`] wait for another turn.
     pub(crate) fn put_back(&mut self, queued: QueuedCall) {
         let user = queued.open.charge.account().id;
-        let lane = &mut self.heads.entry(user).or_default().0[queued.open.lane as usize];
+        let lane = &mut self.heads.entry(user).or_default().lanes[queued.open.lane as usize];
         if lane.is_empty() {
             self.added.notify();
         }
-        self.last_turn += 1;
-        lane.push_back((self.last_turn, queued));
+        lane.push_back(queued);
         self.turns.push(&user, ());
     }
 
@@ -145,11 +151,11 @@ impl CallQueue {
             lane.is_some()
         })?;
         let heads = self.heads.get_mut(&user).expect("each turn has a head");
-        let head = lane.and_then(|lane| heads.0[lane as usize].pop_front());
+        let head = lane.and_then(|lane| heads.lanes[lane as usize].pop_front());
         if heads.count() == 0 {
             self.heads.remove(&user);
         }
-        Some(head.expect("the lane was chosen for its first call").1)
+        Some(head.expect("the lane was chosen for its first call"))
     }
 
     /// Records that a call has been evaluated, and returns the next one on its stream.
@@ -162,7 +168,14 @@ impl CallQueue {
         next
     }
 
-    pub(crate) fn charge(&mut self, user: u64, time: Duration, weight: u16) {
+    /// Charges a turn that began in `lane`.
+    pub(crate) fn charge(&mut self, user: u64, lane: Lane, time: Duration, weight: u16) {
+        if let Some(heads) = self.heads.get_mut(&user) {
+            heads.small_credit = match lane {
+                Lane::Large => time,
+                Lane::Small | Lane::Express => heads.small_credit.saturating_sub(time),
+            };
+        }
         self.turns.charge(&user, time, weight.into());
     }
 }
@@ -224,7 +237,12 @@ mod tests {
             let queued = queue.pop(|_, _, _| true).unwrap();
             let account = queued.open.charge.account();
             *turns.entry(queued.open.user().into()).or_default() += 1;
-            queue.charge(account.id, Duration::from_micros(100), account.weight());
+            queue.charge(
+                account.id,
+                Lane::Small,
+                Duration::from_micros(100),
+                account.weight(),
+            );
             queue.put_back(queued);
         }
         assert_eq!(

@@ -57,7 +57,7 @@ const SMALL_RESPONSE_BYTES: usize = 2 << 10;
 /// other users are active and the machine is CPU-bound. Encoding, sending, and freeing a listing
 /// takes longer than producing it. Without the pause, a user who lists large directories from many
 /// threads would keep every CPU busy.
-const PAUSE_FACTOR: u32 = 8;
+const PAUSE_FACTOR: u32 = 4;
 /// The shortest pause that the timer resolution allows. Shorter pauses accumulate.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 /// The longest pause for a single listing. The cap is needed because a listing can appear slow

@@ -180,9 +180,9 @@ impl<E: Env> ClientCalls<E> {
                 return Some(mark);
             };
             let account = queued.open.charge.account();
-            let (user, weight) = (account.id, account.weight());
+            let (user, lane, weight) = (account.id, queued.open.lane, account.weight());
             let cost = self.serve_stream(queued, users);
-            queue.borrow_mut().charge(user, cost, weight);
+            queue.borrow_mut().charge(user, lane, cost, weight);
         }
         None
     }
