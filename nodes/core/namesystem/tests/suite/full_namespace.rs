@@ -1,5 +1,6 @@
 //! A namespace stops growing before it runs out of memory, and deletes let it grow again.
 
+use crate::datanode::{BLOCK, register_nodes, written};
 use crate::snapshots::{create_snapshot, delete_snapshot};
 use crate::support::{
     World, chmod, chown, config, create, delete, locations, mkdirs, reload, rename, renew,
@@ -10,7 +11,8 @@ use hadal_namesystem::{Caller, Namesystem, NamesystemConfig};
 use hadal_proto::FaultClass;
 use hadal_proto::activity::MemoryStats;
 use hadal_proto::client::Request;
-use hadal_types::NamenodeMemory;
+use hadal_proto::datanode::ChangeKind;
+use hadal_types::{Block, NamenodeMemory};
 
 const BUDGET: u64 = 100_000;
 const FILES: usize = 400;
@@ -146,6 +148,49 @@ fn growth_waits_while_a_large_delete_is_reclaimed() {
     world.assert_fails(mkdirs("/after"), FaultClass::Busy, "freeing");
     world.advance(1_000);
     world.mkdirs("/after");
+}
+
+#[test]
+fn namespace_full_of_blocks_empties_at_the_pace_of_the_datanodes() {
+    let mut world = World::with(NamesystemConfig {
+        memory: NamenodeMemory {
+            namespace: BUDGET as usize,
+            edits: 4_000,
+            ..NamenodeMemory::default()
+        },
+        inodes_per_step: 100,
+        ..config()
+    });
+    let mut nodes = register_nodes(&mut world, 3);
+    world.mkdirs("/job");
+    let (mut files, mut blocks, mut waits) = (0, Vec::<Block>::new(), 0);
+    while memory(&world.ns).namespace < BUDGET * 9 / 10 {
+        blocks.extend(written(&mut world, &mut nodes, &file(files), &[BLOCK; 10]).1);
+        files += 1;
+    }
+    world.assert_fails(create("/more"), FaultClass::QuotaExceeded, "memory");
+    while files > 0 {
+        world.advance(100);
+        world.ns.review_memory(None, || None);
+        let Err(fault) = world.call(delete(&file(files - 1), false)) else {
+            files -= 1;
+            continue;
+        };
+        waits += 1;
+        assert!(
+            fault.class == FaultClass::Busy && waits < 1_000,
+            "{fault:?}"
+        );
+        for node in &mut nodes {
+            node.send_heartbeat(&mut world);
+            let deleted = node.deleted.take();
+            for block in blocks.iter().filter(|it| deleted.contains(&it.id)) {
+                node.reports(&mut world, ChangeKind::Deleted, *block);
+            }
+        }
+    }
+    assert!(waits > 0, "deletes never waited for the DataNodes");
+    assert_recovers(&mut world);
 }
 
 #[test]
