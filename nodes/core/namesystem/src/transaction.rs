@@ -141,7 +141,12 @@ impl Transaction<'_> {
         option: bool,
         op: EditOp,
     ) -> TxId {
-        self.log(context.client(), context.call, option, op)
+        let client = context.client();
+        let txid = self.log(client, context.call, option, op);
+        self.namespace
+            .state
+            .attribute_call(client, &context.caller.user);
+        txid
     }
 
     /// Applies an edit initiated by the NameNode and queues it for the journal.

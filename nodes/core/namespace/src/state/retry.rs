@@ -25,8 +25,17 @@
 //!   so a retry always finds its outcome.
 //! * In an idle namespace, the clock lags behind real time. As a result, up to `STEPS` outcomes
 //!   may be kept longer than necessary.
+//!
+//! # Eviction
+//!
+//! A full cache pushes out its oldest outcome, in the same way on every NameNode. Unless the
+//! outcome's user holds most of the cache, it is then *spared*: it moves to a smaller table, which
+//! evicts from the user who has the most. Edits do not name their user, so a standby goes by the
+//! owner of a created file, or else by the client. Spared outcomes can therefore differ between
+//! NameNodes, and are not part of images or digests.
 
 mod call_index;
+mod spared;
 
 use crate::tree::{Tree, footprint};
 use alloc::boxed::Box;
@@ -42,12 +51,17 @@ use hadal_proto::edit::{Edit, EditOp};
 use hadal_proto::erasure::EcPolicy;
 use hadal_proto::staging::{Receipt, UploadId};
 use hadal_types::{BlockId, CallId, ClientId, GenerationStamp, InodeId, NamenodeMemory, TxId};
+use spared::Spared;
 
 const CHUNK: usize = 256;
+/// Users are hashed into this many buckets.
+const BUCKETS: usize = 1_021;
+/// Spared outcomes get this fraction of the cache's limits.
+const SPARED_DIVISOR: usize = 4;
 /// The bytes that the index takes for each call.
 const CALL_INDEX_BYTES: usize = 32;
 /// The same for each client.
-const CLIENT_INDEX_BYTES: usize = 224;
+const CLIENT_INDEX_BYTES: usize = 240;
 /// Maximum number of outcomes that one edit expires. The outcomes of a burst all expire together.
 const EXPIRED_PER_EDIT: usize = 16_384;
 
@@ -366,6 +380,16 @@ pub struct RetryCache {
     memory: NamenodeMemory,
     /// The sum of [`Outcome::bytes`].
     entry_bytes: usize,
+    /// The number of entries in `chunks` for each bucket.
+    counts: Vec<usize>,
+    /// The client of the newest entry, if it has no other.
+    new_client: Option<ClientId>,
+    spared: Spared,
+}
+
+fn bucket_of(user: &str) -> usize {
+    user.bytes()
+        .fold(0, |hash, byte| (hash * 257 + usize::from(byte)) % BUCKETS)
 }
 
 /// A point-in-time view of the cache's entries.
@@ -407,6 +431,9 @@ impl RetryCache {
             evicted: 0,
             memory: NamenodeMemory::default(),
             entry_bytes: 0,
+            counts: alloc::vec![0; BUCKETS],
+            new_client: None,
+            spared: Spared::default(),
             clock: EditClock::default(),
         }
     }
@@ -419,13 +446,18 @@ impl RetryCache {
 
     /// Returns the approximate memory in use.
     pub fn bytes(&self) -> usize {
+        self.ordered_bytes() + self.spared.bytes
+    }
+
+    fn ordered_bytes(&self) -> usize {
         self.entry_bytes + self.index.len() * CLIENT_INDEX_BYTES
     }
 
     /// Evicts the oldest outcomes if the cache has outgrown its memory.
     #[inline]
     pub(crate) fn make_room(&mut self, tree: &Tree) {
-        if self.bytes() <= self.memory.retry_cache {
+        let share = self.memory.retry_cache - self.memory.retry_cache / SPARED_DIVISOR;
+        if self.ordered_bytes() <= share {
             return;
         }
         // An eviction lets a late retry run twice, so first borrow from the namespace.
@@ -434,13 +466,12 @@ impl RetryCache {
             .namespace
             .saturating_sub(footprint::total(tree) as usize);
         let keep = self.count().saturating_sub(EXPIRED_PER_EDIT);
-        while self.count() > keep && self.bytes() > self.memory.retry_cache + unused / 2 {
-            self.evicted += 1;
-            self.pop();
+        while self.count() > keep && self.ordered_bytes() > share + unused / 2 {
+            self.pop(true);
         }
     }
 
-    /// Returns the number of cached outcomes.
+    /// Returns the number of cached outcomes, without the spared ones.
     pub fn count(&self) -> usize {
         // Every chunk except the last is full.
         let full = self.chunks.len().saturating_sub(1) * CHUNK;
@@ -454,7 +485,10 @@ impl RetryCache {
 
     /// Returns the outcome of a call that has already run.
     pub fn get(&self, client: ClientId, call: CallId) -> Option<&RetryEntry> {
-        let number = self.index.get(&client)?.get(call)? - self.base;
+        let Some(number) = self.index.get(&client).and_then(|it| it.get(call)) else {
+            return self.spared.get(client, call);
+        };
+        let number = number - self.base;
         let number = usize::try_from(number).expect("the index is bounded by the cache size");
         Some(&self.chunks[number / CHUNK][number % CHUNK])
     }
@@ -479,8 +513,10 @@ impl RetryCache {
                 entry.recorded_ms.saturating_add(self.retention_ms) < self.clock.now_ms
             })
         {
-            self.pop();
+            self.pop(false);
         }
+        let cutoff_ms = self.clock.now_ms.saturating_sub(self.retention_ms);
+        self.spared.expire(cutoff_ms, CHUNK);
     }
 
     /// Appends an entry, evicting the oldest one if the cache is full.
@@ -488,6 +524,16 @@ impl RetryCache {
         let (client, call) = (entry.client, entry.call);
         let number = self.base + (self.skipped + self.count()) as u64;
         self.entry_bytes += entry.outcome.bytes();
+        let calls = self.index.entry(client).or_default();
+        self.new_client = calls.is_empty().then_some(client);
+        if self.new_client.is_some() {
+            calls.bucket = match &entry.outcome {
+                Outcome::Created(file) => bucket_of(&file.owner),
+                _ => client.0 as usize % BUCKETS,
+            };
+        }
+        calls.insert(call, number);
+        self.counts[calls.bucket] += 1;
         match self.chunks.back_mut() {
             Some(chunk) if chunk.len() < CHUNK => Arc::make_mut(chunk).push(entry),
             _ => {
@@ -496,10 +542,20 @@ impl RetryCache {
                 self.chunks.push_back(Arc::new(chunk));
             }
         }
-        self.index.entry(client).or_default().insert(call, number);
         while self.count() > self.max {
-            self.evicted += 1;
-            self.pop();
+            self.pop(true);
+        }
+    }
+
+    /// See [`super::State::attribute_call`].
+    #[inline]
+    pub(crate) fn attribute(&mut self, client: ClientId, user: &str) {
+        if self.new_client == Some(client)
+            && let Some(calls) = self.index.get_mut(&client)
+        {
+            self.counts[calls.bucket] -= 1;
+            calls.bucket = bucket_of(user);
+            self.counts[calls.bucket] += 1;
         }
     }
 
@@ -512,7 +568,24 @@ impl RetryCache {
         self.chunks.front()?.get(self.skipped)
     }
 
-    fn pop(&mut self) {
+    /// Spares the oldest entry, which is about to be removed, unless its user is the cause.
+    fn spare_front(&mut self, number: u64, bucket: usize) {
+        if 2 * self.counts[bucket] > self.count() {
+            self.evicted += 1;
+            return;
+        }
+        let entry = self.chunks[0][self.skipped].clone();
+        self.spared.push(number, bucket, entry);
+        while self.spared.bytes > self.memory.retry_cache / SPARED_DIVISOR
+            || self.spared.count() > self.max / SPARED_DIVISOR
+        {
+            self.evicted += 1;
+            self.spared.evict();
+        }
+    }
+
+    /// Removes the oldest entry. `is_early` means that it has not expired.
+    fn pop(&mut self, is_early: bool) {
         let Some(entry) = self.front() else {
             return;
         };
@@ -520,10 +593,15 @@ impl RetryCache {
         self.entry_bytes -= entry.outcome.bytes();
         let number = self.base + self.skipped as u64;
         if let Entry::Occupied(mut calls) = self.index.entry(client) {
+            let bucket = calls.get().bucket;
             calls.get_mut().remove_oldest(call, number);
             if calls.get().is_empty() {
                 calls.remove();
             }
+            if is_early {
+                self.spare_front(number, bucket);
+            }
+            self.counts[bucket] -= 1;
         }
         self.skipped += 1;
         if self.skipped == self.chunks[0].len() {
@@ -647,6 +725,42 @@ mod tests {
         assert_eq!(cache.count(), 300);
         assert!(cache.get(ClientId(1), CallId(699)).is_none());
         assert!(cache.get(ClientId(1), CallId(700)).is_some());
+    }
+
+    #[test]
+    fn flood_evicts_only_its_own_outcomes() {
+        for (clients, is_active) in [(1_u64, false), (8, false), (2_000, true)] {
+            let mut cache = RetryCache::new(600, 100);
+            for call in 0..2_000 {
+                let (user, client) = match call {
+                    0..2 => ("light", ClientId(1)),
+                    _ => ("careless", ClientId(u128::from(2 + call % clients))),
+                };
+                cache.record(
+                    TxId(call + 1),
+                    &Edit {
+                        client,
+                        ..edit(call, 0)
+                    },
+                );
+                if is_active {
+                    cache.attribute(client, user);
+                }
+            }
+            assert!((0..2).all(|call| cache.get(ClientId(1), CallId(call)).is_some()));
+            assert!(cache.evicted() >= 1_875);
+            for time_ms in 0..700 {
+                let client = ClientId::default();
+                cache.record(
+                    TxId(2_001 + time_ms),
+                    &Edit {
+                        client,
+                        ..edit(0, time_ms)
+                    },
+                );
+            }
+            assert_eq!((cache.bytes(), cache.counts.iter().sum::<usize>()), (0, 0));
+        }
     }
 
     #[test]

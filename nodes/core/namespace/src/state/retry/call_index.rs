@@ -16,6 +16,8 @@ pub(crate) struct CallIndex {
     ascending: VecDeque<(CallId, u64)>,
     /// All other calls. If a call is in both collections, the entry here is newer.
     out_of_order: BTreeMap<CallId, u64>,
+    /// The bucket that the client's entries count toward.
+    pub(super) bucket: usize,
 }
 
 impl CallIndex {
