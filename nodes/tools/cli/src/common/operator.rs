@@ -154,13 +154,24 @@ impl Operator {
         if let [only] = members {
             return Ok(only);
         }
-        let mut responses: FuturesUnordered<_> =
-            members.iter().map(|member| self.status(member)).collect();
+        let ask = |member: &'a Member| async move {
+            (member, self.ask_namenode(member, &Request::GetStatus).await)
+        };
+        let mut responses: FuturesUnordered<_> = members.iter().map(ask).collect();
         let mut states = Vec::new();
         while let Some((member, status)) = responses.next().await {
             match status {
-                Ok(status) if status.state == HaState::Active => return Ok(member),
-                Ok(status) => states.push(format!("{} is {}", member.id, status.state)),
+                Ok(Response::Status { status }) if status.state == HaState::Active => {
+                    return Ok(member);
+                }
+                Ok(Response::Status { status }) => {
+                    states.push(format!("{} is {}", member.id, status.state))
+                }
+                Ok(other) => states.push(format!("{}: {}", member.id, unexpected(&other))),
+                // The certificate's role decides this, so every NameNode would refuse.
+                Err(error) if error.class() == Some(FaultClass::Forbidden) => {
+                    return Err(error.into());
+                }
                 Err(error) => states.push(format!("{}: {error}", member.id)),
             }
         }
