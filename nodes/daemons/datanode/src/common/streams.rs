@@ -12,6 +12,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The user who is charged for copies, rebuilds and checks.
 const INTERNAL_USER: &str = "(cluster)";
+/// The user who is charged downstream for appends that keep the stamp, whose tokens name nobody.
+const APPEND_USER: &str = "(appends)";
 
 type Budget = StreamBudget<Sender<Lease>>;
 
@@ -36,6 +38,7 @@ impl Owner {
         let user = match (caller.role, hadal_token::user_of(token), host) {
             _ if Planted::PoolAllUsers.is_on() => return Self::internal(),
             (Role::Client | Role::Admin, ..) => caller.name.as_str().into(),
+            (_, Some(""), _) => APPEND_USER.into(),
             (_, Some(user), _) => user.into(),
             (_, None, Some(host)) => host.to_string().into(),
             (_, None, None) => caller.name.as_str().into(),
