@@ -27,6 +27,8 @@ const STREAM_BYTES: u64 = 4 * SMALL_PART_BYTES as u64;
 const CONNECTION_BYTES: u64 = 32 << 10;
 /// Larger buffers get only half of a user's share, so that many streams can have smaller ones.
 const MODEST_BUFFER_BYTES: u64 = 2 << 20;
+/// A frame that needs more than this has the rank [`Rank::OversizedFrame`].
+const ORDINARY_FRAME_BYTES: u64 = 3 << 20;
 /// The number of users who can overdraw at one rank.
 const OVERDRAFTS_MAX: usize = 4;
 /// How long a shortage is reported after a stream was refused or had to wait.
@@ -40,6 +42,9 @@ pub type User = Arc<str>;
 pub enum Rank {
     /// A frame with this many nodes downstream depends only on frames with fewer.
     Frame(usize),
+    /// Like [`Self::Frame`], for the packets of up to 16 MiB that Hadoop's protocol allows. A few
+    /// stalled ones use up a share, and must not hold up the same user's ordinary frames.
+    OversizedFrame(usize),
     /// Decoding depends only on plain reads, which never wait.
     Decode,
 }
@@ -236,6 +241,11 @@ impl<T> StreamBudget<T> {
         waiter: T,
         is_waiting: impl Fn(&T) -> bool,
     ) {
+        if let Rank::Frame(downstream) = rank
+            && bytes > ORDINARY_FRAME_BYTES
+        {
+            rank = Rank::OversizedFrame(downstream);
+        }
         if Planted::WaitForAnyFrame.is_on() {
             rank = Rank::Frame(0);
         }
