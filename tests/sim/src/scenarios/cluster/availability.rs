@@ -103,6 +103,7 @@ fn tune_datanode<const LAYOUT: usize>(index: usize, config: &mut DatanodeConfig)
     config.disk_timeout_ms = defaults.disk_timeout.0;
     config.peer_check_interval_ms = defaults.peer_check_interval.0;
     config.slow_write_ms = defaults.slow_write.0;
+    config.streams_max = defaults.streams_max;
 }
 
 fn tune_namenode(config: &mut NamenodeConfig) {
