@@ -159,7 +159,9 @@ impl<R: Runtime> Liveness<R> {
         if self.is_suspect(address) && !self.probe(address, after_ms(REPROBE_MS)).await {
             return;
         }
-        self.runtime.sleep_until(after_ms(STALL_MS / 2)).await;
+        // The probe must end before the caller's own handshake times out. That would cancel the
+        // probe, so no miss would be recorded, and every later call would wait just as long.
+        self.runtime.sleep_until(after_ms(STALL_MS / 4)).await;
         self.watch(address, 1).await;
     }
 
