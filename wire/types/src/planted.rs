@@ -246,7 +246,7 @@ faults! {
     /// Replica changes on other shards are not forwarded to the first shard, which reports them to
     /// the NameNodes.
     LoseNotices,
-    /// A disk serves streams in order of arrival, whoever their users are.
+    /// A disk serves streams in order of arrival, regardless of their users.
     IgnoreDiskTurns,
     /// A DataNode takes block token keys only at registration and ignores those in heartbeat
     /// responses.
