@@ -82,7 +82,8 @@ wire_struct! {
         /// the edit with this txid, so the client's reads never go back in time.
         ///
         /// For a mutation, it also states that no attempt ran at or before this txid, so a retry
-        /// must not raise it.
+        /// must not raise it. A Hadoop client cannot state that, so its mutations carry
+        /// [`ClientCall::FIRST_ATTEMPT`] or [`ClientCall::LATER_ATTEMPT`] instead.
         pub seen: TxId,
         /// Whether a standby or observer may serve the call. This applies only to requests for
         /// which [`Request::is_standby_read`] is true. The active NameNode serves all other calls.
@@ -99,6 +100,14 @@ wire_struct! {
         /// The job or query that the call belongs to, according to the client.
         @since(7, None) pub context: Option<Box<CallerContext>>,
     }
+}
+
+impl ClientCall {
+    /// A value of [`Self::seen`]: the client had not sent this mutation before.
+    pub const FIRST_ATTEMPT: TxId = TxId(u64::MAX);
+    /// A value of [`Self::seen`]: the mutation may have run at any time, or its
+    /// [`Self::FIRST_ATTEMPT`] may still be in flight.
+    pub const LATER_ATTEMPT: TxId = TxId(u64::MAX - 1);
 }
 
 wire_struct! {

@@ -44,9 +44,15 @@ wire_struct! {
         pub op: EditOp,
         /// The paths for the change feed, or `None` if the edit has no events.
         pub subject: Option<Subject>,
-        /// A hash of the caller's user name, by which the retry cache is shared. Zero if unknown.
+        /// A 31-bit hash of the caller's user name, by which the retry cache is shared, combined
+        /// with [`Edit::PINNED`]. Zero if unknown.
         @since(8, 0) pub user: u32,
     }
+}
+
+impl Edit {
+    /// Set in [`Self::user`] if the retry cache must not evict the call's outcome.
+    pub const PINNED: u32 = 1 << 31;
 }
 
 wire_struct! {

@@ -128,6 +128,8 @@ faults! {
     ForgetRetriesOnReplay,
     /// The retry cache keeps no trace of the outcomes that it evicts.
     ForgetEvictions,
+    /// The retry cache evicts the outcome of a retry whose first attempt may still arrive.
+    EvictPinnedOutcomes,
     /// Replaying a file creation does not add a lease.
     ForgetLeasesOnReplay,
     /// Replay skips edits that set permissions, owners, times and replication.

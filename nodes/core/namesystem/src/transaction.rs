@@ -147,7 +147,7 @@ impl Transaction<'_> {
         // An older format drops the field, and the standby must apply the same edit.
         let has_user = self.state().format().version >= FormatVersion::V8;
         let user = if has_user {
-            context.caller.user_hash()
+            context.caller.user_hash() + u32::from(context.pins_outcome()) * Edit::PINNED
         } else {
             0
         };

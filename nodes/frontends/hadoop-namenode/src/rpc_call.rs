@@ -117,7 +117,7 @@ impl<E: Sockets> FrontEnd<E> {
                 Err(fault) if matches!(fault.class, FaultClass::Busy | FaultClass::Retry) => {
                     if fault.class == FaultClass::Retry && call.request.is_mutation() {
                         // The attempt may have run, so the next must not claim to be the first.
-                        seen = TxId(0);
+                        seen = ClientCall::LATER_ATTEMPT;
                     }
                     let now = env.now();
                     if now > *deadline.get_or_insert(now.after_ms(RETRY_WINDOW_MS)) {
@@ -221,18 +221,18 @@ impl<'a, E: Sockets> RpcCall<'a, E> {
         // As in HDFS, a state ID lets an observer serve the read, but not a standby.
         let state = self.call.header.state_id;
         let seen = if !request.is_mutation() {
-            state.and_then(|state| state.try_into().ok()).unwrap_or(0)
+            TxId(state.and_then(|state| state.try_into().ok()).unwrap_or(0))
         } else if self.call.header.retry_count > Some(0) {
             // The state ID advances between attempts, so it does not date the first one.
-            0
+            ClientCall::LATER_ATTEMPT
         } else {
-            u64::MAX
+            ClientCall::FIRST_ATTEMPT
         };
         // Boxed before the future is built, which would otherwise hold and move several copies.
         let call = Box::new(ClientCall {
             client,
             call,
-            seen: TxId(seen),
+            seen,
             from_standby: state.is_some(),
             supports_encryption: self.supports_encryption.get(),
             proxied: Some(self.session.user.clone()),

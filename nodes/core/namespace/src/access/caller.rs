@@ -107,7 +107,7 @@ impl Caller {
     #[inline]
     pub fn user_hash(&self) -> u32 {
         let step = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
-        self.user.bytes().fold(0x811c_9dc5, step)
+        self.user.bytes().fold(0x811c_9dc5, step) & !hadal_proto::edit::Edit::PINNED
     }
 
     /// Returns whether the user is a member of `group`.

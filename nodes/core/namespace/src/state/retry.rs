@@ -35,6 +35,10 @@
 //! A mark normally covers one client's calls up to an ID. After a flood of client IDs, it covers a
 //! user's calls that may have been sent before a txid. Neither covers a call with a new ID from a
 //! client that has seen a recent txid, so a full cache does not limit throughput.
+//!
+//! No user's mark can cover a Hadoop client's first attempt, which carries no txid. Its own retry
+//! may have overtaken it, however, so the outcome of such a retry is pinned until it expires. A
+//! retry is refused if there is no room to pin it ([`RetryCache::can_pin`]).
 
 mod call_index;
 mod marks;
@@ -375,15 +379,16 @@ pub struct RetryCache {
     retention_ms: u64,
     max: usize,
     memory: NamenodeMemory,
-    /// The queues by user. None is empty.
+    /// The queues by [`Edit::user`], so pinned entries have queues of their own. None is empty.
     queues: BTreeMap<u32, Queue>,
     /// The users, by the time at which their oldest entry was recorded.
     by_age: BTreeSet<(u64, u32)>,
-    /// The users, by the logarithm of their bytes, which few edits change.
+    /// The queues that are not pinned, by the logarithm of their bytes, which few edits change.
     by_size: BTreeSet<(u32, u32)>,
     /// Maps a client and call to the entry's sequence number. A B-tree is used because a large hash
     /// table would have to move all its entries when it grows, stalling every call.
     index: BTreeMap<Series, CallIndex>,
+    pinned_index: BTreeMap<Series, CallIndex>,
     marks: Arc<Marks>,
     clock: EditClock,
     /// Nothing expires before this time.
@@ -391,7 +396,14 @@ pub struct RetryCache {
     count: usize,
     /// The memory of the queues and the index.
     entry_bytes: usize,
+    /// The parts of `count` and `entry_bytes` that are pinned.
+    pinned_count: usize,
+    pinned_bytes: usize,
     evicted: u64,
+}
+
+fn is_pinned(user: u32) -> bool {
+    user & Edit::PINNED != 0 && !Planted::EvictPinnedOutcomes.is_on()
 }
 
 /// A point-in-time view of the cache's entries.
@@ -457,9 +469,34 @@ impl RetryCache {
 
     /// Returns the outcome of a call that has already run.
     pub fn get(&self, client: ClientId, call: CallId) -> Option<&RetryEntry> {
-        let calls = self.index.get(&series_of(client, call))?;
-        let number = calls.get(call)?;
-        Some(self.queues[&calls.user].get(number as usize))
+        let find = |index: &BTreeMap<Series, CallIndex>| {
+            let calls = index.get(&series_of(client, call))?;
+            let number = calls.get(call)?;
+            Some(self.queues[&calls.user].get(number as usize))
+        };
+        find(&self.index).or_else(|| find(&self.pinned_index))
+    }
+
+    /// Returns whether there is room to pin another of the caller's outcomes.
+    ///
+    /// Pinned outcomes may take half of the cache, and each user must leave as much of that free as
+    /// they hold. Another quarter is reserved for users who hold few.
+    pub fn can_pin(&self, caller: &Caller, tree: &Tree) -> bool {
+        let own = self.queues.get(&(caller.user_hash() | Edit::PINNED));
+        let (count, bytes) = own.map_or((0, 0), |it| (it.count(), it.bytes));
+        let quarters = if count < CHUNK { 3 } else { 2 };
+        // Borrow less than usual, because a growing namespace cannot take this memory back.
+        let memory = self
+            .memory
+            .retry_cache
+            .saturating_add(self.borrowable(tree) / 2);
+        self.pinned_count + count <= self.max / 4 * quarters
+            && self.pinned_bytes + bytes <= memory / 4 * quarters
+    }
+
+    fn borrowable(&self, tree: &Tree) -> usize {
+        let used = footprint::total(tree) as usize;
+        self.memory.namespace.saturating_sub(used) / 2
     }
 
     /// Returns whether a call that has no outcome here may nevertheless have run, given that it did
@@ -518,7 +555,13 @@ impl RetryCache {
     fn push(&mut self, user: u32, entry: RetryEntry) {
         let mut bytes = entry.outcome.bytes();
         let series = series_of(entry.client, entry.call);
-        let calls = self.index.entry(series).or_default();
+        let before = self.entry_bytes;
+        let index = if is_pinned(user) {
+            &mut self.pinned_index
+        } else {
+            &mut self.index
+        };
+        let calls = index.entry(series).or_default();
         if calls.is_empty() {
             calls.user = user;
             bytes += SERIES_INDEX_BYTES;
@@ -534,13 +577,16 @@ impl RetryCache {
         queue.push(entry);
         let old_size = (queue.bytes | 1).ilog2();
         queue.bytes += bytes;
-        if queue.bytes >> old_size > 1 {
+        self.entry_bytes += bytes;
+        if is_pinned(user) {
+            self.pinned_count += 1;
+            self.pinned_bytes += self.entry_bytes - before;
+        } else if queue.bytes >> old_size > 1 {
             self.by_size.remove(&(old_size, user));
             self.by_size.insert((queue.bytes.ilog2(), user));
         }
-        self.entry_bytes += bytes;
         self.count += 1;
-        if self.count > self.max {
+        if self.count > self.max && !self.by_size.is_empty() {
             self.evict();
         }
     }
@@ -572,10 +618,9 @@ impl RetryCache {
             return;
         }
         // An eviction makes a late retry fail, so first borrow from the namespace.
-        let used = footprint::total(tree) as usize;
-        let limit = share + self.memory.namespace.saturating_sub(used) / 2;
+        let limit = share + self.borrowable(tree);
         let keep = self.count.saturating_sub(EXPIRED_PER_EDIT);
-        while self.count > keep && self.bytes() > limit {
+        while self.count > keep && self.bytes() > limit && !self.by_size.is_empty() {
             self.evict();
         }
     }
@@ -583,7 +628,7 @@ impl RetryCache {
     /// Replaces a few of the heaviest user's outcomes with marks.
     #[cold]
     fn evict(&mut self) {
-        let &(_, user) = self.by_size.last().expect("a full cache has entries");
+        let &(_, user) = self.by_size.last().expect("some entries are not pinned");
         let queue = &self.queues[&user];
         let count = (queue.count() / 256).clamp(1, CHUNK);
         if !Planted::ForgetEvictions.is_on() {
@@ -609,13 +654,19 @@ impl RetryCache {
         self.by_age
             .remove(&(queue.get(queue.first).recorded_ms, user));
         self.by_size.remove(&(queue.bytes.ilog2(), user));
+        let before = self.entry_bytes;
+        let index = if is_pinned(user) {
+            &mut self.pinned_index
+        } else {
+            &mut self.index
+        };
         for _ in 0..max {
             let Some(entry) = queue.front().filter(|it| is_due(it)) else {
                 break;
             };
             let mut bytes = entry.outcome.bytes();
             let series = series_of(entry.client, entry.call);
-            if let Entry::Occupied(mut calls) = self.index.entry(series) {
+            if let Entry::Occupied(mut calls) = index.entry(series) {
                 calls
                     .get_mut()
                     .remove_oldest(entry.call, queue.first as u64);
@@ -628,14 +679,20 @@ impl RetryCache {
             queue.bytes -= bytes;
             self.entry_bytes -= bytes;
             self.count -= 1;
+            self.pinned_count -= usize::from(is_pinned(user));
         }
         if let Some(oldest) = queue.front() {
             self.by_age.insert((oldest.recorded_ms, user));
-            self.by_size.insert((queue.bytes.ilog2(), user));
+            if !is_pinned(user) {
+                self.by_size.insert((queue.bytes.ilog2(), user));
+            }
         } else {
             debug_assert_eq!(queue.bytes, 0);
             self.queues.remove(&user);
             self.entry_bytes -= QUEUE_BYTES;
+        }
+        if is_pinned(user) {
+            self.pinned_bytes -= before - self.entry_bytes;
         }
     }
 
@@ -782,6 +839,34 @@ mod tests {
             cache.record(TxId(200 + time_ms), &edit);
         }
         assert_eq!((cache.bytes(), cache.by_size.len()), (0, 0));
+    }
+
+    #[test]
+    fn pinned_outcomes_leave_room_for_other_users_and_expire() {
+        let mut cache = RetryCache::new(600, 10_000);
+        let (tree, light) = (Tree::default(), Caller::user("light", &[]));
+        let mut call = 0;
+        for number in 0..20 {
+            let flooder = Caller::user(alloc::format!("u{number}"), &[]);
+            let user = flooder.user_hash() | Edit::PINNED;
+            while cache.can_pin(&flooder, &tree) {
+                call += 1;
+                assert!(call <= 7_500);
+                cache.record(
+                    TxId(call),
+                    &Edit {
+                        user,
+                        client: ClientId(number + 2),
+                        ..edit(call, 0)
+                    },
+                );
+            }
+        }
+        assert!(cache.can_pin(&light, &tree));
+        for time_ms in 1..700 {
+            cache.record(TxId(call + time_ms), &edit(call + time_ms, time_ms));
+        }
+        assert_eq!((cache.pinned_bytes, cache.pinned_count), (0, 0));
     }
 
     #[test]

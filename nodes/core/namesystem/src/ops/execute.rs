@@ -13,7 +13,7 @@ use hadal_namespace::access::conceal::named_as_requested;
 use hadal_namespace::lease::is_namenode;
 use hadal_proto::client::{Kind, Reply, Request, Response, Retry};
 use hadal_proto::erasure::PolicyState;
-use hadal_proto::{Fault, FaultClass};
+use hadal_proto::{Fault, FaultClass, JavaException};
 use hadal_types::{ClientId, Planted};
 
 /// Runs the checks that precede every operation.
@@ -59,12 +59,8 @@ pub(crate) fn client_call(
             };
             return Ok(Reply { txid, response });
         }
-        let (cache, caller) = (tx.state().retry(), context.caller);
-        if cache.may_have_evicted(caller, context.client(), context.call, context.seen)
-            && !matches!(retry, Retry::Execute)
-        {
-            let committed = tx.committed().0;
-            return Err(Fault::forgotten_call(request.name(), &caller.user, committed).into());
+        if !matches!(retry, Retry::Execute) {
+            check_at_most_once(tx, context, &request)?;
         }
         // An import that never leaves safe mode is the one most likely to be abandoned.
         if tx.blocks.in_safe_mode() && !matches!(request, Request::AbandonImport) {
@@ -107,4 +103,32 @@ pub(crate) fn client_call(
         txid: tx.applied(),
         response,
     })
+}
+
+/// Rejects a call that has no cached outcome if it may have run before, or could run again.
+#[inline]
+fn check_at_most_once(
+    tx: &Transaction<'_>,
+    context: Context<'_>,
+    request: &Request,
+) -> Result<(), Fault> {
+    let (cache, caller) = (tx.state().retry(), context.caller);
+    if cache.may_have_evicted(caller, context.client(), context.call, context.seen) {
+        let committed = tx.committed().0;
+        return Err(Fault::forgotten_call(
+            request.name(),
+            &caller.user,
+            committed,
+        ));
+    }
+    if context.pins_outcome() && !cache.can_pin(caller, tx.state().tree()) {
+        let (operation, user) = (request.name(), &caller.user);
+        let message = format!(
+            "this {operation} call was refused, because the retry cache has no room for more \
+             retries by user {user}; an earlier attempt may still run, so check before repeating it"
+        );
+        // Not `Busy`: more retries would be refused for minutes, whereas a new call runs at once.
+        return Err(Fault::new(FaultClass::BadRequest, message).thrown_as(JavaException::Io));
+    }
+    Ok(())
 }

@@ -61,6 +61,10 @@ impl<'a> Context<'a> {
         }
     }
 
+    pub(crate) fn pins_outcome(&self) -> bool {
+        self.seen == ClientCall::LATER_ATTEMPT
+    }
+
     pub(crate) fn is_internal(&self) -> bool {
         self.operation.is_none()
     }

@@ -100,3 +100,45 @@ fn planted_eviction_without_marks_is_detected() {
     let _planted = hadal_types::plant(&[hadal_types::Planted::ForgetEvictions]);
     no_call_runs_twice_and_only_the_flooder_is_rejected();
 }
+
+/// Hadoop's attempts carry no txid, and either of two can arrive first.
+#[test]
+fn delayed_hadoop_attempt_does_not_run_after_a_flood_of_clients() {
+    let memory = NamenodeMemory {
+        namespace: 100_000,
+        retry_cache: 200_000,
+        ..NamenodeMemory::default()
+    };
+    let mut world = World::with(NamesystemConfig { memory, ..config() });
+    attempt(&mut world, "u", &client_call(1, 0, mkdirs("/d"))).unwrap();
+    let call = |client: u128, seen| ClientCall {
+        seen,
+        ..client_call(client, 1, chmod("/d", (client % 0o700) as u16))
+    };
+    let (first, later) = (ClientCall::FIRST_ATTEMPT, ClientCall::LATER_ATTEMPT);
+    let retried: Vec<_> = (2..1_000)
+        .map_while(|it| Some((it, attempt(&mut world, "u", &call(it, later)).ok()?)))
+        .collect();
+    assert!(!retried.is_empty());
+    for client in 1_000..3_000 {
+        attempt(&mut world, "u", &call(client, first)).expect("a new call was rejected");
+    }
+    let successors = [world.replayed(), reload(&world.ns)].map(|ns| World::active(ns, 2));
+    for mut world in successors.into_iter().chain([world]) {
+        for &(client, txid) in &retried {
+            let answer = attempt(&mut world, "u", &call(client, first));
+            assert_eq!(answer.unwrap(), txid, "a call ran twice");
+        }
+        let fault = attempt(&mut world, "u", &call(1_000, later)).unwrap_err();
+        assert!(fault.is_forgotten_call(), "{fault:?}");
+        attempt(&mut world, "light", &call(5_000, later)).unwrap();
+    }
+}
+
+#[cfg(planted_faults)]
+#[test]
+#[should_panic(expected = "a call ran twice")]
+fn planted_eviction_of_pinned_outcomes_is_detected() {
+    let _planted = hadal_types::plant(&[hadal_types::Planted::EvictPinnedOutcomes]);
+    delayed_hadoop_attempt_does_not_run_after_a_flood_of_clients();
+}

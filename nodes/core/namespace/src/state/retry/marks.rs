@@ -4,6 +4,7 @@ use super::call_index::{Series, series_of};
 use super::{Outcome, RetryEntry};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
+use hadal_proto::client::ClientCall;
 use hadal_types::{CallId, ClientId, GenerationStamp, TxId};
 
 /// The memory for one mark. B-tree nodes are about half full.
@@ -92,11 +93,14 @@ impl Marks {
         call: CallId,
         seen: TxId,
     ) -> Option<u64> {
-        // This ignores `seen`, to also stop a Hadoop client's first attempt that its own retry has
-        // overtaken.
+        let is_undated = seen == ClientCall::LATER_ATTEMPT;
         let series = self.series.get(&series_of(client, call));
         let series = series.filter(|it| call <= it.call);
-        let of_user = |user: u32| self.users.get(&user).filter(|it| seen < it.txid);
+        let of_user = |user: u32| {
+            self.users
+                .get(&user)
+                .filter(|it| is_undated || seen < it.txid)
+        };
         let marks = [series, of_user(user), of_user(ANY_USER)];
         marks.into_iter().flatten().map(|it| it.recorded_ms).max()
     }
