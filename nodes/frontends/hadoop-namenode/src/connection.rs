@@ -49,8 +49,8 @@ const TICK_MS: u64 = 1_000;
 /// and how many bytes it discards.
 const LINGER_MS: u64 = 2_000;
 const LINGER_BYTES: usize = 1 << 20;
-/// How long, and for how many reads, a refusal waits to see whether the client has come to renew
-/// its leases.
+/// Limits on reading the first call of a connection that is about to be refused. A lease renewal is
+/// answered before the refusal.
 const FIRST_CALL_MS: u64 = 100;
 const FIRST_CALL_READS: usize = 3;
 /// Limits what the kernel buffers for a client that is not reading. A cgroup counts that memory.
