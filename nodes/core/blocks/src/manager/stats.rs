@@ -243,7 +243,7 @@ impl BlockManager {
                 if is_exhausted || remaining < limit / if is_cluster_low { 10 } else { 100 } {
                     let shortage = Shortage {
                         resource: Resource::DiskSpace,
-                        used: limit - remaining,
+                        used: limit.saturating_sub(remaining),
                         limit,
                         is_exhausted,
                         holder: None,
