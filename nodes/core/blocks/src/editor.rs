@@ -141,27 +141,21 @@ impl<'a> Editor<'a> {
     /// Merges parts of one storage's report into consecutive partitions.
     ///
     /// # Errors
-    /// Returns the first block that is out of order. Partitions whose entries are correctly sorted
-    /// are still merged.
+    /// Returns the first block that is out of order, without changing anything.
     pub(crate) fn merge_partitions(
         &mut self,
         reports: &[Reported<'_>],
     ) -> Result<MergeTally, BlockId> {
-        let view = View::new(self.status, self.nodes);
-        let merged = self.map.merge(&view, reports);
-        let mut tally = Ok(MergeTally::default());
-        for ((mut effects, outcome), &report) in merged.into_iter().zip(reports) {
-            self.settle(&mut effects);
-            match (&mut tally, outcome) {
-                (Ok(tally), Ok(merged)) => {
-                    tally.add(merged);
-                    self.confirm_deletions(report);
-                }
-                (Ok(_), Err(unsorted)) => tally = Err(unsorted.block),
-                (Err(_), _) => {}
-            }
+        if let Some(block) = reports.iter().find_map(Reported::find_unsorted) {
+            return Err(block);
         }
-        tally
+        let view = View::new(self.status, self.nodes);
+        let (tally, mut effects) = self.map.merge(&view, reports);
+        self.settle(&mut effects);
+        for report in reports {
+            self.confirm_deletions(*report);
+        }
+        Ok(tally)
     }
 
     /// Marks pending deletions as done if the report no longer lists the replica, or lists it with

@@ -7,7 +7,7 @@ mod session;
 use crate::api::BlockEvent;
 use crate::datanodes::NODE_STORAGES_MAX;
 use crate::editor::Editor;
-use crate::map::{MergeTally, Reported, View, entries_below, key_at, partition_keys};
+use crate::map::{MergeTally, Reported, View, entries_below, key_at, partition_at, partition_keys};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -424,46 +424,49 @@ fn merge_part(
     newer: &[u64],
     last: bool,
 ) -> Result<(), BlockId> {
-    let bytes = &report.finalized;
-    let entries = bytes.len() / ReportEntries::ENTRY_LEN;
-    let slice = |from: usize, to: usize| {
-        bytes.slice(from * ReportEntries::ENTRY_LEN..to * ReportEntries::ENTRY_LEN)
-    };
-    let end = match entries {
+    let mut rest: &[u8] = &report.finalized;
+    let end = match rest.len() / ReportEntries::ENTRY_LEN {
         _ if last => PARTITION_COUNT,
         0 => session.partition,
-        _ => ((key_at(bytes, entries - 1) >> 56) as usize).max(session.partition),
+        entries => partition_at(key_at(rest, entries - 1)),
     };
-    let mut at = 0;
-    let mut lists = Vec::with_capacity(end - session.partition);
-    for index in session.partition..end {
-        let to = if index + 1 == PARTITION_COUNT {
-            entries
-        } else {
-            entries_below(bytes, (index as u64 + 1) << 56).max(at)
+    // Takes the entries of the partitions before `end`.
+    let mut take = |end: usize| {
+        let at = match end {
+            PARTITION_COUNT => rest.len(),
+            _ => entries_below(rest, partition_keys(end).0) * ReportEntries::ENTRY_LEN,
         };
-        let mut chunks = core::mem::take(&mut session.carry);
-        if to > at {
-            chunks.push(slice(at, to));
+        let (taken, after) = rest.split_at(at);
+        rest = after;
+        taken
+    };
+    if session.partition < end {
+        let (mut reports, mut from) = (Vec::new(), session.partition);
+        if !session.carry.is_empty() {
+            session.carry.extend_from_slice(take(from + 1));
+            reports.push(Reported {
+                storage,
+                entries: &session.carry,
+                keys: partition_keys(from),
+                newer,
+            });
+            from += 1;
         }
-        at = to;
-        lists.push(chunks);
+        if from < end {
+            let keys = (partition_keys(from).0, partition_keys(end - 1).1);
+            reports.push(Reported {
+                storage,
+                entries: take(end),
+                keys,
+                newer,
+            });
+        }
+        let tally = editor.merge_partitions(&reports)?;
+        session.summary.tally.add(tally);
+        session.partition = end;
+        session.carry.clear();
     }
-    let reports: Vec<_> = (session.partition..)
-        .zip(&lists)
-        .map(|(at, chunks)| Reported {
-            storage,
-            chunks,
-            keys: partition_keys(at),
-            newer,
-        })
-        .collect();
-    let tally = editor.merge_partitions(&reports)?;
-    session.summary.tally.add(tally);
-    session.partition = end;
-    if at < entries {
-        session.carry.push(slice(at, entries));
-    }
+    session.carry.extend_from_slice(rest);
     Ok(())
 }
 

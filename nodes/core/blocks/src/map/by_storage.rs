@@ -15,7 +15,7 @@ use crate::schedule::Budget;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::ops::Bound;
-use hadal_types::Digest;
+use hadal_types::{Digest, digest_leaf};
 
 /// The approximate number of blocks that [`BlockMap::scan_storages`] returns at most.
 const BATCH: usize = 128;
@@ -52,13 +52,42 @@ impl Holdings {
         }
     }
 
-    /// Adds good replicas, given their keys in order and their digests.
-    pub(super) fn add_all(&mut self, replicas: &[(u64, Digest)]) {
-        for (key, digest) in replicas {
+    pub(super) fn add_all(&mut self, added: &Additions) {
+        for (key, digest) in &added.leaves {
             self.sums.add(*key, *digest);
         }
-        let prefixes: Vec<u32> = replicas.iter().map(|it| prefix_of(it.0)).collect();
-        self.good.extend(&prefixes);
+        self.good.extend(&added.prefixes);
+    }
+}
+
+/// New good replicas of one storage, which are indexed in bulk.
+#[derive(Debug, Default)]
+pub(super) struct Additions {
+    prefixes: Vec<u32>,
+    /// The first key and the combined digest of the new replicas in each leaf.
+    leaves: Vec<(u64, Digest)>,
+}
+
+impl Additions {
+    pub(super) fn with_capacity(replicas: usize) -> Self {
+        Self {
+            prefixes: Vec::with_capacity(replicas),
+            leaves: Vec::new(),
+        }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.prefixes.len()
+    }
+
+    /// Adds a replica. Keys must arrive in order.
+    #[inline(always)]
+    pub(super) fn push(&mut self, key: u64, digest: Digest) {
+        self.prefixes.push(prefix_of(key));
+        match self.leaves.last_mut() {
+            Some((first, sum)) if digest_leaf(*first) == digest_leaf(key) => sum.add(digest),
+            _ => self.leaves.push((key, digest)),
+        }
     }
 }
 

@@ -1,8 +1,8 @@
 //! Compares large reports with the block map on several threads. The thread that owns the block map
 //! waits for the helpers to finish, so a partially applied report is never visible.
 
-use super::by_storage::Holdings;
-use super::merge::{MergeTally, Reported, Unsorted};
+use super::by_storage::{Additions, Holdings};
+use super::merge::{MergeTally, Reported};
 use super::partition::{Counters, Partition};
 use super::view::{Context, Effect, View};
 use super::{BlockMap, partition_at};
@@ -10,11 +10,11 @@ use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt::Debug;
-use hadal_types::Digest;
+use hadal_types::PARTITION_COUNT;
 
 /// Minimum number of replicas in a report before helper threads are used. Waking them costs about
 /// as much as comparing a few thousand replicas.
-const REPLICAS_MIN: u64 = 10_000;
+const REPLICAS_MIN: usize = 10_000;
 
 /// A unit of work that can run on any thread.
 pub type Piece<'a> = Box<dyn FnOnce() + Send + 'a>;
@@ -28,24 +28,34 @@ pub trait Helpers: Debug + Send + Sync {
     fn run(&self, pieces: Vec<Piece<'_>>);
 }
 
-/// A job that compares one partition with its part of a report.
-struct Merge<'p, 'r> {
-    partition: &'p mut Partition,
-    report: Reported<'r>,
+/// A partition and its part of a report.
+type Job<'a> = (&'a mut Partition, Reported<'a>);
+
+/// The outcome of one thread's jobs.
+#[derive(Default)]
+struct Merged {
     before: Counters,
-    added: Vec<(u64, Digest)>,
+    after: Counters,
+    added: Additions,
     effects: Vec<Effect>,
-    outcome: Result<MergeTally, Unsorted>,
+    tally: MergeTally,
 }
 
-impl Merge<'_, '_> {
-    fn run(&mut self, view: &View<'_>, holdings: &Holdings) {
-        let effects = &mut self.effects;
-        let cx = &mut Context { view, effects };
-        self.outcome = self
-            .partition
-            .merge(self.report, holdings, &mut self.added, cx);
+fn run_jobs(jobs: &mut [Job<'_>], view: &View<'_>, holdings: &Holdings) -> Merged {
+    let mut merged = Merged {
+        added: Additions::with_capacity(jobs.iter().map(|it| it.1.replicas()).sum()),
+        ..Merged::default()
+    };
+    let effects = &mut merged.effects;
+    let cx = &mut Context { view, effects };
+    for (partition, report) in jobs {
+        merged.before.add(partition.counters);
+        let tally = partition.merge(*report, holdings, &mut merged.added, cx);
+        merged.tally.add(tally);
+        merged.after.add(partition.counters);
     }
+    merged.tally.added = merged.added.len() as u64;
+    merged
 }
 
 impl BlockMap {
@@ -54,54 +64,67 @@ impl BlockMap {
         self.helpers = Some(helpers);
     }
 
-    /// Merges parts of one storage's report into consecutive partitions. Returns each partition's
-    /// effects, which the caller must apply, and the outcome.
+    /// Merges consecutive, sorted parts of one storage's report, no two of which share a partition.
+    /// The caller must apply the returned effects.
     pub(crate) fn merge(
         &mut self,
         view: &View<'_>,
         reports: &[Reported<'_>],
-    ) -> Vec<(Vec<Effect>, Result<MergeTally, Unsorted>)> {
+    ) -> (MergeTally, Vec<Effect>) {
         self.finish_loading(view.status);
+        let (mut tally, mut effects) = (MergeTally::default(), Vec::new());
         let (Some(first), Some(last)) = (reports.first(), reports.last()) else {
-            return Vec::new();
+            return (tally, effects);
         };
         let (storage, keys) = (first.storage, (first.keys.0, last.keys.1));
-        let partitions = partition_at(keys.0)..=partition_at(keys.1);
-        let replicas: u64 = reports.iter().map(Reported::replicas).sum();
+        let replicas: usize = reports.iter().map(Reported::replicas).sum();
+        tally.replicas = replicas as u64;
         self.forget_remembered(view.nodes, storage, keys);
-        self.deepen_sums(storage, replicas as usize);
-        let holdings = &self.holdings[storage as usize];
-        let merges = self.partitions[partitions.clone()].iter_mut().zip(reports);
-        let mut merges: Vec<Merge<'_, '_>> = merges
-            .map(|(partition, report)| Merge {
-                before: partition.counters,
-                partition,
-                report: *report,
-                added: Vec::new(),
-                effects: Vec::new(),
-                outcome: Ok(MergeTally::default()),
-            })
+        self.deepen_sums(storage, replicas);
+        let parts: Vec<Reported<'_>> = reports
+            .iter()
+            .flat_map(|it| it.split(PARTITION_COUNT))
             .collect();
-        match &self.helpers {
-            Some(helpers) if replicas >= REPLICAS_MIN => {
-                let share = merges.len().div_ceil(helpers.count().max(1));
-                let pieces = merges.chunks_mut(share).map(|share| -> Piece<'_> {
-                    Box::new(move || share.iter_mut().for_each(|merge| merge.run(view, holdings)))
-                });
-                helpers.run(pieces.collect());
-            }
-            _ => merges
-                .iter_mut()
-                .for_each(|merge| merge.run(view, holdings)),
+        for mut merged in self.merge_parts(view, storage, &parts) {
+            self.totals.replace(merged.before, merged.after);
+            self.holdings_mut(storage).add_all(&merged.added);
+            effects.append(&mut merged.effects);
+            tally.add(merged.tally);
         }
-        let merged = merges.into_iter().map(|merge| {
-            self.totals.replace(merge.before, merge.partition.counters);
-            self.holdings[storage as usize].add_all(&merge.added);
-            (merge.effects, merge.outcome)
-        });
-        let merged = merged.collect();
-        self.index_changes(partitions);
+        self.index_changes(parts.iter().map(|it| partition_at(it.keys.0)));
         self.deepen_sums(storage, 0);
-        merged
+        (tally, effects)
+    }
+
+    /// Merges each part into its own partition.
+    fn merge_parts(
+        &mut self,
+        view: &View<'_>,
+        storage: u32,
+        parts: &[Reported<'_>],
+    ) -> Vec<Merged> {
+        let holdings = &self.holdings[storage as usize];
+        let (mut partitions, mut next) = (self.partitions.iter_mut(), 0);
+        let mut jobs: Vec<Job<'_>> = Vec::with_capacity(parts.len());
+        for part in parts {
+            let at = partition_at(part.keys.0);
+            let partition = partitions.nth(at - next);
+            jobs.push((partition.expect("every key has a partition"), *part));
+            next = at + 1;
+        }
+        let replicas: usize = parts.iter().map(Reported::replicas).sum();
+        let Some(helpers) = self.helpers.as_ref().filter(|_| replicas >= REPLICAS_MIN) else {
+            return alloc::vec![run_jobs(&mut jobs, view, holdings)];
+        };
+        let shares = jobs.chunks_mut(parts.len().div_ceil(helpers.count().max(1)));
+        let mut outcomes = Vec::new();
+        outcomes.resize_with(shares.len(), Merged::default);
+        let pieces = shares
+            .zip(&mut outcomes)
+            .map(|(jobs, outcome)| -> Piece<'_> {
+                Box::new(move || *outcome = run_jobs(jobs, view, holdings))
+            });
+        helpers.run(pieces.collect());
+        outcomes
     }
 }

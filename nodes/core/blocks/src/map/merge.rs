@@ -1,7 +1,7 @@
 //! Merges a full report into a partition. Both are sorted by the same key, so a single pass is
 //! enough.
 
-use super::by_storage::Holdings;
+use super::by_storage::{Additions, Holdings};
 use super::entry::INLINE;
 use super::partition::Partition;
 use super::table::Slot;
@@ -9,9 +9,8 @@ use super::view::{Context, Effect, View};
 use super::{PREFETCH_BATCH, prefetch};
 use crate::datanodes::Standing;
 use alloc::vec::Vec;
-use bytes::Bytes;
 use hadal_proto::datanode::ReportEntries;
-use hadal_types::{Block, BlockId, Digest, GenerationStamp, ReplicaState, mix};
+use hadal_types::{Block, BlockId, GenerationStamp, ReplicaState, mix};
 
 /// Counts to log when a report finishes.
 #[derive(Clone, Copy, Debug, Default)]
@@ -31,13 +30,8 @@ impl MergeTally {
     }
 }
 
-/// The report is not sorted by key, or lists a block twice.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Unsorted {
-    pub(crate) block: BlockId,
-}
-
 /// Decodes one packed entry.
+#[inline]
 pub(crate) fn entry_at(raw: &[u8]) -> Block {
     let word =
         |at: usize| u64::from_le_bytes(raw[at..at + 8].try_into().expect("a slice of eight bytes"));
@@ -73,12 +67,13 @@ pub(crate) fn partition_keys(index: usize) -> (u64, u64) {
     (first, first | (u64::MAX >> 8))
 }
 
-/// The part of a report that falls in one partition, stored as consecutive sorted chunks.
+/// The part of a report that falls in a range of keys.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Reported<'a> {
     pub(crate) storage: u32,
-    pub(crate) chunks: &'a [Bytes],
-    /// The key range that the chunks cover, which is either a whole partition or one of its leaves.
+    /// The packed entries.
+    pub(crate) entries: &'a [u8],
+    /// The inclusive range, which consists of whole leaves of the digest tree.
     pub(crate) keys: (u64, u64),
     /// The sorted keys of replicas that changed after the report was generated. The report's
     /// information about these replicas is ignored.
@@ -87,9 +82,44 @@ pub(crate) struct Reported<'a> {
 
 impl Reported<'_> {
     /// Returns the number of replicas listed.
-    pub(crate) fn replicas(&self) -> u64 {
-        let bytes: usize = self.chunks.iter().map(Bytes::len).sum();
-        (bytes / ReportEntries::ENTRY_LEN) as u64
+    pub(super) fn replicas(&self) -> usize {
+        self.entries.len() / ReportEntries::ENTRY_LEN
+    }
+
+    pub(super) fn blocks(self) -> impl Iterator<Item = Block> {
+        let (entries, _) = self.entries.as_chunks::<{ ReportEntries::ENTRY_LEN }>();
+        entries.iter().map(|raw| entry_at(raw))
+    }
+
+    /// Returns the first block that is out of order, out of range or listed twice.
+    pub(crate) fn find_unsorted(&self) -> Option<BlockId> {
+        let mut previous = self.keys.0.checked_sub(1);
+        self.blocks().map(|block| block.id).find(|id| {
+            let key = mix(*id);
+            previous.replace(key).is_some_and(|it| it >= key) || key > self.keys.1
+        })
+    }
+
+    /// Splits the report at the boundaries that divide all keys into `width` equal ranges.
+    pub(super) fn split(self, width: usize) -> impl Iterator<Item = Self> {
+        debug_assert!(width.is_power_of_two());
+        let mut rest = Some(self);
+        core::iter::from_fn(move || {
+            let mut head = rest.take()?;
+            let last = head.keys.0 | (u64::MAX >> width.ilog2());
+            if last < head.keys.1 {
+                let at = entries_below(head.entries, last + 1) * ReportEntries::ENTRY_LEN;
+                let (below, entries) = head.entries.split_at(at);
+                let keys = (last + 1, head.keys.1);
+                rest = Some(Self {
+                    entries,
+                    keys,
+                    ..head
+                });
+                (head.entries, head.keys.1) = (below, last);
+            }
+            Some(head)
+        })
     }
 
     pub(crate) fn is_newer(&self, key: u64) -> bool {
@@ -102,11 +132,9 @@ impl Reported<'_> {
 
     /// Returns the replica listed under `key`, if any.
     pub(crate) fn find(&self, key: u64) -> Option<Block> {
-        self.chunks.iter().find_map(|chunk| {
-            let at = entries_below(chunk, key) * ReportEntries::ENTRY_LEN;
-            let block = entry_at(chunk.get(at..at + ReportEntries::ENTRY_LEN)?);
-            (mix(block.id) == key).then_some(block)
-        })
+        let at = entries_below(self.entries, key) * ReportEntries::ENTRY_LEN;
+        let block = entry_at(self.entries.get(at..at + ReportEntries::ENTRY_LEN)?);
+        (mix(block.id) == key).then_some(block)
     }
 }
 
@@ -171,23 +199,18 @@ impl Partition {
     ///
     /// A known replica costs one comparison, and a new replica costs one push. To detect missing
     /// replicas, this compares the number of known replicas in the report with the number of
-    /// replicas in the storage's index. The caller must index the replicas in `added`, even if this
-    /// fails.
+    /// replicas in the storage's index. The caller must index the replicas in `added`.
     pub(super) fn merge(
         &mut self,
         report: Reported<'_>,
         holdings: &Holdings,
-        added: &mut Vec<(u64, Digest)>,
+        added: &mut Additions,
         cx: &mut Context<'_>,
-    ) -> Result<MergeTally, Unsorted> {
+    ) -> MergeTally {
         let storage = report.storage;
         let mut slow_path: Vec<Block> = Vec::new();
-        let known = self.merge_sorted(report, &mut slow_path, added, cx)?;
-        let mut tally = MergeTally {
-            replicas: report.replicas(),
-            added: added.len() as u64,
-            ..MergeTally::default()
-        };
+        let known = self.merge_sorted(report, &mut slow_path, added, cx);
+        let mut tally = MergeTally::default();
         if holdings.good.between(report.keys).count() != known {
             for key in self.missing_from(report, holdings) {
                 self.change_block(key, |partition| {
@@ -213,7 +236,7 @@ impl Partition {
                 .any(|effect| matches!(effect, Effect::Unknown { .. }));
             tally.unknown += u64::from(unknown);
         }
-        Ok(tally)
+        tally
     }
 
     /// Walks the report and the table together. Returns how many of the listed replicas were known,
@@ -222,28 +245,21 @@ impl Partition {
         &mut self,
         report: Reported<'_>,
         slow_path: &mut Vec<Block>,
-        added: &mut Vec<(u64, Digest)>,
+        added: &mut Additions,
         cx: &mut Context<'_>,
-    ) -> Result<usize, Unsorted> {
+    ) -> usize {
         let fast = FastPath::new(report.storage, cx.view);
         // A dense report reads the table sequentially, which the processor prefetches by itself.
-        let is_sparse = report.replicas() * 8 < self.table.len() as u64;
+        let is_sparse = report.replicas() * 8 < self.table.len();
         let (mut known, mut previous) = (0, None);
-        let (mut floor, ceiling) = report.keys;
-        let chunks = report.chunks.iter();
-        for batch in chunks.flat_map(|it| it.chunks(PREFETCH_BATCH * ReportEntries::ENTRY_LEN)) {
-            let blocks = batch.chunks_exact(ReportEntries::ENTRY_LEN).map(entry_at);
+        let (entries, _) = report.entries.as_chunks::<{ ReportEntries::ENTRY_LEN }>();
+        for batch in entries.chunks(PREFETCH_BATCH) {
+            let blocks = batch.iter().map(|raw| entry_at(raw));
             if is_sparse {
                 prefetch(blocks.clone().map(|it| self.table.neighborhood(mix(it.id))));
             }
             for block in blocks {
                 let key = mix(block.id);
-                if key < floor || key > ceiling {
-                    return Err(Unsorted { block: block.id });
-                }
-                // The next key must be greater. Saturate, because the largest possible key has no
-                // successor.
-                floor = key.saturating_add(1);
                 if report.is_newer(key) {
                     continue;
                 }
@@ -260,24 +276,19 @@ impl Partition {
                         continue;
                     }
                     if fast.add(self, slot, cx) {
-                        added.push((key, self.digest_key.hash(&block)));
+                        added.push(key, self.digest_key.hash(&block));
                         continue;
                     }
                 }
                 slow_path.push(block);
             }
         }
-        Ok(known)
+        known
     }
 
     /// Returns the keys of replicas that are recorded for a storage but missing from its report.
     fn missing_from(&self, report: Reported<'_>, holdings: &Holdings) -> Vec<u64> {
-        let mut listed = report
-            .chunks
-            .iter()
-            .flat_map(|chunk| chunk.chunks_exact(ReportEntries::ENTRY_LEN))
-            .map(|raw| mix(entry_at(raw).id))
-            .peekable();
+        let mut listed = report.blocks().map(|it| mix(it.id)).peekable();
         let mut missing = Vec::new();
         let mut prefixes: Vec<u32> = holdings.good.between(report.keys).collect();
         prefixes.dedup();

@@ -56,7 +56,9 @@ impl Prefixes {
                 chunk.reserve_exact(count + chunk.len() / 8);
             }
             let from = chunk.partition_point(|it| *it <= first);
-            if count == 1 {
+            if from == chunk.len() {
+                chunk.extend_from_slice(&new[..count]);
+            } else if count == 1 {
                 chunk.insert(from, first);
             } else {
                 chunk.extend_from_slice(&new[..count]);

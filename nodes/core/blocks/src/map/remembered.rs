@@ -14,6 +14,7 @@
 //!
 //! An *image index* is a storage's position in the image's storage list.
 
+use super::by_storage::Additions;
 use super::merge::FastPath;
 use super::table::Slot;
 use super::view::{Context, Effect, View};
@@ -189,7 +190,7 @@ impl BlockMap {
             effects: &mut effects,
         };
         let fast = FastPath::new(storage, view);
-        let (mut added, mut changed) = (Vec::with_capacity(guesses.len()), Vec::new());
+        let (mut added, mut changed) = (Additions::with_capacity(guesses.len()), Vec::new());
         for batch in guesses.chunks(PREFETCH_BATCH) {
             self.prefetch_exactly(batch.iter().map(|it| (it.key, it.slot)));
             for guess in batch {
@@ -198,7 +199,7 @@ impl BlockMap {
                 let entry = partition.table.at(guess.slot);
                 assert_eq!(entry.key, guess.key, "the map changed after the comparison");
                 if fast.add(partition, guess.slot, cx) {
-                    added.push((guess.key, guess.digest));
+                    added.push(guess.key, guess.digest);
                 } else {
                     let block = partition.table.at(guess.slot).block();
                     partition.change_block(guess.key, |partition| {

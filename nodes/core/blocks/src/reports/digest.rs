@@ -241,11 +241,10 @@ impl Reports {
                 Some(next) => entries_below(finalized, next),
                 None => finalized.len() / ReportEntries::ENTRY_LEN,
             };
-            let chunk = finalized
-                .slice(from * ReportEntries::ENTRY_LEN..to.max(from) * ReportEntries::ENTRY_LEN);
+            let bytes = from * ReportEntries::ENTRY_LEN..to.max(from) * ReportEntries::ENTRY_LEN;
             let reported = Reported {
                 storage,
-                chunks: &[chunk],
+                entries: &finalized[bytes],
                 keys,
                 newer,
             };

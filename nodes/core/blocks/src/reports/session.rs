@@ -4,7 +4,6 @@
 use crate::map::MergeTally;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
-use bytes::Bytes;
 use hadal_proto::datanode::REPORT_PART_MAX;
 use hadal_types::{Epoch, Tick};
 
@@ -35,7 +34,7 @@ pub(super) struct ReportSession {
     /// The first partition that has not been merged yet. `carry` holds its entries from earlier
     /// parts.
     pub(super) partition: usize,
-    pub(super) carry: Vec<Bytes>,
+    pub(super) carry: Vec<u8>,
 }
 
 /// The state of a storage's digest report, which proceeds in rounds.
