@@ -11,13 +11,15 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use hadal_proto::storage::{PolicyFit, StoragePolicy, StorageType};
 use hadal_proto::topology::{Distance, availability_zone};
-use smallvec::SmallVec;
 
 /// A DataNode counts toward the size of its rack if it has room for a block of this many bytes.
 const TYPICAL_BLOCK: u64 = 128 << 20;
 
 /// A zone is small if the largest one has more than this many times as many DataNodes.
 const SMALL_ZONE_FACTOR: usize = 4;
+
+/// No goal asks for more zones or racks than this.
+const GOAL_MAX: usize = 3;
 
 /// A number of distinct zones and racks. Zones matter more, so they are compared first.
 ///
@@ -298,7 +300,7 @@ impl Registry {
         let (zones_max, racks_max) = match self.config.placement {
             PlacementPolicy::AvailabilityZones => (2, 2),
             PlacementPolicy::Racks => (0, 2),
-            PlacementPolicy::RackFaultTolerant => (2, 3),
+            PlacementPolicy::RackFaultTolerant => (2, GOAL_MAX),
         };
         let if_several = |count: usize| if count > 1 { count } else { 0 };
         Spread {
@@ -317,22 +319,25 @@ impl Registry {
         goal: Spread,
         used: impl Iterator<Item = u32>,
     ) -> Spread {
-        let [mut zones, mut racks]: [SmallVec<[u32; 4]>; 2] = Default::default();
+        let [mut zones, mut racks] = [[u32::MAX; GOAL_MAX]; 2];
+        let mut attained = Spread::default();
         for rack in used {
-            if racks.len() < goal.racks && !racks.contains(&rack) {
-                racks.push(rack);
+            if attained.racks < goal.racks && !racks.contains(&rack) {
+                racks[attained.racks] = rack;
+                attained.racks += 1;
             }
-            if zones.len() < goal.zones
+            if attained.zones < goal.zones
                 && let Some(zone) = self.zone_of_rack(rack)
                 && !zones.contains(&zone)
             {
-                zones.push(zone);
+                zones[attained.zones] = zone;
+                attained.zones += 1;
+            }
+            if attained == goal {
+                break;
             }
         }
-        Spread {
-            zones: zones.len(),
-            racks: racks.len(),
-        }
+        attained
     }
 
     /// Returns whether a group's member on `rack` should leave its zone, given the racks of the

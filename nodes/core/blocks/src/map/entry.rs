@@ -236,13 +236,19 @@ impl Entry {
         }
     }
 
+    /// Returns whether any inline replica satisfies `test`. Unlike [`Self::inline`], this unpacks
+    /// only the slots that are in use.
+    #[inline(always)]
+    pub(super) fn any_inline(&self, test: impl Fn(u32) -> bool) -> bool {
+        let used = self.replicas.iter().take(self.count.into());
+        used.copied().map(unpack).any(test)
+    }
+
     /// Stores a storage index in inline slot `at`.
+    #[inline(always)]
     pub(crate) fn set_replica(&mut self, at: usize, storage: u32) {
         let [a, b, c, d] = storage.to_le_bytes();
-        assert!(
-            d == 0 && c < FLAGGED,
-            "storage index {storage} does not fit in 23 bits"
-        );
+        assert!(d == 0 && c < FLAGGED, "a storage index must fit in 23 bits");
         self.replicas[at] = [a, b, c | self.replicas[at][2] & FLAGGED];
     }
 

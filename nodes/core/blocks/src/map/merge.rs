@@ -2,7 +2,7 @@
 //! enough.
 
 use super::by_storage::{Additions, Holdings};
-use super::entry::INLINE;
+use super::entry::{Entry, INLINE};
 use super::partition::Partition;
 use super::table::Slot;
 use super::view::{Context, Effect, View};
@@ -144,30 +144,51 @@ pub(super) struct FastPath<'a> {
     storage: u32,
     /// All storages of the same DataNode.
     siblings: &'a [u32],
+    /// The lowest and highest sibling. A DataNode's storages are usually numbered consecutively, so
+    /// this rules out nearly all others without a search.
+    bounds: (u32, u32),
+    min_replication: usize,
+    is_any_node_leaving: bool,
 }
 
 impl<'a> FastPath<'a> {
     pub(super) fn new(storage: u32, view: &View<'a>) -> Self {
+        let siblings = &view.nodes.owner(storage).storages;
+        let widen = |(low, high): (u32, u32), it: &u32| (low.min(*it), high.max(*it));
         Self {
             storage,
-            siblings: &view.nodes.owner(storage).storages,
+            siblings,
+            bounds: siblings.iter().fold((storage, storage), widen),
+            min_replication: view.config.min_replication.into(),
+            is_any_node_leaving: view.nodes.leaving() > 0,
         }
     }
 
+    #[cold]
+    fn is_on_same_node(&self, other: u32) -> bool {
+        other == self.storage || self.siblings.contains(&other)
+    }
+
+    #[cold]
+    fn are_all_in_service(&self, entry: &Entry, view: &View<'_>) -> bool {
+        let is_leaving = |it: u32| view.nodes.owner(it).standing(entry.key) != Standing::InService;
+        !is_leaving(self.storage) && !entry.any_inline(is_leaving)
+    }
+
     /// Adds a replica that has the right generation stamp and length. The caller must index it.
-    /// Returns `false` without changing anything if the general path is required.
+    /// Returns `false` without changing anything if the replica is known or needs the general path.
+    #[inline(always)]
     pub(super) fn add(&self, partition: &mut Partition, slot: Slot, cx: &mut Context<'_>) -> bool {
-        let (entry, nodes) = (partition.table.at_mut(slot), cx.view.nodes);
-        let (count, wanted, others) = (usize::from(entry.count), entry.target(), entry.inline());
-        // Earlier reports that are waiting for edits must be applied first.
+        let entry = partition.table.at_mut(slot);
+        let (count, wanted) = (usize::from(entry.count), entry.target());
+        let (low, high) = self.bounds;
         let is_eligible = entry.is_plain()
             && count < INLINE.min(wanted)
-            && !others.iter().any(|it| self.siblings.contains(it))
-            && !partition.queued.contains_key(&entry.key);
-        let counts = |it: &u32| nodes.owner(*it).standing(entry.key) == Standing::InService;
-        if !is_eligible
-            || (nodes.leaving() > 0 && !(counts(&self.storage) && others.iter().all(counts)))
-        {
+            && !entry.any_inline(|it| it.wrapping_sub(low) <= high - low && self.is_on_same_node(it))
+            // Earlier reports that are waiting for edits must be applied first.
+            && !partition.queued.contains_key(&entry.key)
+            && (!self.is_any_node_leaving || self.are_all_in_service(entry, cx.view));
+        if !is_eligible {
             return false;
         }
         entry.set_replica(count, self.storage);
@@ -178,13 +199,16 @@ impl<'a> FastPath<'a> {
                 hint: None,
             });
         } else {
-            let (counters, min) = (
-                &mut partition.counters,
-                usize::from(cx.view.config.min_replication),
-            );
-            counters.missing -= u64::from(count == 0);
-            counters.safe += u64::from(count + 1 == min && !entry.is_empty());
-            counters.under -= u64::from(count + 1 == wanted);
+            let counters = &mut partition.counters;
+            if count == 0 {
+                counters.missing -= 1;
+            }
+            if count + 1 == self.min_replication && !entry.is_empty() {
+                counters.safe += 1;
+            }
+            if count + 1 == wanted {
+                counters.under -= 1;
+            }
         }
         if count + 1 == wanted && partition.is_in_order(partition.table.at(slot), cx.view) {
             partition.table.set_flag(slot, false);
@@ -269,18 +293,16 @@ impl Partition {
                     continue;
                 };
                 let entry = self.table.at(slot);
-                let is_known = self.table.contains(entry, report.storage);
-                known += usize::from(is_known);
-                if entry.is_complete() && entry.matches(&block) {
-                    if is_known {
-                        continue;
-                    }
-                    if fast.add(self, slot, cx) {
-                        added.push(key, self.digest_key.hash(&block));
-                        continue;
-                    }
+                let matches = entry.is_complete() && entry.matches(&block);
+                if matches && fast.add(self, slot, cx) {
+                    added.push(key, self.digest_key.hash(&block));
+                    continue;
                 }
-                slow_path.push(block);
+                let is_known = self.table.contains(self.table.at(slot), report.storage);
+                known += usize::from(is_known);
+                if !(matches && is_known) {
+                    slow_path.push(block);
+                }
             }
         }
         known

@@ -328,6 +328,7 @@ impl BlockTable {
         }
     }
 
+    #[inline]
     pub(super) fn set_flag(&mut self, slot: Slot, is_flagged: bool) {
         if !is_flagged {
             // The block is well spread or gone, and no scan will visit it.
@@ -460,7 +461,8 @@ impl BlockTable {
 
     #[inline]
     pub(crate) fn contains(&self, entry: &Entry, storage: u32) -> bool {
-        entry.inline().contains(&storage) || self.spilled(entry).contains(&storage)
+        entry.any_inline(|it| it == storage)
+            || (usize::from(entry.count) > INLINE && self.spilled(entry).contains(&storage))
     }
 
     /// Adds a replica, which must not already be present. Returns `false` if the block is unknown
