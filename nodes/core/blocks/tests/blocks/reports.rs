@@ -1,13 +1,16 @@
 //! Tests for full and incremental reports, covering their ordering, queuing on a standby, and their
 //! effect on the map.
 
+use crate::digest::map;
 use crate::world::{EPOCH, RACK, World, block, class, config};
 use bytes::Bytes;
 use hadal_blocks::{BlockConfig, BlockEvent, Helpers, Piece};
 use hadal_proto::FaultClass;
 use hadal_proto::datanode::{Action, ChangeKind, IncrementalReport, Request, Response};
 use hadal_types::{Block, Epoch};
+use std::collections::BTreeSet;
 use std::sync::Arc;
+use test_support::Rng;
 
 fn standby(dns: usize) -> World {
     let mut w = World::new(config(), &vec![RACK; dns]);
@@ -43,6 +46,66 @@ fn full_report_adds_new_and_removes_missing_replicas() {
             unknown: 0
         }
     );
+}
+
+/// Incremental reports take the general path for every replica.
+#[test]
+fn full_and_incremental_reports_produce_the_same_map() {
+    for (count, min_replication) in [(60_u64, 1), (60, 2), (900, 1)] {
+        let [full, incremental] = [true, false].map(|is_full| {
+            let config = BlockConfig {
+                min_replication,
+                ..config()
+            };
+            // An active would queue the blocks for replication, which rules out the fast path.
+            let mut w = World::new(config, &["/x/a", "/x/a", "/x/b", "/y/c"]);
+            w.start_as_standby();
+            for dn in 0..4 {
+                w.register(dn);
+                w.report(dn, &[]);
+            }
+            let blocks: Vec<Block> = (0..count)
+                .map(|n| w.create(1 + n as u16 % 4, n % 7))
+                .collect();
+            let (mut random, mut maps) = (Rng::new(count), Vec::new());
+            let mut disks = vec![BTreeSet::new(); 4];
+            for round in 0..12 {
+                let (dn, mut changes) = (round % 4, Vec::new());
+                if round == 2 && min_replication == 2 {
+                    w.exclude(&["dn0"]);
+                }
+                w.run_due();
+                for &block in &blocks {
+                    if !random.chance(if round < 4 { 40 } else { 1 }, 50) {
+                        continue;
+                    }
+                    let kind = if disks[dn].insert(block) {
+                        ChangeKind::Received
+                    } else {
+                        disks[dn].remove(&block);
+                        ChangeKind::Deleted
+                    };
+                    changes.push(w.change(dn, kind, block));
+                }
+                if is_full {
+                    let packed = World::packed(&Vec::from_iter(disks[dn].clone()));
+                    let parts = packed.chunks(250 * 24);
+                    for (at, part) in (0..).zip(parts.clone()) {
+                        let request = w.part(dn, at, parts.len() as u32, packed.slice_ref(part));
+                        w.call(dn, request).unwrap();
+                    }
+                } else {
+                    w.incremental(dn, changes);
+                }
+                assert!(w.m.digests_are_consistent());
+                maps.extend(map(&mut w, count));
+            }
+            maps
+        });
+        for (full, incremental) in full.iter().zip(&incremental) {
+            assert_eq!(full, incremental, "the maps differ");
+        }
+    }
 }
 
 /// Runs each work item on its own thread.
