@@ -6,8 +6,9 @@ use super::layout::{Area, DISKS, file_path};
 use super::outages;
 use super::servers::{NAMENODES, run};
 use super::testbed::Testbed;
+use crate::cpu::ThreadTimes;
 use crate::fake_datanode::node_name;
-use anyhow::{Result, bail, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use clap::ValueEnum;
 use futures_util::future::{join_all, try_join_all};
 use hadal_blockpool::Actor;
@@ -228,6 +229,9 @@ async fn bootstrap(bed: &Testbed) -> Result<()> {
 
 async fn block_reports(bed: &Testbed) -> Result<()> {
     let ((active, _), started) = (bed.active().await?, Instant::now());
+    let pid = bed.servers.pid(NAMENODES[active]);
+    let pid = pid.context("the active NameNode is not running")?;
+    let before = ThreadTimes::read(pid)?;
     for node in (0..bed.layout.datanodes).step_by(10) {
         bed.fleet
             .borrow_mut()
@@ -241,6 +245,13 @@ async fn block_reports(bed: &Testbed) -> Result<()> {
     bed.figure(
         "replicas per second in full reports",
         replicas as f64 / started.elapsed().as_secs_f64(),
+        None,
+    );
+    // This leaves out the fake DataNodes, but includes the heartbeats and calls served meanwhile.
+    let (_, _, cpu_seconds) = ThreadTimes::read(pid)?.since(&before);
+    bed.figure(
+        "replicas per CPU second of the active NameNode",
+        replicas as f64 / cpu_seconds,
         None,
     );
     Ok(())
