@@ -239,6 +239,8 @@ pub(crate) struct Groups {
     to_journal: BTreeSet<BlockId>,
     progress: BTreeMap<BlockId, GroupProgress>,
     jobs: BTreeMap<BlockId, Job>,
+    /// The jobs of an earlier term, whose transfer windows have yet to be released.
+    abandoned: BTreeMap<BlockId, Job>,
     attempts: u64,
 }
 

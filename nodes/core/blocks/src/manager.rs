@@ -175,7 +175,6 @@ impl BlockManager {
         self.schedule.set_scan(None);
         self.replication = Replication::default();
         self.schedule.waiting.clear(&mut self.schedule.garbage);
-        self.editor().abandon_jobs();
         self.groups.forget_decisions(&mut self.schedule.garbage);
         if was_active {
             self.sweeps.step_down(&mut editor!(self));

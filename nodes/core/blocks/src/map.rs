@@ -178,6 +178,10 @@ impl BlockMap {
         self.partitions.iter().flat_map(|it| &it.open)
     }
 
+    pub(crate) fn recovery(&self, block: BlockId) -> Option<&Recovery> {
+        self.partition_of(block).recovery(mix(block))
+    }
+
     pub(crate) fn pending(&self, block: BlockId) -> Option<&Pending> {
         self.partition_of(block).pending.get(&mix(block))
     }

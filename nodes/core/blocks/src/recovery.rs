@@ -60,7 +60,7 @@ pub(crate) fn plan_recovery(
         primary.is_responsive()
             || primary.alive && !candidates.any(|it| nodes.owner(*it).is_responsive())
     };
-    if let Some(recovery) = reader.map.open(block).and_then(|it| it.recovery.as_ref())
+    if let Some(recovery) = reader.map.recovery(block)
         && status.now().ms_since(recovery.started) < status.config().recovery_timeout_ms
         && recovery.tried.last().is_some_and(keeps_role)
     {
@@ -81,7 +81,7 @@ fn plan_attempt(
     let known = entry.block();
     let block = known.id;
     let open = reader.map.open(block);
-    let running = open.and_then(|open| open.recovery.as_ref());
+    let running = reader.map.recovery(block);
     let pipeline = open.map_or(&[][..], |open| &open.pipeline);
     let reported = || {
         let open = open.into_iter();
@@ -356,8 +356,7 @@ pub(crate) fn check_recovery(
 ) -> Result<(), RecoveryError> {
     incomplete_entry(map, block)?;
     let expected = map
-        .open(block)
-        .and_then(|open| open.recovery.as_ref())
+        .recovery(block)
         .map_or(GenerationStamp(0), |recovery| recovery.id);
     if expected == recovery_id && expected != GenerationStamp(0) {
         Ok(())

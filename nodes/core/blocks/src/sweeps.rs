@@ -45,7 +45,9 @@ impl Sweeps {
 
     pub(crate) fn step(&mut self, editor: &mut Editor<'_>, budget: &mut Budget) {
         while !budget.is_spent() {
-            if !self.decided.is_empty() {
+            if editor.release_abandoned_job() {
+                budget.spend(1);
+            } else if !self.decided.is_empty() {
                 let is_done = editor.with_partition(self.decided.start, |partition, cx| {
                     partition.forget_decisions(budget, cx)
                 });

@@ -305,9 +305,14 @@ impl Editor<'_> {
         job.targets
     }
 
-    pub(crate) fn abandon_jobs(&mut self) {
-        while let Some((id, _)) = self.groups.job_from(BlockId(0)) {
-            self.end_job(id);
+    /// Releases the transfer windows of one job from an earlier term, if any is left.
+    pub(crate) fn release_abandoned_job(&mut self) -> bool {
+        let Some(job) = self.groups.take_abandoned_job() else {
+            return false;
+        };
+        for effect in job.pending.release() {
+            self.apply_effect(effect);
         }
+        true
     }
 }

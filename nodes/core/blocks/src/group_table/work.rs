@@ -91,7 +91,11 @@ impl Groups {
 
     /// Drops all decisions on a role change, since the next active makes its own.
     pub(crate) fn forget_decisions(&mut self, garbage: &mut Garbage) {
-        debug_assert!(self.jobs.is_empty(), "jobs still hold transfer windows");
+        debug_assert!(
+            self.jobs.is_empty() || self.abandoned.is_empty(),
+            "a job started before the last term's were released"
+        );
+        self.abandoned.append(&mut self.jobs);
         garbage.add(core::mem::take(&mut self.progress));
         garbage.add(core::mem::take(&mut self.changed));
         garbage.add(core::mem::take(&mut self.to_journal));
@@ -109,6 +113,10 @@ impl Groups {
 
     pub(crate) fn take_job(&mut self, id: BlockId) -> Option<Job> {
         self.jobs.remove(&id)
+    }
+
+    pub(crate) fn take_abandoned_job(&mut self) -> Option<Job> {
+        self.abandoned.pop_first().map(|(_, job)| job)
     }
 
     pub(crate) fn job(&self, id: BlockId) -> Option<&Job> {

@@ -152,6 +152,8 @@ pub(crate) struct Partition {
     pub(super) counters: Counters,
     /// Blocks that are not COMPLETE.
     pub(super) open: BTreeMap<u64, Open>,
+    /// How often this NameNode has lost the active role.
+    pub(super) demotions: u64,
     pub(super) corrupt: BTreeMap<u64, SmallVec<[CorruptReplica; 1]>>,
     /// Replicas that are still in the table but scheduled for deletion.
     pub(super) excess: BTreeMap<u64, SmallVec<[u32; 2]>>,
@@ -180,6 +182,7 @@ impl Partition {
             table: BlockTable::new(),
             counters: Counters::default(),
             open: BTreeMap::new(),
+            demotions: 0,
             corrupt: BTreeMap::new(),
             excess: BTreeMap::new(),
             queued: BTreeMap::new(),

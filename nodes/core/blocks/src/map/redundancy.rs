@@ -402,13 +402,6 @@ impl Partition {
         false
     }
 
-    /// Forgets the recoveries that this NameNode started, so that their results are rejected.
-    pub(crate) fn forget_recoveries(&mut self) {
-        for open in self.open.values_mut() {
-            open.recovery = None;
-        }
-    }
-
     /// Handles a failed transfer from DataNode `source` and requeues the block. The failure is
     /// blamed on `target` if there is one, and otherwise on the source's own replica. Reports from
     /// any node other than the current source are ignored.

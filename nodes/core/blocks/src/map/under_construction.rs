@@ -43,7 +43,8 @@ pub(crate) struct Open {
     pub(super) outdated: SmallVec<[OpenReported; 1]>,
     /// The storages that have reported their FINALIZED replicas as damaged.
     pub(super) damaged: Vec<u32>,
-    pub(crate) recovery: Option<Recovery>,
+    /// The latest recovery, and the value of [`Partition::demotions`] when it began.
+    recovery: Option<(u64, Recovery)>,
 }
 
 impl Open {
@@ -122,9 +123,18 @@ impl Partition {
     /// Returns whether a block recovery has been started. Late reports must not complete the block
     /// then, because the recovery may already be changing its replicas.
     pub(crate) fn is_recovering(&self, key: u64) -> bool {
-        self.open
-            .get(&key)
-            .is_some_and(|open| open.recovery.is_some())
+        self.recovery(key).is_some()
+    }
+
+    /// Returns the latest recovery of a block, unless it began before the last demotion.
+    pub(crate) fn recovery(&self, key: u64) -> Option<&Recovery> {
+        let (demotions, recovery) = self.open.get(&key)?.recovery.as_ref()?;
+        (*demotions == self.demotions).then_some(recovery)
+    }
+
+    /// Forgets the recoveries that this NameNode started, so that their results are rejected.
+    pub(crate) fn forget_recoveries(&mut self) {
+        self.demotions += 1;
     }
 
     /// Sets the block's final length and generation stamp. Replicas that were reported as FINALIZED
@@ -417,7 +427,7 @@ impl Partition {
     }
 
     pub(crate) fn begin_recovery(&mut self, key: u64, recovery: Recovery) {
-        self.open.entry(key).or_default().recovery = Some(recovery);
+        self.open.entry(key).or_default().recovery = Some((self.demotions, recovery));
         if let Some(entry) = self.table.get_mut(key)
             && !entry.is_final()
         {
