@@ -39,7 +39,7 @@ use crate::reader::Reader;
 use crate::replication::Replication;
 use crate::reports::Reports;
 use crate::schedule::{Schedule, Timer};
-use crate::status::Status;
+use crate::status::{Promotion, Status};
 use crate::sweeps::Sweeps;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -140,22 +140,58 @@ impl BlockManager {
         self.schedule.set(Timer::Round, next_round);
     }
 
-    /// Becomes active in `epoch`, without blocking. This applies queued reports, restarts command
-    /// numbering at 1, and starts a background scan to fill the replication queues. Every storage
-    /// becomes *content stale*, because the previous active may have issued deletions that this
-    /// NameNode does not know about.
+    /// Becomes active in `epoch`, without blocking. This restarts command numbering at 1, and
+    /// begins to [apply queued reports](Self::is_replaying_reports). A background scan then fills
+    /// the replication queues. Every storage becomes *content stale*, because the previous active
+    /// may have issued deletions that this NameNode does not know about.
     pub fn become_active(&mut self, now: Tick, epoch: Epoch) {
         self.change_role(now, HaState::Active, epoch);
-        for at in 0..PARTITION_COUNT {
-            let keys: Vec<u64> = self.map.partition(at).queued().keys().copied().collect();
-            for key in keys {
-                self.editor().with(unmix(key), |partition, cx| {
-                    partition.replay_queued(key, cx);
-                });
-            }
+        self.status.set_promotion(Some(Promotion::ReplayingReports));
+        self.replay_reports();
+    }
+
+    /// Returns whether this NameNode is active, but has yet to apply reports that it queued as a
+    /// standby. Until [`Self::handle_timeout`] has applied them all, the caller must neither serve
+    /// clients nor change blocks. DataNodes may call, and take this NameNode for a standby.
+    #[must_use]
+    pub fn is_replaying_reports(&self) -> bool {
+        self.status.is_replaying_reports()
+    }
+
+    /// Applies the queued reports of up to `scan_batch` blocks. New reports are queued only behind
+    /// others for the same replica, so the number of blocks never grows.
+    fn replay_reports(&mut self) {
+        let queued = self
+            .map
+            .partitions()
+            .iter()
+            .flat_map(|it| it.queued().keys());
+        let batch = self.status.config().scan_batch.max(1);
+        let keys: Vec<u64> = queued.copied().take(batch).collect();
+        for key in keys {
+            self.editor().with(unmix(key), |partition, cx| {
+                partition.replay_queued(key, cx);
+            });
         }
-        self.editor().populate();
-        self.editor().check_safe_mode();
+        if self
+            .map
+            .partitions()
+            .iter()
+            .all(|it| it.queued().is_empty())
+        {
+            self.status
+                .set_promotion(Some(Promotion::ForgettingDecisions));
+            self.try_finish_promotion();
+            self.editor().check_safe_mode();
+        }
+    }
+
+    fn try_finish_promotion(&mut self) {
+        debug_assert!(!self.is_replaying_reports());
+        if self.status.is_promoting() && !self.sweeps.has_old_decisions() {
+            self.status.set_promotion(None);
+            self.editor().populate();
+        }
     }
 
     /// Switches to `state`, which can be any role except active. Replication queues, commands and
@@ -178,9 +214,6 @@ impl BlockManager {
         self.groups.forget_decisions(&mut self.schedule.garbage);
         if was_active {
             self.sweeps.step_down(&mut editor!(self));
-        }
-        if role == HaState::Active {
-            self.sweeps.finish_stepping_down(&mut editor!(self));
         }
         self.nodes
             .restart_commands(epoch, &mut self.schedule.garbage);

@@ -23,6 +23,15 @@ use safe_mode::SafeMode;
 use stale_metadata::Newer;
 use upgrade::Upgrades;
 
+/// What a new active NameNode has yet to do, in this order, before it may copy or delete replicas.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Promotion {
+    /// See [`crate::BlockManager::is_replaying_reports`].
+    ReplayingReports,
+    /// Drops the decisions of its previous term. Until then, some good replicas count as excess.
+    ForgettingDecisions,
+}
+
 #[derive(Debug)]
 pub(crate) struct Status {
     config: BlockConfig,
@@ -33,6 +42,7 @@ pub(crate) struct Status {
     epoch: Epoch,
     /// When this NameNode last became active.
     active_since: Tick,
+    promotion: Option<Promotion>,
     /// The last applied edit, which is recorded as the cause of any decision made now.
     txid: TxId,
     /// The first block ID that no applied edit has allocated.
@@ -57,6 +67,7 @@ impl Status {
             role: HaState::Initializing,
             epoch: Epoch(0),
             active_since: Tick(0),
+            promotion: None,
             txid: TxId(0),
             next_block: BlockId(0),
             stamp: GenerationStamp(0),
@@ -132,9 +143,23 @@ impl Status {
         self.advance(now);
         self.role = role;
         self.epoch = epoch;
+        self.promotion = None;
         if self.is_active() {
             self.active_since = now;
         }
+    }
+
+    pub(crate) fn set_promotion(&mut self, promotion: Option<Promotion>) {
+        debug_assert!(self.is_active());
+        self.promotion = promotion;
+    }
+
+    pub(crate) fn is_promoting(&self) -> bool {
+        self.promotion.is_some()
+    }
+
+    pub(crate) fn is_replaying_reports(&self) -> bool {
+        self.promotion == Some(Promotion::ReplayingReports)
     }
 
     /// Returns whether this resumes the moves.
@@ -189,10 +214,11 @@ impl Status {
 
     /// See [`crate::BlockManager::claim`].
     pub(crate) fn claim(&self, committed: TxId) -> Claim {
-        if self.newer.has_stale_metadata {
+        if self.newer.has_stale_metadata || self.is_replaying_reports() {
             // Claim to be a standby, because this NameNode issues no commands while its metadata is
             // stale. DataNodes must not acknowledge the current epoch: the newer metadata may have
             // a lower epoch, and they would then reject that metadata when an operator restores it.
+            // Any queued report may still show that the metadata is stale.
             return Claim {
                 state: HaState::Standby,
                 epoch: Epoch(0),
@@ -220,7 +246,7 @@ impl Status {
 
     /// Returns whether replication and deletion are allowed.
     pub(crate) fn is_populated(&self) -> bool {
-        self.is_active() && !self.in_safe_mode()
+        self.is_active() && !self.in_safe_mode() && !self.is_promoting()
     }
 
     /// See [`crate::BlockManager::in_safe_mode`].
@@ -236,6 +262,6 @@ impl Status {
     /// Returns whether missing and under-replicated blocks can be counted. A standby does not
     /// evaluate them, and during startup safe mode most replicas have not been reported yet.
     pub(crate) fn redundancy_is_known(&self) -> bool {
-        self.is_active() && !self.safe_mode.is_startup()
+        self.is_active() && !self.safe_mode.is_startup() && !self.is_replaying_reports()
     }
 }

@@ -130,7 +130,9 @@ impl<'a> StopCheck<'a> {
     fn is_current(&self, storage: u32) -> bool {
         let storage = self.reader.nodes.storage(storage);
         // In safe mode, the NameNode does not ask for the report that clears `content_stale`.
-        let is_stale = storage.content_stale && self.reader.status.is_populated();
+        let is_stale = storage.content_stale
+            && self.reader.status.is_active()
+            && !self.reader.status.in_safe_mode();
         storage.lost || (storage.reported && !is_stale)
     }
 

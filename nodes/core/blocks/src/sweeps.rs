@@ -29,11 +29,9 @@ impl Sweeps {
         self.step(editor, &mut Budget::for_step());
     }
 
-    /// Drops all remaining decisions. They must not be mistaken for those of a new epoch.
-    pub(crate) fn finish_stepping_down(&mut self, editor: &mut Editor<'_>) {
-        while !self.decided.is_empty() {
-            self.step(editor, &mut Budget::for_step());
-        }
+    /// Returns whether decisions remain that must not be mistaken for those of a new epoch.
+    pub(crate) fn has_old_decisions(&self) -> bool {
+        !self.decided.is_empty()
     }
 
     /// Starts to reconsider every block on a storage.

@@ -221,6 +221,7 @@ impl Registry {
             // Restoring the trash or verifying a short replica may produce the very replicas that
             // startup safe mode is waiting for.
             let is_starting = status.is_active()
+                && !status.is_replaying_reports()
                 && status.safe_mode().ends_automatically()
                 && !status.is_read_only();
             let restore = trash_command.filter(|it| matches!(it, Action::RestoreTrash { .. }));

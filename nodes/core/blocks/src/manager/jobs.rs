@@ -47,6 +47,9 @@ impl BlockManager {
     /// returned by [`Self::poll_timeout`].
     pub fn handle_timeout(&mut self, now: Tick) {
         self.status.advance(now);
+        if self.is_replaying_reports() {
+            return self.replay_reports();
+        }
         if self.schedule.is_due(Timer::Health, now) {
             if self.nodes.check_health(now, &mut self.events) {
                 self.schedule
@@ -70,7 +73,7 @@ impl BlockManager {
     #[must_use]
     pub fn poll_timeout(&self) -> Option<Tick> {
         let has_work = |job: &Job| self.has_work(*job);
-        if SCANS.iter().any(has_work) || STEPS.iter().any(has_work) {
+        if self.is_replaying_reports() || SCANS.iter().any(has_work) || STEPS.iter().any(has_work) {
             return Some(self.status.now());
         }
         // If the safe mode extension has expired but the safe block count has fallen below the
@@ -91,7 +94,7 @@ impl BlockManager {
             Job::Reviews => self.groups.has_reviews(&self.status),
             Job::Departures => self.departures.len() > 0,
             Job::Recounts => self.decommission.recounts() > 0,
-            Job::Checks => self.decommission.has_checks(),
+            Job::Checks => self.decommission.has_checks() && !self.status.is_promoting(),
             Job::Sweeps => self.sweeps.has_work(),
             Job::Garbage => !self.schedule.garbage.is_empty(),
         }
@@ -126,7 +129,10 @@ impl BlockManager {
                     budget,
                 ),
                 Job::Checks => self.decommission.continue_checks(editor, budget),
-                Job::Sweeps => self.sweeps.step(editor, budget),
+                Job::Sweeps => {
+                    self.sweeps.step(editor, budget);
+                    self.try_finish_promotion();
+                }
                 Job::Garbage => editor.schedule.garbage.step(budget),
             }
         }
@@ -172,7 +178,7 @@ impl BlockManager {
     pub(super) fn with_first_step<R>(&mut self, begin: impl FnOnce(&mut Self) -> R) -> R {
         let before = self.in_progress();
         let result = begin(self);
-        if self.in_progress() > before {
+        if self.in_progress() > before && !self.is_replaying_reports() {
             self.step(&STEPS);
         }
         result

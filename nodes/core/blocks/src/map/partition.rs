@@ -333,7 +333,8 @@ impl Partition {
         for other in self.table.replicas(key) {
             if cx.view.nodes.node_of(other) == node && other != storage {
                 self.table.remove_replica(key, other);
-                if Planted::ForgetExcessOnMove.is_on() {
+                // During a promotion, the mark is from an earlier term and must cause no deletion.
+                if cx.view.status.is_promoting() || Planted::ForgetExcessOnMove.is_on() {
                     self.drop_excess(key, other);
                 }
                 self.move_excess(key, other, storage, cx.effects);

@@ -371,6 +371,11 @@ impl Partition {
     /// Drops the replication and deletion decisions of a former active, since the next one makes
     /// its own. Returns `false` if the budget ran out first.
     pub(crate) fn forget_decisions(&mut self, budget: &mut Budget, cx: &mut Context<'_>) -> bool {
+        let status = cx.view.status;
+        // Clients may already be closing blocks in the next term.
+        let is_current = |it: &Pending| {
+            status.is_promoting() && it.source.is_none() && it.since >= status.active_since()
+        };
         while !budget.is_spent() {
             let queued =
                 || (0..LEVELS).find_map(|at| Some((at, *self.levels.0[at].iter().next()?)));
@@ -385,7 +390,7 @@ impl Partition {
                 }
                 let after = self.counters_of(key, cx.view);
                 self.counters.replace(before, after);
-            } else if let Some(&key) = self.pending.keys().next() {
+            } else if let Some((&key, _)) = self.pending.iter().find(|it| !is_current(it.1)) {
                 self.drop_pending(key, cx.effects);
             } else if let Some((level, key)) = queued() {
                 self.leave_level(key);

@@ -33,7 +33,7 @@ impl Partition {
         let QueuedReport { storage, block, .. } = report;
         let key = mix(block.id);
         let future = cx.view.status.is_future(&block);
-        if !cx.view.active && (future || self.is_queued(key, storage)) {
+        if (future && !cx.view.active) || self.is_queued(key, storage) {
             if self.is_queued(key, storage) || !self.is_already_recorded(key, &report) {
                 self.queue(report, cx);
             }
@@ -98,7 +98,7 @@ impl Partition {
     pub(super) fn deleted(&mut self, storage: u32, block: Block, cx: &mut Context<'_>) {
         let key = mix(block.id);
         let future = cx.view.status.is_future(&block);
-        if !cx.view.active && (future || self.is_queued(key, storage)) {
+        if (future && !cx.view.active) || self.is_queued(key, storage) {
             let report = QueuedReport {
                 storage,
                 block,

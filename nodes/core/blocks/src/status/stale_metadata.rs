@@ -238,6 +238,7 @@ impl Status {
         let newest = &self.newer.newest;
         self.is_active()
             && !self.newer.has_stale_metadata
+            && !self.is_replaying_reports()
             && !Planted::IgnoreNewer.is_on()
             // After metadata is discarded, DataNodes keep acknowledging the discarded metadata's
             // epoch until the next epoch begins.

@@ -212,7 +212,20 @@ fn postponed_blocks_wait_for_their_own_storages_and_demotion_runs_in_steps() {
     };
     w.m.become_standby(w.now, HaState::Standby);
     assert!(trimmed(&w) > 0 && w.m.stats().pending_deletion == 0);
-    promote(&mut w, Epoch(9));
+    let mut remaining = trimmed(&w);
+    w.m.become_active(w.now, Epoch(9));
+    assert!(trimmed(&w) == remaining && !w.m.is_replaying_reports());
+    while remaining > 0 {
+        assert_eq!(
+            (w.m.stats().postponed, w.m.stats().pending_deletion),
+            (0, 0)
+        );
+        w.m.handle_timeout(w.now);
+        let dropped = remaining - trimmed(&w);
+        assert!((1..=1_000).contains(&dropped), "{dropped}");
+        remaining -= dropped;
+    }
+    w.run_due();
     assert_eq!((trimmed(&w), w.m.stats().postponed), (0, 3_000));
 }
 

@@ -1,7 +1,8 @@
 //! Tests that work on many blocks runs in steps, so that clients can be served in between.
 
-use crate::world::{World, config};
-use hadal_types::BlockId;
+use crate::world::{EPOCH, World, block, config};
+use hadal_blocks::BlockConfig;
+use hadal_types::{BlockId, HaState, TxId};
 
 const RACKS: [&str; 2] = ["/default-rack"; 2];
 
@@ -75,4 +76,35 @@ fn replicas_of_a_departing_datanode_do_not_make_the_others_excess() {
     assert_eq!(w.deletions(1), []);
     steps(&mut w);
     assert!(ids.iter().all(|id| w.live(*id) == 1));
+}
+
+#[test]
+fn promotion_replays_reports_in_steps_and_in_order() {
+    let config = BlockConfig {
+        scan_batch: 4,
+        ..config()
+    };
+    let mut w = World::new(config, &RACKS);
+    w.start_as_standby();
+    w.register(0);
+    let blocks = [(); 20].map(|()| w.create(1, 5));
+    for it in blocks {
+        w.received(0, block(it.id.0, it.generation_stamp.0, 4));
+    }
+    w.m.become_active(w.now, EPOCH);
+    for queued in [16, 12] {
+        let stats = w.m.stats();
+        assert_eq!((stats.queued_reports, stats.corrupt), (queued, 20 - queued));
+        assert_eq!(w.m.claim(TxId(0)).state, HaState::Standby);
+        assert_eq!(w.execute(0), []);
+        w.m.handle_timeout(w.now);
+    }
+    // If these overtook the queued reports, good replicas would end up marked as corrupt.
+    for it in blocks {
+        w.received(0, it);
+    }
+    steps(&mut w);
+    assert_eq!(w.m.claim(TxId(0)).state, HaState::Active);
+    assert_eq!(blocks.map(|it| w.live(it.id)), [1; 20]);
+    assert!(w.m.digests_are_consistent());
 }

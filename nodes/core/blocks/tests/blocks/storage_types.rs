@@ -177,3 +177,18 @@ fn block_without_a_policy_stays_and_is_repaired_on_its_type() {
     assert_eq!(settle(&mut w, block), [Archive; 3]);
     assert_eq!(w.m.misplaced_blocks(), 0);
 }
+
+#[test]
+fn excess_mark_from_an_earlier_term_deletes_nothing_when_its_replica_moves() {
+    let mut w = World::active(config(), &["/a"; 2]);
+    add_volumes(&mut w, &[0, 1], Disk);
+    let blocks: Vec<_> = (0..1_200).map(|_| w.stored_on(1, &[0, 1])).collect();
+    w.m.become_standby(w.now, hadal_types::HaState::Standby);
+    w.m.become_active(w.now, hadal_types::Epoch(9));
+    let block = *blocks.iter().find(|it| w.live(it.id) == 1).unwrap();
+    for dn in 0..2 {
+        w.received_on(dn, w.dns[dn].storages[1], block);
+    }
+    w.run_due();
+    assert_eq!((w.live(block.id), w.m.stats().pending_deletion), (2, 0));
+}

@@ -187,7 +187,7 @@ impl Namesystem {
         call: &ClientCall,
     ) -> Option<Result<Reply, Fault>> {
         let reads_journal = matches!(call.request, Request::GetEvents { .. });
-        if call.request.is_mutation() || reads_journal || !self.role.is_active() {
+        if call.request.is_mutation() || reads_journal || self.reader().require_active().is_err() {
             return None;
         }
         let txid = self.committed();

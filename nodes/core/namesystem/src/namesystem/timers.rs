@@ -1,6 +1,7 @@
 //! The table of timers.
 
 use super::Namesystem;
+use crate::ops::history::journal_newer_history;
 use crate::ops::reclaim::{reclaim_batch, reclaim_deadline};
 use crate::output::Limit;
 use hadal_types::Tick;
@@ -93,6 +94,13 @@ impl Namesystem {
     /// Like [`Self::handle_timeout`], but passes each timer's name to `begin` before it runs.
     pub fn handle_timeout_with(&mut self, now: Tick, wall_ms: u64, begin: &dyn Fn(&'static str)) {
         self.state.leases_for_renewal().set_now(now);
+        if self.blocks.is_replaying_reports() {
+            // No job may act on an incomplete block map, or on metadata that may prove stale.
+            begin("queued reports");
+            self.blocks.handle_timeout(now);
+            journal_newer_history(&mut self.transaction(now, wall_ms));
+            return self.drain_block_events();
+        }
         for &timer in Timer::ALL {
             if timer.polls() || self.deadline(timer).is_some_and(|due| due <= now) {
                 begin(timer.name());

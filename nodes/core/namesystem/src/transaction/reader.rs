@@ -116,6 +116,10 @@ impl<'a> Reader<'a> {
     /// `category` is HDFS's name for the kind of operation, which applications match on.
     fn check_operation(self, category: &str) -> Result<(), Fault> {
         match self.role.ha {
+            HaState::Active if self.blocks.is_replaying_reports() => Err(Fault::new(
+                FaultClass::Retry,
+                format!("{} is becoming active; try again", self.config.name),
+            )),
             HaState::Active => Ok(()),
             HaState::Initializing => Err(Fault::new(
                 FaultClass::Retry,

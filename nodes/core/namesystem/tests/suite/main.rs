@@ -51,6 +51,7 @@ mod staging_model;
 mod stale_metadata;
 mod standby_reads;
 mod standby_safe_mode;
+mod steps;
 mod striped;
 mod support;
 mod trash;

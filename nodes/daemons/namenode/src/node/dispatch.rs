@@ -288,7 +288,12 @@ impl<E: Env> Node<E> {
         let standby = slot
             .as_ref()
             .is_some_and(|namesystem| namesystem.state() == HaState::Standby);
-        self.role.is_handing_over() || standby && self.role.controller.read().is_candidate()
+        let is_replaying = slot
+            .as_ref()
+            .is_some_and(|it| it.blocks().is_replaying_reports());
+        is_replaying
+            || self.role.is_handing_over()
+            || standby && self.role.controller.read().is_candidate()
     }
 
     /// Returns whether this NameNode follows the journal closely enough to serve reads.
