@@ -75,6 +75,16 @@ impl Leases {
         leases
     }
 
+    /// Returns a copy in constant time. It has the open files, but cannot tell which leases have
+    /// expired or are being recovered.
+    pub(crate) fn for_reads(&self) -> Self {
+        Self {
+            open: self.view(),
+            count: self.count,
+            ..Self::default()
+        }
+    }
+
     /// Sets the start time for leases created by subsequent edits.
     #[inline]
     pub fn set_now(&mut self, now: Tick) {
@@ -329,6 +339,19 @@ mod tests {
             0,
             "A should have been forgotten"
         );
+    }
+
+    #[test]
+    fn copy_for_reads_builds_no_index_and_follows_edits() {
+        let mut leases = Leases::default();
+        leases.add(ONE, A);
+        leases.add(TWO, B);
+        let mut copy = leases.for_reads();
+        assert!(copy.renewed.is_empty() && copy.by_age.is_empty());
+        assert_eq!(copy.remove(ONE), Some(A));
+        copy.reassign(TWO, A);
+        assert_eq!((copy.count(), copy.holder(TWO)), (1, Some(A)));
+        assert_eq!((leases.count(), leases.holder(TWO)), (2, Some(B)));
     }
 
     #[test]

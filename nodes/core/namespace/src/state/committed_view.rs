@@ -10,7 +10,7 @@
 use super::history::History;
 use super::retry::RetryCache;
 use super::{Counters, Format, State};
-use crate::lease::{Leases, OpenFiles};
+use crate::lease::Leases;
 use crate::tree::Tree;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -29,7 +29,7 @@ const ENCODED_BYTES_PER_EDIT: usize = 4 << 10;
 
 struct Snapshot {
     tree: Tree,
-    open: OpenFiles,
+    leases: Leases,
     counters: Counters,
     format: Format,
     history: History,
@@ -39,7 +39,7 @@ impl Snapshot {
     fn of(state: &State) -> Self {
         Self {
             tree: state.tree.clone(),
-            open: state.leases.view(),
+            leases: state.leases.for_reads(),
             counters: state.counters,
             format: state.format.clone(),
             history: state.history.clone(),
@@ -49,7 +49,7 @@ impl Snapshot {
     fn state(&self) -> State {
         State {
             tree: self.tree.clone(),
-            leases: Leases::from_view(&self.open),
+            leases: self.leases.for_reads(),
             // Reads never use the retry cache.
             retry: RetryCache::new(1, 1),
             counters: self.counters,
