@@ -165,17 +165,19 @@ impl BlockManager {
             && self.nodes.unreported() == 0
     }
 
-    /// Lets startup safe mode end without the `unconfirmed` blocks, which writers have committed
-    /// but may never have written. Call this periodically. The blocks are examined only if
-    /// [`Self::is_worth_excusing`] holds for `count_max`, an upper bound on their number.
-    pub fn excuse_from_safe_mode(
-        &mut self,
-        count_max: u64,
-        unconfirmed: impl Iterator<Item = BlockId>,
-    ) {
-        if self.is_worth_excusing(count_max) {
+    /// Returns the number of blocks for which [`Self::is_awaited`] holds.
+    #[must_use]
+    pub fn awaited_blocks(&self) -> u64 {
+        let progress = self.reader().progress();
+        progress.total.saturating_sub(progress.safe)
+    }
+
+    /// Lets startup safe mode end without `count` of the awaited blocks, which writers have
+    /// committed but may never have written. Call this periodically.
+    pub fn excuse_from_safe_mode(&mut self, count: u64) {
+        if self.is_worth_excusing(count) {
             let mut progress = self.reader().progress();
-            progress.safe += unconfirmed.filter(|it| self.is_awaited(*it)).count() as u64;
+            progress.safe += count;
             self.editor().advance_safe_mode(progress);
         }
     }

@@ -67,39 +67,34 @@ impl State {
         }
     }
 
-    /// Returns the last two blocks of a file, or nothing if the file is not open.
-    pub fn open_tail(&self, inode: InodeId) -> impl Iterator<Item = BlockId> {
+    /// Returns the last two blocks of a file if it is open. They must not prolong startup safe
+    /// mode: a writer commits them before any DataNode has confirmed them, and the journal does not
+    /// record whether one did.
+    pub fn unconfirmed_tail(&self, inode: InodeId) -> impl Iterator<Item = BlockId> {
         let tail = self.leases.holder(inode).map(|_| {
             let blocks = self.tree.expect_file(inode).blocks;
             [blocks.penultimate(), blocks.last()]
         });
-        tail.into_iter().flatten().flatten().map(|it| it.id)
+        let ids = tail.into_iter().flatten().flatten().map(|it| it.id);
+        ids.filter(|it| !self.history.written_off.contains(it) && self.may_be_unwritten(*it))
     }
 
-    /// Returns the most blocks that [`Self::excuse_unconfirmed_blocks`] can excuse, given the
-    /// number of `files`.
+    /// Like [`Self::unconfirmed_tail`], for the limited number of blocks that were written off when
+    /// lease recovery closed their files.
+    pub fn written_off_blocks(&self) -> impl Iterator<Item = BlockId> {
+        let ids = self.history.written_off.iter().copied();
+        ids.filter(|it| self.may_be_unwritten(*it))
+    }
+
+    /// Returns an upper bound on the blocks in all unconfirmed tails, plus those written off.
     #[must_use]
-    pub fn unconfirmed_blocks_max(&self, files: u64) -> u64 {
-        2 * files + self.history.written_off.len() as u64
+    pub fn unconfirmed_blocks_max(&self) -> u64 {
+        2 * self.leases.count() + self.history.written_off.len() as u64
     }
 
-    /// Keeps the last two blocks of open files from prolonging startup safe mode. A writer commits
-    /// these before any DataNode has confirmed them, and the journal does not record whether one
-    /// did. The same goes for blocks that were written off when lease recovery closed their files.
-    ///
-    /// Of the open files, only those in `files` are considered. It must have no duplicates.
-    pub fn excuse_unconfirmed_blocks(&self, files: &[InodeId], blocks: &mut BlockManager) {
-        let tree = &self.tree;
-        let tails = files.iter().flat_map(|inode| self.open_tail(*inode));
-        let written_off = &self.history.written_off;
-        let ids = tails.filter(|it| !written_off.contains(it));
-        let ids = ids.chain(written_off.iter().copied());
-        let count_max = self.unconfirmed_blocks_max(files.len() as u64);
-        // A block that has been converted was certainly written.
-        blocks.excuse_from_safe_mode(
-            count_max,
-            ids.filter(|it| tree.groups.containing(*it).is_none()),
-        );
+    /// A block that has been converted was certainly written.
+    fn may_be_unwritten(&self, block: BlockId) -> bool {
+        self.tree.groups.containing(block).is_none()
     }
 
     fn announce_counters(&self, blocks: &mut BlockManager) {

@@ -240,12 +240,23 @@ fn safe_mode_searches_open_files_in_steps_and_counts_no_block_twice() {
     world.now = world.now.after_ms(5_000);
     world.ns.handle_timeout(world.now, world.wall_ms);
     node.reports(&mut world, ChangeKind::Received, unconfirmed[0]);
+    node.reports(&mut world, ChangeKind::Received, written[1]);
     let mut steps = 1;
     while world.ns.poll_timeout().is_some_and(|due| due <= world.now) {
         world.ns.handle_timeout(world.now, world.wall_ms);
         steps += 1;
+        if steps == 15 {
+            // The second pass has already counted this block.
+            node.reports(&mut world, ChangeKind::Received, unconfirmed[39]);
+        } else if steps == 16 {
+            // This loss must not hide that report.
+            node.reports(&mut world, ChangeKind::Deleted, written[1]);
+        }
     }
-    assert!(steps >= 40 / world.ns.config().inodes_per_step, "{steps}");
+    assert!(
+        steps + 1 >= 2 * 40 / world.ns.config().inodes_per_step,
+        "{steps}"
+    );
     let message = world.ns.blocks().safe_mode_summary();
     assert!(message.contains("once the thresholds"), "{message}");
     node.reports(&mut world, ChangeKind::Received, written[0]);
