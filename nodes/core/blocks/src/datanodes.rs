@@ -35,6 +35,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use commands::{Deletions, Outbox};
 use core::net::{IpAddr, SocketAddr};
+use core::ops::Bound;
 use hadal_proto::client::ReplicaTarget;
 use hadal_proto::datanode::{HttpAddress, Impairment, Registration, StorageReport};
 use hadal_proto::import::AdoptedReplicas;
@@ -268,6 +269,15 @@ impl Registry {
 
     pub(crate) fn find_name(&self, name: &str) -> Option<u32> {
         self.by_name.get(name).copied()
+    }
+
+    /// See [`crate::BlockManager::datanode_names`].
+    pub(crate) fn names_after(&self, after: &str, limit: usize) -> Vec<&String> {
+        let range = (Bound::Excluded(after), Bound::Unbounded);
+        let registered = self.by_name.range::<str, _>(range).map(|it| it.0);
+        let recorded = self.roster().range::<str, _>(range);
+        let names: BTreeSet<_> = registered.take(limit).chain(recorded.take(limit)).collect();
+        names.into_iter().take(limit).collect()
     }
 
     pub(crate) fn node(&self, node: u32) -> &Datanode {

@@ -375,36 +375,72 @@ pub(crate) fn shortage(reader: Reader<'_>, leaving: &BTreeSet<u32>) -> Option<Sh
     (needed > left).then_some(Shortage::Space { needed, left })
 }
 
-/// See [`crate::BlockManager::stranded_files`].
-pub(crate) fn stranded_files(
-    reader: Reader<'_>,
-    mut down: BTreeSet<&String>,
-) -> BTreeMap<String, InodeId> {
-    let is_stranded = |id: &BlockId| {
-        let mut members = reader
-            .map
-            .open(*id)
-            .into_iter()
-            .flat_map(|it| it.pipeline.iter());
-        !members.any(|it| reader.nodes.is_member_alive(it))
-    };
-    let mut files = BTreeMap::new();
-    for (key, open) in reader.map.open_blocks() {
-        if down.is_empty() {
-            break;
+/// The progress of [`crate::BlockManager::stranded_files`].
+#[derive(Debug, Default)]
+pub struct StrandedSearch {
+    down: BTreeSet<String>,
+    /// The live DataNodes as of the last step, in index order.
+    alive: Vec<u32>,
+    next: u64,
+    found: BTreeMap<String, BlockId>,
+    restarts: u32,
+}
+
+impl StrandedSearch {
+    /// Returns how often a change in the cluster has made the search start over.
+    #[must_use]
+    pub fn restarts(&self) -> u32 {
+        self.restarts
+    }
+
+    pub(crate) fn step(
+        &mut self,
+        reader: Reader<'_>,
+        down: BTreeSet<String>,
+        limit: usize,
+    ) -> Option<BTreeMap<String, InodeId>> {
+        let alive = reader.nodes.alive();
+        // Any death can strand a block that the search has already passed.
+        if down != self.down
+            || self.alive.iter().any(|it| alive.binary_search(it).is_err())
+            || self.found.values().any(|it| !is_stranded(reader, *it))
+        {
+            *self = Self {
+                down,
+                restarts: self.restarts + u32::from(self.next > 0),
+                ..Self::default()
+            };
         }
-        let id = unmix(*key);
-        let block = id.split().map_or(id, |(group, _)| group);
-        for member in open.pipeline.iter() {
-            if down.contains(&member.name)
-                && reader.groups.entries_of(block).filter(is_stranded).count()
-                    > reader.groups.parity_of(block)
-                && let Some(stored) = reader.stored(id)
-            {
-                down.remove(&member.name);
-                files.insert(member.name.clone(), stored.inode);
+        self.alive = alive.to_vec();
+        for (count, (key, open)) in reader.map.open_blocks(self.next).enumerate() {
+            if self.found.len() == self.down.len() {
+                break;
+            }
+            if count == limit.max(1) {
+                self.next = *key;
+                return None;
+            }
+            for member in open.pipeline.iter() {
+                if self.down.contains(&member.name) && is_stranded(reader, unmix(*key)) {
+                    self.found.entry(member.name.clone()).or_insert(unmix(*key));
+                }
             }
         }
+        let found = self.found.iter();
+        let files = found.filter_map(|(name, id)| Some((name.clone(), reader.stored(*id)?.inode)));
+        Some(files.collect())
     }
-    files
+}
+
+/// Returns whether a block is open, and cannot be recovered from the live DataNodes.
+fn is_stranded(reader: Reader<'_>, id: BlockId) -> bool {
+    let is_lost = |id: &BlockId| {
+        let open = reader.map.open(*id).into_iter();
+        !open
+            .flat_map(|it| it.pipeline.iter())
+            .any(|it| reader.nodes.is_member_alive(it))
+    };
+    let block = id.split().map_or(id, |(group, _)| group);
+    reader.map.open(id).is_some()
+        && reader.groups.entries_of(block).filter(is_lost).count() > reader.groups.parity_of(block)
 }

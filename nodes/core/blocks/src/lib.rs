@@ -84,7 +84,7 @@ mod transfers;
 pub use api::{BlockEvent, BlockStats, PlacementRequest, RecoveryError, StoredBlock, ZoneExposure};
 pub use config::{BlockConfig, PlacementPolicy};
 pub use datanodes::{HostLists, PIPELINE_MAX, Pipeline, Topology};
-pub use decommission::{BlockingBlock, Shortage};
+pub use decommission::{BlockingBlock, Shortage, StrandedSearch};
 pub use group_table::ConversionPhase;
 pub use manager::BlockManager;
 pub use map::{Helpers, Piece, REPLICAS_MAX, Sorted, Sorting, Staged};

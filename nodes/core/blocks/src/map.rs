@@ -173,9 +173,11 @@ impl BlockMap {
         self.partition_of(block).open.get(&mix(block))
     }
 
-    /// Iterates over all blocks that are not COMPLETE, by key.
-    pub(crate) fn open_blocks(&self) -> impl Iterator<Item = (&u64, &Open)> {
-        self.partitions.iter().flat_map(|it| &it.open)
+    /// Iterates over the blocks that are not COMPLETE, from the key `from` on.
+    pub(crate) fn open_blocks(&self, from: u64) -> impl Iterator<Item = (&u64, &Open)> {
+        self.partitions
+            .iter()
+            .flat_map(move |it| it.open.range(from..))
     }
 
     pub(crate) fn recovery(&self, block: BlockId) -> Option<&Recovery> {

@@ -136,6 +136,9 @@ pub struct NamesystemConfig {
     /// Maximum number of inodes and blocks that a call visits or removes before yielding to other
     /// calls. Longer walks run on another core, and larger removals are split into several edits.
     pub inodes_per_step: u64,
+    /// Maximum number of replicas that a call locates, or open blocks that it examines, before
+    /// yielding to other calls.
+    pub replicas_per_step: usize,
 }
 
 /// Settings for delegation tokens.
@@ -223,6 +226,7 @@ impl Default for NamesystemConfig {
             packet_size: 64 << 10,
             replication: 3,
             inodes_per_step: 1_000,
+            replicas_per_step: 4_096,
         }
     }
 }

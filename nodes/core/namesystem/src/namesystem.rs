@@ -3,6 +3,7 @@
 mod admin;
 mod calls;
 mod holders;
+mod node_calls;
 mod resume;
 mod role;
 mod timers;
@@ -19,6 +20,7 @@ use crate::output::{Event, Limit, Output};
 use crate::parked::Parked;
 use crate::transaction::reader::{Reader, Role};
 use crate::transaction::{EditLog, Journaled, Transaction};
+use alloc::collections::VecDeque;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -32,6 +34,7 @@ use hadal_namespace::tree::Tree;
 use hadal_proto::edit::Edit;
 use hadal_types::{Epoch, FormatVersion, HaState, InodeId, Tick, TxId};
 use holders::Holders;
+use node_calls::NodeCall;
 use unconfirmed::UnconfirmedSearch;
 
 /// A NameNode's namespace: the tree, leases, retry cache, edits and commit barrier, layered on the
@@ -48,6 +51,7 @@ pub struct Namesystem {
     log: EditLog,
     backlog: Backlog,
     parked: Parked,
+    node_calls: VecDeque<NodeCall>,
     jobs: Jobs,
     holders: Holders,
     /// Whether the block manager has yet to learn about the image's groups.
@@ -136,6 +140,7 @@ impl Namesystem {
             log: EditLog::new(seed),
             backlog: Backlog::new(state.tree()),
             parked: Parked::default(),
+            node_calls: VecDeque::new(),
             jobs: Jobs::default(),
             holders: Holders::default(),
             has_unannounced_groups: !state.tree().groups().is_empty(),

@@ -3,10 +3,10 @@
 use super::BlockManager;
 use crate::datanodes::{AdminState, HostLists, WantedState};
 use crate::decommission::{
-    BlockingBlock, Shortage, awaits_zone, is_entry_blocking_decommission, shortage, stranded_files,
+    BlockingBlock, Shortage, StrandedSearch, awaits_zone, is_entry_blocking_decommission, shortage,
 };
 use crate::departures::DepartureKind;
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 use hadal_proto::nodes::{NodeEntry, NodeRecord, ServiceState};
@@ -91,11 +91,16 @@ impl BlockManager {
         self.nodes.entry(name)
     }
 
+    /// Returns, in order, up to `limit` IDs above `after` that have a [`Self::node_entry`].
+    #[must_use]
+    pub fn datanode_names(&self, after: &str, limit: usize) -> Vec<&String> {
+        self.nodes.names_after(after, limit)
+    }
+
     /// Returns every [`Self::node_entry`], sorted by name.
     #[must_use]
     pub fn node_entries(&self) -> Vec<NodeEntry> {
-        let registered = self.nodes.known().map(|(_, node)| &node.name);
-        let names: BTreeSet<_> = registered.chain(self.nodes.roster()).collect();
+        let names = self.datanode_names("", usize::MAX);
         names.iter().filter_map(|it| self.nodes.entry(it)).collect()
     }
 
@@ -143,12 +148,17 @@ impl BlockManager {
     /// For each of these DataNodes that is down, returns an open file that cannot be recovered from
     /// the live DataNodes, if it has one. Such blocks do not count as missing.
     ///
-    /// If any of the nodes is down, this visits every open block in one step, because pipelines are
-    /// not indexed by node.
+    /// Pipelines are not indexed by node, so each call continues `search` through up to `limit`
+    /// open blocks. The result is `None` until the search has finished.
     #[must_use]
-    pub fn stranded_files(&self, names: &[String]) -> BTreeMap<String, InodeId> {
+    pub fn stranded_files(
+        &self,
+        names: &[String],
+        search: &mut StrandedSearch,
+        limit: usize,
+    ) -> Option<BTreeMap<String, InodeId>> {
         let down = names.iter().filter(|it| self.alive_datanode(it).is_none());
-        stranded_files(self.reader(), down.collect())
+        search.step(self.reader(), down.cloned().collect(), limit)
     }
 
     /// Returns examples of blocks that prevent a DataNode from leaving service, as of the last

@@ -259,62 +259,74 @@ impl BlockManager {
     /// name.
     #[must_use]
     pub fn datanode_report(&self, now: Tick) -> Vec<DatanodeStatus> {
-        let known = self.nodes.known();
-        let mut report: Vec<DatanodeStatus> = known
-            .map(|(at, node)| {
-                let state = match (node.alive, node.admin_state) {
-                    (false, AdminState::InMaintenance { .. }) => DatanodeState::DeadInMaintenance,
-                    (false, _) => DatanodeState::Dead,
-                    (_, AdminState::Decommissioned) => DatanodeState::Decommissioned,
-                    (_, AdminState::Decommissioning { .. }) => DatanodeState::Decommissioning,
-                    (_, AdminState::InMaintenance { .. }) => DatanodeState::InMaintenance,
-                    (_, AdminState::EnteringMaintenance { .. }) => {
-                        DatanodeState::EnteringMaintenance
-                    }
-                    _ if node.is_stale() => DatanodeState::Stale,
-                    _ => DatanodeState::Live,
-                };
-                let storages = node.storages.iter();
-                DatanodeStatus {
-                    uuid: node.uuid,
-                    name: node.name.clone(),
-                    address: node.address,
-                    http_address: node.http_address,
-                    host_name: node.host_name.clone(),
-                    rack: self.nodes.racks()[node.rack as usize].clone(),
-                    state,
-                    last_contact_ms: now.ms_since(node.last_heartbeat),
-                    streams: node.streams,
-                    failed_volumes: node.failed_volumes,
-                    // Omit volumes that were removed from a live DataNode, but show failed ones.
-                    storages: storages
-                        .filter(|storage| {
-                            let storage = self.nodes.storage(**storage);
-                            !node.alive || !storage.lost || storage.report.failed
-                        })
-                        .map(|storage| self.nodes.storage(*storage).report.clone())
-                        .collect(),
-                    software: node.software.clone(),
-                    held_up: Vec::new(),
-                    shards: node.shards,
-                    impairments: if node.alive {
-                        node.impairments.clone()
-                    } else {
-                        Vec::new()
-                    },
-                    slow: slow_parts(&self.nodes, at),
-                    health: Some(node.health()),
-                    replicas: node
-                        .storages
-                        .iter()
-                        .map(|at| self.map.replica_count(*at) as u64)
-                        .sum(),
-                }
-            })
-            .collect();
+        let names = self.datanode_names("", usize::MAX).into_iter();
+        let statuses = names.filter_map(|it| self.datanode_status(now, it));
+        self.with_refused_datanodes(now, statuses.collect())
+    }
+
+    /// Adds the DataNodes that were rejected recently to a report that is sorted by name.
+    #[must_use]
+    pub fn with_refused_datanodes(
+        &self,
+        now: Tick,
+        mut report: Vec<DatanodeStatus>,
+    ) -> Vec<DatanodeStatus> {
         report.extend(self.refusals.statuses(now));
         report.sort_by(|a, b| a.name.cmp(&b.name));
         report
+    }
+
+    /// Returns the detailed status of a DataNode that has registered. The caller fills in `held_up`.
+    #[must_use]
+    pub fn datanode_status(&self, now: Tick, name: &str) -> Option<DatanodeStatus> {
+        let at = self.nodes.find_name(name)?;
+        let node = self.nodes.node(at);
+        let state = match (node.alive, node.admin_state) {
+            (false, AdminState::InMaintenance { .. }) => DatanodeState::DeadInMaintenance,
+            (false, _) => DatanodeState::Dead,
+            (_, AdminState::Decommissioned) => DatanodeState::Decommissioned,
+            (_, AdminState::Decommissioning { .. }) => DatanodeState::Decommissioning,
+            (_, AdminState::InMaintenance { .. }) => DatanodeState::InMaintenance,
+            (_, AdminState::EnteringMaintenance { .. }) => DatanodeState::EnteringMaintenance,
+            _ if node.is_stale() => DatanodeState::Stale,
+            _ => DatanodeState::Live,
+        };
+        let storages = node.storages.iter();
+        Some(DatanodeStatus {
+            uuid: node.uuid,
+            name: node.name.clone(),
+            address: node.address,
+            http_address: node.http_address,
+            host_name: node.host_name.clone(),
+            rack: self.nodes.racks()[node.rack as usize].clone(),
+            state,
+            last_contact_ms: now.ms_since(node.last_heartbeat),
+            streams: node.streams,
+            failed_volumes: node.failed_volumes,
+            // Omit volumes that were removed from a live DataNode, but show failed ones.
+            storages: storages
+                .filter(|storage| {
+                    let storage = self.nodes.storage(**storage);
+                    !node.alive || !storage.lost || storage.report.failed
+                })
+                .map(|storage| self.nodes.storage(*storage).report.clone())
+                .collect(),
+            software: node.software.clone(),
+            held_up: Vec::new(),
+            shards: node.shards,
+            impairments: if node.alive {
+                node.impairments.clone()
+            } else {
+                Vec::new()
+            },
+            slow: slow_parts(&self.nodes, at),
+            health: Some(node.health()),
+            replicas: node
+                .storages
+                .iter()
+                .map(|at| self.map.replica_count(*at) as u64)
+                .sum(),
+        })
     }
 
     /// Continues a check, begun `elapsed_ms` ago, of whether DataNodes can be stopped.

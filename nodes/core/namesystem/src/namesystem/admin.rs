@@ -2,11 +2,8 @@
 
 use super::Namesystem;
 use crate::budget::{Budget, Level};
-use crate::ops::admin::{
-    check_stop, current_fs_stats, datanode_report, find_block, get_blocks, set_balancer_bandwidth,
-};
+use crate::ops::admin::{check_stop, find_block, get_blocks, set_balancer_bandwidth};
 use crate::ops::history::{discard_newer_history, force_exit, roll_back};
-use crate::ops::nodes::{change_nodes, list_nodes};
 use crate::ops::shares::{change_share, effective_shares, list_shares};
 use crate::ops::unsupported;
 use crate::ops::upgrade::{rolling_upgrade, upgrade_status};
@@ -82,20 +79,10 @@ impl Namesystem {
             Request::SetNote { text } => {
                 crate::ops::upgrade::set_note(&mut self.transaction(now, wall_ms), text)
             }
-            Request::DatanodeReport => Ok(Response::Datanodes {
-                stats: current_fs_stats(self.reader()),
-                nodes: datanode_report(self.reader(), now),
-            }),
-            Request::ListNodes => list_nodes(self.reader()),
             Request::ListShares => list_shares(self.reader()),
             Request::ChangeShare { user, change } => {
                 change_share(&mut self.transaction(now, wall_ms), user, change)
             }
-            Request::ChangeNodes {
-                names,
-                action,
-                dry_run,
-            } => change_nodes(&mut self.transaction(now, wall_ms), names, action, dry_run),
             Request::NamenodeStats => Ok(Response::NamenodeStats {
                 stats: Box::new(self.namenode_stats()),
             }),
@@ -114,7 +101,10 @@ impl Namesystem {
                 from,
             } => check_stop(self.reader(), now, &datanodes, elapsed_ms, from),
             Request::FindBlock { block } => find_block(self.reader(), block),
-            Request::NamespaceDigest => unreachable!("handle_admin starts the digest itself"),
+            Request::NamespaceDigest
+            | Request::DatanodeReport
+            | Request::ListNodes
+            | Request::ChangeNodes { .. } => unreachable!("handle_admin starts long calls itself"),
             Request::SaveNamespace
             | Request::RefreshNodes
             | Request::RefreshUserToGroupsMappings

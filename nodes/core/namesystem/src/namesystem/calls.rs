@@ -369,6 +369,14 @@ impl Namesystem {
         if matches!(request, admin::Request::NamespaceDigest) {
             return self.parked.walks.begin_digest(ticket, self.state.view());
         }
+        if matches!(
+            request,
+            admin::Request::DatanodeReport
+                | admin::Request::ListNodes
+                | admin::Request::ChangeNodes { .. }
+        ) {
+            return self.begin_node_call(now, wall_ms, ticket, request);
+        }
         let answer = Answer::Admin(self.admin_call(now, wall_ms, request));
         if is_monitoring {
             self.barrier.send(ticket, answer);

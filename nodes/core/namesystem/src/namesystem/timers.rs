@@ -12,6 +12,7 @@ enum Timer {
     Blocks,
     UnconfirmedBlocks,
     Walks,
+    NodeCalls,
     Trash,
     Grace,
     Reclaim,
@@ -35,6 +36,7 @@ impl Timer {
         Self::Blocks,
         Self::UnconfirmedBlocks,
         Self::Walks,
+        Self::NodeCalls,
         Self::Trash,
         Self::Grace,
         Self::Reclaim,
@@ -56,6 +58,7 @@ impl Timer {
             Self::Blocks => "block manager jobs",
             Self::UnconfirmedBlocks => "unconfirmed blocks",
             Self::Walks => "finished walks",
+            Self::NodeCalls => "calls about DataNodes",
             Self::Trash => "trash emptier",
             Self::Grace => "grace periods",
             Self::Reclaim => "reclaiming deleted files",
@@ -99,6 +102,7 @@ impl Namesystem {
             begin("queued reports");
             self.blocks.handle_timeout(now);
             journal_newer_history(&mut self.transaction(now, wall_ms));
+            self.continue_datanode_report(now, wall_ms);
             return self.drain_block_events();
         }
         for &timer in Timer::ALL {
@@ -125,6 +129,7 @@ impl Namesystem {
             Timer::Blocks => self.blocks.poll_timeout(),
             Timer::UnconfirmedBlocks => self.unconfirmed_search.deadline(),
             Timer::Walks => self.parked.walks.poll_timeout(),
+            Timer::NodeCalls => (!self.node_calls.is_empty()).then(Tick::default),
             Timer::Trash => jobs.trash.deadline(ns),
             Timer::Grace => jobs.grace.deadline(ns),
             Timer::Reclaim => reclaim_deadline(ns, backlog),
@@ -160,6 +165,7 @@ impl Namesystem {
                     .step(&self.state, &mut self.blocks, files_max);
             }
             Timer::Walks => self.finish_walks(now, wall_ms),
+            Timer::NodeCalls => self.continue_node_call(now, wall_ms),
             Timer::Trash => jobs.trash.step(&mut tx),
             Timer::Grace => jobs.grace.step(&mut tx),
             Timer::Reclaim => reclaim_batch(&mut tx),

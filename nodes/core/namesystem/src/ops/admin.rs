@@ -4,7 +4,6 @@ use crate::transaction::Transaction;
 use crate::transaction::reader::Reader;
 use alloc::format;
 use alloc::string::String;
-use alloc::vec::Vec;
 use hadal_blocks::StoredBlock;
 use hadal_proto::admin::{DatanodeStatus, Response, StopCursor};
 use hadal_proto::client::FsStats;
@@ -86,14 +85,12 @@ pub(crate) fn check_stop(
     Ok(Response::StopCheck { step })
 }
 
-/// Returns the detailed status of every DataNode. For a DataNode that is being decommissioned,
-/// this includes the files that are blocking the decommission.
-pub(crate) fn datanode_report(ns: Reader<'_>, now: Tick) -> Vec<DatanodeStatus> {
-    let mut nodes = ns.blocks.datanode_report(now);
-    for node in &mut nodes {
-        node.held_up.extend(held_up(ns, node.uuid));
-    }
-    nodes
+/// Returns the detailed status of a DataNode. If it is being decommissioned, this includes the
+/// files that are blocking the decommission.
+pub(crate) fn datanode_status(ns: Reader<'_>, now: Tick, name: &str) -> Option<DatanodeStatus> {
+    let mut node = ns.blocks.datanode_status(now, name)?;
+    node.held_up.extend(held_up(ns, node.uuid));
+    Some(node)
 }
 
 /// Describes some of the blocks that keep a DataNode from leaving service.

@@ -7,38 +7,39 @@ use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
-use hadal_blocks::Shortage;
+use hadal_blocks::{Shortage, StrandedSearch};
 use hadal_namespace::tree::node_records::NODE_RECORDS_MAX;
 use hadal_proto::admin::Response;
 use hadal_proto::edit::EditOp;
-use hadal_proto::nodes::{NODES_PER_CHANGE_MAX, NodeAction, NodeRecord, ServiceState};
+use hadal_proto::nodes::{NODES_PER_CHANGE_MAX, NodeAction, NodeEntry, NodeRecord, ServiceState};
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::InodeId;
 
-pub(crate) fn list_nodes(ns: Reader<'_>) -> Result<Response, Fault> {
-    ns.require_active_to_read()?;
-    let mut nodes = ns.blocks.node_entries();
-    for node in &mut nodes {
-        if let ServiceState::Decommissioning | ServiceState::EnteringMaintenance = node.state {
-            match ns.blocks.alive_datanode(&node.name) {
-                Some(uuid) => node.held_up.extend(held_up(ns, uuid)),
-                None => node.held_up.push("the node being down (start it, or run `hadal nodes decommission` if it is lost)".into()),
-            }
+/// Other calls about DataNodes wait for a search, so it must end even if the cluster never settles.
+const SEARCH_RESTARTS_MAX: u32 = 8;
+
+pub(crate) fn node_entry(ns: Reader<'_>, name: &str) -> Option<NodeEntry> {
+    let mut node = ns.blocks.node_entry(name)?;
+    if let ServiceState::Decommissioning | ServiceState::EnteringMaintenance = node.state {
+        match ns.blocks.alive_datanode(name) {
+            Some(uuid) => node.held_up.extend(held_up(ns, uuid)),
+            None => node.held_up.push(
+                "the node being down (start it, or run `hadal nodes decommission` if it is lost)"
+                    .into(),
+            ),
         }
     }
-    let under_replicated = ns.blocks.stats().under_replicated;
-    Ok(Response::Nodes {
-        nodes,
-        under_replicated,
-    })
+    Some(node)
 }
 
+/// Returns `None`, and changes nothing, if `search` needs another step.
 pub(crate) fn change_nodes(
     tx: &mut Transaction<'_>,
-    names: Vec<String>,
+    names: &[String],
     action: NodeAction,
     dry_run: bool,
-) -> Result<Response, Fault> {
+    search: &mut StrandedSearch,
+) -> Result<Option<Response>, Fault> {
     let ns = tx.reader();
     ns.require_active_to_read()?;
     // This comes first, because a NameNode that has just started knows only some DataNodes.
@@ -52,16 +53,26 @@ pub(crate) fn change_nodes(
         )));
     }
     let stranded = match action {
-        NodeAction::Decommission { .. } | NodeAction::Forget => ns.blocks.stranded_files(&names),
+        NodeAction::Decommission { .. } | NodeAction::Forget => {
+            ns.blocks
+                .stranded_files(names, search, ns.config.replicas_per_step)
+        }
         // These give up no data, so they do not need the scan.
-        NodeAction::Maintenance { .. } | NodeAction::Recommission => BTreeMap::new(),
+        NodeAction::Maintenance { .. } | NodeAction::Recommission => Some(BTreeMap::new()),
+    };
+    let Some(stranded) = stranded else {
+        if search.restarts() > SEARCH_RESTARTS_MAX {
+            let message = "DataNodes or their open files kept changing during the check; try again";
+            return Err(Fault::new(FaultClass::Busy, message));
+        }
+        return Ok(None);
     };
     let mut edits: Vec<(NodeRecord, Vec<String>)> = Vec::new();
     for name in names {
-        if let Some(record) = next_record(tx, &name, action, stranded.get(&name).copied())? {
+        if let Some(record) = next_record(tx, name, action, stranded.get(name).copied())? {
             match edits.iter_mut().find(|it| it.0 == record) {
-                Some((_, names)) => names.push(name),
-                None => edits.push((record, [name].into())),
+                Some((_, names)) => names.push(name.clone()),
+                None => edits.push((record, [name.clone()].into())),
             }
         }
     }
@@ -85,7 +96,7 @@ pub(crate) fn change_nodes(
             tx.internal_edit(EditOp::SetNodeState { names, record });
         }
     }
-    Ok(Response::ChangedNodes { names: changed })
+    Ok(Some(Response::ChangedNodes { names: changed }))
 }
 
 /// Returns the record to write for a DataNode, or `None` if the action changes nothing.

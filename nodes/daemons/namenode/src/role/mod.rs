@@ -81,6 +81,10 @@ async fn discard_namespace<E: Env>(node: &Rc<Node<E>>, reason: &str) -> SafeMode
         .handle_ready(node.env.now(), false);
     claim_failed(node, reason);
     abandon_claim(node);
+    let fault = node.starting();
+    if let Some(namesystem) = node.namesystem.borrow_mut().as_mut() {
+        namesystem.fail_node_calls(&fault);
+    }
     node.turn();
     while node.role.take_role_command().is_some() {}
 
@@ -698,26 +702,35 @@ fn next_timer<E: Env>(node: &Rc<Node<E>>, now: Tick) -> Tick {
         .namesystem
         .borrow()
         .as_ref()
-        .and_then(|namesystem| edit_timeout(node, namesystem));
+        .and_then(|namesystem| next_timeout(node, namesystem));
     // Sleep for at most a minute, so that a clock jump or missed wakeup cannot stall the NameNode
     // forever.
     let latest = now.after_ms(60_000);
     namesystem.unwrap_or(latest).min(latest)
 }
 
-/// Returns the deadline of the namesystem's next timer. Its timers produce edits, so this returns
-/// `None` while edits are not allowed.
-fn edit_timeout<E: Env>(node: &Node<E>, namesystem: &Namesystem) -> Option<Tick> {
-    let due = namesystem.poll_timeout();
-    due.filter(|_| !node.are_timers_held.get() && node.may_edit(namesystem))
+/// Returns the deadline of the namesystem's next timer. Its timers produce edits, so only DataNode
+/// reports continue while edits are not allowed.
+fn next_timeout<E: Env>(node: &Node<E>, namesystem: &Namesystem) -> Option<Tick> {
+    if node.are_timers_held.get() {
+        None
+    } else if node.may_edit(namesystem) {
+        namesystem.poll_timeout()
+    } else {
+        namesystem.has_datanode_report().then(Tick::default)
+    }
 }
 
 fn fire_timers<E: Env>(node: &Rc<Node<E>>, now: Tick) {
     let wall_ms = node.env.wall_ms();
     if let Some(namesystem) = node.namesystem.borrow_mut().as_mut()
-        && edit_timeout(node, namesystem).is_some_and(|at| at <= now)
+        && next_timeout(node, namesystem).is_some_and(|at| at <= now)
     {
-        namesystem.handle_timeout_with(now, wall_ms, &|name| node.env.name_work(name));
+        if node.may_edit(namesystem) {
+            namesystem.handle_timeout_with(now, wall_ms, &|name| node.env.name_work(name));
+        } else {
+            namesystem.continue_datanode_report(now, wall_ms);
+        }
         node.env.name_work("main");
         if !Planted::SpinOnDueTimer.is_on() {
             hold_timers(node);
