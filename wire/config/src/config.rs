@@ -306,8 +306,8 @@ section! {
         /// that, or if memory is short, it drops the heaviest users' results, and rejects retries
         /// of those calls.
         pub retry_cache_entries: u32 = 2_000_000,
-        /// Maximum number of blocks in a file. Other calls wait while a call locates all blocks of
-        /// a file, so prefer larger blocks to a much higher limit.
+        /// Maximum number of blocks in a file. One response may have to list the locations of all
+        /// of them, so prefer larger blocks to a much higher limit.
         #[hadoop("dfs.namenode.fs-limits.max-blocks-per-file", Number)]
         pub max_blocks_per_file: u32 = 10_000,
         /// Maximum number of calls that wait for the journal, for a failover to finish, or for a

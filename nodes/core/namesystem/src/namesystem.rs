@@ -418,6 +418,7 @@ impl Namesystem {
             state: &self.state,
             blocks: &self.blocks,
             barrier: &self.barrier,
+            lookups: &self.parked.lookups,
         }
     }
 

@@ -43,6 +43,7 @@ pub(crate) mod write;
 mod xattr;
 mod zones;
 
+use crate::parked::locations::Lookup;
 use crate::parked::walks::CheckedSubtree;
 use crate::transaction::Transaction;
 use crate::transaction::context::Context;
@@ -103,6 +104,49 @@ fn execute(
             limit,
             locations,
         } => listing::get_listing(tx.reader(), context, path, start_after, *limit, *locations),
+        &Request::GetLocatedFileInfo {
+            ref path,
+            for_reading,
+            reader_host,
+        } => read::get_located_file_info(tx.reader(), context, path, for_reading, reader_host)
+            .map(Progress::Done),
+        &Request::GetObject {
+            ref path,
+            offset,
+            limit,
+            with_parts,
+            reader_host,
+        } => {
+            let query = locations::Query {
+                range: offset..u64::MAX,
+                limit,
+                opens: true,
+                reader_host,
+            };
+            metadata::get_object(tx.reader(), context, path, query, with_parts).map(Progress::Done)
+        }
+        &Request::GetBatchedListing {
+            ref paths,
+            ref from,
+            locations,
+        } => listing::get_batched_listing(tx.reader(), context, paths, from, locations)
+            .map(Progress::Done),
+        &Request::GetBlockLocations {
+            ref path,
+            offset,
+            length,
+            limit,
+            opens,
+            reader_host,
+        } => {
+            let query = locations::Query {
+                range: offset..offset.saturating_add(length),
+                limit,
+                opens,
+                reader_host,
+            };
+            locations::get_block_locations(tx.reader(), context, path, query).map(Progress::Done)
+        }
         Request::GetContentSummary { path } => {
             read::summarize(tx, context, path, SummaryKind::Content)
         }
@@ -169,6 +213,10 @@ fn execute(
         Request::Truncate { path, length } => truncate::truncate(tx, context, path, *length),
         _ => return Ok(dispatch(tx, context, request)?),
     };
+    if let Some(lookup) = tx.parked.lookups.needed.take() {
+        let request = Box::new(request);
+        return Err(CallError::Locating { request, lookup });
+    }
     match progress? {
         Progress::Done(response) => Ok(response),
         Progress::Restoring(group) => Err(CallError::Restoring {
@@ -193,36 +241,11 @@ fn dispatch(
 ) -> Result<Response, Fault> {
     match request {
         Request::GetFileInfo { path } => read::get_file_info(tx.reader(), context, &path),
-        Request::GetLocatedFileInfo {
-            path,
-            for_reading,
-            reader_host,
-        } => read::get_located_file_info(tx.reader(), context, &path, for_reading, reader_host),
-        Request::GetObject {
-            path,
-            offset,
-            limit,
-            with_parts,
-            reader_host,
-        } => {
-            let query = locations::Query {
-                range: offset..u64::MAX,
-                limit,
-                opens: true,
-                reader_host,
-            };
-            metadata::get_object(tx.reader(), context, &path, query, with_parts)
-        }
         Request::SetObjectMetadata {
             path,
             version,
             metadata,
         } => metadata::set_metadata(tx, context, &path, version, metadata),
-        Request::GetBatchedListing {
-            paths,
-            from,
-            locations,
-        } => listing::get_batched_listing(tx.reader(), context, &paths, &from, locations),
         Request::GetPreferredBlockSize { path } => {
             read::get_preferred_block_size(tx.reader(), context, &path)
         }
@@ -296,22 +319,6 @@ fn dispatch(
             (&existing, &exclude),
             (count, waited_ms),
         ),
-        Request::GetBlockLocations {
-            path,
-            offset,
-            length,
-            limit,
-            opens,
-            reader_host,
-        } => {
-            let query = locations::Query {
-                range: offset..offset.saturating_add(length),
-                limit,
-                opens,
-                reader_host,
-            };
-            locations::get_block_locations(tx.reader(), context, &path, query)
-        }
         Request::SetPermission { path, permission } => {
             attributes::set_permission(tx, context, &path, permission)
         }
@@ -524,6 +531,10 @@ fn dispatch(
         Request::GetServiceState => unreachable!("handled earlier, regardless of the HA state"),
         Request::GetContentSummary { .. }
         | Request::GetListing { .. }
+        | Request::GetBatchedListing { .. }
+        | Request::GetBlockLocations { .. }
+        | Request::GetLocatedFileInfo { .. }
+        | Request::GetObject { .. }
         | Request::GetQuotaUsage { .. }
         | Request::GetSpaceUsage { .. }
         | Request::Append { .. }
@@ -778,6 +789,11 @@ pub(crate) enum CallError {
     Fault(Fault),
     /// The call needs a walk.
     Unfinished(Box<UnfinishedCall>),
+    /// The call must run again once these blocks have been located.
+    Locating {
+        request: Box<Request>,
+        lookup: Box<Lookup>,
+    },
     /// See [`Progress::Restoring`].
     Restoring {
         request: Box<Request>,

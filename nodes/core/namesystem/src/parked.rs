@@ -1,6 +1,7 @@
 //! Calls that have been accepted, but must wait for something other than a commit.
 
 pub(crate) mod keys;
+pub(crate) mod locations;
 mod reads;
 pub(crate) mod recoveries;
 pub(crate) mod restores;
@@ -19,6 +20,7 @@ use hadal_proto::edit::EditOp;
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::HaState;
 use keys::KeyWaits;
+use locations::Lookups;
 use reads::StandbyReads;
 use recoveries::HeldRecoveries;
 use restores::HeldCalls;
@@ -60,6 +62,7 @@ pub(crate) struct Parked {
     pub(crate) recoveries: HeldRecoveries,
     pub(crate) restores: HeldCalls,
     pub(crate) keys: KeyWaits,
+    pub(crate) lookups: Lookups,
     pub(crate) reads: StandbyReads,
 }
 
@@ -78,12 +81,13 @@ impl Parked {
             recoveries,
             restores,
             keys,
+            lookups,
             reads,
         } = self;
         let retry = |why| Fault::new(FaultClass::Retry, format!("{name} is {why}; try again"));
         if to == HaState::Active {
             // A standby's walks only read committed state, so their results remain valid.
-            for ticket in reads.take_all() {
+            for ticket in reads.take_all().chain(lookups.take_all()) {
                 barrier.send(ticket, Answer::Client(Err(retry("becoming active"))));
             }
             return 0;
@@ -93,6 +97,7 @@ impl Parked {
             .take_all()
             .chain(restores.take_all())
             .chain(keys.take_all())
+            .chain(lookups.take_all())
         {
             barrier.send(ticket, Answer::Client(Err(fault.clone())));
         }

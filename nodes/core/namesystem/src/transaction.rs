@@ -271,6 +271,7 @@ impl Transaction<'_> {
             state: self.namespace.state,
             blocks: self.blocks,
             barrier: self.namespace.barrier,
+            lookups: &self.parked.lookups,
         }
     }
 

@@ -144,6 +144,11 @@ impl Namesystem {
             }
             Ok(reply) => Ok(reply),
             Err(CallError::Fault(fault)) => Err(fault),
+            Err(CallError::Locating { request, lookup }) => {
+                let request = *request;
+                let pending = PendingCall::new(ticket, peer, ClientCall { request, ..call });
+                return self.hold_for_lookup(pending, lookup);
+            }
             Err(CallError::Unfinished(unfinished)) => {
                 let request = unfinished.request;
                 let pending = PendingCall::new(ticket, peer, ClientCall { request, ..call });
@@ -214,12 +219,14 @@ impl Namesystem {
             request => {
                 // A transaction borrows `self.state`, so swap in the committed state for this call.
                 core::mem::swap(&mut self.state, &mut committed);
+                self.parked.lookups.must_finish = true;
                 let response = begin_call(
                     &mut self.transaction(now, wall_ms),
                     context,
                     request.clone(),
                     None,
                 );
+                self.parked.lookups.must_finish = false;
                 core::mem::swap(&mut self.state, &mut committed);
                 response
             }
@@ -235,7 +242,10 @@ impl Namesystem {
             Ok(response) => Some(Ok(Reply { txid, response })),
             Err(CallError::Fault(fault)) => Some(Err(fault)),
             Err(
-                CallError::Unfinished(_) | CallError::Restoring { .. } | CallError::NeedsKey { .. },
+                CallError::Unfinished(_)
+                | CallError::Locating { .. }
+                | CallError::Restoring { .. }
+                | CallError::NeedsKey { .. },
             ) => None,
         }
     }

@@ -3,14 +3,16 @@
 use super::Namesystem;
 use crate::ops::attributes::{opens_file, stale_access_time};
 use crate::ops::execute::admit;
-use crate::ops::locations::is_unlocated;
+use crate::ops::locations::{advance_lookup, is_unlocated};
 use crate::ops::{CallError, begin_call};
 use crate::output::{Answer, Limit};
 use crate::parked::PendingCall;
 use crate::parked::keys::KeyRequest;
+use crate::parked::locations::Lookup;
 use crate::parked::restores::busy;
 use crate::parked::walks::{CheckedSubtree, RETRY_AFTER_MS, Running, Walk, WalkResult, Walked};
 use crate::transaction::context::Context;
+use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::String;
 use core::cell::OnceCell;
@@ -23,8 +25,8 @@ use hadal_proto::encryption::WrappedKey;
 use hadal_proto::{Fault, FaultClass, admin};
 use hadal_types::{BlockId, HaState, Planted, Tick, TxId};
 
-/// Maximum number of walks for one delete. Each walk has less to check than the previous one,
-/// unless the directory is being modified constantly.
+/// Maximum number of walks for one delete, or lookups for one read. Each has less to do than the
+/// previous one, unless the directory or file is being modified constantly.
 const ROUNDS_MAX: u32 = 16;
 /// Maximum number of reads served in one batch. Journal replay and the election are blocked while a
 /// batch runs.
@@ -179,6 +181,40 @@ impl Namesystem {
     }
 }
 
+/// Calls that locate many blocks.
+impl Namesystem {
+    pub(super) fn hold_for_lookup(&mut self, pending: PendingCall, lookup: Box<Lookup>) {
+        let ticket = pending.ticket;
+        let message = if lookup.rounds > ROUNDS_MAX {
+            format!(
+                "{} kept changing while its blocks were being located; try again",
+                pending.path()
+            )
+        } else if self.parked.lookups.hold(pending, lookup) {
+            return;
+        } else {
+            self.limit_reached(Limit::LongCalls, 1);
+            "too many calls that locate large files are queued; try again later".into()
+        };
+        self.reply_as_of(self.applied(), ticket, Answer::Client(Err(busy(message))));
+    }
+
+    pub(super) fn continue_lookup(&mut self, now: Tick, wall_ms: u64) {
+        if let Some((pending, mut lookup)) = self.parked.lookups.running.pop_front() {
+            if advance_lookup(self.reader(), &mut lookup) {
+                self.parked.lookups.supplied.set(Some(lookup));
+                self.rerun(now, wall_ms, pending);
+                self.parked.lookups.supplied.set(None);
+            } else {
+                self.parked.lookups.running.push_front((pending, lookup));
+            }
+        }
+        // Only the driver knows whether the user has memory for another large response.
+        let next = self.parked.lookups.next_waiting();
+        self.parked.reads.returned.extend(next);
+    }
+}
+
 /// Calls that wait for a converted group to be restored.
 impl Namesystem {
     pub(super) fn hold_for_restore(&mut self, now: Tick, pending: PendingCall, group: BlockId) {
@@ -251,7 +287,7 @@ impl Namesystem {
         self.parked.reads.len()
     }
 
-    /// Returns the ticket and the call of a read that no longer has to wait for edits, and that the
+    /// Returns the ticket and the call of a read that no longer has to wait, and that the
     /// driver must submit again. One edit can release thousands of reads, and only the driver knows
     /// when there is memory for their responses.
     pub fn poll_returned_read(&mut self) -> Option<(u64, ClientCall)> {
@@ -351,6 +387,11 @@ impl Namesystem {
             Err(CallError::Fault(fault)) => Err(fault),
             Err(CallError::Restoring { .. } | CallError::NeedsKey { .. }) => {
                 unreachable!("a read changes no file")
+            }
+            Err(CallError::Locating { request, lookup }) => {
+                let request = *request;
+                let pending = PendingCall::new(ticket, peer, ClientCall { request, ..call });
+                return self.hold_for_lookup(pending, lookup);
             }
             Err(CallError::Unfinished(unfinished)) => {
                 let request = unfinished.request;

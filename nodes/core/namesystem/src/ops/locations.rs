@@ -1,6 +1,7 @@
 //! Block location lookups.
 
 use super::zones::check_cipher;
+use crate::parked::locations::{Locator, Lookup};
 use crate::transaction::context::Context;
 use crate::transaction::reader::Reader;
 use alloc::boxed::Box;
@@ -56,11 +57,10 @@ fn locate_part(
     let (tree, id) = (ns.tree(), InodeId(path.rsplit('/').next()?.parse().ok()?));
     tree.staging().file(id).filter(|_| path == inode_path(id))?;
     let (inode, file) = (tree.expect_inode(id), tree.expect_file(id));
-    let (range, limit) = (query.range.clone(), query.limit as usize);
     (!file.is_open && tree.owner(inode).0 == context.caller.user).then(|| LocatedBlocks {
         is_readable: true,
         encryption: Inherited::of(tree, id).encryption(tree, inode),
-        ..locate_range(ns, id, file, range, limit, query.reader_host)
+        ..locate_range(ns, id, file, query, ns.config.replicas_per_step)
     })
 }
 
@@ -109,9 +109,8 @@ pub(super) fn locate_for_reader(
         ns,
         entry.id,
         resolved.view_of(file),
-        query.range,
-        query.limit as usize,
-        query.reader_host,
+        &query,
+        ns.config.replicas_per_step,
     );
     // In safe mode, a block may have no locations only because its replicas have not been
     // reported yet, so fail with a safe mode error. A standby redirects the reader to the
@@ -126,22 +125,7 @@ pub(super) fn locate_for_reader(
     locations.is_readable = is_readable;
     locations.is_in_snapshot = resolved.snapshot().is_some();
     locations.encryption = Inherited::above(resolved).encryption(ns.tree(), entry.inode);
-    if !opens {
-        add_converted_groups(ns, &mut locations);
-    }
     Ok(locations)
-}
-
-/// Adds the group of each block that depends on parity, for tools such as fsck. Until a group
-/// is encoded, its blocks are ordinary replicated blocks.
-fn add_converted_groups(ns: Reader<'_>, locations: &mut LocatedBlocks) {
-    for located in locations.blocks.iter_mut().chain(&mut locations.tail) {
-        if let Some(converted) = ns.tree().groups().containing(located.block.id)
-            && converted.phase != ConversionPhase::Encoding
-        {
-            located.group = ns.blocks.locate_group(converted.id()).map(Box::new);
-        }
-    }
 }
 
 /// Locates all blocks of a file at or under `path`.
@@ -153,10 +137,21 @@ pub(super) fn locate_file(
     reader_host: Option<IpAddr>,
 ) -> LocatedBlocks {
     let file = path.view_of(file);
+    let query = Query {
+        range: 0..u64::MAX,
+        limit: u32::MAX,
+        opens: true,
+        reader_host,
+    };
+    // A file of this size ends a listing's page, so no call needs more than one lookup.
+    let step = ns
+        .config
+        .replicas_per_step
+        .max(ns.config.listing_limit as usize);
     LocatedBlocks {
         encryption: status.encryption.clone(),
         is_in_snapshot: path.snapshot().is_some(),
-        ..locate_range(ns, status.inode, file, 0..u64::MAX, usize::MAX, reader_host)
+        ..locate_range(ns, status.inode, file, &query, step)
     }
 }
 
@@ -169,33 +164,31 @@ fn is_finished(ns: Reader<'_>, block: Block) -> bool {
 
 /// Locates up to `limit` blocks that overlap `range`. As in HDFS, an empty range selects the
 /// block that contains its start offset.
+///
+/// If that takes more than a step, the result is incomplete, and the call is parked instead of
+/// answered ([`crate::parked::locations`]).
 fn locate_range(
     ns: Reader<'_>,
     inode: InodeId,
     file: FileRef<'_>,
-    range: Range<u64>,
-    limit: usize,
-    reader_host: Option<IpAddr>,
+    query: &Query,
+    replicas_per_step: usize,
 ) -> LocatedBlocks {
     let (ec_policy, is_file_open) = (ns.tree().striping(inode), file.is_open);
     let last = file.blocks.last();
     // No DataNode knows the length of an open group, so readers get what a snapshot would show.
     let file = ec_policy.map_or(file, |_| file.captured());
-    let locate = |block: Block, offset, under_construction| {
-        if let Some(policy) = ec_policy {
-            return locate_striped(ns, block, policy, offset);
-        }
-        let found = ns.blocks.locate(block.id, reader_host);
-        let found = found.or_else(|| ns.blocks.locate_removed(block.id));
-        LocatedBlock {
-            // Use the block as recorded in the tree. When reading from a committed view, the
-            // block manager may already reflect later edits.
-            block,
-            offset,
-            under_construction,
-            ..found.unwrap_or_else(|| unlocated(block))
-        }
+    let locator = Locator {
+        ec_policy,
+        reader_host: query.reader_host,
+        with_converted_groups: !query.opens,
+        in_safe_mode: ns.blocks.in_safe_mode(),
     };
+    let locate = |block, offset, is_open| locate_block(ns, locator, block, offset, is_open);
+    let (range, limit) = (&query.range, query.limit.max(1) as usize);
+    let width = usize::from(ec_policy.map_or(file.replication, |it| it.width().into()));
+    let is_large = file.blocks.len() * width > replicas_per_step && !ns.lookups.must_finish;
+    let mut deferred = Vec::new();
     let range_end = range.end.max(range.start.saturating_add(1));
     let (mut blocks, mut tail, mut start) = (Vec::new(), None, 0);
     for (index, listed) in file.blocks.iter().enumerate() {
@@ -203,12 +196,24 @@ fn locate_range(
         let is_last = index + 1 == file.blocks.len();
         let is_open = is_last && file.is_open && block.id == listed.id && !is_finished(ns, block);
         let end = start + block.length;
-        if start < range_end && (is_open || end > range.start) && blocks.len() < limit.max(1) {
-            blocks.push(locate(block, start, is_open));
+        if start < range_end
+            && (is_open || end > range.start)
+            && blocks.len() + deferred.len() < limit
+        {
+            if is_large && !is_last {
+                deferred.push((block, start));
+            } else {
+                blocks.push(locate(block, start, is_open));
+            }
         } else if is_last {
             tail = Some(locate(block, start, is_open));
         }
         start = end;
+    }
+    if is_large {
+        let last = blocks.pop();
+        blocks = locate_many(ns, locator, deferred, (replicas_per_step / width).max(1));
+        blocks.extend(last);
     }
     // An open group with nothing to read yet still shows where it is being written.
     if let Some(empty) = last.filter(|_| last != file.blocks.last()) {
@@ -226,6 +231,81 @@ fn locate_range(
         ec_policy,
         encryption: None,
     }
+}
+
+/// Locates blocks with the help of the call's earlier lookup. If more than one step's worth remain,
+/// this asks for another lookup and returns nothing.
+fn locate_many(
+    ns: Reader<'_>,
+    locator: Locator,
+    wanted: Vec<(Block, u64)>,
+    blocks_per_step: usize,
+) -> Vec<LocatedBlock> {
+    let mut lookup = Lookup {
+        locator,
+        blocks_per_step,
+        wanted,
+        located: Vec::new(),
+        rounds: 0,
+    };
+    if let Some(earlier) = ns.lookups.supplied.take() {
+        lookup.rounds = earlier.rounds + 1;
+        if earlier.locator == locator {
+            let pairs = earlier.wanted.iter().zip(&lookup.wanted);
+            let unchanged = pairs.take_while(|(old, new)| old == new).count();
+            lookup.located = earlier.located;
+            lookup.located.truncate(unchanged);
+        }
+    }
+    if lookup.wanted.len() - lookup.located.len() > blocks_per_step {
+        ns.lookups.needed.set(Some(Box::new(lookup)));
+        return Vec::new();
+    }
+    advance_lookup(ns, &mut lookup);
+    lookup.located
+}
+
+/// Runs one step of a lookup, and returns whether it has finished.
+pub(crate) fn advance_lookup(ns: Reader<'_>, lookup: &mut Lookup) -> bool {
+    let rest = &lookup.wanted[lookup.located.len()..];
+    // The file's last block is added later.
+    lookup.located.reserve_exact(rest.len() + 1);
+    for &(block, offset) in rest.iter().take(lookup.blocks_per_step) {
+        let located = locate_block(ns, lookup.locator, block, offset, false);
+        lookup.located.push(located);
+    }
+    rest.len() <= lookup.blocks_per_step
+}
+
+fn locate_block(
+    ns: Reader<'_>,
+    locator: Locator,
+    block: Block,
+    offset: u64,
+    under_construction: bool,
+) -> LocatedBlock {
+    if let Some(policy) = locator.ec_policy {
+        return locate_striped(ns, block, policy, offset);
+    }
+    let found = ns.blocks.locate(block.id, locator.reader_host);
+    let found = found.or_else(|| ns.blocks.locate_removed(block.id));
+    let mut located = LocatedBlock {
+        // Use the block as recorded in the tree. When reading from a committed view, the block
+        // manager may already reflect later edits.
+        block,
+        offset,
+        under_construction,
+        ..found.unwrap_or_else(|| unlocated(block))
+    };
+    // Tools such as fsck need the group of each block that depends on parity. Until a group is
+    // encoded, its blocks are ordinary replicated blocks.
+    if locator.with_converted_groups
+        && let Some(converted) = ns.tree().groups().containing(block.id)
+        && converted.phase != ConversionPhase::Encoding
+    {
+        located.group = ns.blocks.locate_group(converted.id()).map(Box::new);
+    }
+    located
 }
 
 /// Locates a block of a striped file. In a snapshot, `block` may be a prefix of its group.

@@ -4,6 +4,7 @@ use super::context::Context;
 use crate::barrier::Barrier;
 use crate::budget::{Budget, Level};
 use crate::config::NamesystemConfig;
+use crate::parked::locations::Lookups;
 use alloc::format;
 use alloc::string::String;
 use hadal_blocks::BlockManager;
@@ -49,6 +50,7 @@ pub(crate) struct Reader<'a> {
     pub(crate) state: &'a State,
     pub(crate) blocks: &'a BlockManager,
     pub(crate) barrier: &'a Barrier,
+    pub(crate) lookups: &'a Lookups,
 }
 
 impl<'a> Reader<'a> {

@@ -1,11 +1,13 @@
 //! Tests what calls observe while long work runs in steps.
 
 use crate::datanode::{Node, add, cluster, open_replicated, register_nodes, written};
-use crate::support::{World, config, info, mkdirs};
+use crate::support::{World, chmod, config, delete, info, locations, mkdirs, rename, root};
 use hadal_blocks::BlockConfig;
-use hadal_namesystem::{Answer, Namesystem, NamesystemConfig};
+use hadal_namesystem::{Answer, Caller, Namesystem, NamesystemConfig};
+use hadal_proto::client::Request;
 use hadal_proto::nodes::NodeAction;
 use hadal_proto::{FaultClass, admin};
+use hadal_types::Block;
 
 fn step(world: &mut World) {
     assert!(world.ns.poll_timeout().is_some_and(|due| due <= world.now));
@@ -110,4 +112,67 @@ fn dead_datanode_is_decommissioned_only_after_all_open_blocks_were_searched() {
     assert_eq!(world.ns.blocks().node_record_count(), 0);
     assert_eq!(steps_for(&mut world, 1), 4);
     assert_eq!(world.ns.blocks().node_record_count(), 1);
+}
+
+fn located_blocks(world: &mut World, ticket: u64) -> Result<Vec<Block>, FaultClass> {
+    let reply = world.answer(ticket).unwrap().map_err(|it| it.class)?;
+    let file = reply.response.located_files().next().unwrap();
+    assert!(file.blocks.iter().all(|it| it.locations.len() == 3));
+    Ok(file.blocks.iter().map(|it| it.block).collect())
+}
+
+#[test]
+fn large_file_is_located_in_steps_and_once_per_user_at_a_time() {
+    let (mut world, mut nodes) = with_short_steps();
+    let (_, blocks) = written(&mut world, &mut nodes, "/f", &[10; 11]);
+    let listing = Request::GetListing {
+        path: "/".into(),
+        start_after: String::new(),
+        limit: 0,
+        locations: true,
+    };
+    for request in [locations("/f"), listing] {
+        let [first, second] = [0, 1].map(|it| world.send(&root(), 2, it, request.clone()));
+        assert_eq!(steps_for(&mut world, first), 5);
+        assert_eq!(located_blocks(&mut world, first), Ok(blocks.clone()));
+        assert_eq!(world.ns.poll_returned_read().map(|it| it.0), Some(second));
+    }
+}
+
+#[test]
+fn lookup_reveals_no_uncommitted_edit() {
+    let (mut world, mut nodes) = with_short_steps();
+    written(&mut world, &mut nodes, "/f", &[10; 7]);
+    world.auto_commit = false;
+    let ticket = world.send(&root(), 2, 1, locations("/f"));
+    world.send(&root(), 2, 2, delete("/f", false));
+    (0..3).for_each(|_| step(&mut world));
+    assert!(world.answer(ticket).is_none());
+    world.ns.handle_committed(world.ns.applied());
+    world.pump();
+    assert_eq!(
+        located_blocks(&mut world, ticket),
+        Err(FaultClass::NotFound)
+    );
+}
+
+#[test]
+fn locations_reflect_changes_made_between_steps() {
+    for (change, expected) in [
+        (Some(rename("/new", "/f", true)), Ok(())),
+        (Some(delete("/f", false)), Err(FaultClass::NotFound)),
+        (Some(chmod("/f", 0o600)), Err(FaultClass::AccessDenied)),
+        (None, Err(FaultClass::Retry)),
+    ] {
+        let (mut world, mut nodes) = with_short_steps();
+        let [_, new] = ["/f", "/new"].map(|it| written(&mut world, &mut nodes, it, &[10; 7]).1);
+        let ticket = world.send(&Caller::user("ann", &["staff"]), 2, 1, locations("/f"));
+        step(&mut world);
+        match change {
+            Some(request) => drop(world.ok(request)),
+            None => assert!(!world.ns.become_standby(world.now)),
+        }
+        steps_for(&mut world, ticket);
+        assert_eq!(located_blocks(&mut world, ticket), expected.map(|()| new));
+    }
 }
