@@ -115,7 +115,10 @@ fn namenode_config(mut config: NamenodeConfig, settings: &Settings) -> NamenodeC
     let (images, tempo) = (&settings.images, settings.tempo);
     config.namesystem.block_size = BLOCK_BYTES;
     config.namesystem.permissions_enabled = !Planted::SkipPermissions.is_on();
+    // With low limits, even a small cluster promotes, lists DataNodes and locates files in steps.
+    config.namesystem.replicas_per_step = 32;
     config.blocks = BlockConfig {
+        scan_batch: 4,
         pending_timeout_ms: 10_000,
         deletion_timeout_ms: 10_000,
         max_transfers: 8,
