@@ -67,7 +67,7 @@ pub struct BlockConfig {
     /// Maximum number of deletions per heartbeat (`dfs.block.invalidate.limit`).
     pub invalidate_limit: usize,
     /// The number of blocks examined in each step of the scan that fills the replication queues
-    /// (HDFS: 10,000).
+    /// (HDFS: 10,000), and of the replay of queued reports.
     pub scan_batch: usize,
     /// No further DataNode is declared dead while more than this many lost replicas are waiting to
     /// be removed from the block map (compare `dfs.namenode.remove.dead.datanode.batchnum`).
