@@ -25,7 +25,8 @@ import org.apache.hadoop.util.VersionInfo;
  * The file PLACEMENT has the numbers of each block's three storages. The operations return counts instead of times.
  */
 public class Fleet extends Program {
-  private static final int REPLICATION = 3, FILES_PER_DIRECTORY = 100, SUBSECTIONS = 12;
+  static final int REPLICATION = 3;
+  private static final int FILES_PER_DIRECTORY = 100, SUBSECTIONS = 12;
   private static final long HEARTBEAT_MS = 3000, COPY_MS = 1000, RECONNECT_MS = 250;
   private static final long DISK_BYTES = 1L << 44, FIRST_STAMP = ImageWriter.LEGACY_STAMP + 1;
 
@@ -85,15 +86,15 @@ public class Fleet extends Program {
     };
   }
 
-  private static Block block(int number) {
+  static Block block(int number) {
     return new Block(ImageWriter.FIRST_BLOCK + number, Downtime.BLOCK_BYTES - number % 1000, FIRST_STAMP + number);
   }
 
-  private static DatanodeStorage storage(int number) {
+  static DatanodeStorage storage(int number) {
     return new DatanodeStorage(Integer.toString(number));
   }
 
-  private static void writeImage(File current, int files) throws IOException {
+  static void writeImage(File current, int files) throws IOException {
     int directories = (files - 1) / FILES_PER_DIRECTORY + 1;
     long firstDirectory = ImageWriter.ROOT + 1, firstFile = firstDirectory + directories, end = firstFile + files;
     ImageWriter image = new ImageWriter(current, end, FIRST_STAMP, PBHelperClient.convert(block(files - 1)));

@@ -127,13 +127,28 @@ impl Cluster {
         shape: Shape,
         variables: &[(&str, &str)],
     ) -> Result<Self> {
+        let inherited = std::env::vars().filter(|(name, _)| name.starts_with("HADAL_"));
+        Self::open_inheriting(settings, shape, inherited, variables)
+    }
+
+    /// Starts a cluster that the environment cannot point at existing nodes or directories.
+    pub(crate) fn open_scratch(settings: &Settings, shape: Shape) -> Result<Self> {
+        assert!(settings.cluster.is_none(), "a scratch cluster must be new");
+        Self::open_inheriting(settings, shape, harmless_variables(), &[])
+    }
+
+    fn open_inheriting(
+        settings: &Settings,
+        shape: Shape,
+        inherited: impl Iterator<Item = (String, String)>,
+        variables: &[(&str, &str)],
+    ) -> Result<Self> {
         ensure!(
             settings.cluster.is_none() || settings.mtu.is_none(),
             "--mtu cannot be used with --cluster: a running cluster has its own cluster.mtu setting"
         );
         let mtu = settings.datagram_bytes();
-        let environment = std::env::vars()
-            .filter(|(name, _)| name.starts_with("HADAL_"))
+        let environment = inherited
             .chain(
                 shape
                     .set
@@ -190,7 +205,7 @@ impl Cluster {
     }
 
     /// Runs the binary as a client of this cluster.
-    fn client_command(&self, words: &[&str]) -> Result<()> {
+    pub(crate) fn client_command(&self, words: &[&str]) -> Result<()> {
         succeeded(&self.nodes.run(words)).with_context(|| words.join(" "))
     }
 
@@ -467,6 +482,11 @@ impl Cluster {
             }
         ))
     }
+}
+
+/// Returns the only inherited settings that scratch nodes get. None may name a path or an address.
+pub(crate) fn harmless_variables() -> impl Iterator<Item = (String, String)> {
+    std::env::vars().filter(|(name, _)| name == "HADAL_DISK__BACKEND")
 }
 
 /// Returns an error where a test would panic, so that the remaining benchmarks still run.

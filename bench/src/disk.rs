@@ -2,6 +2,7 @@
 //! bound for all durable operations.
 
 use crate::cpu::own_cpu_seconds;
+use crate::edits::RECORD_BYTES;
 use crate::report::{BenchmarkResult, Better, Row, Run};
 use crate::settings::Settings;
 use crate::stats::Latencies;
@@ -9,8 +10,9 @@ use anyhow::{Context, Result, ensure};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use hadal_env::{ALIGN, Disk, File, OpenOptions};
 use hadal_shard::{ShardBuf, ShardDisk, ShardFile, ShardHandle, ShardOptions, run_on_this_thread};
+use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// The size of the test file.
 const BULK_BYTES: u64 = 1 << 30;
@@ -20,8 +22,8 @@ const CHUNK_BYTES: usize = 1 << 20;
 const IN_FLIGHT: [usize; 2] = [8, 1];
 /// Durable appends per run.
 const APPENDS: usize = 3000;
-/// The size of an edit in bytes.
-const RECORD_BYTES: usize = 200;
+/// The size of the file that an [`AppendLoad`] cycles through.
+const CYCLE_BYTES: usize = 16 << 20;
 /// Edits per append, for a small and a large group commit.
 const RECORDS: [usize; 2] = [16, 256];
 const GIB: f64 = (1u64 << 30) as f64;
@@ -203,8 +205,54 @@ async fn bulk(
     Ok(())
 }
 
+/// Durable appends for a fixed time, so that a slow device does not take longer to measure.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct AppendLoad {
+    /// The number of edits per append, for each row.
+    pub(crate) batches: Vec<usize>,
+    pub(crate) runs: usize,
+    pub(crate) time: Duration,
+}
+
+impl AppendLoad {
+    /// Returns the total time of all runs and warm-ups.
+    pub(crate) fn duration(&self) -> Duration {
+        self.time * (self.batches.len() * (self.runs + 1)) as u32
+    }
+
+    pub(crate) fn run(&self, dir: &Path) -> Result<Vec<Row>> {
+        measure(&Settings::new(dir.into()), |disk, path, _| async move {
+            let file = disk
+                .open(&path, OpenOptions::create().direct().dsync())
+                .await?;
+            let sizes = self.batches.iter().copied().map(padded_bytes);
+            let length = sizes.fold(CYCLE_BYTES, usize::max);
+            zero_fill(&disk, &file, length as u64).await?;
+            let mut rows = Vec::new();
+            for &records in &self.batches {
+                let mut runs = Vec::new();
+                for _ in 0..=self.runs {
+                    let start = Instant::now();
+                    let slots = (0..)
+                        .take_while(|number: &usize| *number == 0 || start.elapsed() < self.time)
+                        .map(|number| number % (length / padded_bytes(records)));
+                    let latencies = append(&disk, &file, records, slots).await?;
+                    runs.push(Run::of_batches(records, start.elapsed(), latencies));
+                }
+                let (load, unit) = (format!("{records} callers"), ("txn/s", Better::Higher));
+                rows.push(Row::new("durable append", load, unit, "", &runs[1..])?);
+            }
+            Ok(rows)
+        })
+    }
+}
+
+fn padded_bytes(records: usize) -> usize {
+    (records * RECORD_BYTES).next_multiple_of(ALIGN)
+}
+
 async fn append_row(disk: &ShardDisk, path: &Path, records: usize, runs: usize) -> Result<Row> {
-    let batch_bytes = (records * RECORD_BYTES).next_multiple_of(ALIGN);
+    let batch_bytes = padded_bytes(records);
     let file = disk
         .open(path, OpenOptions::create().direct().dsync())
         .await?;
@@ -213,7 +261,7 @@ async fn append_row(disk: &ShardDisk, path: &Path, records: usize, runs: usize) 
     let mut measured = Vec::new();
     for round in 0..=runs {
         let cpu = own_cpu_seconds()?;
-        let latencies = append(disk, &file, records, batch_bytes).await?;
+        let latencies = append(disk, &file, records, 0..APPENDS).await?;
         let run = Run {
             value: latencies.at_us(0.5),
             cpu: Some((own_cpu_seconds()? - cpu) / APPENDS as f64 * 1e3),
@@ -248,15 +296,17 @@ async fn zero_fill(disk: &ShardDisk, file: &ShardFile, length: u64) -> Result<()
     Ok(())
 }
 
+/// Writes a batch of `records` at each position in `slots`, which is in units of batches.
 async fn append(
     disk: &ShardDisk,
     file: &ShardFile,
     records: usize,
-    batch_bytes: usize,
+    slots: impl Iterator<Item = usize>,
 ) -> Result<Latencies> {
+    let batch_bytes = padded_bytes(records);
     let mut latencies = Latencies::default();
     let content = vec![0x5A; records * RECORD_BYTES];
-    for number in 0..APPENDS {
+    for number in slots {
         let start = Instant::now();
         let mut buf = disk.buf(batch_bytes).await;
         buf.as_mut()[..content.len()].copy_from_slice(&content);

@@ -1,104 +1,24 @@
 //! `edits`: sends records through the NameNode's journal keeper to three JournalNode processes that
 //! share one device.
 
-use crate::cluster::reserve_ports;
-use crate::cpu::{own_cpu_seconds, process_seconds};
 use crate::disk;
-use crate::report::{BenchmarkResult, Better, Row, Run};
+use crate::report::{BenchmarkResult, Better, Row, Run, show};
+use crate::scratch_journal::{Hosts, JOURNALNODES, ScratchJournal};
 use crate::settings::{Settings, values_or_default};
 use crate::stats::Latencies;
 use anyhow::{Context, Error, Result, ensure};
 use bytes::Bytes;
 use hadal_config::Config;
-use hadal_config::config::Member;
-use hadal_env::{Address, Env};
-use hadal_namenode::{JournalnodePeer, StandaloneJournal};
-use hadal_quic::{ClusterCa, Identity, QuicNet, TransportOptions, Validity};
-use hadal_shard::{ShardHandle, ShardOptions, run_on_this_thread, udp};
-use hadal_types::Role;
+use hadal_env::Env;
+use hadal_namenode::StandaloneJournal;
+use hadal_shard::{ShardHandle, ShardOptions, run_on_this_thread};
 use std::collections::VecDeque;
-use std::net::Ipv4Addr;
-use std::path::Path;
-use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-/// The number of JournalNodes.
-const JOURNALNODES: u16 = 3;
 /// The number of callers. Each has one record in flight.
 const CALLERS: [usize; 4] = [1, 64, 1024, 4096];
 /// The size of a record in bytes, excluding 24 bytes of framing.
-const RECORD_BYTES: usize = 200;
-/// The name in the writer's certificate.
-const WRITER: &str = "nn1";
-
-/// The JournalNode processes. They are stopped when this is dropped.
-struct Journalnodes(Vec<(String, Address, Child)>);
-
-impl Drop for Journalnodes {
-    fn drop(&mut self) {
-        for (name, _, child) in &mut self.0 {
-            if let Err(error) = child.kill().and_then(|()| child.wait()) {
-                eprintln!("hadal-bench: stopping {name}: {error}");
-            }
-        }
-    }
-}
-
-impl Journalnodes {
-    fn start(dir: &Path, base: u16) -> Result<Self> {
-        let binary = harness::hadal();
-        let tls = dir.join("tls");
-        let ca = ClusterCa::init(&tls, "hadal-bench")?;
-        let name = |number: u16| format!("jn{number}");
-        let mut config = Config::default();
-        config.tls.dir.clone_from(&tls);
-        config.cluster.journalnodes = (1..=JOURNALNODES)
-            .map(|number| Member {
-                id: name(number),
-                address: (Ipv4Addr::LOCALHOST, base + number).into(),
-                http: None,
-            })
-            .collect();
-        ca.issue_to(&tls, Role::Namenode, WRITER, &[], Validity::days(1))?;
-        let mut nodes = Self(Vec::new());
-        for member in config.cluster.journalnodes.clone() {
-            ca.issue_to(&tls, Role::Journalnode, &member.id, &[], Validity::days(1))?;
-            config.journalnode.dir = dir.join(&member.id);
-            let file = dir.join(format!("{}.toml", member.id));
-            std::fs::write(&file, toml::to_string(&config)?)?;
-            let log = std::fs::File::create(dir.join(format!("{}.log", member.id)))?;
-            let child = Command::new(binary)
-                .args(["journalnode", "--id", &member.id, "--config"])
-                .arg(&file)
-                .stdout(Stdio::null())
-                .stderr(log)
-                .spawn()
-                .with_context(|| format!("cannot run {}", binary.display()))?;
-            nodes.0.push((member.id, member.address, child));
-        }
-        Ok(nodes)
-    }
-
-    fn peers(&self) -> Vec<JournalnodePeer> {
-        self.0
-            .iter()
-            .map(|(name, address, _)| JournalnodePeer {
-                name: name.clone(),
-                address: address.clone(),
-            })
-            .collect()
-    }
-
-    /// Returns the CPU seconds used so far by the JournalNodes and this process.
-    fn cpu_seconds(&self) -> Result<f64> {
-        let mut seconds = own_cpu_seconds()?;
-        for (name, _, child) in &self.0 {
-            let pid = i32::try_from(child.id())?;
-            seconds += process_seconds(pid).with_context(|| format!("{name} exited under load"))?;
-        }
-        Ok(seconds)
-    }
-}
+pub(crate) const RECORD_BYTES: usize = 200;
 
 /// Runs the benchmark.
 ///
@@ -110,25 +30,8 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
         !callers.contains(&0),
         "--threads 0: at least one caller is needed"
     );
-    let dir = tempfile::Builder::new()
-        .prefix("hadal-bench-")
-        .tempdir_in(&settings.dir)?;
-    let ports = reserve_ports(settings.port_base)?;
-    let nodes = Journalnodes::start(dir.path(), ports.base())?;
-    let tls = dir.path().join("tls");
-    let path = |name: &str| tls.join(name);
-    let identity = Identity::load(
-        &path("ca.pem"),
-        &path(&format!("{WRITER}.pem")),
-        &path(&format!("{WRITER}-key.pem")),
-    )?;
-    let measured = run_on_this_thread(ShardOptions::new("bench-writer"), |shard: ShardHandle| {
-        let (nodes, identity) = (&nodes, &identity);
-        async move { rows(&shard, nodes, identity, callers, settings).await }
-    })?;
-    // Attach the logs to the error. They are the only record of why a JournalNode failed, and the
-    // directory is about to be removed.
-    let (mut rows, batches) = measured.with_context(|| logs(dir.path(), &nodes))?;
+    let nodes = ScratchJournal::start(settings, &Hosts::default())?;
+    let (mut rows, batches) = measure(&nodes, callers, settings)?;
     drop(nodes);
     rows.push(disk::append_limit(settings)?);
     Ok(BenchmarkResult {
@@ -152,31 +55,23 @@ fn batches_in_flight() -> usize {
     Config::default().namenode.batches_in_flight
 }
 
-fn logs(dir: &Path, nodes: &Journalnodes) -> String {
-    let mut text = String::from("JournalNode logs:");
-    for (name, _, _) in &nodes.0 {
-        let log = std::fs::read_to_string(dir.join(format!("{name}.log"))).unwrap_or_default();
-        let lines: Vec<&str> = log.lines().collect();
-        for line in &lines[lines.len().saturating_sub(5)..] {
-            text.push_str(&format!("\n  {name}: {line}"));
-        }
-    }
-    text
+/// Formats the journal. Returns a row for each number of callers, and a note on the batch sizes.
+pub(crate) fn measure(
+    nodes: &ScratchJournal,
+    callers: &[usize],
+    settings: &Settings,
+) -> Result<(Vec<Row>, String)> {
+    let writer = |shard: ShardHandle| async move { rows(&shard, nodes, callers, settings).await };
+    run_on_this_thread(ShardOptions::new("bench-writer"), writer)?.with_context(|| nodes.logs())
 }
 
 async fn rows(
     shard: &ShardHandle,
-    nodes: &Journalnodes,
-    identity: &Identity,
+    nodes: &ScratchJournal,
     callers: &[usize],
     settings: &Settings,
 ) -> Result<(Vec<Row>, String)> {
-    let bound = udp::bind((Ipv4Addr::LOCALHOST, 0).into(), udp::BUFFER_BYTES)?;
-    let options = TransportOptions {
-        mtu: settings.datagram_bytes().filter(|mtu| *mtu > 0),
-        ..TransportOptions::default()
-    };
-    let net = QuicNet::new(bound.socket, udp::runtime(), identity, &options, false)?;
+    let net = nodes.writer_endpoint().await?;
     let mut journal = StandaloneJournal::start(shard.env(net), nodes.peers(), batches_in_flight())
         .await
         .map_err(Error::msg)?;
@@ -192,7 +87,9 @@ async fn rows(
             if round > 0 {
                 runs.push(Run {
                     value: records / load.elapsed.as_secs_f64(),
-                    cpu: Some((nodes.cpu_seconds()? - cpu) / records * 1e6),
+                    cpu: cpu
+                        .zip(nodes.cpu_seconds()?)
+                        .map(|(before, after)| (after - before) / records * 1e6),
                     latencies: Some(load.latencies),
                 });
             }
@@ -207,6 +104,7 @@ async fn rows(
             "1 M txn",
             &runs,
         )?;
+        show(&row);
         rows.push(row);
     }
     Ok((rows, format!("records per batch: {}", batches.join(", "))))

@@ -3,16 +3,18 @@
 use crate::cluster::Cluster;
 use crate::fake_datanode::FakeDatanode;
 use crate::image::{FILES_PER_DIR, build_with, save};
+use crate::load::{Measured, run_closed_loop, split_evenly};
 use crate::restart::spread;
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use hadal_namesystem::{Namesystem, Section};
 use hadal_proto::admin::NamenodeStats;
-use hadal_proto::datanode::DatanodeProtocol;
+use hadal_proto::datanode::{DatanodeProtocol, Request};
 use hadal_proto::qjournal::LogDigest;
 use hadal_quic::CallClient;
 use hadal_shard::{ShardHandle, ShardOptions, run_on_this_thread};
 use hadal_types::{HaState, NamespaceInfo};
+use std::ops::Range;
 use std::path::Path;
 use store_fsimage::{ImageWriter, SectionId};
 use tokio::task::JoinSet;
@@ -122,18 +124,24 @@ impl LargeNamespace {
         let mut reports = JoinSet::new();
         for (datanode, client) in self.datanodes.iter_mut().zip(clients) {
             let parts: Vec<_> = (0..count).flat_map(|_| datanode.full_report()).collect();
-            let client = client.clone();
-            reports.spawn(async move {
-                for part in parts {
-                    client.call(&part).await?;
-                }
-                anyhow::Ok(())
-            });
+            reports.spawn(send(client.clone(), parts));
         }
         while let Some(report) = reports.join_next().await {
             report.context("a DataNode panicked")??;
         }
         Ok(())
+    }
+
+    /// Sends one full report from each of `nodes`, `concurrency` at a time.
+    pub(crate) async fn timed_reports(
+        &mut self,
+        clients: &[CallClient<DatanodeProtocol>],
+        nodes: Range<usize>,
+        concurrency: usize,
+    ) -> Result<Measured> {
+        let reports = nodes.map(|node| (clients[node].clone(), self.datanodes[node].full_report()));
+        let shares = split_evenly(reports.collect(), concurrency);
+        run_closed_loop(shares, |_| (), |(), (client, parts)| send(client, parts)).await
     }
 
     /// Verifies that the NameNode has processed the reports.
@@ -152,6 +160,13 @@ impl LargeNamespace {
         );
         Ok(())
     }
+}
+
+async fn send(client: CallClient<DatanodeProtocol>, parts: Vec<Request>) -> Result<()> {
+    for part in parts {
+        client.call(&part).await?;
+    }
+    Ok(())
 }
 
 /// Replaces the images in `directory` with one of `chunks`, using the layout in

@@ -8,8 +8,9 @@ use hadal_bench::report::{BenchmarkResult, Document};
 use hadal_bench::settings::{Settings, normalize};
 use hadal_bench::{
     backends, background, block_report, compare, cores, curves, disk, edits, failover, fairness,
-    flush, goals, hdfs, idle_peers, image, large_trees, memory, namespace, network, pipeline, quic,
-    ranger, recovery, replicas, restart, s3, small_files, snapshots,
+    flush, goals, hardware, hdfs, idle_peers, image, large_trees, memory, namespace, network,
+    pipeline, quic, ranger, recovery, replicas, restart, s3, scratch_journal, small_files,
+    snapshots,
 };
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -88,6 +89,12 @@ enum BenchCommand {
     One(Benchmark),
     /// Run all the benchmarks listed above.
     All,
+    /// Measure edits and block reports on your hardware in about five minutes, next to its limits
+    /// and to HDFS, and write a page of charts to `--out`. Never uses existing nodes.
+    Hardware(hardware::HardwareOptions),
+    /// Internal: the program that `hardware` runs on other hosts.
+    #[command(hide = true)]
+    ScratchJournalnode,
     /// Measure how costs scale, and write tables and charts to `--out`.
     Curves,
     /// Compare results with the performance goals, and write a report to `--out`.
@@ -485,6 +492,15 @@ fn run(arguments: &Arguments, command: String) -> Result<ExitCode> {
     ensure!(arguments.has_enough_runs(), "--runs must be at least 3");
     hadal_launcher::apply_disk_backend(&hadal_config::load(None, std::env::vars(), &[])?.config);
     match &arguments.benchmark {
+        BenchCommand::Hardware(options) => {
+            let Options { settings, out, .. } = &arguments.options;
+            let environment = print_environment(&arguments.options);
+            let (document, has_passed) =
+                hardware::run(settings, options, environment, command, out)?;
+            save_json(&document, &arguments.options)?;
+            Ok(ExitCode::from(if has_passed { 0 } else { FAILED }))
+        }
+        BenchCommand::ScratchJournalnode => scratch_journal::serve().map(|()| ExitCode::SUCCESS),
         BenchCommand::Backends => run_backends(&arguments.options, &command),
         BenchCommand::Fairness => run_fairness(&arguments.options, &command),
         BenchCommand::S3 => run_s3(&arguments.options, command),

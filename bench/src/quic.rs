@@ -17,6 +17,7 @@ use hadal_quic::{
 };
 use hadal_shard::{Shard, ShardOptions, run_on_this_thread, udp};
 use hadal_types::Role;
+use std::cell::RefCell;
 use std::net::{Ipv4Addr, UdpSocket};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -30,9 +31,11 @@ const OUTSTANDING: [usize; 4] = [1, 16, 64, 256];
 const FRAME_BYTES: usize = 64 << 10;
 /// The size of each request and response, in bytes.
 const MESSAGE_BYTES: usize = 100;
+/// A [`Transfer`] is split into calls of at most this size.
+const PART_BYTES: usize = 2 << 20;
 const GIB: f64 = (1u64 << 30) as f64;
 
-/// A protocol that echoes each request.
+/// A protocol that echoes the first [`MESSAGE_BYTES`] of each request.
 struct Echo;
 
 impl Protocol for Echo {
@@ -101,13 +104,13 @@ pub(crate) struct Ends {
 }
 
 impl Ends {
-    fn on_loopback(mtu: u16) -> Result<Self> {
+    pub(crate) fn on_loopback(mtu: u16) -> Result<Self> {
         let bind = || udp::bind((Ipv4Addr::LOCALHOST, 0).into(), udp::BUFFER_BYTES);
         Ok(Self {
             server: bind()?.socket,
             client: bind()?.socket,
             options: TransportOptions {
-                mtu: Some(mtu),
+                mtu: (mtu > 0).then_some(mtu),
                 ..TransportOptions::default()
             },
             received: Arc::default(),
@@ -141,24 +144,8 @@ where
         options,
         received,
     } = ends;
-    let (address, server_options) = (server.local_addr()?, options.clone());
-    let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
-    let server = Shard::spawn(ShardOptions::new("bench-server"), move |_| async move {
-        let net = QuicNet::new(
-            server,
-            udp::runtime(),
-            &server_identity,
-            &server_options,
-            true,
-        )?;
-        tokio::task::spawn_local(async move {
-            while let Some(conn) = net.accept().await {
-                tokio::task::spawn_local(serve(conn, Arc::clone(&received)));
-            }
-        });
-        drop(stopped.await);
-        anyhow::Ok(())
-    })?;
+    let address = server.local_addr()?;
+    let server = EchoServer::start(server, server_identity, options.clone(), received)?;
     let outcome = run_on_this_thread(ShardOptions::new("bench-client"), |_| async move {
         let net = QuicNet::new(client, udp::runtime(), &client_identity, &options, false)?;
         let conn = net
@@ -166,9 +153,37 @@ where
             .await?;
         body(conn).await
     })?;
-    drop(stop);
-    server.join()?;
+    drop(server.stop);
+    server.shard.join()?;
     outcome
+}
+
+/// Runs [`serve`] on its own shard until it is dropped.
+pub(crate) struct EchoServer {
+    stop: tokio::sync::oneshot::Sender<()>,
+    shard: Shard<Result<()>>,
+}
+
+impl EchoServer {
+    pub(crate) fn start(
+        socket: UdpSocket,
+        identity: Identity,
+        options: TransportOptions,
+        received: Arc<AtomicU64>,
+    ) -> Result<Self> {
+        let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
+        let shard = Shard::spawn(ShardOptions::new("bench-server"), move |_| async move {
+            let net = QuicNet::new(socket, udp::runtime(), &identity, &options, true)?;
+            tokio::task::spawn_local(async move {
+                while let Some(conn) = net.accept().await {
+                    tokio::task::spawn_local(serve(conn, Arc::clone(&received)));
+                }
+            });
+            drop(stopped.await);
+            anyhow::Ok(())
+        })?;
+        Ok(Self { stop, shard })
+    }
 }
 
 /// Responds to calls and discards frames until the connection closes.
@@ -181,7 +196,7 @@ async fn serve(conn: QuicConn, received: Arc<AtomicU64>) {
                     let (mut requests, driver) = stream.split::<Echo>();
                     tokio::task::spawn_local(driver);
                     while let Some((request, responder)) = requests.next().await {
-                        responder.answer(Ok(request));
+                        responder.answer(Ok(request.slice(..request.len().min(MESSAGE_BYTES))));
                     }
                 }
                 Incoming::Append(_, stream) => {
@@ -293,6 +308,67 @@ async fn call_row(
         "1 M calls",
         &measured,
     )
+}
+
+/// The bytes of a workload without its processing. Each sender repeatedly sends a batch of `items`
+/// to every server, and waits for their short responses.
+pub(crate) struct Transfer {
+    pub(crate) load: String,
+    /// The name for items per second.
+    pub(crate) unit: &'static str,
+    pub(crate) senders: usize,
+    pub(crate) items: usize,
+    pub(crate) item_bytes: usize,
+}
+
+impl Transfer {
+    pub(crate) async fn run(
+        &self,
+        servers: &[QuicConn],
+        time: Duration,
+        runs: usize,
+    ) -> Result<Row> {
+        let mut clients = Vec::new();
+        for conn in servers {
+            let (client, driver) = CallClient::<Echo>::open(conn).await?;
+            tokio::task::spawn_local(driver);
+            clients.push(client);
+        }
+        let batch = vec![7; self.items * self.item_bytes];
+        let parts: Vec<Bytes> = batch
+            .chunks(PART_BYTES)
+            .map(Bytes::copy_from_slice)
+            .collect();
+        let mut measured = Vec::new();
+        for _ in 0..=runs {
+            let (latencies, start) = (RefCell::new(Latencies::default()), Instant::now());
+            try_join_all((0..self.senders).map(|_| async {
+                loop {
+                    let sent_at = Instant::now();
+                    for part in &parts {
+                        try_join_all(clients.iter().map(|client| client.call(part))).await?;
+                    }
+                    latencies.borrow_mut().record(sent_at.elapsed());
+                    if start.elapsed() >= time {
+                        return anyhow::Ok(());
+                    }
+                }
+            }))
+            .await?;
+            measured.push(Run::of_batches(
+                self.items,
+                start.elapsed(),
+                latencies.into_inner(),
+            ));
+        }
+        Row::new(
+            "bare calls",
+            &self.load,
+            (self.unit, Better::Higher),
+            "",
+            &measured[1..],
+        )
+    }
 }
 
 #[cfg(test)]

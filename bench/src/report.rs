@@ -6,6 +6,7 @@ use anyhow::{Context, Result, bail};
 use comfy_table::{CellAlignment, Table, presets};
 use serde::{Deserialize, Serialize};
 use std::path::Path;
+use std::time::Duration;
 
 /// The format version of [`Document`]. Increment it when older readers would misinterpret a new
 /// document.
@@ -69,6 +70,15 @@ impl Run {
         Self {
             value,
             ..Self::default()
+        }
+    }
+
+    /// A run whose value is items per second, given the latency of each batch of `items`.
+    pub(crate) fn of_batches(items: usize, elapsed: Duration, latencies: Latencies) -> Self {
+        Self {
+            value: items as f64 * latencies.count() as f64 / elapsed.as_secs_f64(),
+            latencies: Some(latencies),
+            cpu: None,
         }
     }
 
@@ -212,6 +222,17 @@ pub fn number(value: f64) -> String {
     format!("{value:.decimals$}")
 }
 
+/// Prints a finished row as a progress message.
+pub(crate) fn show(row: &Row) {
+    eprintln!(
+        "  {}, {}: {} {}",
+        row.figure,
+        row.load,
+        number(row.median),
+        row.unit
+    );
+}
+
 impl BenchmarkResult {
     /// Formats the result as a table, followed by the notes.
     #[must_use]
@@ -267,7 +288,6 @@ impl BenchmarkResult {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use std::time::Duration;
 
     pub(crate) fn row(figure: &str, values: &[f64], better: Better) -> Row {
         let runs: Vec<Run> = values

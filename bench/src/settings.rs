@@ -29,7 +29,7 @@ pub struct Settings {
     /// Base port for clusters that the benchmark starts.
     #[arg(long, global = true)]
     pub port_base: Option<u16>,
-    /// Caller counts to measure, one per row (namespace, edits, small-files).
+    /// Caller counts to measure, one per row (namespace, edits, small-files, hardware).
     #[arg(long, global = true, value_delimiter = ',')]
     pub threads: Vec<usize>,
     /// Number of connections that the callers share (namespace, small-files). Defaults to one,
@@ -38,7 +38,7 @@ pub struct Settings {
     #[arg(long, global = true)]
     pub connections: Option<usize>,
     /// Number of operations or files per run (namespace, small-files, image), or number of existing
-    /// files (failover, snapshots, import, s3).
+    /// files (failover, snapshots, import, s3, hardware).
     #[arg(long, global = true)]
     pub files: Option<usize>,
     /// Calls per second of the clients whose latency is measured (large-trees, snapshots).

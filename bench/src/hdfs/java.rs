@@ -11,7 +11,7 @@ use std::io::{BufRead, BufReader, Lines, Write};
 use std::path::{Path, PathBuf};
 use std::process::{ChildStdin, ChildStdout, Command, Stdio};
 
-pub(super) const SOURCES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/hdfs");
+pub(crate) const SOURCES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/hdfs");
 /// The jar that provides Hadoop's native library. Apache does not publish the library with its
 /// jars, but Trino's build of Hadoop includes it.
 const NATIVE_JAR: &str = "io.trino.hadoop:hadoop-apache:3.3.5-3";
@@ -38,7 +38,7 @@ pub(crate) struct Source {
 /// The release of [`CALLS`]. It is the newest one that can initialize `NativeIO` from
 /// [`NATIVE_JAR`]. Without that, DataNodes do not read ahead, and clients crash the JVM if a
 /// DataNode offers shared memory.
-pub(super) const NATIVE_RELEASE: &str = "3.3.6";
+pub(crate) const NATIVE_RELEASE: &str = "3.3.6";
 
 /// The program that issues file system calls. Its libraries also include the HDFS servers.
 pub(super) const CALLS: Source = Source {
@@ -58,6 +58,11 @@ pub(super) const DATANODE: Source = Source {
 
 pub(super) const BLOCK_REPORTS: Source = Source {
     class: "BlockReports",
+    ..CALLS
+};
+
+pub(crate) const HARDWARE: Source = Source {
+    class: "Hardware",
     ..CALLS
 };
 
@@ -325,13 +330,13 @@ impl Program {
         Ok(program)
     }
 
-    pub(super) fn pid(&self) -> i32 {
+    pub(crate) fn pid(&self) -> i32 {
         self.process.pid()
     }
 
     /// Runs an operation that has no parameters, and returns its result.
     pub(crate) fn ask(&mut self, operation: &'static str) -> Result<f64> {
-        self.run(&Workload::new(operation, operation, 0, 0, 0))
+        self.call(operation, 0, 0, 0)
     }
 
     /// Runs a workload and returns its duration in seconds.
@@ -342,7 +347,18 @@ impl Program {
             count,
             bytes,
             ..
-        } = workload;
+        } = *workload;
+        self.call(operation, threads, count, bytes)
+    }
+
+    /// Runs an operation, and returns its result.
+    pub(crate) fn call(
+        &mut self,
+        operation: &str,
+        threads: usize,
+        count: usize,
+        bytes: u64,
+    ) -> Result<f64> {
         writeln!(self.input, "{operation} {threads} {count} {bytes}")?;
         Ok(self.next_line()?.parse()?)
     }
