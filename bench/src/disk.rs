@@ -11,6 +11,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use hadal_env::{ALIGN, Disk, File, OpenOptions};
 use hadal_shard::{ShardBuf, ShardDisk, ShardFile, ShardHandle, ShardOptions, run_on_this_thread};
 use serde::{Deserialize, Serialize};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -83,6 +84,29 @@ fn limit_with(settings: &Settings, bytes: u64) -> Result<Vec<Row>> {
         ..row
     };
     Ok(rows.into_iter().map(limit).collect())
+}
+
+/// Measures plain reads of a cached file, which bound short-circuit reads.
+pub(crate) fn page_cache_limit(settings: &Settings) -> Result<Row> {
+    let file = tempfile::tempfile_in(&settings.dir)?;
+    let mut chunk = vec![0x5A; CHUNK_BYTES];
+    let offsets = || (0..BULK_BYTES).step_by(CHUNK_BYTES);
+    offsets().try_for_each(|offset| file.write_all_at(&chunk, offset))?;
+    // Otherwise, writeback would compete with the reads.
+    file.sync_data()?;
+    let mut runs = Vec::new();
+    for _ in 0..=settings.runs {
+        let start = Instant::now();
+        offsets().try_for_each(|offset| file.read_exact_at(&mut chunk, offset))?;
+        runs.push(Run::new(
+            BULK_BYTES as f64 / start.elapsed().as_secs_f64() / 1e9,
+        ));
+    }
+    let (load, unit) = (
+        format!("{} MiB by 1 MiB", BULK_BYTES >> 20),
+        ("GB/s", Better::Higher),
+    );
+    Row::new("limit: page cache read", load, unit, "", &runs[1..])
 }
 
 /// Measures only the group commit, which other benchmarks report as their upper bound.

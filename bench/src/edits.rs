@@ -17,8 +17,9 @@ use std::time::{Duration, Instant};
 
 /// The number of callers. Each has one record in flight.
 const CALLERS: [usize; 4] = [1, 64, 1024, 4096];
-/// The size of a record in bytes, excluding 24 bytes of framing.
+/// The size of a record in bytes, excluding its framing.
 pub(crate) const RECORD_BYTES: usize = 200;
+pub(crate) const FRAMING_BYTES: usize = 24;
 
 /// Runs the benchmark.
 ///
@@ -39,7 +40,7 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
         notes: vec![
             crate::cluster::datagrams(settings.datagram_bytes().unwrap_or(0)),
             format!(
-                "{RECORD_BYTES}-byte records (plus 24 bytes of framing each) passed directly to the NameNode's journal keeper, {JOURNALNODES} JournalNodes on one device; includes framing and digests"
+                "{RECORD_BYTES}-byte records (plus {FRAMING_BYTES} bytes of framing each) passed directly to the NameNode's journal keeper, {JOURNALNODES} JournalNodes on one device; includes framing and digests"
             ),
             format!(
                 "each caller submits its next record once the previous one is durable on a majority; at most {} batches in flight",

@@ -1,14 +1,17 @@
 //! `goals`: compares Hadal's results with its performance goals. Failover with a million files is
 //! slow to measure, so it runs separately (`failover --files`).
 
+use crate::hosts::finish;
 use crate::report::{BenchmarkResult, Better, Document, Row, number};
+use crate::scratch_journal::JOURNALNODES;
 use crate::settings::Settings;
 use crate::{
     block_report, edits, failover, image, memory, namespace, pipeline, quic, restart, small_files,
 };
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use comfy_table::{CellAlignment, Table, presets};
 use std::path::Path;
+use std::process::Command;
 
 /// Sizes for the block report, image and restart benchmarks.
 const SIZES: [usize; 2] = [1_000_000, 5_000_000];
@@ -16,11 +19,70 @@ const SIZES: [usize; 2] = [1_000_000, 5_000_000];
 const MEMORY_FILES: usize = 10_000_000;
 /// How many times the active NameNode is killed.
 const KILLS: usize = 10;
+/// The release with the fastest reports and restarts. Change it only to a faster one, so that a
+/// regression never becomes the goal.
+const BASELINE: &str = "0.3.0";
+const NOT_MEASURED: &str = "not measured";
+
+/// The goals that used to be absolute values.
+const CHANGES: &str = "
+## Changed goals
+
+Up to 0.4.0, these goals were absolute values, so meeting them depended on the machine.
+
+| Goal | Old value | Reason for the new one |
+|---|--:|---|
+| Edits to the quorum | 600 k txn/s | A saturated journal should use at least half of its disk's sequential write rate. The three JournalNodes share one disk, so each has a third. On the disk that 0.4.0 was measured on, this goal is lower than the old one. |
+| First full report, 1 M and 5 M | 30 M replicas/s | 0.3.0 did not maintain the index by storage, which may cost a fifth of the rate. |
+| Report with nothing changed, 1 M and 5 M | 1 ms | Digests are worth their complexity only if they save two orders of magnitude. |
+| Cached read on the same host | 6,000 MB/s | A plain read passes over the data once, and verifying checksums adds a second pass. |
+| Image load, 1 M and 5 M | 5 M inodes/s | An upgrade must not slow down a restart. This goal is lower than the old one, which 0.3.0 also missed. |
+| Start to serving, 1 M and 5 M | 1 s and 2 s | An upgrade must not slow down a restart. |
+
+Sizes in bytes stay absolute, because they do not depend on the machine. So do failover times, which are what clients must tolerate on any machine.
+The other ratios are unchanged. Each is an earlier absolute goal, divided by its reference in the results for 0.1.0.
+";
+
+fn baseline_name(benchmark: &str) -> String {
+    format!("{benchmark} ({BASELINE})")
+}
+
+/// Runs one benchmark with the `hadal-bench` of [`BASELINE`].
+fn measure_baseline(program: &Path, arguments: &str, runs: usize) -> Result<BenchmarkResult> {
+    let json = tempfile::NamedTempFile::new()?;
+    let mut command = Command::new(program);
+    command
+        .args(arguments.split(' '))
+        .arg(format!("--runs={runs}"));
+    finish(command.arg("--json").arg(json.path()))?;
+    let mut document = Document::load(json.path())?;
+    let version = &document.environment.hadal;
+    ensure!(
+        version.split(' ').next() == Some(BASELINE),
+        "--baseline {} is version {version}; use hadal-bench {BASELINE}",
+        program.display()
+    );
+    let mut result = document
+        .benchmarks
+        .pop()
+        .context("the baseline has no results")?;
+    result.name = baseline_name(&result.name);
+    Ok(result)
+}
+
+/// Runs a tiny benchmark with the baseline, so that a wrong program does not waste a whole run.
+///
+/// # Errors
+/// Fails if `program` is not the `hadal-bench` of the release that the goals name.
+pub fn check_baseline(program: &Path) -> Result<()> {
+    measure_baseline(program, "image --files 1000", 3).map(drop)
+}
 
 /// Runs every benchmark that has a goal, at the size that the goal specifies. If a benchmark fails,
-/// its error is printed and the table marks its results as missing.
+/// its error is printed and the table marks its results as missing. The `baseline` program runs
+/// right after each benchmark that is compared with it.
 #[must_use]
-pub fn measure(settings: &Settings) -> Vec<BenchmarkResult> {
+pub fn measure(settings: &Settings, baseline: Option<&Path>) -> Vec<BenchmarkResult> {
     let with = |change: fn(&mut Settings)| {
         let mut settings = settings.clone();
         change(&mut settings);
@@ -28,32 +90,43 @@ pub fn measure(settings: &Settings) -> Vec<BenchmarkResult> {
     };
     let callers = with(|it| it.threads = vec![1, 64]);
     let writers = with(|it| it.threads = vec![16]);
-    let reports = with(|it| it.blocks = SIZES.to_vec());
     let memory = with(|it| it.files = Some(MEMORY_FILES));
     let kills = with(|it| it.runs = it.runs.max(KILLS));
     let loopback = with(|it| it.mtu = Some(0));
-    let mut all: Vec<Result<BenchmarkResult>> = vec![
-        quic::run(settings),
-        edits::run(settings),
-        namespace::run(&callers),
-        small_files::run(&writers),
-        pipeline::run(settings),
-        pipeline::run(&loopback),
-        block_report::run(&reports),
-    ];
+    let mut benchmarks = Vec::new();
+    let mut keep = |result: Result<BenchmarkResult>| match result {
+        Ok(benchmark) => {
+            eprintln!("{}", benchmark.table());
+            benchmarks.push(benchmark);
+        }
+        Err(error) => eprintln!("hadal-bench: {error:#}"),
+    };
+    keep(quic::run(settings));
+    keep(edits::run(settings));
+    keep(namespace::run(&callers));
+    keep(small_files::run(&writers));
+    keep(pipeline::run(settings));
+    keep(pipeline::run(&loopback));
     for files in SIZES {
         let mut sized = settings.clone();
         sized.files = Some(files);
-        all.extend([image::run(&sized), restart::run(&sized)]);
+        sized.blocks = vec![files];
+        let mut pair = |result, command: &str| {
+            keep(result);
+            if let Some(program) = baseline {
+                keep(measure_baseline(
+                    program,
+                    &format!("{command} {files}"),
+                    settings.runs,
+                ));
+            }
+        };
+        pair(block_report::run(&sized), "block-report --blocks");
+        pair(image::run(&sized), "image --files");
+        pair(restart::run(&sized), "restart --files");
     }
-    all.extend([memory::run(&memory), failover::run(&kills)]);
-    let mut benchmarks = Vec::new();
-    for result in all {
-        match result {
-            Ok(benchmark) => benchmarks.push(benchmark),
-            Err(error) => eprintln!("hadal-bench: {error:#}"),
-        }
-    }
+    keep(memory::run(&memory));
+    keep(failover::run(&kills));
     benchmarks
 }
 
@@ -98,14 +171,23 @@ const fn floor(name: &'static str, rows: Rows, take: Statistic, scale: f64) -> F
     }
 }
 
+#[derive(Clone, Copy)]
+enum Reference {
+    /// The goal is absolute.
+    Unit,
+    Floor(Floor),
+    /// The same rows, measured with [`BASELINE`] in the same run.
+    Baseline,
+}
+
 /// A performance target and the rows that measure it.
 struct Goal {
     work: &'static str,
     rows: Rows,
     take: Statistic,
-    /// A multiple of `floor` if there is one, and otherwise a value in `unit`.
+    /// A multiple of `reference`.
     goal: f64,
-    floor: Option<Floor>,
+    reference: Reference,
     better: Better,
     unit: &'static str,
 }
@@ -121,7 +203,7 @@ const fn goal(
         rows,
         take,
         goal,
-        floor: None,
+        reference: Reference::Unit,
         better,
         unit,
     }
@@ -143,6 +225,10 @@ const CALLS_64: Rows = ("quic", &["call"], &["MTU 1452, 64 "]);
 const STREAM_1452: Rows = ("quic", &["stream"], MTU_1452);
 const STREAM_65000: Rows = ("quic", &["stream"], &["MTU 65000"]);
 const DISK_READ: Rows = ("pipeline", &["limit: disk sequential read"], ANY_LOAD);
+const DISK_WRITE: Rows = ("pipeline", &["limit: disk sequential write"], ANY_LOAD);
+const CACHED_READ: Rows = ("pipeline", &["limit: page cache read"], ANY_LOAD);
+/// The bytes that one edit writes to the device that the JournalNodes share.
+const EDIT_BYTES: f64 = JOURNALNODES as f64 * (edits::RECORD_BYTES + edits::FRAMING_BYTES) as f64;
 
 const EDITS: Floor = floor("bare edits", EDITS_64, Median, 1.0);
 const EDITS_P50: Floor = floor("p50 of bare edits", EDITS_64, P50, 1.0);
@@ -153,6 +239,13 @@ const ETHERNET_CPU: Floor = floor("a QUIC stream", STREAM_1452, Cpu, 1.0);
 const LOOPBACK: Floor = floor("a QUIC stream", STREAM_65000, Median, 1e3);
 const LOOPBACK_CPU: Floor = floor("a QUIC stream", STREAM_65000, Cpu, 1.0);
 const DISK: Floor = floor("the disk", DISK_READ, Median, 1e3);
+const DISK_SHARE: Floor = floor("a third of the disk", DISK_WRITE, Median, 1e9 / EDIT_BYTES);
+const PAGE_CACHE: Floor = floor("the page cache", CACHED_READ, Median, 1e3);
+
+const fn full_report(size: &'static [&'static str]) -> Floor {
+    let rows: Rows = ("block-report", &["full report, nothing changed"], size);
+    floor("a full report", rows, P50, 1e-3)
+}
 
 #[rustfmt::skip]
 const GOALS: [Goal; 34] = [
@@ -163,11 +256,11 @@ const GOALS: [Goal; 34] = [
     goal("delete, 64 callers", ("namespace", &["delete"], CALLERS_64), Median, (Higher, 0.93, "ops/s")).times(EDITS),
     goal("getFileInfo, 64 callers", ("namespace", &["fileStatus"], CALLERS_64), Median, (Higher, 0.64, "ops/s")).times(CALLS),
     goal("mkdirs, one caller: p50", ("namespace", &["mkdirs"], CALLERS_1), P50, (Lower, 1.5, "us")).times(ONE_EDIT),
-    goal("edits to the quorum, best row", ("edits", &["edits to the quorum"], ANY_LOAD), Best, (Higher, 600e3, "txn/s")),
-    goal("full block report, first, 1 M", ("block-report", &["full report, first"], MILLION), Median, (Higher, 30e6, "replicas/s")),
-    goal("full block report, first, 5 M", ("block-report", &["full report, first"], FIVE_MILLION), Median, (Higher, 30e6, "replicas/s")),
-    goal("report, nothing changed, 1 M", ("block-report", &["digest report, nothing changed"], MILLION), Median, (Lower, 1.0, "ms/storage")),
-    goal("report, nothing changed, 5 M", ("block-report", &["digest report, nothing changed"], FIVE_MILLION), Median, (Lower, 1.0, "ms/storage")),
+    goal("edits to the quorum, best row", ("edits", &["edits to the quorum"], ANY_LOAD), Best, (Higher, 0.5, "txn/s")).times(DISK_SHARE),
+    goal("full block report, first, 1 M", ("block-report", &["full report, first"], MILLION), Median, (Higher, 0.8, "replicas/s")).times_baseline(),
+    goal("full block report, first, 5 M", ("block-report", &["full report, first"], FIVE_MILLION), Median, (Higher, 0.8, "replicas/s")).times_baseline(),
+    goal("report, nothing changed, 1 M", ("block-report", &["digest report, nothing changed"], MILLION), Median, (Lower, 0.01, "ms/storage")).times(full_report(MILLION)),
+    goal("report, nothing changed, 5 M", ("block-report", &["digest report, nothing changed"], FIVE_MILLION), Median, (Lower, 0.01, "ms/storage")).times(full_report(FIVE_MILLION)),
     goal("- bytes", ("block-report", &["digest report, nothing changed: bytes"], FIVE_MILLION), Median, (Lower, 1024.0, "B/storage")),
     goal("write x3, loopback", ("pipeline", &["write"], &["MiB, rep"]), Median, (Higher, 0.13, "MB/s")).times(LOOPBACK),
     goal("- CPU time", ("pipeline", &["write"], &["MiB, rep"]), Cpu, (Lower, 6.5, "CPU-s/GiB")).times(LOOPBACK_CPU),
@@ -175,11 +268,11 @@ const GOALS: [Goal; 34] = [
     goal("- CPU time", ("pipeline", &["write"], MTU_1452), Cpu, (Lower, 2.4, "CPU-s/GiB")).times(ETHERNET_CPU),
     goal("read, over loopback", ("pipeline", &["read, remote"], &["MiB, one"]), Median, (Higher, 0.45, "MB/s")).times(LOOPBACK),
     goal("- CPU time", ("pipeline", &["read, remote"], &["MiB, one"]), Cpu, (Lower, 2.2, "CPU-s/GiB")).times(LOOPBACK_CPU),
-    goal("read, same host, cached", ("pipeline", &["read, same host, cached"], &["MiB, one"]), Median, (Higher, 6000.0, "MB/s")),
+    goal("read, same host, cached", ("pipeline", &["read, same host, cached"], &["MiB, one"]), Median, (Higher, 0.5, "MB/s")).times(PAGE_CACHE),
     goal("read, same host, cold", ("pipeline", &["read, same host, cold"], &["MiB, one"]), Median, (Higher, 0.67, "MB/s")).times(DISK),
     goal("small files, 16 callers", ("small-files", &["create + write + close"], &["16 callers"]), Median, (Higher, 0.02, "files/s")).times(EDITS),
-    goal("image load, 1 M files", ("image", &["load"], MILLION), Median, (Higher, 5e6, "inodes/s")),
-    goal("image load, 5 M files", ("image", &["load"], FIVE_MILLION), Median, (Higher, 5e6, "inodes/s")),
+    goal("image load, 1 M files", ("image", &["load"], MILLION), Median, (Higher, 1.0, "inodes/s")).times_baseline(),
+    goal("image load, 5 M files", ("image", &["load"], FIVE_MILLION), Median, (Higher, 1.0, "inodes/s")).times_baseline(),
     goal("image size", ("image", &["image size"], FIVE_MILLION), Median, (Lower, 60.0, "B/file")),
     goal("memory per file, counted", ("memory", &["tree", "block map"], &[]), Sum, (Lower, 150.0, "B/file")),
     goal("memory per file, resident", ("memory", &["resident"], &[]), Median, (Lower, 150.0, "B/file")),
@@ -187,13 +280,17 @@ const GOALS: [Goal; 34] = [
     goal("- worst", ("failover", &["kill: first write"], &[]), Worst, (Lower, 2000.0, "ms")),
     goal("planned failover, 16 callers: gap", ("failover", &["planned: gap"], &[]), Median, (Lower, 100.0, "ms")),
     goal("- worst", ("failover", &["planned: gap"], &[]), Worst, (Lower, 100.0, "ms")),
-    goal("start to serving, 1 M, digests", ("restart", &["start to serving, digests"], MILLION), Median, (Lower, 1.0, "s")),
-    goal("start to serving, 5 M, digests", ("restart", &["start to serving, digests"], FIVE_MILLION), Median, (Lower, 2.0, "s")),
+    goal("start to serving, 1 M, digests", ("restart", &["start to serving, digests"], MILLION), Median, (Lower, 1.0, "s")).times_baseline(),
+    goal("start to serving, 5 M, digests", ("restart", &["start to serving, digests"], FIVE_MILLION), Median, (Lower, 1.0, "s")).times_baseline(),
     goal("- bytes of reports, digests", ("restart", &["bytes of reports, digests"], FIVE_MILLION), Median, (Lower, 30_720.0, "B")),
 ];
 
 impl Statistic {
-    fn of(self, (name, figures, parts): Rows, document: &Document) -> Option<f64> {
+    fn of(
+        self,
+        (name, figures, parts): (&str, &[&str], &[&str]),
+        document: &Document,
+    ) -> Option<f64> {
         let rows: Vec<&Row> = document
             .benchmarks
             .iter()
@@ -222,7 +319,12 @@ impl Statistic {
 
 impl Goal {
     const fn times(mut self, floor: Floor) -> Self {
-        self.floor = Some(floor);
+        self.reference = Reference::Floor(floor);
+        self
+    }
+
+    const fn times_baseline(mut self) -> Self {
+        self.reference = Reference::Baseline;
         self
     }
 
@@ -232,10 +334,15 @@ impl Goal {
 
     /// Returns the value to reach in this run.
     fn target(&self, document: &Document) -> Option<f64> {
-        Some(match self.floor {
-            Some(floor) => self.goal * floor.scale * floor.take.of(floor.rows, document)?,
-            None => self.goal,
-        })
+        let (name, figures, parts) = self.rows;
+        let reference = match self.reference {
+            Reference::Unit => 1.0,
+            Reference::Floor(floor) => floor.scale * floor.take.of(floor.rows, document)?,
+            Reference::Baseline => self
+                .take
+                .of((baseline_name(name).as_str(), figures, parts), document)?,
+        };
+        Some(self.goal * reference)
     }
 
     /// Returns the fraction of the goal achieved. A value of 1 or more means that the goal is met.
@@ -248,10 +355,13 @@ impl Goal {
     }
 }
 
-/// Returns whether every goal has a measured value.
+/// Returns whether everything that the run attempted has a measured value.
 #[must_use]
-pub fn is_complete(document: &Document) -> bool {
-    GOALS.iter().all(|goal| goal.achieved(document).is_some())
+pub fn is_complete(document: &Document, has_baseline: bool) -> bool {
+    GOALS.iter().all(|goal| match goal.reference {
+        Reference::Baseline if !has_baseline => goal.value(document).is_some(),
+        _ => goal.achieved(document).is_some(),
+    })
 }
 
 /// Formats the goals and measured values as a table.
@@ -275,14 +385,15 @@ pub fn table(document: &Document) -> String {
         table.add_row([
             goal.work.to_owned(),
             goal.unit.to_owned(),
-            match goal.floor {
-                Some(floor) => format!("{sign} {} x {}", goal.goal, floor.name),
-                None => format!("{sign} {}", number(goal.goal)),
+            match goal.reference {
+                Reference::Unit => format!("{sign} {}", number(goal.goal)),
+                Reference::Floor(floor) => format!("{sign} {} x {}", goal.goal, floor.name),
+                Reference::Baseline => format!("{sign} {} x release {BASELINE}", goal.goal),
             },
-            goal.target(document).map_or_else(String::new, number),
-            value.map_or_else(|| "not measured".to_owned(), number),
+            goal.target(document).map_or(NOT_MEASURED.into(), number),
+            value.map_or(NOT_MEASURED.into(), number),
             goal.achieved(document)
-                .map_or_else(String::new, |achieved| {
+                .map_or("unknown".into(), |achieved| {
                     let met = if achieved >= 1.0 { "met" } else { "missed" };
                     format!("{met}, {achieved:.2}")
                 }),
@@ -305,12 +416,13 @@ pub fn save(document: &Document, out: &Path) -> Result<()> {
     document.save(&out.join("goals.json"))?;
     let mut page = format!(
         "# Goals\n\nGenerated by `cargo run --release -p hadal-bench -- {}`; do not \
-         edit.\n\nMeasured on: {}.\n\nSee [hdfs.md](hdfs.md) for a comparison with HDFS, and \
+         edit.\n\nMeasured on: {}.\n\nSee [hdfs.md](hdfs.md) for the ratios to HDFS, and \
          [SCALE.md](../SCALE.md) for why some goals are not met.\n\n{}\n",
         document.command,
         document.environment.line(),
         table(document)
     );
+    page.push_str(CHANGES);
     page.push_str("\n## Tables\n");
     for benchmark in &document.benchmarks {
         page.push_str(&format!("\n```\n{}```\n", benchmark.table()));
@@ -344,6 +456,31 @@ mod tests {
         let text = table(&measured);
         assert!(text.contains("missed, 0.50"), "{text}");
         assert!(text.contains("not measured"), "{text}");
+    }
+
+    #[test]
+    fn a_goal_has_no_verdict_until_its_baseline_is_measured() {
+        let restart = |name: String, seconds| BenchmarkResult {
+            name,
+            notes: Vec::new(),
+            rows: vec![Row {
+                load: "5000000 files".into(),
+                ..row("start to serving, digests", &[seconds], Lower)
+            }],
+        };
+        let cells = |measured: &Document| {
+            let text = table(measured);
+            let line = text.lines().find(|it| it.contains("serving, 5 M")).unwrap();
+            let cells: Vec<&str> = line.split('|').map(str::trim).collect();
+            cells[4..7].join("; ")
+        };
+        let mut measured = document(Vec::new());
+        measured.benchmarks.push(restart("restart".into(), 4.0));
+        assert_eq!(cells(&measured), "not measured; 4.00; unknown");
+        measured
+            .benchmarks
+            .push(restart(baseline_name("restart"), 2.0));
+        assert_eq!(cells(&measured), "2.00; 4.00; missed, 0.50");
     }
 
     /// A pattern for 1 caller must not match "61 callers", and a pattern for 1,000,000 must not

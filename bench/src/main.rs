@@ -102,6 +102,10 @@ enum BenchCommand {
         /// Rewrite the report from the saved results instead of measuring.
         #[arg(long)]
         redraw: bool,
+        /// The `hadal-bench` of the release that some goals name. Without it, those goals get no
+        /// verdict.
+        #[arg(long, value_name = "PROGRAM", conflicts_with = "redraw")]
+        baseline: Option<PathBuf>,
     },
     /// Compare Hadal with Apache HDFS using the same Java programs, and write a report to `--out`.
     /// Requires root, iproute2, a JDK, Maven, a C compiler and libfuse3.
@@ -470,18 +474,23 @@ fn run_curves(options: &Options, command: String) -> Result<ExitCode> {
     Ok(code)
 }
 
-fn run_goals(options: &Options, command: String) -> Result<ExitCode> {
+fn run_goals(
+    options: &Options,
+    baseline: Option<&std::path::Path>,
+    command: String,
+) -> Result<ExitCode> {
     let settings = &options.settings;
     ensure!(
         settings.mtu.is_none() && settings.cluster.is_none(),
         "goals does not support --mtu or --cluster: it starts its own clusters and chooses their datagram sizes"
     );
+    baseline.map_or(Ok(()), goals::check_baseline)?;
     let environment = print_environment(options);
-    let document = Document::new(environment, command, goals::measure(settings));
+    let document = Document::new(environment, command, goals::measure(settings, baseline));
     println!("{}", goals::table(&document));
     goals::save(&document, &options.out)?;
     save_json(&document, options)?;
-    Ok(if goals::is_complete(&document) {
+    Ok(if goals::is_complete(&document, baseline.is_some()) {
         ExitCode::SUCCESS
     } else {
         ExitCode::from(FAILED)
@@ -506,11 +515,13 @@ fn run(arguments: &Arguments, command: String) -> Result<ExitCode> {
         BenchCommand::S3 => run_s3(&arguments.options, command),
         BenchCommand::One(benchmark) => run_benchmarks(&[*benchmark], &arguments.options, command),
         BenchCommand::All => run_benchmarks(&ALL, &arguments.options, command),
-        BenchCommand::Goals { redraw: true } => {
+        BenchCommand::Goals { redraw: true, .. } => {
             let out = &arguments.options.out;
             goals::save(&Document::load(&out.join("goals.json"))?, out).map(|()| ExitCode::SUCCESS)
         }
-        BenchCommand::Goals { redraw: false } => run_goals(&arguments.options, command),
+        BenchCommand::Goals { baseline, .. } => {
+            run_goals(&arguments.options, baseline.as_deref(), command)
+        }
         BenchCommand::Hdfs {
             redraw: false,
             plan,

@@ -54,6 +54,7 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
         read("read, same host, cached", &runs.cached)?,
     ];
     rows.extend(limits);
+    rows.push(disk::page_cache_limit(settings)?);
     Ok(BenchmarkResult {
         name: "pipeline".into(),
         notes: vec![
