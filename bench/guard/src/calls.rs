@@ -62,7 +62,7 @@ pub(crate) fn read(namenode: &mut Namenode) {
         locations: false,
     });
     measure_calls(namenode, "listing", requests, |response| match response {
-        Response::Listing { listing: Some(it) } => it.entries.len() == FILES_PER_DIR,
+        Response::Listing { listing: Some(it) } => it.count() == FILES_PER_DIR,
         _ => false,
     });
 }

@@ -52,7 +52,8 @@ pub async fn list(driver: &mut impl Driver, path: &str) -> Checked<Vec<FileStatu
             limit: 0,
             locations: true,
         };
-        let page = query!(driver, request, Response::Listing { listing: Some(page) } => page);
+        let page =
+            query!(driver, request, Response::Listing { listing: Some(page) } => page).unpack();
         let is_stuck = page.entries.last().map(|it| &it.name) <= entries.last().map(|it| &it.name);
         entries.extend(page.entries);
         if page.remaining == 0 {

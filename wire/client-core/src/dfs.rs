@@ -330,7 +330,7 @@ impl<R: Runtime> DistributedFileSystem<R> {
             locations: false,
         };
         let listing = call!(self, request, Response::Listing { listing } => listing)?;
-        listing.ok_or_else(|| no_such_path(path))
+        Ok(listing.ok_or_else(|| no_such_path(path))?.unpack())
     }
 
     /// Lists all entries in a directory, sorted by name. If `path` is a file, returns just that

@@ -4,6 +4,7 @@
 mod block_token;
 mod conversions;
 mod erasure;
+mod listing;
 
 pub use block_token::{CarriesBlocks, block_token_credential};
 pub use conversions::{

@@ -1,9 +1,11 @@
 //! ClientProtocol: the calls that clients make to a NameNode.
 
+mod packed_listing;
 mod request;
 mod size;
 mod table;
 
+pub use packed_listing::{OwnFields, PackedListing, Tails};
 pub use request::Request;
 pub use table::{Audit, Cost, Kind, Paths, Retry};
 
@@ -135,7 +137,7 @@ wire_enum! {
         /// Response to `GetObject`.
         @since(7) 225 => Object { status: Box<FileStatus>, metadata: Box<ObjectMetadata> },
         /// Response to `GetListing`.
-        3 => Listing { listing: Option<Listing> },
+        3 => Listing { listing: Option<PackedListing> },
         /// Response to `GetContentSummary` and `GetQuotaUsage`.
         4 => ContentSummary { summary: ContentSummary },
         /// Response to `ExplainAccess`.
@@ -299,7 +301,7 @@ impl Response {
             Self::FileInfo { status } => statuses = status.as_slice(),
             Self::Listing {
                 listing: Some(listing),
-            } => statuses = &listing.entries,
+            } => statuses = &listing.heads.entries,
             Self::BatchedListing { listings, .. } => batch = listings,
             _ => {}
         }
@@ -315,6 +317,7 @@ impl Response {
 
 wire_struct! {
     /// One page of a directory listing.
+    #[derive(Default)]
     pub struct Listing {
         /// The entries, sorted by name.
         pub entries: Vec<FileStatus>,

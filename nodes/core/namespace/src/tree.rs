@@ -235,6 +235,11 @@ impl<'a> Entry<'a> {
         text(self.name)
     }
 
+    /// Returns the name without validating it.
+    pub fn name_bytes(self) -> &'a [u8] {
+        self.name
+    }
+
     /// Returns the version of a file, or `None` for a directory.
     pub fn version(self) -> Option<FileVersion> {
         let last = self.inode.file()?.blocks.last();

@@ -166,7 +166,7 @@ async fn listing(dfs: &Dfs, path: &str, after: &str) -> Result<Listing, RemoteEx
         locations: false,
     };
     match dfs.call(request).await? {
-        Response::Listing { listing } => listing.ok_or_else(|| {
+        Response::Listing { listing } => listing.map(|it| it.unpack()).ok_or_else(|| {
             RemoteException::new(FILE_NOT_FOUND, format!("File {path} does not exist."))
         }),
         other => Err(unexpected(&other)),

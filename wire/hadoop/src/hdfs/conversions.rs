@@ -6,14 +6,14 @@
 
 use super::{
     BlockStoragePolicyProto, ChecksumTypeProto, ContentSummaryProto, DatanodeIdProto,
-    DatanodeInfoProto, DirectoryListingProto, ExtendedBlockProto, FileEncryptionInfoProto,
-    FileTypeProto, FsPermissionProto, FsServerDefaultsProto, HdfsFileStatusProto,
-    LocatedBlockProto, LocatedBlocksProto, QuotaUsageProto, StorageTypeProto,
-    StorageTypeQuotaInfoProto, StorageTypeQuotaInfosProto, StorageTypesProto, TokenProto,
+    DatanodeInfoProto, ExtendedBlockProto, FileEncryptionInfoProto, FileTypeProto,
+    FsPermissionProto, FsServerDefaultsProto, HdfsFileStatusProto, LocatedBlockProto,
+    LocatedBlocksProto, QuotaUsageProto, StorageTypeProto, StorageTypeQuotaInfoProto,
+    StorageTypeQuotaInfosProto, StorageTypesProto, TokenProto,
 };
 use bytes::Bytes;
 use hadal_proto::client::{
-    BlockToken, ContentSummary, FileStatus, Listing, LocatedBlock, LocatedBlocks, ReplicaTarget,
+    BlockToken, ContentSummary, FileStatus, LocatedBlock, LocatedBlocks, ReplicaTarget,
     ServerDefaults,
 };
 use hadal_proto::encryption::{CIPHER_SUITE, FileEncryption, PROTOCOL_VERSION};
@@ -314,36 +314,6 @@ impl HdfsFileStatusProto {
     }
 }
 
-impl DirectoryListingProto {
-    /// Converts the entries in one page of a listing. Listing a file yields only that file.
-    pub fn entries(listing: Listing) -> impl Iterator<Item = HdfsFileStatusProto> {
-        let convert = match listing.is_file {
-            true => HdfsFileStatusProto::unnamed,
-            false => HdfsFileStatusProto::named,
-        };
-        listing.entries.into_iter().map(convert)
-    }
-
-    /// Encodes a page one entry at a time. Encoding it as a whole would compute each entry's length
-    /// four times.
-    #[must_use]
-    pub fn encode_page(listing: Listing) -> Vec<u8> {
-        /// Slightly larger than a typical encoded entry.
-        const ENTRY_BYTES: usize = 96;
-        let mut out = Vec::with_capacity(ENTRY_BYTES * listing.entries.len());
-        let trailer = Self {
-            partial_listing: Vec::new(),
-            remaining_entries: u32::try_from(listing.remaining).unwrap_or(u32::MAX),
-        };
-        for entry in Self::entries(listing) {
-            // 1 is the field number of `partial_listing`.
-            prost::encoding::message::encode(1, &entry, &mut out);
-        }
-        out.extend(prost::Message::encode_to_vec(&trailer));
-        out
-    }
-}
-
 impl From<StorageType> for StorageTypeProto {
     fn from(storage_type: StorageType) -> Self {
         match storage_type {
@@ -497,7 +467,7 @@ fn parse_prefixed_hex(prefix: &str, text: &str) -> Option<u128> {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
 
     fn target(shards: u16) -> ReplicaTarget {
@@ -527,9 +497,8 @@ mod tests {
         }
     }
 
-    #[test]
-    fn hadoop_2_finds_acls_and_encryption_in_the_permission() {
-        let blank = FileStatus {
+    pub(crate) fn blank_status() -> FileStatus {
+        FileStatus {
             name: String::new(),
             inode: hadal_types::InodeId(1),
             is_dir: false,
@@ -554,7 +523,11 @@ mod tests {
             digest: None,
             checksum_kind: None,
             has_lost_bytes: false,
-        };
+        }
+    }
+
+    #[test]
+    fn hadoop_2_finds_acls_and_encryption_in_the_permission() {
         for (has_acl, is_encrypted, perm) in [
             (false, false, 0o1750),
             (true, false, 0o11750),
@@ -563,7 +536,7 @@ mod tests {
             let status = FileStatus {
                 has_acl,
                 is_encrypted,
-                ..blank.clone()
+                ..blank_status()
             };
             assert_eq!(HdfsFileStatusProto::named(status).permission.perm, perm);
         }

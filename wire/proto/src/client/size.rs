@@ -1,7 +1,8 @@
 //! Estimates how much memory a response takes.
 
 use super::{
-    FileStatus, Listing, LocatedBlock, LocatedBlocks, PathListing, ReplicaTarget, Response,
+    FileStatus, Listing, LocatedBlock, LocatedBlocks, PackedListing, PathListing, ReplicaTarget,
+    Response,
 };
 
 /// The allocation for a name of ordinary length.
@@ -34,6 +35,14 @@ fn listing_bytes(listing: &Listing) -> usize {
     sum(&listing.entries, status_bytes)
 }
 
+/// Counts every entry in full, because encoding the page repeats what a run shares.
+fn packed_bytes(listing: &PackedListing) -> usize {
+    let in_tails = listing.count() - listing.heads.entries.len();
+    listing_bytes(&listing.heads)
+        + in_tails * (size_of::<FileStatus>() + 2 * NAME_BYTES)
+        + listing.tails.name_bytes()
+}
+
 impl Response {
     /// Roughly how many bytes the response has allocated, or 0 for a kind that is always small.
     #[must_use]
@@ -42,7 +51,7 @@ impl Response {
             Self::FileInfo { status } => status.as_ref().map_or(0, status_bytes),
             Self::Object { status, .. } => status_bytes(status),
             Self::Locations { locations } => file_bytes(locations),
-            Self::Listing { listing } => listing.as_ref().map_or(0, listing_bytes),
+            Self::Listing { listing } => listing.as_ref().map_or(0, packed_bytes),
             Self::BatchedListing { listings, .. } => sum(listings, |path| match path {
                 PathListing::Listed { listing } => listing_bytes(listing),
                 PathListing::Failed { fault } => fault.message.len(),

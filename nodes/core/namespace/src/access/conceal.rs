@@ -37,7 +37,7 @@ impl Concealment {
     /// Removes the hidden names from a response.
     pub fn response(&self, mut response: Response) -> Response {
         if let Response::Listing { listing: Some(it) } = &mut response {
-            self.listing(it);
+            self.listing(&mut it.heads);
         } else if let Response::EncryptionZone { zone } = &mut response {
             zone.path = inode_path(zone.inode);
         } else if self.hides_target

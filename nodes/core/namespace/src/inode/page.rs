@@ -330,6 +330,19 @@ impl<'a> InodeRef<'a> {
         core::ptr::eq(self.record, other.record)
     }
 
+    /// Returns whether two inodes are known to differ only in their names, times, content, keys and
+    /// digests.
+    #[inline]
+    pub(crate) fn is_like(self, other: Self) -> bool {
+        self.common() == other.common()
+            && self.is_dir() == other.is_dir()
+            && match (self.shared_extras(), other.shared_extras()) {
+                // Extended attributes can be too long to compare.
+                (Some(a), Some(b)) => Arc::ptr_eq(a, b) || (a.xattrs.is_empty() && a == b),
+                (a, b) => a.is_none() && b.is_none(),
+            }
+    }
+
     /// Returns the weight of a directory that has no usage counter. See [`crate::tree::usage`].
     pub(crate) fn weight(self) -> u64 {
         self.record.length()

@@ -2,10 +2,11 @@
 
 use super::Resolved;
 use super::inherited::Inherited;
+use crate::inode::page::InodeRef;
 use crate::tree::snapshot::Snapshot;
 use crate::tree::{Entry, Tree};
 use alloc::string::String;
-use hadal_proto::client::FileStatus;
+use hadal_proto::client::{FileStatus, OwnFields, PackedListing};
 use hadal_proto::storage::StoragePolicy;
 use hadal_proto::xattr::LOST_BYTES_XATTR;
 use hadal_types::InodeId;
@@ -84,6 +85,78 @@ pub fn status_in(
         checksum_kind: checksum_kind.flatten(),
         has_lost_bytes: extras.has_xattr(LOST_BYTES_XATTR),
         locations: None,
+    }
+}
+
+/// Builds one page of a listing.
+pub struct ListingBuilder<'a> {
+    tree: &'a Tree,
+    snapshot: Option<&'a Snapshot>,
+    above: Inherited<'a>,
+    /// The head of the last run, if other entries may join it.
+    head: Option<InodeRef<'a>>,
+    page: PackedListing,
+}
+
+impl<'a> ListingBuilder<'a> {
+    /// Starts a page with room for `entries` entries at or directly under `path`.
+    pub fn new(path: &Resolved<'a>, entries: usize) -> Self {
+        let mut page = PackedListing::default();
+        page.tails.reserve(entries.saturating_sub(1));
+        Self {
+            tree: path.tree,
+            snapshot: path.snapshot(),
+            above: Inherited::at(path),
+            head: None,
+            page,
+        }
+    }
+
+    /// Adds an entry that shares its status with no other, so the caller may change that status.
+    pub fn push_alone(&mut self, entry: Entry<'a>) -> &mut FileStatus {
+        self.head = None;
+        let heads = &mut self.page.heads.entries;
+        heads.push(status_in(self.tree, entry, self.snapshot, self.above));
+        heads.last_mut().expect("an entry was just added")
+    }
+
+    /// Adds an entry, to the last run if possible.
+    pub fn push(&mut self, entry: Entry<'a>) {
+        let inode = entry.inode;
+        // These are the parts of a status that neither `is_like` nor `OwnFields` covers.
+        let may_share = self.snapshot.is_none()
+            && match inode.is_dir() {
+                true => !self.tree.snapshots.has_snapshot_dir(entry.id),
+                false => self.above.zone.is_none() && inode.digest().is_none(),
+            };
+        if !(may_share && self.head.is_some_and(|head| head.is_like(inode))) {
+            self.push_alone(entry);
+            self.head = may_share.then_some(inode);
+            return;
+        }
+        let own = OwnFields {
+            inode: entry.id,
+            length: inode.file().map_or(0, |file| file.blocks.length()),
+            modified_ms: inode.modified_ms(),
+            accessed_ms: inode.accessed_ms(),
+            children: inode.child_count() as u64,
+            version: entry.version(),
+        };
+        if cfg!(debug_assertions)
+            && let Some(mut status) = self.page.heads.entries.last().cloned()
+        {
+            own.apply(entry.name_bytes(), &mut status);
+            assert_eq!(
+                status,
+                status_in(self.tree, entry, self.snapshot, self.above)
+            );
+        }
+        self.page.extend_run(entry.name_bytes(), own);
+    }
+
+    /// Returns the entries as the last page of a directory.
+    pub fn finish(self) -> PackedListing {
+        self.page
     }
 }
 

@@ -12,11 +12,13 @@ use alloc::{format, vec};
 use hadal_namespace::access::authorizer::{EXECUTE, READ};
 use hadal_namespace::access::{Access, Intent};
 use hadal_namespace::path::inherited::Inherited;
-use hadal_namespace::path::status::{reserved_status, status_in};
+use hadal_namespace::path::status::{ListingBuilder, reserved_status, status_in};
 use hadal_namespace::path::{INODES, RAW, Resolved, has_reserved_prefix};
 use hadal_namespace::tree::Entry;
 use hadal_namespace::walk::{Gap, Task};
-use hadal_proto::client::{FileStatus, Listing, ListingCursor, PathListing, Response};
+use hadal_proto::client::{
+    FileStatus, Listing, ListingCursor, PackedListing, PathListing, Response,
+};
 use hadal_proto::snapshot::SNAPSHOT_DIR;
 use hadal_proto::{Fault, FaultClass, JavaException};
 
@@ -65,7 +67,7 @@ pub(super) fn get_listing(
     let mut budget = budget(ns, limit, locations);
     let listing = list(ns, context, path, start_after, &mut budget)?;
     // Clients resume after the last entry, so only the final page may be empty.
-    let is_empty = listing.as_ref().is_some_and(|it| it.entries.is_empty());
+    let is_empty = listing.as_ref().is_some_and(|it| it.count() == 0);
     Ok(match budget.gap {
         Some(gap) if is_empty => Progress::Unfinished(Task::Skip(gap)),
         _ => Progress::Done(Response::Listing { listing }),
@@ -93,7 +95,8 @@ pub(super) fn get_batched_listing(
             let next = Some(cursor);
             return Ok(Response::BatchedListing { listings, next });
         }
-        let mut listed = list(ns, context, path, &cursor.start_after, &mut budget);
+        let mut listed = list(ns, context, path, &cursor.start_after, &mut budget)
+            .map(|page| page.map(PackedListing::unpack));
         if let Some(concealment) = ns.checker(context).concealment(path) {
             // A short inode path can stand for a very long one.
             budget.entries = budget.entries.saturating_sub(concealment.cost as usize);
@@ -155,25 +158,21 @@ fn list(
     path: &str,
     start_after: &str,
     budget: &mut PageBudget,
-) -> Result<Option<Listing>, Fault> {
+) -> Result<Option<PackedListing>, Fault> {
     let tree = ns.tree();
     let checker = ns.checker(context);
     let mut resolved = checker.resolve(path, Intent::Read)?;
     let start_after = resolve_start_after(ns, context, start_after)?;
-    let single_page = |entries, is_file| {
-        Ok(Some(Listing {
-            entries,
-            remaining: 0,
-            is_file,
-        }))
-    };
     if resolved.is_reserved() {
         let status = |name| FileStatus {
             modified_ms: ns.config.info.created_ms,
             accessed_ms: ns.config.info.created_ms,
             ..reserved_status(name, 0o770, &ns.config.supergroup)
         };
-        return single_page(vec![status(INODES), status(RAW)], false);
+        return Ok(Some(PackedListing::from(Listing {
+            entries: vec![status(INODES), status(RAW)],
+            ..Listing::default()
+        })));
     }
     if resolved.name() == SNAPSHOT_DIR {
         resolved.components.pop();
@@ -187,23 +186,22 @@ fn list(
             .map(|it| status_in(tree, tree.top_of(it), Some(it), above))
             .collect();
         budget.entries -= entries.len();
-        return Ok(Some(Listing {
+        return Ok(Some(PackedListing::from(Listing {
             entries,
             remaining: snapshots.count() as u64,
             is_file: false,
-        }));
+        })));
     }
     let Some(entry) = resolved.target() else {
         return Ok(None);
     };
     if !entry.inode.is_dir() {
-        return single_page(
-            list_entries(ns, &resolved, [entry].into_iter(), 1, budget),
-            true,
-        );
+        let mut page = list_entries(ns, &resolved, [entry].into_iter(), 1, budget);
+        page.heads.is_file = true;
+        return Ok(Some(page));
     }
     checker.check(&resolved, Access::target(READ | EXECUTE))?;
-    let (entries, remaining);
+    let (mut page, remaining);
     if let Some(snapshot) = resolved.snapshot() {
         let (mut skips, mut stopped_at) = (budget.skips, None);
         let names = tree.names_in(entry.id, start_after, Some(snapshot));
@@ -213,7 +211,7 @@ fn list(
             skips > 0
         });
         let mut children = names.filter_map(|(_, child)| child);
-        entries = list_entries(
+        page = list_entries(
             ns,
             &resolved,
             &mut children,
@@ -233,14 +231,11 @@ fn list(
         });
     } else {
         let (available, children) = tree.children_after(entry.inode, start_after);
-        entries = list_entries(ns, &resolved, children, available, budget);
-        remaining = available - entries.len();
+        page = list_entries(ns, &resolved, children, available, budget);
+        remaining = available - page.count();
     }
-    Ok(Some(Listing {
-        remaining: remaining as u64,
-        entries,
-        is_file: false,
-    }))
+    page.heads.remaining = remaining as u64;
+    Ok(Some(page))
 }
 
 /// Converts `start_after` to an entry name. It may be an inode path, because that is how NFS
@@ -276,28 +271,27 @@ fn list_entries<'a>(
     entries: impl Iterator<Item = Entry<'a>>,
     available: usize,
     budget: &mut PageBudget,
-) -> Vec<FileStatus> {
-    let above = Inherited::at(path);
-    let mut page = Vec::with_capacity(budget.entries.min(available));
+) -> PackedListing {
+    let mut page = ListingBuilder::new(path, budget.entries.min(available));
     for entry in entries {
-        let mut status = status_in(path.tree, entry, path.snapshot(), above);
-        let cost = 1 + status.name.len() / NAME_BYTES_PER_ENTRY;
+        let cost = 1 + entry.name_bytes().len() / NAME_BYTES_PER_ENTRY;
         budget.entries = budget.entries.saturating_sub(cost);
-        if let Some(file) = entry.inode.file() {
-            budget.blocks = budget.blocks.saturating_sub(file.blocks.len());
-            if let Some(replicas) = &mut budget.replicas {
-                let per_block = status
-                    .ec_policy
-                    .map_or(file.replication, |it| it.width().into());
-                let expected_replicas = file.blocks.len() * usize::from(per_block);
-                *replicas = replicas.saturating_sub(expected_replicas);
-                status.locations = Some(Box::new(locate_file(ns, path, &status, file, None)));
-            }
+        let file = entry.inode.file();
+        let blocks = file.map_or(0, |file| file.blocks.len());
+        budget.blocks = budget.blocks.saturating_sub(blocks);
+        if let (Some(file), Some(replicas)) = (file, &mut budget.replicas) {
+            let status = page.push_alone(entry);
+            let per_block = status
+                .ec_policy
+                .map_or(file.replication, |it| it.width().into());
+            *replicas = replicas.saturating_sub(blocks * usize::from(per_block));
+            status.locations = Some(Box::new(locate_file(ns, path, status, file, None)));
+        } else {
+            page.push(entry);
         }
-        page.push(status);
         if budget.is_exhausted() {
             break;
         }
     }
-    page
+    page.finish()
 }

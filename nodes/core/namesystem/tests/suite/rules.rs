@@ -11,7 +11,8 @@ use hadal_proto::FaultClass::{
     AlreadyExists, InvalidArgument, IsDirectory, NotEmpty, NotFound, ParentNotDirectory,
 };
 use hadal_proto::client::{Listing, Request, Response};
-use hadal_types::InodeId;
+use hadal_proto::codec::encode;
+use hadal_types::{FormatVersion, InodeId};
 
 pub(crate) fn tree() -> World {
     let mut world = World::new();
@@ -300,6 +301,44 @@ fn listings_are_paged_in_name_order() {
     assert_eq!((entries.len(), entries[0].inode), (1, file));
     let missing = world.ok(list("/none", "", 0));
     assert_eq!(missing, Response::Listing { listing: None });
+}
+
+#[test]
+fn packed_listing_shows_each_entry_as_stat_does() {
+    let mut world = World::new();
+    let paths: Vec<_> = (0..20).map(|at| format!("/d/{at:02}")).collect();
+    for (at, path) in (0..).zip(&paths) {
+        if at < 6 {
+            world.mkdirs(path);
+        } else if at == 8 {
+            world.open(path);
+        } else {
+            world.touch(path);
+        }
+        world.ok(set_times(path, Some(100 + at), Some(200 + at)));
+    }
+    world.touch("/d/01/child");
+    world.ok(Request::AllowSnapshot {
+        path: "/d/03".into(),
+    });
+    world.ok(chmod("/d/11", 0o400));
+    world.ok(chown("/d/14", "ann", "staff"));
+    world.ok(set_replication("/d/17", 7));
+    let Response::Listing {
+        listing: Some(page),
+    } = world.ok(list("/d", "", 0))
+    else {
+        panic!("expected a listing");
+    };
+    let expected = Listing {
+        entries: paths.iter().map(|it| world.stat(it).unwrap()).collect(),
+        ..Listing::default()
+    };
+    assert_eq!(page.heads.entries.len(), 12);
+    for version in [6, 7, 8].map(FormatVersion) {
+        assert_eq!(encode(&page, version), encode(&expected, version));
+    }
+    assert_eq!(page.unpack(), expected);
 }
 
 #[test]

@@ -319,7 +319,7 @@ impl World {
     /// Lists a path that must exist.
     pub(crate) fn listing(&mut self, request: Request) -> Listing {
         match self.ok(request) {
-            Response::Listing { listing: Some(it) } => it,
+            Response::Listing { listing: Some(it) } => it.unpack(),
             other => panic!("expected a listing, got {other:?}"),
         }
     }

@@ -55,7 +55,7 @@ fn key_in(response: Response) -> Option<Box<FileEncryption>> {
         Response::Created { status, .. } | Response::Appended { status, .. } => status.encryption,
         Response::Locations { locations } => locations.encryption,
         Response::FileInfo { status } => status.unwrap().locations.unwrap().encryption,
-        Response::Listing { listing } => listing.unwrap().entries.remove(0).encryption,
+        Response::Listing { listing } => listing.unwrap().unpack().entries.remove(0).encryption,
         other => panic!("{other:?}"),
     }
 }

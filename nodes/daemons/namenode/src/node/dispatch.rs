@@ -519,7 +519,7 @@ impl<E: Env> Node<E> {
                         listing: Some(page),
                     } = &reply.response
                 {
-                    self.activity.counters().entries_listed += page.entries.len() as u64;
+                    self.activity.counters().entries_listed += page.count() as u64;
                 }
                 CompletedCall::Client(open, outcome)
             }

@@ -211,7 +211,7 @@ impl Caller {
         };
         match reply.response {
             Response::Listing { listing } => {
-                let entries = listing?.entries;
+                let entries = listing?.unpack().entries;
                 Some(entries.into_iter().map(|entry| entry.name).collect())
             }
             _ => None,
