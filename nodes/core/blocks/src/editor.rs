@@ -12,7 +12,7 @@ use crate::datanodes::{Pipeline, Registry};
 use crate::events::Events;
 use crate::group_table::Groups;
 use crate::map::{
-    BlockMap, Context, Effect, Entry, Guess, MergeTally, Partition, PartitionCommand, Reported,
+    BlockMap, Context, Effect, Entry, Guesses, MergeTally, Partition, PartitionCommand, Reported,
     View,
 };
 use crate::reader::Reader;
@@ -310,11 +310,14 @@ impl<'a> Editor<'a> {
         self.check_safe_mode();
     }
 
-    /// Adds remembered locations to the block map, after their digests have matched.
-    pub(crate) fn confirm(&mut self, storage: u32, guesses: &[Guess]) {
+    /// Adds remembered locations to the block map, after their digest has matched. Returns the
+    /// number of slow steps, which are effects and replicas that needed the general path.
+    pub(crate) fn confirm(&mut self, storage: u32, guesses: Guesses) -> usize {
         let view = View::new(self.status, self.nodes);
-        let mut effects = self.map.confirm(&view, storage, guesses);
+        let (slow, mut effects) = self.map.confirm(&view, storage, guesses);
+        let steps = slow + effects.len();
         self.settle(&mut effects);
+        steps
     }
 
     /// Drops the remembered location of a replica that its DataNode has reported.

@@ -34,7 +34,7 @@ pub(crate) use redundancy::{
     BADLY_DISTRIBUTED, DRAINING, HIGHEST, LEVELS, LOW, MISPLACED, NO_LIVE, Pending, UPKEEP,
     VERY_LOW,
 };
-pub(crate) use remembered::Guess;
+pub(crate) use remembered::Guesses;
 pub(crate) use under_construction::{OpenReported, Recovery};
 pub(crate) use view::{Context, Effect, View};
 

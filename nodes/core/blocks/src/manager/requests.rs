@@ -343,8 +343,8 @@ impl BlockManager {
         })?;
         if Planted::TrustRememberedLocations.is_on() {
             for storage in self.nodes.node(node).storages.clone() {
-                let guesses = self.map.guesses(&self.nodes, storage, &[ALL_KEYS]);
-                self.editor().confirm(storage, &guesses);
+                let guesses = self.map.guesses(&self.nodes, storage, ALL_KEYS);
+                self.editor().confirm(storage, guesses);
             }
         }
         self.with_first_step(|this| {

@@ -16,7 +16,6 @@
 
 use super::by_storage::Additions;
 use super::merge::FastPath;
-use super::table::Slot;
 use super::view::{Context, Effect, View};
 use super::{BlockMap, PREFETCH_BATCH, partition_at};
 use crate::datanodes::Registry;
@@ -64,24 +63,35 @@ impl Remembered {
             .is_some_and(|bits| bits >> (at % 64) & 1 == 1)
     }
 
-    fn drop_all(&mut self, positions: impl Iterator<Item = usize>) {
+    fn drop_all(&mut self, Range { mut start, end }: Range<usize>) {
         self.dropped.resize(self.keys.len().div_ceil(64), 0);
-        for at in positions {
-            self.dropped_count += usize::from(!self.is_dropped(at));
-            self.dropped[at / 64] |= 1 << (at % 64);
+        while start < end {
+            let count = (64 - start % 64).min(end - start);
+            let mask = u64::MAX >> (64 - count) << (start % 64);
+            let bits = &mut self.dropped[start / 64];
+            self.dropped_count += (mask & !*bits).count_ones() as usize;
+            *bits |= mask;
+            start += count;
         }
     }
 }
 
-/// A replica that a storage has if its remembered location is correct. This is valid only until the
-/// map changes.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Guess {
-    pub(crate) key: u64,
+/// The replicas that a storage has in a range of keys if its remembered locations are correct. This
+/// is valid only until the map changes.
+#[derive(Debug, Default)]
+pub(crate) struct Guesses {
+    /// The sum of the replicas' digests.
     pub(crate) digest: Digest,
-    slot: Slot,
-    /// The position in [`Remembered::keys`].
-    position: usize,
+    replicas: Vec<Location>,
+    additions: Additions,
+    /// The range, as positions in [`Remembered::keys`].
+    positions: Range<usize>,
+}
+
+impl Guesses {
+    pub(crate) fn count(&self) -> usize {
+        self.replicas.len()
+    }
 }
 
 impl BlockMap {
@@ -106,103 +116,101 @@ impl BlockMap {
         self.holdings(storage).len() + self.remembered(nodes, storage).map_or(0, Remembered::len)
     }
 
-    /// Returns a storage's remembered replicas in sorted `ranges`. Skips open blocks, and blocks
+    /// Returns a storage's remembered replicas in a range of keys. Skips open blocks, and blocks
     /// that are already known to have a replica on the storage.
-    pub(crate) fn guesses(
-        &self,
-        nodes: &Registry,
-        storage: u32,
-        ranges: &[(u64, u64)],
-    ) -> Vec<Guess> {
-        let mut guesses = Vec::new();
+    pub(crate) fn guesses(&self, nodes: &Registry, storage: u32, keys: (u64, u64)) -> Guesses {
         let Some(list) = self.remembered(nodes, storage) else {
-            return guesses;
+            return Guesses::default();
         };
-        let others = &self.holdings(storage).others;
-        for range in ranges.iter().map(|range| list.positions(*range)) {
-            guesses.reserve(range.len());
-            let starts = range.clone().step_by(PREFETCH_BATCH);
-            for (start, batch) in starts.zip(list.keys[range].chunks(PREFETCH_BATCH)) {
-                self.prefetch_exactly(batch.iter().map(|it| {
-                    (
-                        it.key,
-                        self.partitions[partition_at(it.key)].table.hinted(*it),
-                    )
-                }));
-                for (position, location) in (start..).zip(batch) {
-                    let key = location.key;
-                    let partition = &self.partitions[partition_at(key)];
-                    let table = &partition.table;
-                    if !list.is_dropped(position)
-                        && let Ok(slot) = table.find_from(table.hinted(*location), key)
-                    {
-                        let entry = table.at(slot);
-                        if entry.is_complete()
-                            && !table.contains(entry, storage)
-                            && !others.contains(&key)
-                        {
-                            let digest = partition.digest_key.hash(&entry.block());
-                            guesses.push(Guess {
-                                key,
-                                digest,
-                                slot,
-                                position,
-                            });
-                        }
-                    }
+        let (positions, holdings) = (list.positions(keys), self.holdings(storage));
+        let has_known = holdings.len() > 0;
+        let mut replicas = Vec::with_capacity(positions.len());
+        let mut additions = Additions::with_capacity(positions.len());
+        let mut digest = Digest::default();
+        let starts = positions.clone().step_by(PREFETCH_BATCH);
+        for (start, batch) in starts.zip(list.keys[positions.clone()].chunks(PREFETCH_BATCH)) {
+            self.prefetch_hinted(batch);
+            for (position, &location) in (start..).zip(batch) {
+                let key = location.key;
+                let partition = &self.partitions[partition_at(key)];
+                let table = &partition.table;
+                if list.is_dropped(position) {
+                    continue;
+                }
+                table.visit();
+                let Some(entry) = table.locate(location).map(|slot| table.at(slot)) else {
+                    continue;
+                };
+                let is_known =
+                    has_known && (table.contains(entry, storage) || holdings.others.contains(&key));
+                if entry.is_complete() && !is_known {
+                    let hash = partition.digest_key.hash(&entry.block());
+                    digest.add(hash);
+                    additions.push(key, hash);
+                    replicas.push(location);
                 }
             }
         }
-        guesses
+        Guesses {
+            digest,
+            replicas,
+            additions,
+            positions,
+        }
     }
 
-    /// Like [`Self::prefetch`], but for up to [`PREFETCH_BATCH`] keys whose slots are known.
-    fn prefetch_exactly(&self, slots: impl Iterator<Item = (u64, Slot)>) {
+    /// Like [`Self::prefetch`], but for up to [`PREFETCH_BATCH`] remembered locations.
+    fn prefetch_hinted(&self, batch: &[Location]) {
         let mut entries = [None; PREFETCH_BATCH];
-        for (entry, (key, slot)) in entries.iter_mut().zip(slots) {
-            *entry = self.partitions[partition_at(key)].table.try_at(slot);
+        for (entry, location) in entries.iter_mut().zip(batch) {
+            let table = &self.partitions[partition_at(location.key)].table;
+            *entry = table.try_at(table.hinted(*location));
         }
         // An entry can span two cache lines.
-        core::hint::black_box(
-            entries
-                .iter()
-                .flatten()
-                .fold(0, |sum, it| sum ^ it.key ^ u64::from(it.is_plain())),
-        );
+        let entries = entries[..batch.len()].iter().flatten();
+        core::hint::black_box(entries.fold(0, |sum, it| sum ^ it.key ^ u64::from(it.is_plain())));
     }
 
-    /// Adds replicas whose digests have matched, as if the DataNode had reported them. The caller
-    /// must apply the returned effects.
+    /// Adds replicas whose digest has matched, as if the DataNode had reported them. Returns how
+    /// many needed the general path, and the effects, which the caller must apply.
     #[must_use]
     pub(crate) fn confirm(
         &mut self,
         view: &View<'_>,
         storage: u32,
-        guesses: &[Guess],
-    ) -> Vec<Effect> {
+        guesses: Guesses,
+    ) -> (usize, Vec<Effect>) {
         let mut effects = Vec::new();
+        if guesses.replicas.is_empty() {
+            return (0, effects);
+        }
         self.deepen_sums(storage, self.expected_count(view.nodes, storage));
         if let Some(list) = self.remembered_mut(view.nodes, storage) {
-            list.drop_all(guesses.iter().map(|it| it.position));
+            list.drop_all(guesses.positions);
         }
+        self.holdings_mut(storage).add_all(&guesses.additions);
         let cx = &mut Context {
             view,
             effects: &mut effects,
         };
         let fast = FastPath::new(storage, view);
-        let (mut added, mut changed) = (Additions::with_capacity(guesses.len()), Vec::new());
-        for batch in guesses.chunks(PREFETCH_BATCH) {
-            self.prefetch_exactly(batch.iter().map(|it| (it.key, it.slot)));
-            for guess in batch {
-                let partition = &mut self.partitions[partition_at(guess.key)];
+        let mut changed = Vec::new();
+        for batch in guesses.replicas.chunks(PREFETCH_BATCH) {
+            self.prefetch_hinted(batch);
+            for run in batch.chunk_by(|a, b| partition_at(a.key) == partition_at(b.key)) {
+                let partition = &mut self.partitions[partition_at(run[0].key)];
                 let before = partition.counters;
-                let entry = partition.table.at(guess.slot);
-                assert_eq!(entry.key, guess.key, "the map changed after the comparison");
-                if fast.add(partition, guess.slot, cx) {
-                    added.push(guess.key, guess.digest);
-                } else {
-                    let block = partition.table.at(guess.slot).block();
-                    partition.change_block(guess.key, |partition| {
+                for &location in run {
+                    let slot = partition.table.locate(location);
+                    let slot = slot.expect("the map has not changed since the comparison");
+                    if fast.add(partition, slot, cx) {
+                        continue;
+                    }
+                    // The general path decides for itself what to index.
+                    let (key, block) = (location.key, partition.table.at(slot).block());
+                    self.holdings[storage as usize]
+                        .undo_addition(key, partition.digest_key.hash(&block));
+                    partition.change_block(key, |partition| {
                         partition.reported(storage, block, ReplicaState::Finalized, cx);
                     });
                     changed.push(partition.index);
@@ -210,9 +218,9 @@ impl BlockMap {
                 self.totals.replace(before, partition.counters);
             }
         }
-        self.holdings_mut(storage).add_all(&added);
+        let slow = changed.len();
         self.index_changes(changed);
-        effects
+        (slow, effects)
     }
 
     /// Drops a storage's remembered locations in a range that its DataNode has reported.

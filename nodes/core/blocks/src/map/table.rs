@@ -218,7 +218,7 @@ impl BlockTable {
         self.visits.get()
     }
 
-    fn visit(&self) {
+    pub(super) fn visit(&self) {
         self.visits.set(self.visits.get() + 1);
     }
 
@@ -253,6 +253,16 @@ impl BlockTable {
         }
     }
 
+    /// Finds a remembered block. This counts as a visit only if the hint is out of date.
+    #[inline(always)]
+    pub(super) fn locate(&self, location: Location) -> Option<Slot> {
+        let (slot, key) = (self.hinted(location), location.key);
+        if self.try_at(slot).is_some_and(|it| it.key == key) {
+            return Some(slot);
+        }
+        self.find_from(slot, key).ok()
+    }
+
     #[inline]
     pub(super) fn try_at(&self, slot: Slot) -> Option<&Entry> {
         self.buckets[slot.bucket].entries.get(slot.at)
@@ -273,7 +283,7 @@ impl BlockTable {
 
     /// Like [`Self::find`], but starts at any position in the key's bucket.
     #[inline]
-    pub(super) fn find_from(&self, start: Slot, key: u64) -> Result<Slot, Slot> {
+    fn find_from(&self, start: Slot, key: u64) -> Result<Slot, Slot> {
         self.visit();
         if self.try_at(start).is_some_and(|it| it.key == key) {
             return Ok(start);

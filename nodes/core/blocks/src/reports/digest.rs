@@ -4,12 +4,14 @@
 //! replicas are merged in the same way as a full report, so the outcome is the same.
 //!
 //! Each round blocks other calls, so a large storage is asked for a few nodes or leaves at a time.
+//! If comparing its inner nodes takes several rounds, the NameNode keeps their digests, and gets its
+//! next turn by requesting the leaves of no node.
 
 use super::session::{DigestSession, Summary};
 use super::{Reports, apply_open_replicas, retry_fault, sequence_fault};
 use crate::editor::Editor;
 use crate::map::{ALL_KEYS, MergeTally, Reported, entries_below};
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeSet, VecDeque};
 use alloc::format;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -28,6 +30,8 @@ const LEAVES_MAX: usize = DIGEST_LEAVES / 2;
 const ROUND_REPLICAS: usize = 2_048;
 /// The same limit during startup, when nearly every replica takes the fast path.
 const STARTUP_ROUND_REPLICAS: usize = REPORT_PART_MAX;
+/// About this many replicas can take the fast path in the time that one excess replica takes.
+const SLOW_COST: usize = 12;
 /// After startup, a storage with up to this many remembered locations is confirmed by its root.
 const ROOT_REPLICAS: usize = 8_192;
 /// The same limit during startup.
@@ -139,6 +143,7 @@ impl Reports {
                             ..MergeTally::default()
                         },
                     },
+                    uncompared: VecDeque::new(),
                     nodes: BTreeSet::new(),
                     awaited: BTreeSet::new(),
                     merged: BTreeSet::new(),
@@ -172,16 +177,13 @@ impl Reports {
                 } else {
                     ROOT_REPLICAS
                 };
-                if remembered > limit {
-                    session.nodes = (0..DIGEST_FAN_OUT as u16).collect();
-                } else if remembered > 0
-                    && *replicas as usize > expected + nodes.node(node).deletions.len()
-                {
-                    // The roots cannot match, so do not look up the remembered blocks twice.
+                // If the roots cannot match, do not look up the remembered blocks twice.
+                let has_more = *replicas as usize > expected + nodes.node(node).deletions.len();
+                if remembered > limit || (remembered > 0 && has_more) {
                     return Ok(Some(DigestRequest::Nodes));
-                } else if compare(editor, storage, session, 1, &[ALL_KEYS], [(0, digest)])
-                    .is_empty()
-                {
+                }
+                let known = map.digests(nodes, storage, 1, &[ALL_KEYS]).get(0);
+                if compare(editor, storage, session, ALL_KEYS, known, *digest).is_match {
                     return Ok(None);
                 } else if expected == 0 {
                     session.awaited = (0..DIGEST_LEAVES as u16).collect();
@@ -190,23 +192,23 @@ impl Reports {
                 }
             }
             DigestRound::Nodes { digests } => {
-                let received = (0..).zip(digests);
-                session.nodes = compare(
-                    editor,
-                    storage,
-                    session,
-                    DIGEST_FAN_OUT,
-                    &[ALL_KEYS],
-                    received,
-                );
+                session.nodes.clear();
+                session.uncompared = (0..).zip(digests.iter().copied()).collect();
             }
             DigestRound::Leaves { of, digests } => {
                 let ranges: Vec<_> = of.iter().map(|it| node_keys(*it)).collect();
                 let received = of.iter().zip(digests.chunks(DIGEST_FAN_OUT));
                 let received = received
                     .flat_map(|(node, digests)| (node * DIGEST_FAN_OUT as u16..).zip(digests));
-                let differing = compare(editor, storage, session, DIGEST_LEAVES, &ranges, received);
-                session.awaited.extend(differing);
+                let known = editor
+                    .map()
+                    .digests(editor.nodes, storage, DIGEST_LEAVES, &ranges);
+                for (leaf, digest) in received {
+                    let (keys, known) = (digest_leaf_keys(leaf.into()), known.get(leaf.into()));
+                    if !compare(editor, storage, session, keys, known, *digest).is_match {
+                        session.awaited.insert(leaf);
+                    }
+                }
                 session.nodes.retain(|it| !of.contains(it));
             }
             DigestRound::Replicas { leaves, finalized } => {
@@ -217,6 +219,7 @@ impl Reports {
                 self.merge_leaves(editor, storage, session, leaves, finalized, &newer)?;
             }
         }
+        compare_nodes(editor, storage, session);
         Ok(next_request(editor, storage, session))
     }
 
@@ -309,33 +312,53 @@ fn forget_unlisted(editor: &mut Editor<'_>, storage: u32, session: &DigestSessio
     }
 }
 
-/// Compares `received` digests, which cover `ranges` at the level that has `width` digests.
-/// Confirms the remembered locations under those that match, and returns those that differ.
-fn compare<'a>(
+struct Comparison {
+    is_match: bool,
+    /// The work done, in replicas on the fast path.
+    cost: usize,
+}
+
+/// Compares the digest `received` for a range of keys with that of the `known` and the remembered
+/// replicas. Confirms the remembered ones if it matches.
+fn compare(
     editor: &mut Editor<'_>,
     storage: u32,
     session: &mut DigestSession,
-    width: usize,
-    ranges: &[(u64, u64)],
-    received: impl IntoIterator<Item = (u16, &'a Digest)>,
-) -> BTreeSet<u16> {
-    let mut expected = editor.map().digests(editor.nodes, storage, width, ranges);
-    let mut guesses = editor.map().guesses(editor.nodes, storage, ranges);
-    for guess in &guesses {
-        expected.add(guess.key, guess.digest);
+    keys: (u64, u64),
+    known: Digest,
+    received: Digest,
+) -> Comparison {
+    let guesses = editor.map().guesses(editor.nodes, storage, keys);
+    let (mut expected, mut cost) = (known, guesses.count());
+    expected.add(guesses.digest);
+    let is_match = expected == received;
+    if is_match {
+        session.summary.tally.added += guesses.count() as u64;
+        cost += SLOW_COST * editor.confirm(storage, guesses);
     }
-    let (mut has_matched, mut differing) = (alloc::vec![false; width], BTreeSet::new());
-    for (at, digest) in received {
-        if expected.get(at.into()) == *digest {
-            has_matched[usize::from(at)] = true;
-        } else {
-            differing.insert(at);
+    Comparison { is_match, cost }
+}
+
+/// Compares as many inner nodes as fit in one round. An incremental report may have overtaken their
+/// digests. It replaces the remembered locations that it covers, so at worst it makes a node differ.
+fn compare_nodes(editor: &mut Editor<'_>, storage: u32, session: &mut DigestSession) {
+    if session.uncompared.is_empty() {
+        return;
+    }
+    let known = editor
+        .map()
+        .digests(editor.nodes, storage, DIGEST_FAN_OUT, &[ALL_KEYS]);
+    let mut cost = 0;
+    while cost < ROUND_REPLICAS * SLOW_COST
+        && let Some((node, digest)) = session.uncompared.pop_front()
+    {
+        let (keys, known) = (node_keys(node), known.get(node.into()));
+        let comparison = compare(editor, storage, session, keys, known, digest);
+        cost += comparison.cost;
+        if !comparison.is_match {
+            session.nodes.insert(node);
         }
     }
-    guesses.retain(|it| has_matched[expected.position(it.key)]);
-    session.summary.tally.added += guesses.len() as u64;
-    editor.confirm(storage, &guesses);
-    differing
 }
 
 /// Returns the first and last keys under an inner node.
@@ -366,6 +389,9 @@ fn next_request(
         let count = width * limit / replicas.max(1);
         all.iter().copied().take(count.max(1)).collect()
     };
+    if !session.uncompared.is_empty() {
+        return Some(DigestRequest::Leaves { of: Vec::new() });
+    }
     if !session.nodes.is_empty() {
         let remembered = editor.map().remembered_count(editor.nodes, storage);
         return Some(DigestRequest::Leaves {

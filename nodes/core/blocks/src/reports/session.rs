@@ -5,7 +5,7 @@ use crate::map::MergeTally;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use hadal_proto::datanode::REPORT_PART_MAX;
-use hadal_types::{Epoch, Tick};
+use hadal_types::{Digest, Epoch, Tick};
 
 /// Maximum number of incremental changes recorded while a full report may be in progress. If more
 /// changes arrive, the report must be regenerated.
@@ -41,7 +41,9 @@ pub(super) struct ReportSession {
 #[derive(Debug)]
 pub(super) struct DigestSession {
     pub(super) summary: Summary,
-    /// Inner nodes that may differ and whose leaves have not arrived yet.
+    /// The digests of the inner nodes that have arrived, but have not been compared yet.
+    pub(super) uncompared: VecDeque<(u16, Digest)>,
+    /// Inner nodes that differ and whose leaves have not arrived yet.
     pub(super) nodes: BTreeSet<u16>,
     /// Leaves that differ and whose replicas have not arrived yet.
     pub(super) awaited: BTreeSet<u16>,

@@ -1,10 +1,10 @@
 //! Tests that an event visits only the blocks that it affects.
 
-use crate::digest::{Disk, digest, finalized};
+use crate::digest::{Disk, digest, finalized, reply, round};
 use crate::maintenance::{kill_all_except, set_maintenance};
 use crate::world::{EPOCH, World, block, config};
 use hadal_proto::admin::NamenodeStats;
-use hadal_proto::datanode::Action;
+use hadal_proto::datanode::{Action, Response};
 use hadal_proto::storage::{StoragePolicy, StorageType};
 use hadal_types::{BlockId, Epoch, HaState, InodeId, ReplicaState, mix, unmix};
 
@@ -110,8 +110,33 @@ fn late_storage_is_confirmed_in_rounds_and_reports_its_open_replicas() {
     let open = w.allocate(1);
     disks[2].insert(open.id.0, (open, ReplicaState::Rbw));
     let cost = digest(&mut w, 2, &disks[2]);
-    assert!(cost.rounds.len() > 8 && cost.replicas < 30, "{cost:?}");
+    assert_eq!(cost.rounds[..3], ["Root", "Nodes", "Leaves"]);
+    assert!(cost.bytes < 5_000 && cost.replicas < 30, "{cost:?}");
     assert_eq!((w.safe().0, w.m.replica_lines(open.id).len()), (33_000, 1));
+}
+
+#[test]
+fn digests_from_an_earlier_round_do_not_revive_a_deleted_replica() {
+    let (mut w, mut disks) = loaded(33_000);
+    w.m.leave_safe_mode(w.now);
+    let (disk, mut ask) = (&mut disks[2], None);
+    let last = *finalized(disk).iter().max_by_key(|it| mix(it.id)).unwrap();
+    w.dns[2].report_id += 1;
+    for number in 0.. {
+        if number == 2 {
+            assert!(w.safe().0 > 0 && w.live(last.id) == 0);
+            disk.remove(&last.id.0);
+            w.deleted(2, last);
+        }
+        let request = round(&w, 2, reply(disk, ask.as_ref()), Vec::new());
+        match w.call(2, request).unwrap() {
+            Response::Digest { ask: None, .. } => break,
+            Response::Digest { ask: next, .. } => ask = next,
+            other => panic!("{other:?}"),
+        }
+    }
+    assert_eq!((w.safe().0, w.live(last.id)), (32_999, 0));
+    assert!(w.m.digests_are_consistent());
 }
 
 #[test]

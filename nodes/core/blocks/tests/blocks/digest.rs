@@ -50,7 +50,7 @@ pub(crate) struct Cost {
     pub(crate) replicas: usize,
 }
 
-fn round(w: &World, dn: usize, round: DigestRound, open: Vec<OpenReplica>) -> Request {
+pub(crate) fn round(w: &World, dn: usize, round: DigestRound, open: Vec<OpenReplica>) -> Request {
     let it = &w.dns[dn];
     Request::DigestReport {
         report: DigestReport {
@@ -65,7 +65,7 @@ fn round(w: &World, dn: usize, round: DigestRound, open: Vec<OpenReplica>) -> Re
     }
 }
 
-fn reply(disk: &Disk, ask: Option<&DigestRequest>) -> DigestRound {
+pub(crate) fn reply(disk: &Disk, ask: Option<&DigestRequest>) -> DigestRound {
     let tree = tree(disk);
     match ask {
         None => DigestRound::Root {
