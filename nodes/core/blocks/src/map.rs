@@ -67,6 +67,8 @@ pub(crate) struct BlockMap {
     is_in_use: bool,
     /// The number of partitions currently taken out for sorting; see [`Self::take_sorting`].
     partitions_out: usize,
+    /// `remembered` has no locations in the partitions from this one on.
+    remembered_end: usize,
     /// Threads that help with large reports.
     helpers: Option<Arc<dyn Helpers>>,
     /// Counters summed over all partitions.
@@ -89,6 +91,7 @@ impl BlockMap {
             is_staged: false,
             is_in_use: false,
             partitions_out: 0,
+            remembered_end: 0,
             helpers: None,
             totals: Counters::default(),
             queued: 0,

@@ -48,6 +48,7 @@ pub(crate) struct Entry {
 const _: () = assert!(size_of::<Entry>() == 40);
 
 impl Entry {
+    #[inline(always)]
     pub(crate) fn new(
         key: u64,
         block: Block,
@@ -195,6 +196,7 @@ impl Entry {
     /// Uses the inline replica slots to store the replica locations loaded from the image. Each
     /// location is an index into the image's storage list. The slots are free because an entry has
     /// no replicas until it is sorted into the table.
+    #[inline(always)]
     pub(crate) fn set_image_indices(&mut self, image_indices: &[u32]) {
         assert!(
             self.count == 0,

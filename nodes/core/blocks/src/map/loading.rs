@@ -4,6 +4,7 @@
 
 use super::BlockMap;
 use super::entry::{Entry, INLINE, MEMBER};
+use super::merge::partition_keys;
 use super::partition::{Counters, Partition};
 use super::remembered::Location;
 use crate::status::Status;
@@ -31,6 +32,7 @@ pub(crate) struct LoadedBlock {
 impl Piece {
     /// Adds a block. `open` is true for the last block of an open file. All other blocks are
     /// COMPLETE.
+    #[inline(always)]
     pub(crate) fn push(
         &mut self,
         key: u64,
@@ -52,8 +54,9 @@ impl Piece {
         };
         let (inline, overflow) = image_indices.split_at(image_indices.len().min(INLINE));
         entry.set_image_indices(inline);
-        self.overflow
-            .extend(overflow.iter().map(|image_index| (entry.key, *image_index)));
+        for image_index in overflow {
+            self.overflow.push((key, *image_index));
+        }
         self.entries.push(entry);
         added
     }
@@ -73,6 +76,22 @@ pub struct Staged {
     /// The striped groups, and whether each is under construction.
     pub(crate) striped: Vec<(Block, EcPolicy, bool)>,
     policy: Option<StoragePolicy>,
+    locations: Counts,
+}
+
+/// How often each image index occurs, up to the highest one.
+#[derive(Debug, Default)]
+struct Counts(Vec<u32>);
+
+impl Counts {
+    #[inline(always)]
+    fn add(&mut self, image_index: u32) {
+        let at = image_index as usize;
+        if self.0.len() <= at {
+            self.0.resize(at + 1, 0);
+        }
+        self.0[at] += 1;
+    }
 }
 
 #[derive(Debug, Default)]
@@ -88,13 +107,13 @@ impl Staged {
     /// Creates an empty set with capacity for about `blocks` blocks.
     #[must_use]
     pub fn with_room(blocks: usize) -> Self {
-        // Keys are evenly distributed, so few partitions exceed the average size by more than an
-        // eighth.
+        // Keys are evenly distributed, so few partitions exceed the average size by more than three
+        // standard deviations.
         let per_partition = blocks / PARTITION_COUNT;
         let capacity = if blocks == 0 {
             0
         } else {
-            per_partition + per_partition / 8 + 8
+            per_partition + 3 * per_partition.isqrt() + 8
         };
         let part = || StagedPart {
             piece: Piece {
@@ -106,6 +125,7 @@ impl Staged {
         Self {
             parts: (0..PARTITION_COUNT).map(|_| part()).collect(),
             striped: Vec::new(),
+            locations: Counts::default(),
             policy: Some(StoragePolicy::default()),
         }
     }
@@ -125,6 +145,7 @@ impl Staged {
             .piece
             .push(key, block, inode, replication, open, image_indices);
         part.counters.add(added.counters);
+        image_indices.iter().for_each(|it| self.locations.add(*it));
         if added.is_open {
             part.open.push(key);
         }
@@ -161,6 +182,7 @@ impl Staged {
         let key = mix(block);
         let overflow = &mut self.parts[(key >> 56) as usize].piece.overflow;
         overflow.extend(image_indices.iter().map(|it| (key, *it)));
+        image_indices.iter().for_each(|it| self.locations.add(*it));
     }
 }
 
@@ -176,8 +198,8 @@ pub struct Sorted {
     partition: Box<Partition>,
     /// The remembered locations, by image index and then by key.
     locations: Vec<Location>,
-    /// Where the locations of each image index end.
-    ends: Vec<usize>,
+    /// Where the locations of each image index start and end.
+    spans: Vec<(u32, u32)>,
 }
 
 impl Sorting {
@@ -186,36 +208,36 @@ impl Sorting {
     pub fn run(mut self) -> Sorted {
         // Appending locations one by one to tens of thousands of lists would miss the cache every
         // time, and on the thread that collects all partitions. So group them here.
-        let by_key = self.partition.unstage();
-        let mut ends = count_indices(by_key.iter().map(|it| it.1));
-        let mut total = 0;
-        for end in &mut ends {
-            total += core::mem::replace(end, total);
+        let mut counts = Counts::default();
+        self.partition
+            .table
+            .staged_locations()
+            .for_each(|it| counts.add(it));
+        let (mut spans, mut total) = (Vec::with_capacity(counts.0.len()), 0_u32);
+        for count in counts.0 {
+            spans.push((total, total));
+            total += count;
         }
-        let mut locations = alloc::vec![Location::default(); total];
-        for (location, image_index) in by_key {
-            let end = &mut ends[image_index as usize];
-            locations[*end] = location;
-            *end += 1;
-        }
+        let mut locations = alloc::vec![Location::default(); total as usize];
+        // An image could list a storage twice for the same block.
+        let (mut key, mut seen) = (0, Vec::new());
+        self.partition.unstage(|location, image_index| {
+            if core::mem::replace(&mut key, location.key) != key {
+                seen.clear();
+            }
+            if seen.iter().all(|it: &u32| *it != image_index) {
+                seen.push(image_index);
+                let (_, end) = &mut spans[image_index as usize];
+                locations[*end as usize] = location;
+                *end += 1;
+            }
+        });
         Sorted {
             partition: self.partition,
             locations,
-            ends,
+            spans,
         }
     }
-}
-
-/// Returns how often each image index occurs, up to the highest one.
-fn count_indices(indices: impl Iterator<Item = u32>) -> Vec<usize> {
-    let mut counts = Vec::new();
-    indices.map(|it| it as usize).for_each(|at| {
-        if counts.len() <= at {
-            counts.resize(at + 1, 0);
-        }
-        counts[at] += 1;
-    });
-    counts
 }
 
 impl BlockMap {
@@ -256,6 +278,10 @@ impl BlockMap {
 
     /// See [`crate::BlockManager::stage`].
     pub(crate) fn stage(&mut self, staged: Staged) {
+        self.add_lists(staged.locations.0.len());
+        for (list, count) in self.remembered.iter_mut().zip(staged.locations.0) {
+            list.staged += count as usize;
+        }
         for (partition, part) in self.partitions.iter_mut().zip(staged.parts) {
             if part.piece.entries.is_empty() && part.piece.overflow.is_empty() {
                 continue;
@@ -273,7 +299,10 @@ impl BlockMap {
         if !core::mem::take(&mut self.is_staged) {
             return Vec::new();
         }
-        self.reserve_remembered();
+        // Size the lists exactly, because they add to the peak of the NameNode's memory use.
+        for list in &mut self.remembered {
+            list.keys.reserve_exact(core::mem::take(&mut list.staged));
+        }
         let key = DigestKey::new(status.info());
         let staged = self.partitions.iter_mut().enumerate();
         let sorting: Vec<Sorting> = staged
@@ -303,29 +332,25 @@ impl BlockMap {
             // The lists must not change once reports may have referred to their positions.
             return;
         }
-        let mut start = 0;
-        for (list, end) in self.remembered.iter_mut().zip(sorted.ends) {
-            list.keys.extend_from_slice(&sorted.locations[start..end]);
-            start = end;
-        }
-        if self.partitions_out == 0 {
-            // This is cheap, because the partitions usually return in order.
-            for list in &mut self.remembered {
-                list.keys.sort_by_key(|it| it.key);
-                list.keys.dedup_by_key(|it| it.key);
+        self.add_lists(sorted.spans.len());
+        // The partitions usually return in order, so the lists need not even be read.
+        let is_in_order = index >= self.remembered_end;
+        self.remembered_end = self.remembered_end.max(index + 1);
+        for (list, (start, end)) in self.remembered.iter_mut().zip(sorted.spans) {
+            let new = &sorted.locations[start as usize..end as usize];
+            if is_in_order {
+                list.keys.extend_from_slice(new);
+            } else if !new.is_empty() {
+                let positions = list.positions(partition_keys(index));
+                list.keys.splice(positions, new.iter().copied());
             }
         }
     }
 
-    /// Sizes the lists exactly, because they add to the peak of the NameNode's memory use.
-    fn reserve_remembered(&mut self) {
-        let tables = self.partitions.iter().map(|it| &it.table);
-        let counts = count_indices(tables.flat_map(|it| it.staged_locations()));
-        let lists = counts.len().max(self.remembered.len());
-        self.remembered.resize_with(lists, Default::default);
-        for (list, count) in self.remembered.iter_mut().zip(counts) {
-            list.keys.reserve_exact(count);
-        }
+    /// Makes sure that the first `count` image indices have a list.
+    fn add_lists(&mut self, count: usize) {
+        let count = count.max(self.remembered.len());
+        self.remembered.resize_with(count, Default::default);
     }
 
     /// Sorts any blocks that are still staged. Call this before changing the map.

@@ -206,15 +206,13 @@ impl Partition {
         }
     }
 
-    /// Sorts the blocks staged from the image into the table, and returns their locations.
-    pub(super) fn unstage(&mut self) -> Vec<(Location, u32)> {
-        let mut locations = Vec::new();
-        for duplicate in self.table.unstage(&mut locations) {
+    /// See [`BlockTable::unstage`].
+    pub(super) fn unstage(&mut self, remember: impl FnMut(Location, u32)) {
+        for duplicate in self.table.unstage(remember) {
             let needed = usize::from(duplicate.replication);
             self.counters
                 .subtract(Counters::of(&duplicate, 0, (0, needed), 1));
         }
-        locations
     }
 
     /// Adds a newly allocated block.

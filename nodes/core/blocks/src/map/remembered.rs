@@ -36,8 +36,10 @@ pub(super) struct Location {
 /// The remembered locations of one storage.
 #[derive(Debug, Default)]
 pub(super) struct Remembered {
-    /// The blocks, which are sorted by key once loading has finished.
+    /// The blocks, sorted by key.
     pub(super) keys: Vec<Location>,
+    /// The number of staged locations that `keys` has no capacity for yet.
+    pub(super) staged: usize,
     /// One bit for each key that has been confirmed or replaced. Empty until there is one.
     dropped: Vec<u64>,
     dropped_count: usize,
@@ -52,7 +54,7 @@ impl Remembered {
         self.keys.capacity() * size_of::<Location>() + self.dropped.capacity() * size_of::<u64>()
     }
 
-    fn positions(&self, (first, last): (u64, u64)) -> Range<usize> {
+    pub(super) fn positions(&self, (first, last): (u64, u64)) -> Range<usize> {
         self.keys.partition_point(|it| it.key < first)
             ..self.keys.partition_point(|it| it.key <= last)
     }

@@ -113,9 +113,9 @@ impl BlockTable {
         self.staged.iter().flat_map(Piece::image_indices)
     }
 
-    /// Sorts the staged entries into the table and moves the replica locations loaded from the
-    /// image to `locations`, by key. Returns the entries that were dropped as duplicates.
-    pub(super) fn unstage(&mut self, locations: &mut Vec<(Location, u32)>) -> Vec<Entry> {
+    /// Sorts the staged entries into the table, and passes the replica locations loaded from the
+    /// image to `remember`, by key. Returns the entries that were dropped as duplicates.
+    pub(super) fn unstage(&mut self, mut remember: impl FnMut(Location, u32)) -> Vec<Entry> {
         let staged = core::mem::take(&mut self.staged);
         let mut duplicates = Vec::new();
         if self.len > 0 {
@@ -140,54 +140,45 @@ impl BlockTable {
             self.bits += 1;
         }
         self.unsplit = 1 << self.bits;
-        // Keys are evenly distributed, so a counting sort on six more bits leaves little to do.
-        let shift = 64 - self.bits - 6;
-        let cell_of = |entry: &Entry| (entry.key << 8 >> shift) as usize;
-        let entries = || staged.iter().flat_map(|piece| &piece.entries);
-        let mut ends = alloc::vec![0_u32; 64 << self.bits];
-        entries().for_each(|entry| ends[cell_of(entry)] += 1);
-        let mut total = 0;
-        for end in &mut ends {
-            total += core::mem::replace(end, total);
-        }
-        let mut order: Vec<Option<&Entry>> = alloc::vec![None; len];
-        for entry in entries() {
-            let end = &mut ends[cell_of(entry)];
-            order[*end as usize] = Some(entry);
-            *end += 1;
-        }
-        let mut overflow: Vec<_> = staged
-            .iter()
-            .flat_map(|piece| &piece.overflow)
-            .copied()
-            .collect();
-        overflow.sort_unstable();
-        locations.reserve(INLINE * len + overflow.len());
-        let mut overflow = overflow.into_iter().peekable();
-        self.buckets = Vec::with_capacity(1 << self.bits);
-        let mut start = 0;
-        for end in ends.chunks(64).map(|it| it[63] as usize) {
-            let mut entries: Vec<Entry> = Vec::with_capacity(end - start + BUCKET_STEP / 2);
-            for &entry in order[start..end].iter().flatten() {
-                match entries.iter().rposition(|it| it.key <= entry.key) {
-                    Some(at) if entries[at].key == entry.key => duplicates.push(entry.clone()),
-                    before => entries.insert(before.map_or(0, |at| at + 1), entry.clone()),
-                }
+        let mut sizes = alloc::vec![0_usize; 1 << self.bits];
+        for piece in &staged {
+            for entry in &piece.entries {
+                sizes[self.bucket_of(entry.key).0] += 1;
             }
+        }
+        // A large partition does not fit in the processor's cache, but the ends of its buckets do.
+        let with_room = |size: usize| Vec::with_capacity(size + BUCKET_STEP / 2);
+        let mut buckets: Vec<Vec<Entry>> = sizes.into_iter().map(with_room).collect();
+        let mut overflow = Vec::new();
+        for piece in staged {
+            for entry in piece.entries {
+                buckets[self.bucket_of(entry.key).0].push(entry);
+            }
+            overflow.extend(piece.overflow);
+        }
+        overflow.sort_unstable();
+        let (mut overflow, mut scratch) = (overflow.as_slice(), Vec::new());
+        self.buckets = Vec::with_capacity(buckets.len());
+        for mut entries in buckets {
+            sort_bucket(&mut entries, self.bits, &mut scratch);
+            entries.dedup_by(|later, first| {
+                if later.key == first.key {
+                    duplicates.push(later.clone());
+                }
+                later.key == first.key
+            });
             for (at, entry) in entries.iter_mut().enumerate() {
                 let hint = at as u8;
-                while let Some((key, image_index)) = overflow.next_if(|it| it.0 <= entry.key) {
-                    locations.push((Location { key, hint }, image_index));
+                while let Some((&(key, image_index), rest)) = overflow.split_first()
+                    && key <= entry.key
+                {
+                    remember(Location { key, hint }, image_index);
+                    overflow = rest;
                 }
-                locations.extend(entry.image_indices().map(|it| {
-                    (
-                        Location {
-                            key: entry.key,
-                            hint,
-                        },
-                        it,
-                    )
-                }));
+                let key = entry.key;
+                for image_index in entry.image_indices() {
+                    remember(Location { key, hint }, image_index);
+                }
                 entry.clear_image_indices();
                 // The block has no replicas yet.
                 entry.toggle_flag();
@@ -197,10 +188,11 @@ impl BlockTable {
                 flagged: entries.len(),
                 entries,
             });
-            start = end;
         }
         self.flagged = self.len;
-        locations.extend(overflow.map(|(key, it)| (Location { key, hint: 0 }, it)));
+        for &(key, image_index) in overflow {
+            remember(Location { key, hint: 0 }, image_index);
+        }
         duplicates
     }
 
@@ -530,6 +522,31 @@ impl BlockTable {
             .flat_map(|it| &it.entries)
             .inspect(|_| self.visit())
             .filter(move |entry| entry.key > key)
+    }
+}
+
+/// Sorts a bucket that `bits` bits select. Entries with equal keys stay in order.
+fn sort_bucket(entries: &mut [Entry], bits: u32, scratch: &mut Vec<Entry>) {
+    // Keys are evenly distributed, so a counting sort on seven more bits leaves little to do.
+    let cell_of = |entry: &Entry| (entry.key << 8 << bits >> 57) as usize;
+    scratch.clear();
+    scratch.extend_from_slice(entries);
+    let mut starts = [0_u32; 128];
+    scratch.iter().for_each(|entry| starts[cell_of(entry)] += 1);
+    let mut total = 0;
+    for start in &mut starts {
+        total += core::mem::replace(start, total);
+    }
+    for entry in scratch.iter() {
+        let start = &mut starts[cell_of(entry)];
+        entries[*start as usize] = entry.clone();
+        *start += 1;
+    }
+    for mut at in 1..entries.len() {
+        while at > 0 && entries[at - 1].key > entries[at].key {
+            entries.swap(at - 1, at);
+            at -= 1;
+        }
     }
 }
 

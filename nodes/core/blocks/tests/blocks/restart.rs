@@ -135,6 +135,26 @@ fn blocks_with_many_replicas_are_remembered() {
     assert!(w.m.digests_are_consistent());
 }
 
+#[test]
+fn repeated_locations_count_once_and_partitions_may_return_in_any_order() {
+    let (mut w, mut disk) = (World::new(config(), &[RACK]), Disk::new());
+    w.m.remember_storages(vec![(w.dns[0].uuid, w.dns[0].storages[0])]);
+    for id in 1..=1_000 {
+        let new = block(id, 1_000, 5);
+        w.m.load_remembered(new, InodeId(7), 1, false, &[0; 5]);
+        disk.insert(id, (new, ReplicaState::Finalized));
+    }
+    for sorting in w.m.take_sorting().into_iter().rev() {
+        w.m.handle_sorted(sorting.run());
+    }
+    assert_eq!(w.m.unconfirmed(), 1_000);
+    w.next_block = 1_001;
+    w.start_as_standby();
+    w.register(0);
+    assert_eq!(digest(&mut w, 0, &disk).rounds, ["Root"]);
+    assert!(w.m.digests_are_consistent());
+}
+
 /// Only the leaves that changed while the NameNode was down are transferred. The NameNode confirms
 /// the rest as it descends the digest tree.
 #[test]

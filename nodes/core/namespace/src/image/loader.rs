@@ -20,9 +20,15 @@ use hadal_types::{
     BlockId, DatanodeUuid, FormatRange, FormatVersion, GenerationStamp, InodeId, StorageUuid, TxId,
 };
 
-/// Approximate number of location bytes per work item.
+/// Minimum number of location bytes per work item.
 const RANGE_BYTES: usize = 128 << 10;
+/// Minimum number of inode chunks per work item, if the image has no locations.
 const RANGE_CHUNKS: usize = 4;
+/// The approximate number of work items that stage a large image's blocks. Each allocates a buffer
+/// per partition, and the memory of small buffers is hard to reuse until all have been sorted.
+const RANGES: usize = 64;
+/// The typical size of one block's locations.
+const LOCATION_BYTES: usize = 8;
 
 /// A namespace decoded from an image, ready for [`Loaded::install`].
 pub struct Loaded {
@@ -392,7 +398,8 @@ impl ImageLoader {
         }
         let first = locations::first_file(&chunk)?;
         let mut work = None;
-        if self.pending_bytes >= RANGE_BYTES {
+        let share = self.tree.counts.blocks as usize / RANGES * LOCATION_BYTES;
+        if self.pending_bytes >= share.max(RANGE_BYTES) {
             if first <= self.next_file {
                 return Err(ImageError::Malformed {
                     section: Section::Locations,
@@ -414,7 +421,12 @@ impl ImageLoader {
             let blocks = self.chunk_starts.get(index).map(|(_, blocks)| *blocks);
             blocks.unwrap_or(self.tree.counts.blocks)
         };
-        let estimated_blocks = blocks_before(to).saturating_sub(blocks_before(from));
+        // Include the whole chunk that `from` is in, because a buffer that is too small doubles.
+        let after = self
+            .chunk_starts
+            .partition_point(|(first, _)| *first <= from);
+        let skipped = self.chunk_starts[..after].last().map_or(0, |it| it.1);
+        let estimated_blocks = blocks_before(to).saturating_sub(skipped);
         self.pending_bytes = 0;
         let range = FileRange {
             tree: self.tree.clone(),
@@ -446,7 +458,7 @@ impl ImageLoader {
             let chunk_starts = self.chunk_starts.iter().map(|(first, _)| *first);
             let chunk_starts: Vec<u64> = chunk_starts
                 .filter(|first| *first > self.next_file)
-                .step_by(RANGE_CHUNKS)
+                .step_by(RANGE_CHUNKS.max(self.chunk_starts.len() / RANGES))
                 .collect();
             work.extend(
                 chunk_starts
