@@ -255,7 +255,12 @@ impl Tree {
         loop {
             let (directory, sum, children) = &mut current;
             let (id, usage) = match children.next().map(|id| (id, self.expect_inode(id))) {
-                Some((id, inode)) if !inode.is_dir() => (id, self.usage_of(id, inode)),
+                Some((id, inode)) if !inode.is_dir() => {
+                    if self.add_plain_file(sum, id, inode) {
+                        continue;
+                    }
+                    (id, self.usage_of(id, inode))
+                }
                 Some((id, _)) => {
                     let Some(contents) = known(id) else {
                         ancestors.push(core::mem::replace(&mut current, enter(id)));
@@ -275,6 +280,38 @@ impl Tree {
             };
             current.1 = current.1 + self.share_of_parent(id, usage);
         }
+    }
+
+    /// Adds a closed file that has no policy, past or group to `sum`. Returns `false` for any other
+    /// inode. Nearly all files are plain, and they affect only a few of the fields.
+    #[inline(always)]
+    fn add_plain_file(&self, sum: &mut Usage, id: InodeId, inode: InodeRef<'_>) -> bool {
+        let Some(file) = inode.file() else {
+            return false;
+        };
+        let extras = inode.extras();
+        if file.is_open
+            || extras.storage_policy.is_some()
+            || extras.ec_policy().is_some()
+            || self.snapshots.past(id).is_some()
+            || self.groups.has_converted(id)
+        {
+            return false;
+        }
+        let (before, length) = (*sum, file.blocks.length());
+        let space = Amount::replicas(length, file.replication);
+        let add = |total: &mut u64, amount: u64| *total = total.wrapping_add(amount);
+        add(&mut sum.live.files, 1);
+        add(&mut sum.live.length, length);
+        add(&mut sum.live.first_replicas, space.first_replicas);
+        add(&mut sum.live.other_replicas, space.other_replicas);
+        add(&mut sum.small_files, (length < SMALL_FILE_BYTES).into());
+        add(&mut sum.weight, 1 + file.blocks.len() as u64);
+        debug_assert_eq!(
+            *sum - before,
+            self.share_of_parent(id, self.usage_of(id, inode))
+        );
+        true
     }
 
     /// Records a change to a directory's contents.
