@@ -65,6 +65,7 @@ pub(crate) enum BlockList {
 
 impl BlockList {
     /// Appends a block.
+    #[inline(always)]
     pub(crate) fn push(&mut self, block: Block) {
         match self {
             Self::Empty => *self = Self::One(block),

@@ -102,6 +102,7 @@ impl<'a> LocationCursor<'a> {
 
     /// Replaces the contents of `storage_indices` with the storage indices of the file's next
     /// block.
+    #[inline(always)]
     pub(crate) fn next_block(&mut self, storage_indices: &mut Vec<u32>) -> Result<(), ImageError> {
         let count = self.input.number()?;
         if count > LOCATIONS_MAX {
@@ -119,6 +120,7 @@ impl<'a> LocationCursor<'a> {
     }
 
     /// Advances to the next file.
+    #[inline(always)]
     pub(crate) fn advance(&mut self) -> Result<(), ImageError> {
         while self.input.is_empty() {
             let Some(chunk) = self.chunks.next() else {

@@ -204,6 +204,24 @@ const fn gather(word: u64) -> u64 {
     (word & 0x0fff_ffff) | (word & 0x0fff_ffff_0000_0000) >> 4
 }
 
+/// Decodes any varint, and returns it with its length. As a method, this would keep the
+/// [`Reader`] out of registers.
+#[cold]
+#[inline(never)]
+fn long_number(bytes: &[u8]) -> Option<(u64, usize)> {
+    let mut value = 0u64;
+    for (index, byte) in bytes.iter().enumerate().take(10) {
+        value |= u64::from(byte & 0x7f) << (7 * index);
+        if index == 9 && *byte > 1 {
+            return None;
+        }
+        if byte & 0x80 == 0 {
+            return Some((value, index + 1));
+        }
+    }
+    None
+}
+
 /// Reads the records of one chunk.
 pub(crate) struct Reader<'a> {
     section: Section,
@@ -229,6 +247,7 @@ impl<'a> Reader<'a> {
         }
     }
 
+    #[inline(always)]
     fn take(&mut self, length: usize) -> Result<&'a [u8], ImageError> {
         let (taken, remaining) = self
             .bytes
@@ -244,6 +263,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a varint.
+    #[inline(always)]
     pub(crate) fn number(&mut self) -> Result<u64, ImageError> {
         // Fast paths: most varints are one byte long, and most longer ones can be decoded from a
         // single eight-byte load.
@@ -263,25 +283,13 @@ impl<'a> Reader<'a> {
             }
             _ => {}
         }
-        self.long_number()
-    }
-
-    fn long_number(&mut self) -> Result<u64, ImageError> {
-        let mut value = 0u64;
-        for (index, byte) in self.bytes.iter().enumerate().take(10) {
-            value |= u64::from(byte & 0x7f) << (7 * index);
-            if index == 9 && *byte > 1 {
-                return Err(self.malformed("number"));
-            }
-            if byte & 0x80 == 0 {
-                self.bytes = &self.bytes[index + 1..];
-                return Ok(value);
-            }
-        }
-        Err(self.malformed("number"))
+        let (value, length) = long_number(self.bytes).ok_or_else(|| self.malformed("number"))?;
+        self.bytes = &self.bytes[length..];
+        Ok(value)
     }
 
     /// Reads a varint that must be less than 2^48.
+    #[inline(always)]
     pub(crate) fn number48(&mut self) -> Result<u64, ImageError> {
         let value = self.number()?;
         if value > U48::MAX {
@@ -290,11 +298,13 @@ impl<'a> Reader<'a> {
         Ok(value)
     }
 
+    #[inline(always)]
     fn number16(&mut self) -> Result<u16, ImageError> {
         u16::try_from(self.number()?).map_err(|_| self.malformed("16-bit number"))
     }
 
     /// Reads a number encoded as a zigzag delta from `from`.
+    #[inline(always)]
     pub(crate) fn difference(&mut self, from: u64) -> Result<u64, ImageError> {
         let zigzag = self.number()?;
         let difference = (zigzag >> 1) ^ (zigzag & 1).wrapping_neg();
@@ -314,6 +324,7 @@ impl<'a> Reader<'a> {
         self.text_up_to(NAME_LEN_MAX)
     }
 
+    #[inline(always)]
     fn text_up_to(&mut self, len_max: usize) -> Result<&'a str, ImageError> {
         let length = self.number()?;
         let length = usize::try_from(length)
@@ -324,6 +335,7 @@ impl<'a> Reader<'a> {
         core::str::from_utf8(bytes).map_err(|_| self.malformed("text"))
     }
 
+    #[inline(always)]
     fn block(&mut self) -> Result<Block, ImageError> {
         Ok(Block {
             id: BlockId(self.number()?),
@@ -333,6 +345,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads an inode and its name. The caller has already read the ID.
+    #[inline(always)]
     pub(crate) fn inode(&mut self, owners: usize) -> Result<(Inode, &'a str), ImageError> {
         let kind = self.number()?;
         let parent = self.number48()?;

@@ -18,7 +18,10 @@ const SCAN_BATCH: usize = 32;
 /// Compares two names in directory order. HDFS compares Java's signed bytes, so non-ASCII names
 /// sort first.
 pub fn name_order(a: &[u8], b: &[u8]) -> Ordering {
-    match a.iter().zip(b).find(|(a, b)| a != b) {
+    // Names in one directory tend to share a long prefix.
+    let words = a.as_chunks::<8>().0.iter().zip(b.as_chunks::<8>().0);
+    let same = 8 * words.take_while(|(a, b)| a == b).count();
+    match a[same..].iter().zip(&b[same..]).find(|(a, b)| a != b) {
         Some((a, b)) => a.cast_signed().cmp(&b.cast_signed()),
         None => a.len().cmp(&b.len()),
     }

@@ -166,6 +166,7 @@ impl Record {
 }
 
 impl Common {
+    #[inline(always)]
     fn of(inode: &Inode) -> Self {
         let mut common = Self {
             parent: U48::new(inode.parent),
@@ -517,6 +518,7 @@ impl InodePage {
 
     /// Builds the record for `inode`, and stores the inode's shared attributes and overflow content
     /// in the page.
+    #[inline(always)]
     fn new_record(&mut self, inode: Inode) -> Record {
         let common = self.intern(Common::of(&inode));
         let (kind, content) = match inode.body {
@@ -540,6 +542,7 @@ impl InodePage {
     }
 
     /// Returns the index of these attributes, adding them if they are new.
+    #[inline(always)]
     fn intern(&mut self, common: Common) -> u8 {
         let existing = self.common.iter().rposition(|other| *other == common);
         narrow_index(existing.unwrap_or_else(|| {
@@ -732,6 +735,7 @@ pub(crate) struct PageBuilder {
 
 impl PageBuilder {
     /// Adds the next inode.
+    #[inline(always)]
     pub(crate) fn push(&mut self, slot: u32, inode: Inode, name: &[u8]) {
         let page = &mut self.page;
         assert!(

@@ -96,7 +96,7 @@ impl Charge {
     }
 
     /// Like [`Self::of`], as if the page had only its first `neighbors` inodes besides this one.
-    #[inline]
+    #[inline(always)]
     fn sharing_with(inode: InodeRef<'_>, name_len: usize, neighbors: usize) -> Self {
         let mut high_replication = 0;
         let body = inode.file().map_or(DIRECTORY, |file| {

@@ -253,6 +253,8 @@ impl PolicyWalk {
 pub(crate) struct PolicyCache {
     /// The policy that each directory passes on, or `None` if its files may count as deleted.
     inherited: BTreeMap<u64, Option<StoragePolicy>>,
+    /// The entry that was used last. Consecutive files are usually in the same directory.
+    latest: Option<(u64, Option<StoragePolicy>)>,
 }
 
 impl PolicyCache {
@@ -262,7 +264,7 @@ impl PolicyCache {
         id: InodeId,
         inode: InodeRef<'_>,
     ) -> Option<StoragePolicy> {
-        let inherited = *self.inherited.entry(inode.parent()).or_insert_with(|| {
+        let look_up = || {
             let parent = InodeId(inode.parent());
             // The loader has not checked yet that every parent exists.
             let mut last = None;
@@ -274,7 +276,12 @@ impl PolicyCache {
                 last = Some(id);
             }
             (last == Some(InodeId::ROOT)).then(|| tree.storage_policy(parent).unwrap_or_default())
-        });
+        };
+        let inherited = match self.latest {
+            Some((parent, policy)) if parent == inode.parent() => policy,
+            _ => *self.inherited.entry(inode.parent()).or_insert_with(look_up),
+        };
+        self.latest = Some((inode.parent(), inherited));
         match inherited {
             Some(policy) if !tree.snapshots.has_fixed_charge(id) => {
                 let policy = inode.extras().storage_policy.or(Some(policy));

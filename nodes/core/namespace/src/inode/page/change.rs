@@ -127,6 +127,7 @@ impl<'a> InodeMut<'a> {
 
 impl InodePage {
     /// Returns the kind and content for a file that has exactly one block.
+    #[inline(always)]
     pub(super) fn store_only_block(&mut self, block: Block) -> (Kind, PackedBlock) {
         if PackedBlock::fits(block) {
             return (Kind::File, PackedBlock::new(block));
