@@ -75,10 +75,12 @@ pub(crate) enum Kind {
     },
 }
 
-/// A group changes only through [`Groups::update`], which keeps the counters correct.
+/// A group changes only through [`Groups`], which keeps the counters correct.
 #[derive(Debug)]
 pub(crate) struct Group {
     pub(crate) layout: BlockGroup,
+    /// Caches [`BlockGroup::needed`], which takes a division per member.
+    needed: u8,
     pub(crate) kind: Kind,
     /// The nonempty members that have a live replica. Data blocks that are replicated do not report
     /// their changes, so this is accurate only if [`Self::relies_on_parity`].
@@ -100,6 +102,7 @@ pub(crate) struct Group {
 impl Group {
     fn new(layout: BlockGroup, kind: Kind) -> Self {
         Self {
+            needed: layout.needed() as u8,
             layout,
             kind,
             live: Indices::default(),
@@ -111,6 +114,12 @@ impl Group {
             is_flagged: true,
             recorded: None,
         }
+    }
+
+    /// Returns how many members are needed to decode the rest.
+    pub(crate) fn needed(&self) -> usize {
+        debug_assert_eq!(usize::from(self.needed), self.layout.needed());
+        self.needed.into()
     }
 
     pub(crate) fn is_complete(&self) -> bool {
@@ -159,7 +168,7 @@ impl Group {
 
     /// Returns whether enough members are live to read or decode all data that a file needs.
     pub(crate) fn is_safe(&self) -> bool {
-        self.live.len() >= self.layout.needed()
+        self.live.len() >= self.needed()
             || (!self.layout.is_striped() && self.owned().is_within(self.live))
     }
 
@@ -193,7 +202,7 @@ impl Group {
 
     /// Returns the group's condition if only the `available` members can be read.
     pub(crate) fn health(&self, available: Indices) -> GroupHealth {
-        let needed = self.layout.needed();
+        let needed = self.needed();
         let mut data = self.layout.members().take(needed);
         let lacks_unknown_data =
             data.any(|(index, _)| !available.contains(index) && self.fingerprint(index).is_none());
@@ -209,6 +218,27 @@ impl Group {
 
     fn is_missing(&self) -> bool {
         self.relies_on_parity() && (self.contradicting.is_some() || !self.is_safe())
+    }
+
+    /// The part of [`Groups::count`] that depends on which members are live.
+    fn count_live(&self, totals: &mut Counters, stats: &mut GroupStats, sign: i64) {
+        if !self.relies_on_parity() {
+            return;
+        }
+        let members = self.needed() + usize::from(self.layout.policy.parity());
+        debug_assert_eq!(members, self.layout.members().count());
+        let (is_missing, is_degraded) = (self.is_missing(), self.live.len() < members);
+        let is_safe = self.is_safe() && !(is_degraded && Planted::AwaitEveryMember.is_on());
+        for (counter, applies) in [
+            (&mut totals.safe, is_safe),
+            (&mut totals.under, is_degraded),
+            (&mut totals.missing, is_missing),
+            (&mut stats.low_redundancy, is_degraded),
+            (&mut stats.endangered, self.live.len() == self.needed()),
+            (&mut stats.missing, is_missing),
+        ] {
+            *counter = counter.strict_add_signed(sign * i64::from(applies));
+        }
     }
 }
 
@@ -277,23 +307,12 @@ impl Groups {
             return;
         };
         let (layout, stats, counts) = (&group.layout, &mut self.stats, group.relies_on_parity());
-        let is_missing = group.is_missing();
-        let is_degraded = counts && group.live.len() < layout.members().count();
-        let is_safe = group.is_safe() && !(is_degraded && Planted::AwaitEveryMember.is_on());
+        group.count_live(&mut self.totals, stats, sign);
         for (counter, applies) in [
             (&mut self.totals.complete, counts),
-            (&mut self.totals.safe, counts && is_safe),
-            (&mut self.totals.under, is_degraded),
-            (&mut self.totals.missing, is_missing),
             (&mut stats.striped, layout.is_striped()),
             (&mut stats.converted, !layout.is_striped()),
             (&mut stats.converting, group.is_converting()),
-            (&mut stats.low_redundancy, is_degraded),
-            (
-                &mut stats.endangered,
-                counts && group.live.len() == layout.needed(),
-            ),
-            (&mut stats.missing, is_missing),
             (&mut stats.corrupt, group.has_corrupt),
             (&mut stats.badly_distributed, group.is_badly_distributed),
             (&mut self.spreading, group.is_spreading),
@@ -327,11 +346,28 @@ impl Groups {
         self.count(id, -1);
         if let Some(group) = self.table.get_mut(&id) {
             change(group);
+            group.needed = group.layout.needed() as u8;
             if !core::mem::replace(&mut group.is_flagged, true) {
                 self.flagged.insert(id);
             }
         }
         self.count(id, 1);
+    }
+
+    /// Records whether a member is live. A restart does this for every member, so it is much
+    /// cheaper than [`Self::update`].
+    pub(crate) fn set_live(&mut self, id: BlockId, index: u8, is_live: bool) {
+        let group = self.table.get_mut(&id).expect("the member has a group");
+        group.count_live(&mut self.totals, &mut self.stats, -1);
+        group.live.set(index, is_live);
+        // A standby does no reviews, so it would otherwise never notice.
+        group
+            .contradicting
+            .take_if(|tried| is_live && !tried.contains(index));
+        group.count_live(&mut self.totals, &mut self.stats, 1);
+        if !core::mem::replace(&mut group.is_flagged, true) {
+            self.flagged.insert(id);
+        }
     }
 
     pub(crate) fn set_flag(&mut self, id: BlockId, is_flagged: bool) {

@@ -201,19 +201,13 @@ impl Editor<'_> {
                 entry.matches(&member) && self.map.partition_of(block).live(entry) > 0
             });
         if is_live != group.live.contains(index) {
-            self.groups.update(id, |group| {
-                group.live.set(index, is_live);
-                // A standby does no reviews, so it would otherwise never notice.
-                group
-                    .contradicting
-                    .take_if(|tried| is_live && !tried.contains(index));
-            });
+            self.groups.set_live(id, index, is_live);
         }
         let group = self.groups.group(id);
         // Replicas are live only once the group has been committed.
         if is_live
             && group.layout.is_striped()
-            && group.live.len() >= group.layout.needed()
+            && group.live.len() >= group.needed()
             && !self.map.partition_of(id).is_recovering(mix(id))
         {
             self.complete_group(id);
@@ -247,7 +241,7 @@ impl Editor<'_> {
     fn is_in_order(&self, group: &Group) -> bool {
         let (layout, nodes) = (&group.layout, &*self.nodes);
         let parity = usize::from(layout.policy.parity());
-        if group.live.len() < layout.needed() + parity
+        if group.live.len() < group.needed() + parity
             || !group.relies_on_parity()
             || group.is_converting()
             || !group.is_verified()
