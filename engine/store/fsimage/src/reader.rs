@@ -11,6 +11,9 @@ use xxhash_rust::xxh3::Xxh3;
 
 /// Bytes per read.
 const READ_LEN: usize = 1 << 20;
+/// Direct I/O has no readahead. With its header, one chunk already takes a buffer of [`READ_LEN`]
+/// bytes, which holds this many.
+const CHUNKS_PER_READ: usize = READ_LEN / (CHUNK_HEAD_LEN + CHUNK_LEN + ALIGN);
 /// Bytes per read on a shard that is also serving requests. Reads are kept small because hashing
 /// the data blocks the shard's other tasks.
 const SMALL_READ_LEN: usize = 256 << 10;
@@ -257,6 +260,8 @@ pub struct SectionReader<'a, D: Disk> {
     offset: u64,
     remaining: u64,
     ordinal: u32,
+    /// The unverified bytes from `offset` on that have been read already.
+    ahead: Bytes,
 }
 
 impl<'a, D: Disk> SectionReader<'a, D> {
@@ -267,6 +272,7 @@ impl<'a, D: Disk> SectionReader<'a, D> {
             offset: info.offset,
             remaining: info.length,
             ordinal: 0,
+            ahead: Bytes::new(),
         }
     }
 
@@ -293,16 +299,22 @@ impl<'a, D: Disk> SectionReader<'a, D> {
         if length == 0 {
             return Ok(None);
         }
-        let chunk = self
-            .image
-            .read_raw(self.offset, CHUNK_HEAD_LEN + length)
-            .await?;
+        if self.ahead.is_empty() {
+            let content = self.remaining.min((CHUNKS_PER_READ * CHUNK_LEN) as u64) as usize;
+            let heads = content.div_ceil(CHUNK_LEN) * CHUNK_HEAD_LEN;
+            self.ahead = self.image.read_raw(self.offset, heads + content).await?;
+        }
+        let read = core::mem::take(&mut self.ahead);
+        let chunk = read.slice(..read.len().min(CHUNK_HEAD_LEN + length));
         let is_complete = chunk.len() == CHUNK_HEAD_LEN + length;
         let is_valid = is_complete
             && chunk[..CHUNK_HEAD_LEN]
                 == chunk_head(self.info.id, self.ordinal, &chunk[CHUNK_HEAD_LEN..]);
         if !is_valid {
             return Err(self.image.damaged("chunk", self.offset));
+        }
+        if chunk.len() < read.len() {
+            self.ahead = read.slice(chunk.len()..);
         }
         self.offset += chunk.len() as u64;
         self.remaining -= length as u64;
