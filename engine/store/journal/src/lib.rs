@@ -19,7 +19,7 @@
 //!
 //! A segment consists of one header block ([`SegmentHeader`]), followed by back-to-back records
 //! ([`frame`]) and then zeros to the end of the file. Each record is at the same offset on every
-//! node. The file is filled with zeros in advance, so that a durable append does not change any
+//! node. The file is filled with zeros in advance, so that a small append does not change any
 //! file system metadata. The file grows in fixed steps, so a length that does not match a step
 //! means that the file was truncated.
 //!

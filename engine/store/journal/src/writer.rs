@@ -16,12 +16,14 @@ use std::rc::Rc;
 const GROUP_BYTES_MAX: usize = (1 << 20) - ALIGN;
 /// The maximum number of bytes that may be queued for writing. Further appends are rejected.
 pub const QUEUE_BYTES_MAX: usize = 64 << 20;
-/// The minimum and maximum number of zero bytes that one group commit writes ahead of the records.
+/// The number of zero bytes that one group commit writes ahead of the records.
 /// The first write to a block changes file system metadata, and every durable append to the file
 /// has to wait for that metadata to be committed. Zeros are therefore written infrequently and in
 /// large runs.
-const ZEROS_MIN: u64 = 256 << 10;
-const ZEROS_MAX: u64 = 1 << 20;
+const ZEROS_LEN: u64 = 256 << 10;
+/// A group of this size writes no zeros. They would double the bytes written, and a run of them
+/// would last for only two such groups.
+const LARGE_GROUP_BYTES: u64 = ZEROS_LEN / 2;
 const BLOCK: u64 = ALIGN as u64;
 
 /// The segment that is open for appending.
@@ -250,8 +252,8 @@ impl<D: Disk> Journal<D> {
     }
 
     /// Writes a group as whole blocks: the existing bytes of the first block, then the new records,
-    /// then zero padding. Concurrently writes zeros further ahead, so that later appends do not
-    /// have to allocate blocks.
+    /// then zero padding. A small group also writes zeros further ahead, so that later appends do
+    /// not have to allocate blocks.
     async fn write(&self, group: &Group<D>, end: u64) -> Result<(u64, u64, Vec<u8>), DiskError> {
         let Group {
             ref batches,
@@ -298,16 +300,14 @@ impl<D: Disk> Journal<D> {
         };
         let from = zeroed.max(blocks_end);
         let runway = self.options.zero_ahead_bytes;
-        let desired_zeros = if from - blocks_end > runway / 2 {
+        let desired_zeros = if bytes as u64 >= LARGE_GROUP_BYTES || from - blocks_end > runway / 2 {
             0
         } else {
-            (2 * bytes as u64)
-                .clamp(ZEROS_MIN, ZEROS_MAX)
-                .next_multiple_of(BLOCK)
+            ZEROS_LEN
         };
         let ahead = blocks_end.saturating_add(runway).min(length);
         let zeros = usize::try_from(desired_zeros.min(ahead.saturating_sub(from)))
-            .expect("the zero run is at most ZEROS_MAX bytes");
+            .expect("the zero run is at most ZEROS_LEN bytes");
         let ahead = async {
             if zeros > 0 {
                 let mut buf = self.disk.buf(zeros).await;

@@ -8,7 +8,7 @@ use hadal_types::{Epoch, TxId};
 use std::path::Path;
 use std::pin::pin;
 use store_journal::{BatchError, EMPTY_DIGEST, End, Journal, JournalError, Start};
-use test_support::{Fault, block_on};
+use test_support::{Fault, Keep, block_on};
 
 #[test]
 fn appended_records_are_readable_after_reopen() {
@@ -104,6 +104,25 @@ fn queued_batches_share_a_write() {
         assert_eq!(tail(&journal).durable, TxId(65));
     });
     assert_eq!(open(&disk).segment(TxId(1)).unwrap().last, Some(TxId(65)));
+}
+
+#[test]
+fn only_small_appends_write_zeros_ahead() {
+    let disk = new_disk();
+    block_on(async {
+        let journal = open_with_records(&disk, 1).await;
+        for (first, last, writes) in [(2, 2_000, 1), (2_001, 2_001, 2)] {
+            let (_, before) = disk.direct_io();
+            append(&journal, 1, first, last).await.unwrap();
+            assert_eq!(disk.direct_io().1 - before, writes);
+            let crashed = open_async(&disk.after_crash(Keep::Sectors(0))).await;
+            let segment = crashed.segment(TxId(1)).unwrap();
+            assert_eq!(
+                (segment.last, segment.end),
+                (Some(TxId(last)), Some(End::Clean))
+            );
+        }
+    });
 }
 
 /// A batch that does not continue the log is rejected with a specific error, and nothing is
