@@ -122,6 +122,16 @@ impl<D: Disk> Journal<D> {
     /// Returns [`JournalError::Poisoned`] or a disk error. In either case, the caller must stop
     /// writing.
     pub async fn sweep(&self) -> Result<(), JournalError> {
+        self.sweep_in_steps(u64::MAX).await
+    }
+
+    /// Like [`Journal::sweep`], but frees a purged file `step_bytes` at a time. While a file system
+    /// frees and discards blocks, durable writes to other files may have to wait.
+    ///
+    /// # Errors
+    /// See [`Journal::sweep`].
+    pub async fn sweep_in_steps(&self, step_bytes: u64) -> Result<(), JournalError> {
+        assert!(step_bytes > 0, "a sweep must make progress");
         if std::mem::replace(&mut self.inner.borrow_mut().leftovers.busy, true) {
             return Ok(());
         }
@@ -130,6 +140,11 @@ impl<D: Disk> Journal<D> {
         loop {
             self.inner.borrow().check_poison()?;
             let leftover = self.next_leftover();
+            if let Some(Leftover::Retired(path, _)) = &leftover
+                && step_bytes < u64::MAX
+            {
+                self.shrink(path, step_bytes).await?;
+            }
             match leftover {
                 Some(Leftover::Oversized(file, length)) => file.truncate(length).await?,
                 Some(Leftover::Retired(path, true)) if !self.inner.borrow().spare => {
@@ -237,6 +252,21 @@ impl<D: Disk> Journal<D> {
             purgeable.push(first);
         }
         purgeable
+    }
+
+    /// Truncates a purged segment's file until at most one step is left.
+    async fn shrink(&self, path: &Path, step_bytes: u64) -> Result<(), DiskError> {
+        let file = self.disk.open(path, OpenOptions::write().direct()).await?;
+        let mut length = file.length().await?;
+        if length > step_bytes {
+            // Otherwise, a crash could leave a truncated file under the segment's name.
+            self.disk.sync_dir(&self.directory).await?;
+        }
+        while length > step_bytes {
+            length -= step_bytes;
+            file.truncate(length).await?;
+        }
+        Ok(())
     }
 
     /// Recycles a purged segment's file as the spare. The temporary name is made durable first,

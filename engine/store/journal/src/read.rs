@@ -48,6 +48,20 @@ impl<D: Disk> Journal<D> {
         up_to: TxId,
         max_bytes: usize,
     ) -> Result<Option<Chunk>, JournalError> {
+        let outcome = self.read_chunk(from, up_to, max_bytes).await;
+        if matches!(outcome, Err(JournalError::Unreadable { .. })) {
+            // A segment that was purged and truncated during the read is not corrupt.
+            self.find_segment(from)?;
+        }
+        outcome
+    }
+
+    async fn read_chunk(
+        &self,
+        from: TxId,
+        up_to: TxId,
+        max_bytes: usize,
+    ) -> Result<Option<Chunk>, JournalError> {
         if up_to < from {
             return Ok(None);
         }

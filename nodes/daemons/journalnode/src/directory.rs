@@ -227,11 +227,11 @@ impl<D: Disk> Directory<D> {
 
     /// Removes purged files, releases unused space, and prepares the file for the next segment.
     /// This is background work that may run concurrently with any [`Directory::perform`]. Returns
-    /// immediately if another sweep is in progress.
+    /// immediately if another sweep is in progress. See [`Journal::sweep_in_steps`].
     ///
     /// # Errors
     /// Returns a description of the failure. No further writes are allowed after an error.
-    pub async fn sweep(&self) -> Result<(), String> {
+    pub async fn sweep(&self, step_bytes: u64) -> Result<(), String> {
         let Some(journal) = self.journal() else {
             return Ok(());
         };
@@ -239,7 +239,10 @@ impl<D: Disk> Directory<D> {
             return Ok(());
         }
         let _sweeping = SweepGuard(self);
-        journal.sweep().await.map_err(error_message)
+        journal
+            .sweep_in_steps(step_bytes)
+            .await
+            .map_err(error_message)
     }
 
     async fn wait_for_sweep(&self) {

@@ -8,6 +8,10 @@ use hadal_qjournal::acceptor::{StoreOp, WriteId};
 use std::pin::pin;
 use std::rc::Rc;
 
+/// How much of a purged segment is freed at a time. Smaller steps delay each append less, but keep
+/// the disk busy for longer.
+const SWEEP_STEP_BYTES: u64 = 2 << 20;
+
 type Appends = FuturesOrdered<LocalBoxFuture<'static, (WriteId, Result<(), String>)>>;
 
 /// Executes the acceptor's writes until the process exits.
@@ -45,7 +49,7 @@ pub(crate) async fn run<E: Env>(node: Rc<Node<E>>) {
 
 /// Performs slow cleanup work that appends do not need to wait for.
 async fn sweep<E: Env>(node: Rc<Node<E>>) {
-    if let Err(reason) = node.directory.sweep().await {
+    if let Err(reason) = node.directory.sweep(SWEEP_STEP_BYTES).await {
         node.disk_failed(&reason);
     }
 }

@@ -208,7 +208,8 @@ impl<E: Env> DirectoryWriter<E> {
                         matches!(op, StoreOp::Finalize { .. } | StoreOp::Purge { .. });
                     let mut outcome = self.directory.perform(op).await;
                     if needs_sweep && outcome.is_ok() {
-                        outcome = self.directory.sweep().await;
+                        // Appends wait for this sweep, so steps would only delay them.
+                        outcome = self.directory.sweep(u64::MAX).await;
                     }
                     let mut acceptor = self.acceptor.borrow_mut();
                     acceptor.handle_stored(write, outcome);
