@@ -12,6 +12,8 @@ const DELAY_MS: u64 = 1;
 const CONCURRENCY_MIN: usize = 8;
 /// Larger batches save little more.
 const CONCURRENCY_MAX: usize = 64;
+/// Splitting never makes a batch smaller than this, because its fixed costs would dominate.
+const SPLIT_EDITS_MIN: usize = 1024;
 
 /// How long to hold back the waiting edits.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -30,6 +32,15 @@ pub struct Batching {
 }
 
 impl Batching {
+    /// Returns how many of the `waiting` edits go into the next batch, if `slots` more batches may
+    /// be sent. A JournalNode writes only whole batches, so a backlog is split to let it write one
+    /// while the next arrives. The last slot takes all that is left.
+    #[must_use]
+    pub fn batch_edits(waiting: usize, slots: usize) -> usize {
+        let batches = slots.min(waiting / SPLIT_EDITS_MIN);
+        waiting.div_ceil(batches.max(1))
+    }
+
     /// Returns `None` if the `waiting` edits should be sent now. `in_flight` edits have been sent
     /// but not committed.
     pub fn hold(&mut self, now: Tick, waiting: usize, in_flight: usize) -> Option<Hold> {
@@ -57,6 +68,20 @@ mod tests {
     use super::*;
 
     const NOW: Tick = Tick(0);
+
+    #[test]
+    fn only_a_backlog_is_split_over_the_free_slots() {
+        for (waiting, slots, edits) in [
+            (1, 4, 1),
+            (2_047, 4, 2_047),
+            (2_048, 4, 1_024),
+            (9_001, 4, 2_251),
+            (9_001, 1, 9_001),
+            (9_001, 0, 9_001),
+        ] {
+            assert_eq!(Batching::batch_edits(waiting, slots), edits);
+        }
+    }
 
     #[test]
     fn few_callers_never_wait() {
