@@ -3,6 +3,7 @@
 use crate::BatchError;
 use bytes::Bytes;
 use hadal_types::{Epoch, TxId};
+use std::ops::Range;
 use store_record::checksum::{crc32c, crc32c_append};
 use xxhash_rust::xxh3::xxh3_128;
 use zerocopy::little_endian::{U32, U64};
@@ -246,20 +247,18 @@ impl Batch {
     /// Panics unless `bytes` consists of one or more whole records.
     #[must_use]
     pub fn verified(bytes: Bytes, first: TxId, before: Digest, last: TxId, after: Digest) -> Self {
-        let mut batch = Self {
+        let mut epochs = heads(&bytes).map(|(head, _)| Epoch(head.epoch.get()));
+        let epoch_low = epochs.next().expect("a batch has at least one record");
+        let epoch_high = epochs.last().unwrap_or(epoch_low);
+        Self {
             bytes,
             first,
             last,
-            epoch_low: Epoch(0),
-            epoch_high: Epoch(0),
+            epoch_low,
+            epoch_high,
             before,
             after,
-        };
-        let mut epochs = batch.records().map(|record| record.epoch);
-        let low = epochs.next().expect("a batch has at least one record");
-        let high = epochs.last().unwrap_or(low);
-        (batch.epoch_low, batch.epoch_high) = (low, high);
-        batch
+        }
     }
 
     /// Frames payloads as records `first`, `first + 1`, ... in a single epoch. Used by the writer.
@@ -343,18 +342,23 @@ impl Batch {
 
     /// Iterates over the records. Their payloads are slices of the batch.
     pub fn records(&self) -> impl Iterator<Item = Record> + '_ {
-        let mut offset = 0;
-        core::iter::from_fn(move || {
-            let head = RecordHead::from_prefix(&self.bytes[offset..])?;
-            let start = offset + RECORD_HEAD_LEN;
-            offset = start + head.payload_length.get() as usize;
-            Some(Record {
-                epoch: Epoch(head.epoch.get()),
-                txid: TxId(head.txid.get()),
-                payload: self.bytes.slice(start..offset),
-            })
+        heads(&self.bytes).map(|(head, payload)| Record {
+            epoch: Epoch(head.epoch.get()),
+            txid: TxId(head.txid.get()),
+            payload: self.bytes.slice(payload),
         })
     }
+}
+
+/// Iterates over the headers of verified records, each with the position of its payload.
+fn heads(bytes: &[u8]) -> impl Iterator<Item = (&RecordHead, Range<usize>)> {
+    let mut offset = 0;
+    core::iter::from_fn(move || {
+        let head = RecordHead::from_prefix(&bytes[offset..])?;
+        let start = offset + RECORD_HEAD_LEN;
+        offset = start + head.payload_length.get() as usize;
+        Some((head, start..offset))
+    })
 }
 
 #[cfg(test)]
