@@ -78,6 +78,7 @@ impl ScratchJournal {
                 parent: location.map_or(&settings.dir, |it| &it.dir).clone(),
                 member: member.clone(),
                 members: members.clone(),
+                mtu: settings.datagram_bytes().unwrap_or(0),
                 ca: ca.certificate_pem().into(),
                 certificate: issued.certificate_pem,
                 key: issued.key_pem,

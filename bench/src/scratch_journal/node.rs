@@ -33,6 +33,8 @@ pub(super) struct Setup {
     pub(super) parent: PathBuf,
     pub(super) member: Member,
     pub(super) members: Vec<Member>,
+    /// `cluster.mtu`, so that both directions use the same datagram size.
+    pub(super) mtu: u16,
     pub(super) ca: String,
     pub(super) certificate: String,
     pub(super) key: String,
@@ -57,6 +59,7 @@ impl LocalNode {
         let reaper = Reaper::start(root, Some(root))?;
 
         let mut config = Config::default();
+        config.cluster.mtu = setup.mtu;
         config.cluster.journalnodes = setup.members;
         config.journalnode.dir = root.join("journal");
         config.tls.dir = root.into();
