@@ -261,7 +261,9 @@ fn edits_network_limit(
 }
 
 fn reports_network_limit(replicas: usize, settings: &Settings) -> Result<Vec<Row>> {
-    let ends = Ends::on_loopback(settings.datagram_bytes().unwrap_or(0))?;
+    let mut ends = Ends::on_loopback(settings.datagram_bytes().unwrap_or(0))?;
+    // A DataNode's connection to a NameNode does not use them.
+    ends.options.large_packets = false;
     with_pair(ends, |conn| async move {
         let (conns, mut rows) = ([conn], Vec::new());
         for senders in CONCURRENCY {

@@ -82,7 +82,10 @@ impl LocalNode {
         let echo = EchoServer::start(
             bound.socket,
             identity,
-            TransportOptions::default(),
+            TransportOptions {
+                mtu: (setup.mtu > 0).then_some(setup.mtu),
+                ..TransportOptions::default()
+            },
             Arc::default(),
         )?;
 
