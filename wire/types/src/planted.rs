@@ -201,6 +201,14 @@ faults! {
     SkipReplication,
     /// A standby does not flag the blocks that will need work once it is active.
     SkipStandbyFlags,
+    /// A new active NameNode serves clients before it has replayed its queued reports.
+    ServeDuringPromotion,
+    /// A new active NameNode copies and deletes replicas before its promotion has finished.
+    DecideDuringPromotion,
+    /// During a promotion, a new report overtakes the queued reports of the same replica.
+    OvertakeQueuedReports,
+    /// A file that is located in steps keeps the locations of blocks that it no longer has.
+    ReuseOldLookup,
     /// The safe mode extension ends while storages are still sending their first reports.
     IgnoreLateReports,
     /// All silent DataNodes are declared dead at once.

@@ -17,7 +17,9 @@ pub(crate) use upgrade::deletions;
 use crate::config::BlockConfig;
 use hadal_proto::datanode::{Action, Claim, Command};
 use hadal_proto::import::ImportPhase;
-use hadal_types::{Block, BlockId, Epoch, GenerationStamp, HaState, NamespaceInfo, Tick, TxId};
+use hadal_types::{
+    Block, BlockId, Epoch, GenerationStamp, HaState, NamespaceInfo, Planted, Tick, TxId,
+};
 use import::Import;
 use safe_mode::SafeMode;
 use stale_metadata::Newer;
@@ -155,7 +157,7 @@ impl Status {
     }
 
     pub(crate) fn is_promoting(&self) -> bool {
-        self.promotion.is_some()
+        self.promotion.is_some() && !Planted::DecideDuringPromotion.is_on()
     }
 
     pub(crate) fn is_replaying_reports(&self) -> bool {

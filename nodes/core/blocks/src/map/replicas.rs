@@ -33,7 +33,8 @@ impl Partition {
         let QueuedReport { storage, block, .. } = report;
         let key = mix(block.id);
         let future = cx.view.status.is_future(&block);
-        if (future && !cx.view.active) || self.is_queued(key, storage) {
+        let overtakes = cx.view.active && Planted::OvertakeQueuedReports.is_on();
+        if (future && !cx.view.active) || (self.is_queued(key, storage) && !overtakes) {
             if self.is_queued(key, storage) || !self.is_already_recorded(key, &report) {
                 self.queue(report, cx);
             }

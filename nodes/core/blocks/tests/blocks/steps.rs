@@ -105,6 +105,18 @@ fn promotion_replays_reports_in_steps_and_in_order() {
     }
     steps(&mut w);
     assert_eq!(w.m.claim(TxId(0)).state, HaState::Active);
-    assert_eq!(blocks.map(|it| w.live(it.id)), [1; 20]);
+    assert_eq!(
+        blocks.map(|it| w.live(it.id)),
+        [1; 20],
+        "reports were reordered"
+    );
     assert!(w.m.digests_are_consistent());
+}
+
+#[cfg(planted_faults)]
+#[test]
+#[should_panic(expected = "reports were reordered")]
+fn planted_overtaking_of_queued_reports_is_detected() {
+    let _planted = hadal_types::plant(&[hadal_types::Planted::OvertakeQueuedReports]);
+    promotion_replays_reports_in_steps_and_in_order();
 }

@@ -189,6 +189,15 @@ fn excess_mark_from_an_earlier_term_deletes_nothing_when_its_replica_moves() {
     for dn in 0..2 {
         w.received_on(dn, w.dns[dn].storages[1], block);
     }
+    assert_eq!(w.m.stats().pending_deletion, 0, "deleted too early");
     w.run_due();
     assert_eq!((w.live(block.id), w.m.stats().pending_deletion), (2, 0));
+}
+
+#[cfg(planted_faults)]
+#[test]
+#[should_panic(expected = "deleted too early")]
+fn planted_deletion_during_a_promotion_is_detected() {
+    let _planted = hadal_types::plant(&[hadal_types::Planted::DecideDuringPromotion]);
+    excess_mark_from_an_earlier_term_deletes_nothing_when_its_replica_moves();
 }

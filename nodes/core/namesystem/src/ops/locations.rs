@@ -18,7 +18,7 @@ use hadal_namespace::path::inherited::Inherited;
 use hadal_proto::client::{BlockToken, FileStatus, LocatedBlock, LocatedBlocks, Response};
 use hadal_proto::erasure::{BlockGroup, EcPolicy, GroupHealth, LocatedGroup, LocatedMember};
 use hadal_proto::{Fault, FaultClass, inode_path};
-use hadal_types::{Block, BlockState, InodeId};
+use hadal_types::{Block, BlockState, InodeId, Planted};
 
 /// The arguments of `GetBlockLocations`.
 pub(super) struct Query {
@@ -252,7 +252,9 @@ fn locate_many(
         lookup.rounds = earlier.rounds + 1;
         if earlier.locator == locator {
             let pairs = earlier.wanted.iter().zip(&lookup.wanted);
-            let unchanged = pairs.take_while(|(old, new)| old == new).count();
+            let unchanged = pairs
+                .take_while(|(old, new)| old == new || Planted::ReuseOldLookup.is_on())
+                .count();
             lookup.located = earlier.located;
             lookup.located.truncate(unchanged);
         }

@@ -17,7 +17,7 @@ use hadal_namespace::tree::Tree;
 use hadal_proto::client::COMPONENT_LEN_MAX;
 use hadal_proto::client::ClientCall;
 use hadal_proto::{Fault, FaultClass, JavaException};
-use hadal_types::{Epoch, FormatVersion, HaState, TxId};
+use hadal_types::{Epoch, FormatVersion, HaState, Planted, TxId};
 
 /// This NameNode's part in high availability.
 pub(crate) struct Role {
@@ -118,7 +118,7 @@ impl<'a> Reader<'a> {
     /// `category` is HDFS's name for the kind of operation, which applications match on.
     fn check_operation(self, category: &str) -> Result<(), Fault> {
         match self.role.ha {
-            HaState::Active if self.blocks.is_replaying_reports() => Err(Fault::new(
+            HaState::Active if self.blocks.is_replaying_reports() && !Planted::ServeDuringPromotion.is_on() => Err(Fault::new(
                 FaultClass::Retry,
                 format!("{} is becoming active; try again", self.config.name),
             )),

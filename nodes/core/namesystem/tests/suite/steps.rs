@@ -51,7 +51,13 @@ fn no_client_is_served_before_queued_reports_have_shown_stale_metadata() {
     world.activate(2);
     for _ in 0..3 {
         for request in [info("/"), mkdirs("/d")] {
-            world.assert_fails(request, FaultClass::Retry, "becoming active");
+            let ticket = world.send(&root(), 2, 1, request);
+            world.pump();
+            let answer = world.answer(ticket);
+            assert!(
+                matches!(&answer, Some(Err(it)) if it.class == FaultClass::Retry),
+                "served too early: {answer:?}"
+            );
         }
         step(&mut world);
     }
@@ -173,6 +179,26 @@ fn locations_reflect_changes_made_between_steps() {
             None => assert!(!world.ns.become_standby(world.now)),
         }
         steps_for(&mut world, ticket);
-        assert_eq!(located_blocks(&mut world, ticket), expected.map(|()| new));
+        assert_eq!(
+            located_blocks(&mut world, ticket),
+            expected.map(|()| new),
+            "outdated reply"
+        );
     }
+}
+
+#[cfg(planted_faults)]
+#[test]
+#[should_panic(expected = "served too early")]
+fn planted_service_during_a_promotion_is_detected() {
+    let _planted = hadal_types::plant(&[hadal_types::Planted::ServeDuringPromotion]);
+    no_client_is_served_before_queued_reports_have_shown_stale_metadata();
+}
+
+#[cfg(planted_faults)]
+#[test]
+#[should_panic(expected = "outdated reply")]
+fn planted_reuse_of_an_old_lookup_is_detected() {
+    let _planted = hadal_types::plant(&[hadal_types::Planted::ReuseOldLookup]);
+    locations_reflect_changes_made_between_steps();
 }
