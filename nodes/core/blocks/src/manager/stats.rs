@@ -214,13 +214,22 @@ impl BlockManager {
         stats.newer_replicas = counts.future;
     }
 
-    /// Returns the worst lack of disk space, without its holder. Each storage type of a DataNode is
-    /// judged separately, and is exhausted if no volume has room for a block of `block_size` bytes.
+    /// Adds a batch of DataNodes to the search for the `worst` lack of disk space, which has no
+    /// holder. `from` starts at 0, and the result is its next value, or `None` at the end.
+    ///
+    /// Each storage type of a DataNode is judged separately, and is exhausted if no volume has room
+    /// for a block of `block_size` bytes.
     #[must_use]
-    pub fn disk_shortage(&self, block_size: u64) -> Option<NodeShortage> {
+    pub fn find_disk_shortage(
+        &self,
+        block_size: u64,
+        from: usize,
+        worst: &mut Option<NodeShortage>,
+    ) -> Option<usize> {
+        const NODES_PER_STEP: usize = 256;
         let is_cluster_low = self.nodes.total(Total::Remaining) < self.nodes.total(Total::Used) / 9;
         let mut found = Vec::new();
-        for (_, node) in self.nodes.known() {
+        for node in self.nodes.all().iter().skip(from).take(NODES_PER_STEP) {
             // A hung volume is recorded as having no room.
             if !node.alive
                 || !node.impairments.is_empty()
@@ -252,7 +261,14 @@ impl BlockManager {
                 }
             }
         }
-        NodeShortage::worst(found.iter().map(|(node, it)| (*node, it, 0))).pop()
+        let earlier = worst.take();
+        let earlier = earlier
+            .iter()
+            .map(|it| (it.node.as_str(), &it.shortage, it.other_nodes));
+        let found = found.iter().map(|(node, it)| (*node, it, 0));
+        *worst = NodeShortage::worst(earlier.chain(found)).pop();
+        let next = from + NODES_PER_STEP;
+        (next < self.nodes.all().len()).then_some(next)
     }
 
     /// Returns the detailed status of every DataNode, including dead and rejected ones, sorted by

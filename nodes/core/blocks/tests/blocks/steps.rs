@@ -79,6 +79,16 @@ fn replicas_of_a_departing_datanode_do_not_make_the_others_excess() {
 }
 
 #[test]
+fn full_disks_are_counted_across_steps() {
+    let w = World::active(config(), &["/default-rack"; 260]);
+    let mut worst = None;
+    let block_size = w.m.datanode_report(w.now)[0].storages[0].capacity;
+    let next = w.m.find_disk_shortage(block_size, 0, &mut worst).unwrap();
+    assert_eq!(w.m.find_disk_shortage(block_size, next, &mut worst), None);
+    assert_eq!(worst.map(|it| it.other_nodes), Some(259));
+}
+
+#[test]
 fn promotion_replays_reports_in_steps_and_in_order() {
     let config = BlockConfig {
         scan_batch: 4,

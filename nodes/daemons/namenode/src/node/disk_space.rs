@@ -21,6 +21,7 @@ const REST_FACTOR: u64 = 10;
 pub(super) struct DiskWatch {
     worst: RefCell<Option<NodeShortage>>,
     holder: RefCell<Option<Holder>>,
+    /// [`Tick::NEVER`] while a review is running.
     next_review: Cell<Tick>,
     /// [`Tick::NEVER`] while a census is running.
     next_census: Cell<Tick>,
@@ -37,17 +38,38 @@ impl DiskWatch {
 
 /// Updates the shortage and starts a census, if they are due.
 pub(super) fn review<E: Env>(node: &Rc<Node<E>>, now: Tick) {
-    let watch = &node.sharing.disks;
-    if now < watch.next_review.get() {
-        return;
+    if now >= node.sharing.disks.next_review.get() {
+        continue_review(node, now, 0, None);
     }
-    watch.next_review.set(now.after_ms(REVIEW_INTERVAL_MS));
+}
+
+/// Runs one step of the review that began at `now`, and schedules the next.
+fn continue_review<E: Env>(
+    node: &Rc<Node<E>>,
+    now: Tick,
+    from: usize,
+    mut worst: Option<NodeShortage>,
+) {
+    let watch = &node.sharing.disks;
     let slot = node.namesystem.borrow();
     let active = slot.as_ref().filter(|it| it.state() == HaState::Active);
     let block_size = node.config.namesystem.block_size;
-    watch
-        .worst
-        .replace(active.and_then(|it| it.blocks().disk_shortage(block_size)));
+    if let Some(next) =
+        active.and_then(|it| it.blocks().find_disk_shortage(block_size, from, &mut worst))
+    {
+        watch.next_review.set(Tick::NEVER);
+        let later = Rc::clone(node);
+        node.env.spawn("namenode disk review", async move {
+            later
+                .env
+                .sleep_until(later.env.now().after_ms(PAUSE_MS))
+                .await;
+            continue_review(&later, now, next, worst);
+        });
+        return;
+    }
+    watch.next_review.set(now.after_ms(REVIEW_INTERVAL_MS));
+    watch.worst.replace(active.and(worst));
     if now < watch.next_census.get() {
         return;
     }
