@@ -129,11 +129,8 @@ impl Registry {
             node.deletions.clear(garbage);
             node.report_requested = false;
         }
-        for storage in &mut self.storages {
-            storage.content_stale = true;
-        }
         garbage.add(core::mem::take(&mut self.deletions).uncommitted);
-        (0..self.nodes.len() as u32).for_each(|node| self.reindex(node));
+        self.mark_all_content_stale();
     }
 
     /// Lets each DataNode be asked for one more report, if any of its storages needs it.

@@ -257,6 +257,19 @@ impl Registry {
         self.reindex_windows(node);
     }
 
+    /// A failover waits for this, so it adjusts one total instead of reindexing every DataNode.
+    pub(super) fn mark_all_content_stale(&mut self) {
+        for storage in &mut self.storages {
+            storage.content_stale = true;
+        }
+        let at = Total::ContentStale as usize;
+        self.index.totals[at] = 0;
+        for node in &mut self.nodes {
+            node.summary.totals[at] = node.summary.volumes.into();
+            self.index.totals[at] += u128::from(node.summary.volumes);
+        }
+    }
+
     pub(super) fn set_known(&mut self, node: u32, is_known: bool) {
         self.set_flag(node, Flag::Known, is_known);
         self.reindex(node);
