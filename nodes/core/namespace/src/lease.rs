@@ -253,9 +253,9 @@ impl Leases {
         now.ms_since(renewed.max(self.promoted_at)) > limit_ms
     }
 
-    /// Iterates over the files that the NameNode is recovering.
-    pub fn recovering(&self) -> impl Iterator<Item = InodeId> + '_ {
-        self.recovering.iter().copied()
+    /// Iterates over the files that the NameNode is recovering, starting at `inode`.
+    pub fn recovering_from(&self, inode: InodeId) -> impl Iterator<Item = InodeId> + '_ {
+        self.recovering.range(inode..).copied()
     }
 
     /// Returns the number of files that the NameNode is recovering.
@@ -374,7 +374,7 @@ mod tests {
         leases.renew(ONE, NAMENODE_HOLDER, Tick::from_ms(500));
         leases.add(TWO, A);
         assert_eq!(leases.expired(Tick::from_ms(100), 1, 10).0, [TWO]);
-        assert_eq!(leases.recovering().collect::<Vec<_>>(), [ONE]);
+        assert_eq!(leases.recovering_from(ONE).collect::<Vec<_>>(), [ONE]);
     }
 
     /// Promotion renews every lease, because clients could not renew them while no NameNode was

@@ -44,7 +44,7 @@ impl Backlog {
 
     /// Finds the work that the previous active NameNode left.
     pub(crate) fn take_over(&mut self, now: Tick, state: &State) {
-        self.lease_monitor.start(now, state.leases().recovering());
+        self.lease_monitor.start(now, state.leases());
         self.recounts = Recounts::of_all(state);
     }
 

@@ -275,6 +275,12 @@ impl Transaction<'_> {
         }
     }
 
+    /// Lets the lease monitor take over more of the previous active NameNode's recoveries.
+    pub(crate) fn adopt_recoveries(&mut self) {
+        let leases = self.namespace.state.leases();
+        self.backlog.lease_monitor.adopt(self.now, leases);
+    }
+
     pub(crate) fn state(&self) -> &State {
         self.namespace.state
     }

@@ -2,6 +2,7 @@
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
+use hadal_namespace::lease::Leases;
 use hadal_namespace::tree::effect::Effect;
 use hadal_types::{InodeId, Tick};
 
@@ -54,15 +55,29 @@ pub(crate) struct LeaseMonitor {
     files: BTreeMap<InodeId, Attempts>,
     /// Where the next check resumes in `files`.
     cursor: InodeId,
+    /// Where [`Self::adopt`] resumes, unless it has finished.
+    adopt_from: Option<InodeId>,
     /// The number of calls to [`Self::wake_all`]. Every DataNode that registers causes one, so it
     /// must not visit the files.
     wakeups: u64,
 }
 
 impl LeaseMonitor {
-    /// Starts monitoring. `files` lists the files that the previous active NameNode was recovering.
-    pub(crate) fn start(&mut self, now: Tick, files: impl Iterator<Item = InodeId>) {
-        self.files = files.map(|inode| (inode, Attempts::new(now))).collect();
+    /// Starts monitoring on a new active NameNode.
+    pub(crate) fn start(&mut self, now: Tick, leases: &Leases) {
+        self.files.clear();
+        self.adopt_from = Some(InodeId(0));
+        self.adopt(now, leases);
+    }
+
+    /// Adds a batch of the files that the previous active NameNode was recovering.
+    pub(crate) fn adopt(&mut self, now: Tick, leases: &Leases) {
+        let Some(from) = self.adopt_from else { return };
+        let mut files = leases.recovering_from(from);
+        for inode in files.by_ref().take(FILES_PER_RUN) {
+            self.files.entry(inode).or_insert(Attempts::new(now));
+        }
+        self.adopt_from = files.next();
     }
 
     /// Returns up to `limit` files whose next attempt is due. If very many files are waiting, each

@@ -36,6 +36,7 @@ impl LeaseCheck {
         if tx.blocks.in_safe_mode() {
             return;
         }
+        tx.adopt_recoveries();
         let max_files = tx.config.lease_checks_max.max(1);
         let limit_ms = tx.config.lease_hard_limit_ms;
         let mut due = tx.backlog.lease_monitor.due(tx.now, max_files);
