@@ -26,6 +26,8 @@ pub fn is_namenode(holder: ClientId) -> bool {
 /// The bulk renewal table may hold two entries per open file, plus this many more. When the table
 /// exceeds that size, clients that hold no lease are removed from it.
 const IDLE_HOLDERS_MAX: usize = 1_000;
+/// The number of open files that one bulk renewal visits to find the clients that hold a lease.
+const FILES_PER_RENEWAL: usize = 256;
 
 /// The state of an open file that is persisted in edits and images.
 #[derive(Clone)]
@@ -59,6 +61,9 @@ pub struct Leases {
     recovering: BTreeSet<InodeId>,
     /// The time of the last bulk renewal, for clients that renew all their leases in one call.
     bulk_renewals: BTreeMap<ClientId, Tick>,
+    /// While idle clients are being removed: the next open file to visit, and the earlier bulk
+    /// renewals of the clients whose leases have not been found yet.
+    pruning: Option<(u64, BTreeMap<ClientId, Tick>)>,
     /// When this NameNode became active. Every lease is treated as renewed at this time or later.
     promoted_at: Tick,
     count: u64,
@@ -196,12 +201,21 @@ impl Leases {
     pub fn renew_for_holder(&mut self, holder: ClientId, now: Tick) {
         self.bulk_renewals.insert(holder, now);
         let open = usize::try_from(self.count).unwrap_or(usize::MAX);
-        if self.bulk_renewals.len() > open.saturating_mul(2).saturating_add(IDLE_HOLDERS_MAX) {
+        if self.pruning.is_none()
+            && self.bulk_renewals.len() > open.saturating_mul(2).saturating_add(IDLE_HOLDERS_MAX)
+        {
             // Limit the size of the table, because clients can make up any number of IDs. It is
             // safe to forget clients without a lease, because a new lease counts as just renewed.
-            let with_lease: BTreeSet<ClientId> = self.open.range(0).map(|it| it.1.holder).collect();
-            self.bulk_renewals
-                .retain(|holder, _| with_lease.contains(holder));
+            self.pruning = Some((0, core::mem::take(&mut self.bulk_renewals)));
+        }
+        if let Some((from, mut earlier)) = self.pruning.take() {
+            let mut files = self.open.range(from);
+            for (_, lease) in files.by_ref().take(FILES_PER_RENEWAL) {
+                if let Some(renewed) = earlier.remove(&lease.holder) {
+                    self.bulk_renewals.entry(lease.holder).or_insert(renewed);
+                }
+            }
+            self.pruning = files.next().map(|(next, _)| (next, earlier));
         }
     }
 
@@ -245,7 +259,10 @@ impl Leases {
     /// Returns when a lease was last renewed, either individually or by its holder's bulk renewal.
     fn last_renewal(&self, renewed: Tick, inode: InodeId) -> Tick {
         let holder = self.holder(inode);
-        let bulk_renewal = holder.and_then(|holder| self.bulk_renewals.get(&holder));
+        let bulk_renewal = holder.and_then(|holder| {
+            let latest = self.bulk_renewals.get(&holder);
+            latest.or_else(|| self.pruning.as_ref()?.1.get(&holder))
+        });
         bulk_renewal.map_or(renewed, |bulk| renewed.max(*bulk))
     }
 
@@ -364,6 +381,21 @@ mod tests {
         }
         assert!(leases.bulk_renewals.len() <= IDLE_HOLDERS_MAX + 2);
         assert!(!leases.is_expired(ONE, Tick::from_ms(560), 60));
+    }
+
+    #[test]
+    fn renewal_counts_throughout_a_pruning_in_steps() {
+        let (mut leases, last) = (Leases::default(), InodeId(1_000));
+        (1..last.0).for_each(|it| leases.add(InodeId(it), B));
+        leases.add(last, A);
+        leases.renew_for_holder(A, Tick::from_ms(500));
+        let mut steps = 0;
+        for client in 10..4_000 {
+            leases.renew_for_holder(ClientId(client), Tick::from_ms(500));
+            steps += usize::from(leases.pruning.is_some());
+            assert!(!leases.is_expired(last, Tick::from_ms(560), 60));
+        }
+        assert_eq!(steps, 1_000 / FILES_PER_RENEWAL);
     }
 
     #[test]
