@@ -101,7 +101,11 @@ impl BlockManager {
                 )
             }
             Section::Corrupt => writeln!(out, "Corrupt Blocks:"),
-            Section::Datanodes => self.datanodes(out),
+            Section::Datanodes => writeln!(
+                out,
+                "Metasave: Number of datanodes: {}",
+                live_datanodes + dead_datanodes
+            ),
         }
     }
 
@@ -176,7 +180,7 @@ impl BlockManager {
                 }
                 Ok(())
             }
-            Section::Datanodes => Ok(()),
+            Section::Datanodes => self.datanodes(partition.index(), out),
         }
     }
 
@@ -237,17 +241,14 @@ impl BlockManager {
         Ok(())
     }
 
-    /// Writes the number of DataNodes, followed by one line for each. A line shows the address,
+    /// Writes one line for each DataNode that belongs in this part. A line shows the address,
     /// rack and state, the capacity, used space and free space in bytes, and the time since the
     /// last heartbeat.
-    fn datanodes(&self, out: &mut String) -> core::fmt::Result {
-        let nodes = self.datanode_report(self.status.now());
-        let nodes: Vec<_> = nodes
-            .iter()
-            .filter(|it| it.state != DatanodeState::Refused)
-            .collect();
-        writeln!(out, "Metasave: Number of datanodes: {}", nodes.len())?;
-        for node in nodes {
+    fn datanodes(&self, part: usize, out: &mut String) -> core::fmt::Result {
+        let indices = (part as u32..self.nodes.all().len() as u32).step_by(PARTITION_COUNT);
+        let known = indices.filter(|at| self.nodes.is_known(*at));
+        let now = self.status.now();
+        for node in known.filter_map(|at| self.datanode_status(now, &self.nodes.node(at).name)) {
             let state = match node.state {
                 DatanodeState::Decommissioned => "DD",
                 DatanodeState::Decommissioning => "DP",
