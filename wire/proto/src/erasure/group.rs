@@ -65,7 +65,11 @@ impl BlockGroup {
     /// Returns the index of the member with the given ID.
     #[must_use]
     pub fn index_of(&self, id: BlockId) -> Option<u8> {
-        (0..self.policy.width()).find(|index| self.member(*index).id == id)
+        // `member` would also compute each length, which takes divisions.
+        (0..self.policy.width()).find(|index| match self.converted.get(usize::from(*index)) {
+            Some(block) => block.id == id,
+            None => self.block.id.internal(*index) == id,
+        })
     }
 
     /// Returns how many members are needed to decode the rest. This is less than k if some data
