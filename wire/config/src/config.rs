@@ -210,7 +210,7 @@ section! {
         /// taken into account. The first shard manages the namespace, and the others (at most 15)
         /// handle client and DataNode connections. With only one shard, that shard does both jobs
         /// and also writes the journal. With more than one, the NameNode starts a separate journal
-        /// thread, plus one helper thread per shard for large block reports. In a cluster with
+        /// thread, plus one helper thread per extra shard for large block reports. In a cluster with
         /// several NameNodes, each one also runs a thread that maintains the active lease (see
         /// `ha.lease_ttl`).
         pub shards: u16 = 0,

@@ -23,11 +23,18 @@ impl Helpers for Threads {
     }
 }
 
-/// Starts `count` threads for the NameNode `name`.
-pub(crate) fn start(name: &str, count: usize) -> Result<Arc<dyn Helpers>> {
+/// Creates a pool of `count` threads for the NameNode `name`. One of them is the calling thread,
+/// which should own the block map.
+///
+/// # Errors
+/// Fails if a thread cannot be started, or if the calling thread already has a pool.
+pub fn start(name: &str, count: usize) -> Result<Arc<dyn Helpers>> {
     let name = name.to_owned();
     let threads = ThreadPoolBuilder::new()
         .num_threads(count)
+        // The caller then runs the pieces that no helper has taken, instead of waiting for a helper
+        // to get a CPU.
+        .use_current_thread()
         .thread_name(move |number| format!("{name} map{number}"))
         .start_handler(|_| Cores.unpin_thread())
         .build();

@@ -15,7 +15,7 @@ mod domain_socket;
 pub mod export;
 pub mod groups;
 mod hadoop;
-mod helpers;
+pub mod helpers;
 mod host_names;
 mod hosts;
 mod http;
