@@ -8,13 +8,14 @@ use crate::report::{BenchmarkResult, Better, Row, Run};
 use crate::settings::Settings;
 use anyhow::{Result, bail, ensure};
 use bytes::Bytes;
-use hadal_blocks::BlockConfig;
+use hadal_blocks::{BlockConfig, Helpers};
 use hadal_env::Compute;
 use hadal_namesystem::{Answer, Namesystem, Output, Section};
 use hadal_proto::datanode::{Request, Response};
 use hadal_proto::{decode, encode};
 use hadal_shard::Cores;
 use hadal_types::{Epoch, FormatVersion, NamespaceInfo, Principal, Role};
+use std::sync::Arc;
 use std::time::Instant;
 
 /// The number of single-block files.
@@ -22,6 +23,12 @@ const FILES: [usize; 2] = [100_000, 1_000_000];
 pub(crate) const DATANODES: usize = 30;
 pub(crate) const REPLICATION: usize = 3;
 const EPOCH: Epoch = Epoch(1);
+
+thread_local! {
+    /// A thread can join only one pool, so all runs share it.
+    static HELPERS: Arc<dyn Helpers> = hadal_launcher::helpers::start("bench", Cores.parallelism())
+        .expect("the helper threads should start");
+}
 
 /// How DataNodes report after a restart.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -51,7 +58,7 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     Ok(BenchmarkResult {
         name: "restart".into(),
         notes: vec![
-            format!("in process: the image is loaded from memory on {} cores, and calls are decoded and handled on one core; excludes file I/O, checksums, replaying the journal tail, and the network", Cores.parallelism()),
+            format!("in process: the image is loaded from memory and its locations are confirmed on {} cores, and everything else runs on one; excludes file I/O, checksums, replaying the journal tail, and the network", Cores.parallelism()),
             "serving: the NameNode has left safe mode (extension 0, threshold 0.999); reported: every storage has reported. Bytes include all reports and their responses".into(),
         ],
         rows,
@@ -213,6 +220,10 @@ fn restart(
         ..BlockConfig::default()
     };
     let mut namesystem = load(image, blocks)?;
+    // Full reports stay on one core, to be comparable with the figures of earlier releases.
+    if mode == Mode::Digests {
+        namesystem.set_helpers(HELPERS.with(Arc::clone));
+    }
     namesystem.start(NOW);
     let next = namesystem.applied().next();
     namesystem.become_active(NOW, WALL_MS, EPOCH, next);

@@ -191,6 +191,8 @@ faults! {
     TrustAnyDigest,
     /// Locations loaded from an image are used as soon as their DataNode registers.
     TrustRememberedLocations,
+    /// The NameNode does not roll back the remembered locations whose digest did not match.
+    KeepRefutedLocations,
     /// An active NameNode fails to notice that DataNodes have seen newer metadata.
     IgnoreNewer,
     /// A NameNode that becomes active continues with the next block ID and generation stamp.

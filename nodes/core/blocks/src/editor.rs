@@ -12,8 +12,8 @@ use crate::datanodes::{Pipeline, Registry};
 use crate::events::Events;
 use crate::group_table::Groups;
 use crate::map::{
-    BlockMap, Context, Effect, Entry, Guesses, MergeTally, Partition, PartitionCommand, Reported,
-    View,
+    BlockMap, Comparison, Context, Effect, Entry, MergeTally, Partition, PartitionCommand,
+    Reported, View,
 };
 use crate::reader::Reader;
 use crate::schedule::{Schedule, Wait};
@@ -22,7 +22,7 @@ use alloc::vec::Vec;
 use hadal_proto::client::BadReplica;
 use hadal_proto::datanode::Action;
 use hadal_proto::import::ImportPhase;
-use hadal_types::{BlockId, Planted, Tick, TxId, mix, partition_of, unmix};
+use hadal_types::{BlockId, Digest, Planted, Tick, TxId, mix, partition_of, unmix};
 
 /// Borrows the parts that a change to a block can affect, for the duration of one call.
 pub(crate) struct Editor<'a> {
@@ -310,14 +310,17 @@ impl<'a> Editor<'a> {
         self.check_safe_mode();
     }
 
-    /// Adds remembered locations to the block map, after their digest has matched. Returns the
-    /// number of slow steps, which are effects and replicas that needed the general path.
-    pub(crate) fn confirm(&mut self, storage: u32, guesses: Guesses) -> usize {
+    /// See [`BlockMap::confirm`].
+    pub(crate) fn confirm(
+        &mut self,
+        storage: u32,
+        keys: (u64, u64),
+        matches: impl FnOnce(Digest) -> bool,
+    ) -> Comparison {
         let view = View::new(self.status, self.nodes);
-        let (slow, mut effects) = self.map.confirm(&view, storage, guesses);
-        let steps = slow + effects.len();
+        let (comparison, mut effects) = self.map.confirm(&view, storage, keys, matches);
         self.settle(&mut effects);
-        steps
+        comparison
     }
 
     /// Drops the remembered location of a replica that its DataNode has reported.

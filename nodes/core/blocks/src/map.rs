@@ -4,6 +4,7 @@
 //! [`Effect`]s instead, which the editor applies.
 
 mod by_storage;
+mod confirmation;
 mod damage;
 mod digests;
 mod entry;
@@ -22,6 +23,7 @@ mod table;
 mod under_construction;
 mod view;
 
+pub(crate) use confirmation::Comparison;
 pub(crate) use digests::ALL_KEYS;
 pub use entry::REPLICAS_MAX;
 pub(crate) use entry::{Entry, MEMBER};
@@ -34,7 +36,6 @@ pub(crate) use redundancy::{
     BADLY_DISTRIBUTED, DRAINING, HIGHEST, LEVELS, LOW, MISPLACED, NO_LIVE, Pending, UPKEEP,
     VERY_LOW,
 };
-pub(crate) use remembered::Guesses;
 pub(crate) use under_construction::{OpenReported, Recovery};
 pub(crate) use view::{Context, Effect, View};
 

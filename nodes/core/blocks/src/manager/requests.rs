@@ -343,8 +343,7 @@ impl BlockManager {
         })?;
         if Planted::TrustRememberedLocations.is_on() {
             for storage in self.nodes.node(node).storages.clone() {
-                let guesses = self.map.guesses(&self.nodes, storage, ALL_KEYS);
-                self.editor().confirm(storage, guesses);
+                self.editor().confirm(storage, ALL_KEYS, |_| true);
             }
         }
         self.with_first_step(|this| {

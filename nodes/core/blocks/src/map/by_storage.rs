@@ -58,12 +58,6 @@ impl Holdings {
         }
         self.good.extend(&added.prefixes);
     }
-
-    /// Takes back one replica that [`Self::add_all`] added.
-    pub(super) fn undo_addition(&mut self, key: u64, digest: Digest) {
-        self.sums.add(key, Digest(digest.0.wrapping_neg()));
-        self.good.remove(prefix_of(key));
-    }
 }
 
 /// New good replicas of one storage, which are indexed in bulk.

@@ -177,6 +177,7 @@ impl<'a> FastPath<'a> {
 
     /// Adds a replica that has the right generation stamp and length. The caller must index it.
     /// Returns `false` without changing anything if the replica is known or needs the general path.
+    /// `confirmation.rs` must be able to roll back whatever this changes.
     #[inline(always)]
     pub(super) fn add(&self, partition: &mut Partition, slot: Slot, cx: &mut Context<'_>) -> bool {
         let entry = partition.table.at_mut(slot);

@@ -14,14 +14,10 @@
 //!
 //! An *image index* is a storage's position in the image's storage list.
 
-use super::by_storage::Additions;
-use super::merge::FastPath;
-use super::view::{Context, Effect, View};
-use super::{BlockMap, PREFETCH_BATCH, partition_at};
+use super::BlockMap;
 use crate::datanodes::Registry;
 use alloc::vec::Vec;
 use core::ops::Range;
-use hadal_types::{Digest, ReplicaState};
 
 /// A block that is remembered on a storage.
 #[derive(Clone, Copy, Debug, Default)]
@@ -59,7 +55,7 @@ impl Remembered {
             ..self.keys.partition_point(|it| it.key <= last)
     }
 
-    fn is_dropped(&self, at: usize) -> bool {
+    pub(super) fn is_dropped(&self, at: usize) -> bool {
         self.dropped
             .get(at / 64)
             .is_some_and(|bits| bits >> (at % 64) & 1 == 1)
@@ -78,26 +74,8 @@ impl Remembered {
     }
 }
 
-/// The replicas that a storage has in a range of keys if its remembered locations are correct. This
-/// is valid only until the map changes.
-#[derive(Debug, Default)]
-pub(crate) struct Guesses {
-    /// The sum of the replicas' digests.
-    pub(crate) digest: Digest,
-    replicas: Vec<Location>,
-    additions: Additions,
-    /// The range, as positions in [`Remembered::keys`].
-    positions: Range<usize>,
-}
-
-impl Guesses {
-    pub(crate) fn count(&self) -> usize {
-        self.replicas.len()
-    }
-}
-
 impl BlockMap {
-    fn remembered(&self, nodes: &Registry, storage: u32) -> Option<&Remembered> {
+    pub(super) fn remembered(&self, nodes: &Registry, storage: u32) -> Option<&Remembered> {
         self.remembered
             .get(nodes.storage(storage).remembered? as usize)
     }
@@ -116,113 +94,6 @@ impl BlockMap {
     /// Returns an upper bound on the number of replicas that a storage is expected to report.
     pub(crate) fn expected_count(&self, nodes: &Registry, storage: u32) -> usize {
         self.holdings(storage).len() + self.remembered(nodes, storage).map_or(0, Remembered::len)
-    }
-
-    /// Returns a storage's remembered replicas in a range of keys. Skips open blocks, and blocks
-    /// that are already known to have a replica on the storage.
-    pub(crate) fn guesses(&self, nodes: &Registry, storage: u32, keys: (u64, u64)) -> Guesses {
-        let Some(list) = self.remembered(nodes, storage) else {
-            return Guesses::default();
-        };
-        let (positions, holdings) = (list.positions(keys), self.holdings(storage));
-        let has_known = holdings.len() > 0;
-        let mut replicas = Vec::with_capacity(positions.len());
-        let mut additions = Additions::with_capacity(positions.len());
-        let mut digest = Digest::default();
-        let starts = positions.clone().step_by(PREFETCH_BATCH);
-        for (start, batch) in starts.zip(list.keys[positions.clone()].chunks(PREFETCH_BATCH)) {
-            self.prefetch_hinted(batch);
-            for (position, &location) in (start..).zip(batch) {
-                let key = location.key;
-                let partition = &self.partitions[partition_at(key)];
-                let table = &partition.table;
-                if list.is_dropped(position) {
-                    continue;
-                }
-                table.visit();
-                let Some(entry) = table.locate(location).map(|slot| table.at(slot)) else {
-                    continue;
-                };
-                let is_known =
-                    has_known && (table.contains(entry, storage) || holdings.others.contains(&key));
-                if entry.is_complete() && !is_known {
-                    let hash = partition.digest_key.hash(&entry.block());
-                    digest.add(hash);
-                    additions.push(key, hash);
-                    replicas.push(location);
-                }
-            }
-        }
-        Guesses {
-            digest,
-            replicas,
-            additions,
-            positions,
-        }
-    }
-
-    /// Like [`Self::prefetch`], but for up to [`PREFETCH_BATCH`] remembered locations.
-    fn prefetch_hinted(&self, batch: &[Location]) {
-        let mut entries = [None; PREFETCH_BATCH];
-        for (entry, location) in entries.iter_mut().zip(batch) {
-            let table = &self.partitions[partition_at(location.key)].table;
-            *entry = table.try_at(table.hinted(*location));
-        }
-        // An entry can span two cache lines.
-        let entries = entries[..batch.len()].iter().flatten();
-        core::hint::black_box(entries.fold(0, |sum, it| sum ^ it.key ^ u64::from(it.is_plain())));
-    }
-
-    /// Adds replicas whose digest has matched, as if the DataNode had reported them. Returns how
-    /// many needed the general path, and the effects, which the caller must apply.
-    #[must_use]
-    pub(crate) fn confirm(
-        &mut self,
-        view: &View<'_>,
-        storage: u32,
-        guesses: Guesses,
-    ) -> (usize, Vec<Effect>) {
-        let mut effects = Vec::new();
-        if guesses.replicas.is_empty() {
-            return (0, effects);
-        }
-        self.deepen_sums(storage, self.expected_count(view.nodes, storage));
-        if let Some(list) = self.remembered_mut(view.nodes, storage) {
-            list.drop_all(guesses.positions);
-        }
-        self.holdings_mut(storage).add_all(&guesses.additions);
-        let cx = &mut Context {
-            view,
-            effects: &mut effects,
-        };
-        let fast = FastPath::new(storage, view);
-        let mut changed = Vec::new();
-        for batch in guesses.replicas.chunks(PREFETCH_BATCH) {
-            self.prefetch_hinted(batch);
-            for run in batch.chunk_by(|a, b| partition_at(a.key) == partition_at(b.key)) {
-                let partition = &mut self.partitions[partition_at(run[0].key)];
-                let before = partition.counters;
-                for &location in run {
-                    let slot = partition.table.locate(location);
-                    let slot = slot.expect("the map has not changed since the comparison");
-                    if fast.add(partition, slot, cx) {
-                        continue;
-                    }
-                    // The general path decides for itself what to index.
-                    let (key, block) = (location.key, partition.table.at(slot).block());
-                    self.holdings[storage as usize]
-                        .undo_addition(key, partition.digest_key.hash(&block));
-                    partition.change_block(key, |partition| {
-                        partition.reported(storage, block, ReplicaState::Finalized, cx);
-                    });
-                    changed.push(partition.index);
-                }
-                self.totals.replace(before, partition.counters);
-            }
-        }
-        let slow = changed.len();
-        self.index_changes(changed);
-        (slow, effects)
     }
 
     /// Drops a storage's remembered locations in a range that its DataNode has reported.

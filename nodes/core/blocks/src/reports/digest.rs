@@ -10,7 +10,7 @@
 use super::session::{DigestSession, Summary};
 use super::{Reports, apply_open_replicas, retry_fault, sequence_fault};
 use crate::editor::Editor;
-use crate::map::{ALL_KEYS, MergeTally, Reported, entries_below};
+use crate::map::{ALL_KEYS, Comparison, MergeTally, Reported, entries_below};
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::format;
 use alloc::vec::Vec;
@@ -312,12 +312,6 @@ fn forget_unlisted(editor: &mut Editor<'_>, storage: u32, session: &DigestSessio
     }
 }
 
-struct Comparison {
-    is_match: bool,
-    /// The work done, in replicas on the fast path.
-    cost: usize,
-}
-
 /// Compares the digest `received` for a range of keys with that of the `known` and the remembered
 /// replicas. Confirms the remembered ones if it matches.
 fn compare(
@@ -328,15 +322,13 @@ fn compare(
     known: Digest,
     received: Digest,
 ) -> Comparison {
-    let guesses = editor.map().guesses(editor.nodes, storage, keys);
-    let (mut expected, mut cost) = (known, guesses.count());
-    expected.add(guesses.digest);
-    let is_match = expected == received;
-    if is_match {
-        session.summary.tally.added += guesses.count() as u64;
-        cost += SLOW_COST * editor.confirm(storage, guesses);
+    let mut remainder = received;
+    remainder.subtract(known);
+    let comparison = editor.confirm(storage, keys, |remembered| remembered == remainder);
+    if comparison.is_match {
+        session.summary.tally.added += comparison.replicas as u64;
     }
-    Comparison { is_match, cost }
+    comparison
 }
 
 /// Compares as many inner nodes as fit in one round. An incremental report may have overtaken their
@@ -354,7 +346,7 @@ fn compare_nodes(editor: &mut Editor<'_>, storage: u32, session: &mut DigestSess
     {
         let (keys, known) = (node_keys(node), known.get(node.into()));
         let comparison = compare(editor, storage, session, keys, known, digest);
-        cost += comparison.cost;
+        cost += comparison.replicas + SLOW_COST * comparison.slow_steps;
         if !comparison.is_match {
             session.nodes.insert(node);
         }

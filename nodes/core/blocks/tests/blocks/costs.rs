@@ -2,11 +2,13 @@
 
 use crate::digest::{Disk, digest, finalized, reply, round};
 use crate::maintenance::{kill_all_except, set_maintenance};
+use crate::reports::Threads;
 use crate::world::{EPOCH, World, block, config};
 use hadal_proto::admin::NamenodeStats;
 use hadal_proto::datanode::{Action, Response};
 use hadal_proto::storage::{StoragePolicy, StorageType};
 use hadal_types::{BlockId, Epoch, HaState, InodeId, ReplicaState, mix, unmix};
+use std::sync::Arc;
 
 /// The number of blocks on DataNodes 0 and 1.
 const FEW: u64 = 20;
@@ -101,6 +103,42 @@ fn confirming_a_location_takes_one_lookup() {
     let (mut w, disks) = loaded(3_000);
     let locations = w.m.unconfirmed();
     assert_eq!(visits(&mut w, |w| report_all(w, &disks)), locations);
+}
+
+#[test]
+fn digest_that_differs_leaves_no_location_behind() {
+    for has_helpers in [false, true] {
+        let (mut w, mut disks) = loaded(3_500);
+        if has_helpers {
+            w.m.set_helpers(Arc::new(Threads));
+        }
+        assert_eq!(digest(&mut w, 3, &disks[3]).rounds, ["Root"]);
+        let (_, (lost, _)) = disks[2].pop_first().unwrap();
+        let state = |w: &World| {
+            let live: Vec<_> = disks[3].keys().map(|id| w.live(BlockId(*id))).collect();
+            (live, w.safe(), w.m.unconfirmed())
+        };
+        let before = state(&w);
+        w.dns[2].report_id += 1;
+        let root = round(&w, 2, reply(&disks[2], None), Vec::new());
+        w.call(2, root).unwrap();
+        assert!(state(&w) == before, "a refuted location was kept");
+
+        report_all(&mut w, &disks);
+        assert!(w.m.digests_are_consistent());
+        // A new active finds the block only if the rollback has restored its flag.
+        w.m.leave_safe_mode(w.now);
+        assert!(visits(&mut w, |w| promote(w, EPOCH)) > 0);
+        assert_eq!((w.live(lost.id), w.m.stats().under_replicated), (1, 1));
+    }
+}
+
+#[cfg(planted_faults)]
+#[test]
+#[should_panic(expected = "a refuted location was kept")]
+fn planted_keep_refuted_locations_is_caught() {
+    let _planted = hadal_types::plant(&[hadal_types::Planted::KeepRefutedLocations]);
+    digest_that_differs_leaves_no_location_behind();
 }
 
 #[test]

@@ -110,7 +110,7 @@ fn full_and_incremental_reports_produce_the_same_map() {
 
 /// Runs each work item on its own thread.
 #[derive(Debug)]
-struct Threads;
+pub(crate) struct Threads;
 
 impl Helpers for Threads {
     fn count(&self) -> usize {
