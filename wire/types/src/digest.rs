@@ -93,6 +93,7 @@ impl DigestKey {
     /// and mixes in the ID, generation stamp and length using XOR and a bijective 64-bit finalizer.
     /// The first half of the key produces the high bits.
     #[must_use]
+    #[inline]
     pub const fn hash(&self, block: &Block) -> Digest {
         let high = half(self.0, block);
         let low = half(self.1, block);
@@ -100,6 +101,7 @@ impl DigestKey {
     }
 }
 
+#[inline]
 const fn half(key: u64, block: &Block) -> u64 {
     let sum = finalize(key ^ block.id.0);
     let sum = finalize(sum ^ block.generation_stamp.0);
