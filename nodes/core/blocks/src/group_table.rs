@@ -122,6 +122,12 @@ impl Group {
         self.needed.into()
     }
 
+    /// Returns whether a nonempty member is not live.
+    pub(crate) fn is_degraded(&self) -> bool {
+        let members = self.needed() + usize::from(self.layout.policy.parity());
+        self.live.len() < members
+    }
+
     pub(crate) fn is_complete(&self) -> bool {
         !matches!(self.kind, Kind::Striped { is_complete: false })
     }
@@ -225,9 +231,8 @@ impl Group {
         if !self.relies_on_parity() {
             return;
         }
-        let members = self.needed() + usize::from(self.layout.policy.parity());
-        debug_assert_eq!(members, self.layout.members().count());
-        let (is_missing, is_degraded) = (self.is_missing(), self.live.len() < members);
+        let (is_missing, is_degraded) = (self.is_missing(), self.is_degraded());
+        debug_assert_eq!(is_degraded, self.live.len() < self.layout.members().count());
         let is_safe = self.is_safe() && !(is_degraded && Planted::AwaitEveryMember.is_on());
         for (counter, applies) in [
             (&mut totals.safe, is_safe),
@@ -356,7 +361,7 @@ impl Groups {
 
     /// Records whether a member is live. A restart does this for every member, so it is much
     /// cheaper than [`Self::update`].
-    pub(crate) fn set_live(&mut self, id: BlockId, index: u8, is_live: bool) {
+    pub(crate) fn set_live(&mut self, id: BlockId, index: u8, is_live: bool) -> &Group {
         let group = self.table.get_mut(&id).expect("the member has a group");
         group.count_live(&mut self.totals, &mut self.stats, -1);
         group.live.set(index, is_live);
@@ -368,6 +373,7 @@ impl Groups {
         if !core::mem::replace(&mut group.is_flagged, true) {
             self.flagged.insert(id);
         }
+        group
     }
 
     pub(crate) fn set_flag(&mut self, id: BlockId, is_flagged: bool) {

@@ -200,17 +200,23 @@ impl Editor<'_> {
             && self.map.entry(block).is_some_and(|entry| {
                 entry.matches(&member) && self.map.partition_of(block).live(entry) > 0
             });
-        if is_live != group.live.contains(index) {
-            self.groups.set_live(id, index, is_live);
-        }
-        let group = self.groups.group(id);
+        let group = if is_live == group.live.contains(index) {
+            group
+        } else {
+            self.groups.set_live(id, index, is_live)
+        };
+        // A restart gets here for every member, so avoid looking up the group again.
+        let is_complete = group.is_complete();
+        let stays_flagged = group.is_flagged && group.is_degraded();
         // Replicas are live only once the group has been committed.
         if is_live
             && group.layout.is_striped()
             && group.live.len() >= group.needed()
             && !self.map.partition_of(id).is_recovering(mix(id))
         {
-            self.complete_group(id);
+            if !is_complete {
+                self.complete_group(id);
+            }
             let is_new = self
                 .groups
                 .progress(id)
@@ -219,7 +225,9 @@ impl Editor<'_> {
                 self.announce_completion(id);
             }
         }
-        self.update_flag(id);
+        if !stays_flagged {
+            self.update_flag(id);
+        }
         if self.status.is_populated() {
             self.groups.request_review(id);
             if hint.is_some() {
@@ -241,7 +249,7 @@ impl Editor<'_> {
     fn is_in_order(&self, group: &Group) -> bool {
         let (layout, nodes) = (&group.layout, &*self.nodes);
         let parity = usize::from(layout.policy.parity());
-        if group.live.len() < group.needed() + parity
+        if group.is_degraded()
             || !group.relies_on_parity()
             || group.is_converting()
             || !group.is_verified()
