@@ -5,12 +5,13 @@
 //!
 //! * `hdfs` repeats some of the events on Apache HDFS.
 //! * `events` and `outages` act on the `testbed`, which ties everything else together.
-//! * `recorder`, `timeline` and `results` measure and publish.
+//! * `recorder`, `cpu_shares`, `timeline` and `results` measure and publish.
 //! * `clients` and `probe` are the load, and speak `rpc`.
 //! * `links`, `fleet` and `disks` are the DataNodes' connections, behavior and contents.
 //! * `servers` runs the real processes, from the `image` of a `layout`.
 
 mod clients;
+mod cpu_shares;
 mod disks;
 mod events;
 mod fleet;

@@ -96,18 +96,21 @@ impl Event {
 
 /// Starts a NameNode, and returns the seconds until its safe mode extension begins.
 async fn start_namenode(bed: &Testbed, namenode: usize) -> Result<f64> {
-    let (started, threshold) = (
-        Instant::now(),
+    let (before, threshold) = (
+        bed.servers.read_cpu()?,
         bed.servers.config.namenode.safe_mode_threshold,
     );
     bed.servers.start(NAMENODES[namenode])?;
-    bed.wait("the safe mode threshold", |_, recorder| {
-        let stats = recorder.stats[namenode].as_ref()?;
-        let has_enough = stats.total_blocks > 0
-            && stats.safe_blocks as f64 >= threshold * stats.total_blocks as f64;
-        has_enough.then(|| started.elapsed().as_secs_f64())
-    })
-    .await
+    let seconds = bed
+        .wait("the safe mode threshold", |_, recorder| {
+            let stats = recorder.stats[namenode].as_ref()?;
+            let has_enough = stats.total_blocks > 0
+                && stats.safe_blocks as f64 >= threshold * stats.total_blocks as f64;
+            has_enough.then(|| before.at.elapsed().as_secs_f64())
+        })
+        .await?;
+    bed.record_cpu(&format!("start of {}", NAMENODES[namenode]), &before)?;
+    Ok(seconds)
 }
 
 async fn cold_start(bed: &mut Testbed) -> Result<()> {
@@ -170,15 +173,16 @@ pub(super) async fn inspect(bed: &Testbed, script: &str) -> Result<()> {
 
 async fn planned_failover(bed: &Testbed) -> Result<()> {
     bed.fail_over().await?;
+    let before = bed.servers.read_cpu()?;
     // By then, every client has moved and every DataNode has been asked to report.
     sleep(bed.client_period).await;
-    Ok(())
+    bed.record_cpu("while the clients move", &before)
 }
 
 async fn kill(bed: &Testbed) -> Result<()> {
     let (active, _) = bed.active().await?;
     let killed = bed.kill_namenode(active).await?;
-    let wait = bed.await_successor(active).await? - killed;
+    let wait = bed.await_successor(active, &killed).await? - killed.at;
     bed.figure(
         FIRST_WRITE,
         wait.as_secs_f64() * 1e3,

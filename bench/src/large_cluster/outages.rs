@@ -34,8 +34,8 @@ pub(super) async fn lost_zone(bed: &Testbed) -> Result<()> {
     let lost = Instant::now();
     bed.fleet.borrow_mut().silent_zone = Some(LOST_ZONE);
     bed.servers.signal(JOURNALNODES[LOST_ZONE], Signal::STOP)?;
-    bed.kill_namenode(active).await?;
-    bed.await_successor(active).await?;
+    let killed = bed.kill_namenode(active).await?;
+    bed.await_successor(active, &killed).await?;
     // The zone returns before it is declared dead. Repairing it would copy every block.
     let outage = Duration::from_millis(bed.servers.config.namenode.dead_interval.0) * 3 / 5;
     while lost.elapsed() < outage {

@@ -1,5 +1,6 @@
 //! What was measured in each event, which goals it missed, and the page that publishes it.
 
+use super::cpu_shares::CpuShares;
 use super::layout::Layout;
 use crate::environment::Environment;
 use crate::report::number;
@@ -51,6 +52,8 @@ pub(super) struct Outcome {
     pub(super) block_visits: u64,
     pub(super) placement_probes: u64,
     pub(super) figures: Vec<Figure>,
+    #[serde(default)]
+    pub(super) cpu: Vec<CpuShares>,
 }
 
 impl Outcome {
@@ -227,6 +230,9 @@ impl fmt::Display for Results {
         for outcome in &self.outcomes {
             for Figure { name, value, .. } in &outcome.figures {
                 writeln!(f, "* {}: {name}: {}", outcome.event, number(*value))?;
+            }
+            for shares in &outcome.cpu {
+                writeln!(f, "* {}: {shares}", outcome.event)?;
             }
         }
         writeln!(

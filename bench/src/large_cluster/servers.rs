@@ -1,6 +1,8 @@
 //! The real processes: two NameNodes and three JournalNodes.
 
+use super::cpu_shares::CpuReading;
 use crate::cluster::reserve_ports;
+use crate::cpu::{children_cpu_seconds, own_cpu_seconds, process_seconds};
 use crate::hosts::{Process, finish, retry};
 use crate::settings::Settings;
 use anyhow::{Context, Result, bail, ensure};
@@ -18,7 +20,7 @@ use std::fs::{self, File};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tempfile::TempDir;
 use tokio::task::spawn_blocking;
 
@@ -33,6 +35,8 @@ const HTTP_TIMEOUT_S: u64 = 60;
 pub(super) struct Servers {
     // The processes must exit before their directory and ports are released.
     processes: RefCell<HashMap<&'static str, Process>>,
+    /// The CPU seconds of each node's killed processes.
+    killed_cpu: RefCell<HashMap<String, f64>>,
     _reaper: Reaper,
     dir: TempDir,
     ports: Ports,
@@ -87,6 +91,7 @@ impl Servers {
                 .config;
         Ok(Self {
             processes: RefCell::default(),
+            killed_cpu: RefCell::default(),
             _reaper: Reaper::over(dir.path()),
             dir,
             ports,
@@ -163,7 +168,25 @@ impl Servers {
             .remove(id)
             .with_context(|| format!("{id} is not running"))?;
         process.0.kill()?;
-        Ok(spawn_blocking(|| drop(process)).await?)
+        // Unlike a reading from before the kill, this includes freeing the process's memory.
+        let before = children_cpu_seconds()?;
+        spawn_blocking(|| drop(process)).await?;
+        let used = children_cpu_seconds()? - before;
+        *self.killed_cpu.borrow_mut().entry(id.into()).or_default() += used;
+        Ok(())
+    }
+
+    pub(super) fn read_cpu(&self) -> Result<CpuReading> {
+        let used = |id: &str| -> Result<f64> {
+            let killed = self.killed_cpu.borrow().get(id).copied().unwrap_or(0.0);
+            Ok(killed + self.pid(id).map_or(Ok(0.0), process_seconds)?)
+        };
+        let [first, second] = NAMENODES.map(used);
+        let journal: Result<f64> = JOURNALNODES.into_iter().map(used).sum();
+        Ok(CpuReading {
+            at: Instant::now(),
+            used: [own_cpu_seconds()?, first?, second?, journal?],
+        })
     }
 
     pub(super) fn pid(&self, id: &str) -> Option<i32> {

@@ -1,6 +1,7 @@
 //! The running cluster with its load, and the steps that events are made of.
 
 use super::clients::Client;
+use super::cpu_shares::{CpuReading, CpuShares};
 use super::disks::Disks;
 use super::fleet::Fleet;
 use super::layout::Layout;
@@ -125,6 +126,14 @@ impl Testbed {
         self.recorder.borrow_mut().record_figure(name, value, goal);
     }
 
+    /// Records how the CPUs have been shared since `before`.
+    pub(super) fn record_cpu(&self, period: &str, before: &CpuReading) -> Result<()> {
+        let shares = CpuShares::between(period, before, &self.servers.read_cpu()?);
+        self.progress(&shares.to_string());
+        self.recorder.borrow_mut().outcome.cpu.push(shares);
+        Ok(())
+    }
+
     /// Polls until `check` returns a value, and shows the cluster's state meanwhile.
     pub(super) async fn wait<T>(
         &self,
@@ -231,33 +240,36 @@ impl Testbed {
     pub(super) async fn fail_over(&self) -> Result<()> {
         let (from, _) = self.active().await?;
         let command = ["haadmin", "-failover", NAMENODES[from], NAMENODES[1 - from]];
-        let started = Instant::now();
+        let before = self.servers.read_cpu()?;
         while let Err(error) = self.hadal(&command).await {
             // The standby may lag after a burst of work. This refusal changes nothing.
             let is_early = format!("{error:#}").contains("is not ready to become active");
-            if !is_early || started.elapsed() > harness::WAIT_LIMIT {
+            if !is_early || before.at.elapsed() > harness::WAIT_LIMIT {
                 return Err(error);
             }
             self.progress(&format!("retrying: {error:#}"));
             sleep(POLL).await;
         }
-        self.await_successor(from).await.map(drop)
+        self.await_successor(from, &before).await.map(drop)
     }
 
     /// Waits for an election that the event asked for. Returns when the probe first wrote again.
-    pub(super) async fn await_successor(&self, of: usize) -> Result<Instant> {
+    pub(super) async fn await_successor(&self, of: usize, before: &CpuReading) -> Result<Instant> {
         self.recorder.borrow_mut().outcome.elections -= 1;
-        self.wait("the failover", |_, recorder| {
-            let (serving, since) = recorder.serving?;
-            (serving != of && recorder.active()?.0 != of).then_some(since)
-        })
-        .await
+        let first_write = self
+            .wait("the failover", |_, recorder| {
+                let (serving, since) = recorder.serving?;
+                (serving != of && recorder.active()?.0 != of).then_some(since)
+            })
+            .await?;
+        self.record_cpu(&format!("failover to {}", NAMENODES[1 - of]), before)?;
+        Ok(first_write)
     }
 
-    /// Returns the time of the kill.
-    pub(super) async fn kill_namenode(&self, namenode: usize) -> Result<Instant> {
+    /// Returns a reading from the moment of the kill.
+    pub(super) async fn kill_namenode(&self, namenode: usize) -> Result<CpuReading> {
         self.read_counters(namenode).await?;
-        let killed = Instant::now();
+        let killed = self.servers.read_cpu()?;
         self.servers.kill(NAMENODES[namenode]).await?;
         self.recorder.borrow_mut().record_exit(namenode);
         Ok(killed)
