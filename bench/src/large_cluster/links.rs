@@ -48,10 +48,6 @@ pub(super) struct Links {
 
 impl Links {
     pub(super) fn new(fleet: SharedFleet, config: &Config) -> Result<Self> {
-        let options = TransportOptions {
-            mtu: Some(config.cluster.mtu).filter(|it| *it > 0),
-            ..TransportOptions::default()
-        };
         let namenode = |member| {
             Rc::new(Namenode {
                 member,
@@ -68,7 +64,7 @@ impl Links {
                 .cloned()
                 .map(namenode)
                 .collect(),
-            options,
+            options: hadal_launcher::transport(&config.cluster),
             tasks: HashMap::new(),
         })
     }
