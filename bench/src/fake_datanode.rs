@@ -9,7 +9,7 @@ use hadal_proto::datanode::{
 use hadal_proto::encode;
 use hadal_types::{
     Block, BlockId, DatanodeUuid, DigestKey, DigestTree, Epoch, FormatRange, FormatVersion,
-    GenerationStamp, NamespaceInfo, StorageUuid, digest_leaf_keys, mix,
+    GenerationStamp, NamespaceInfo, StorageUuid, digest_leaf, digest_leaf_keys, mix,
 };
 
 /// The size in bytes of one part of a full report. A part holds as many replicas as fit in one
@@ -255,7 +255,22 @@ impl ReplicaSet {
         (0..count).map(part).collect()
     }
 
-    pub(crate) fn round(&self, ask: Option<&DigestRequest>) -> DigestRound {
+    /// Like [`Self::round`], without the cost of sorting and encoding all of `blocks`.
+    pub(crate) fn one_round(
+        info: &NamespaceInfo,
+        blocks: impl Iterator<Item = Block>,
+        ask: &DigestRequest,
+    ) -> DigestRound {
+        if let DigestRequest::Replicas { leaves } = ask {
+            let is_asked = |it: &Block| leaves.contains(&(digest_leaf(mix(it.id)) as u16));
+            return Self::new(info, blocks.filter(is_asked).collect()).round(Some(ask));
+        }
+        let mut set = Self::new(info, Vec::new());
+        blocks.for_each(|block| set.tree.insert(&block));
+        set.round(Some(ask))
+    }
+
+    fn round(&self, ask: Option<&DigestRequest>) -> DigestRound {
         match ask {
             None => DigestRound::Root {
                 replicas: self.tree.replicas(),
@@ -420,6 +435,24 @@ mod tests {
             "{counts:?}"
         );
         assert!(replica_nodes(1, 2, 3).is_err());
+    }
+
+    #[test]
+    fn one_round_agrees_with_the_whole_set() {
+        let blocks = || (0..5000).map(crate::image::block_of);
+        let set = ReplicaSet::new(&namespace(), blocks().collect());
+        for ask in [
+            DigestRequest::Nodes,
+            DigestRequest::Leaves { of: vec![0, 63] },
+            DigestRequest::Replicas {
+                leaves: (100..150).collect(),
+            },
+        ] {
+            assert_eq!(
+                ReplicaSet::one_round(&namespace(), blocks(), &ask),
+                set.round(Some(&ask))
+            );
+        }
     }
 
     #[test]

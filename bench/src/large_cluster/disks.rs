@@ -4,7 +4,7 @@
 use super::layout::{DISKS, Layout, REPLICATION};
 use crate::fake_datanode::{self, ReplicaSet};
 use crate::image::BLOCK_BYTES;
-use hadal_proto::datanode::{DigestRound, OpenReplica, Registration, StorageReport};
+use hadal_proto::datanode::{DigestRequest, DigestRound, OpenReplica, Registration, StorageReport};
 use hadal_proto::storage::StorageType;
 use hadal_types::{Block, BlockId, Digest, DigestKey, NamespaceInfo, ReplicaState, StorageUuid};
 use std::collections::HashMap;
@@ -209,20 +209,23 @@ impl Disks {
         self.disks[storage].finalized.len()
     }
 
-    pub(super) fn root(&self, storage: usize) -> DigestRound {
-        let disk = &self.disks[storage];
-        DigestRound::Root {
-            replicas: disk.finalized.len() as u64,
-            digest: disk.digest,
+    fn blocks(&self, storage: usize) -> impl Iterator<Item = Block> {
+        let numbers = self.disks[storage].finalized.iter();
+        numbers.map(|it| self.block(*it as usize))
+    }
+
+    pub(super) fn round(&self, storage: usize, ask: Option<&DigestRequest>) -> DigestRound {
+        match ask {
+            None => DigestRound::Root {
+                replicas: self.replicas(storage) as u64,
+                digest: self.disks[storage].digest,
+            },
+            Some(ask) => ReplicaSet::one_round(&self.info, self.blocks(storage), ask),
         }
     }
 
     pub(super) fn replica_set(&self, storage: usize) -> ReplicaSet {
-        let numbers = self.disks[storage].finalized.iter();
-        ReplicaSet::new(
-            &self.info,
-            numbers.map(|it| self.block(*it as usize)).collect(),
-        )
+        ReplicaSet::new(&self.info, self.blocks(storage).collect())
     }
 
     pub(super) fn open_replicas(&self, storage: usize) -> Vec<OpenReplica> {

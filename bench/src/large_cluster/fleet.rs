@@ -310,13 +310,7 @@ impl Fleet {
                 includes,
                 ref ask,
             } => {
-                let round = match ask {
-                    None => self.disks.root(storage_of(storage)),
-                    ask => self
-                        .disks
-                        .replica_set(storage_of(storage))
-                        .round(ask.as_ref()),
-                };
+                let round = self.disks.round(storage_of(storage), ask.as_ref());
                 digest_request(header(storage, report_id, includes), round)
             }
             ActorOutput::SendTransferFailed { block, target } => Request::TransferFailed {

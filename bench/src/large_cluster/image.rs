@@ -2,7 +2,7 @@
 
 use super::disks::{Disks, storage_uuid};
 use super::layout::{Area, EC_POLICY, FILES_PER_DIR, Layout, directory_name, group_of};
-use crate::fake_datanode::report_header;
+use crate::fake_datanode::{node_name, report_header};
 use crate::image::{Builder, NOW, block_of, file_name, save_with_locations};
 use crate::large_namespace::write_image;
 use crate::restart::call;
@@ -15,31 +15,47 @@ use hadal_proto::quota::Quota;
 use hadal_proto::storage::StoragePolicy;
 use hadal_types::{InodeId, NamespaceInfo};
 use std::path::Path;
+use std::sync::mpsc::sync_channel;
 
 /// Where the clients create their files.
 pub(super) const WORK: &str = "/work";
+/// The number of DataNodes whose reports may wait to be processed.
+const NODES_AHEAD: usize = 4;
 
 /// Writes an image to `directory` as a NameNode would after all disks have reported.
 pub(super) fn write(directory: &Path, disks: &Disks) -> Result<()> {
     let mut namesystem = build(disks.layout, &disks.info);
     namesystem.start(NOW);
-    for node in 0..disks.layout.datanodes {
-        let registration = disks.registration(node, 1);
-        let name = registration.name.clone();
-        call(&mut namesystem, &name, Request::Register { registration })?;
-        for storage in disks.working(node) {
-            let header = report_header(node, storage_uuid(storage), 1);
-            for part in disks.replica_set(storage).parts(&header) {
-                call(&mut namesystem, &name, part)?;
+    std::thread::scope(|scope| {
+        // Another core sorts and encodes the reports.
+        let (tx, rx) = sync_channel(NODES_AHEAD);
+        scope.spawn(move || {
+            (0..disks.layout.datanodes).try_for_each(|node| tx.send(requests(disks, node)))
+        });
+        for (node, requests) in rx.into_iter().enumerate() {
+            for request in requests {
+                call(&mut namesystem, &node_name(node), request)?;
             }
         }
-    }
+        anyhow::Ok(())
+    })?;
     write_image(
         directory,
         &disks.info,
         &namesystem,
         save_with_locations(&namesystem)?,
     )
+}
+
+/// Returns a node's registration and full reports.
+fn requests(disks: &Disks, node: usize) -> Vec<Request> {
+    let registration = disks.registration(node, 1);
+    let mut requests = vec![Request::Register { registration }];
+    for storage in disks.working(node) {
+        let header = report_header(node, storage_uuid(storage), 1);
+        requests.extend(disks.replica_set(storage).parts(&header));
+    }
+    requests
 }
 
 fn build(layout: Layout, info: &NamespaceInfo) -> Namesystem {
