@@ -75,19 +75,23 @@ where
             // fresh memory during the measurement.
             let mut took = Vec::with_capacity(inputs.len());
             ready.wait().await;
+            let released = Instant::now();
             for input in inputs {
                 let start = Instant::now();
                 operation(context.clone(), input).await?;
                 took.push(start.elapsed());
             }
-            anyhow::Ok(took)
+            anyhow::Ok((released, took))
         });
     }
     ready.wait().await;
-    let start = Instant::now();
+    let mut start = Instant::now();
     let mut all = Vec::with_capacity(callers.len());
     while let Some(caller) = callers.join_next().await {
-        all.push(caller.context("a caller panicked")??);
+        let (released, took) = caller.context("a caller panicked")??;
+        // On busy cores, a caller can finish operations before this task wakes up.
+        start = start.min(released);
+        all.push(took);
     }
     let elapsed = start.elapsed();
     let mut latencies = Latencies::default();
