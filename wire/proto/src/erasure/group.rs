@@ -123,7 +123,8 @@ impl Verification {
     /// Returns whether every member of `group` is known to match the others.
     #[must_use]
     pub fn covers(&self, group: &BlockGroup) -> bool {
-        group.members().all(|(index, _)| self.of(index).is_some())
+        (0..group.policy.width())
+            .all(|index| self.of(index).is_some() || group.member(index).length == 0)
     }
 }
 
