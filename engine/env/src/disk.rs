@@ -529,4 +529,10 @@ pub trait File: 'static {
 
     /// Returns the file's length in bytes.
     fn length(&self) -> impl Future<Output = Result<u64, DiskError>>;
+
+    /// Returns whether the file is known to have no name left, in any directory. Such a file can
+    /// never get a name again.
+    fn is_deleted(&self) -> impl Future<Output = Result<bool, DiskError>> {
+        async { Ok(false) }
+    }
 }

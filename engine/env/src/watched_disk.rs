@@ -287,4 +287,8 @@ impl<F: File> File for WatchedFile<F> {
     fn length(&self) -> impl Future<Output = Result<u64, DiskError>> {
         track(&self.watch, IoClass::Read, self.file.length())
     }
+
+    fn is_deleted(&self) -> impl Future<Output = Result<bool, DiskError>> {
+        track(&self.watch, IoClass::Read, self.file.is_deleted())
+    }
 }

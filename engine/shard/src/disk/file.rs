@@ -340,6 +340,15 @@ impl File for ShardFile {
         let stat = stat.map_err(|errno| self.error(DiskOp::Directory, errno.into()))?;
         Ok(u64::try_from(stat.st_size).unwrap_or(0))
     }
+
+    async fn is_deleted(&self) -> Result<bool, DiskError> {
+        // A cached link count may miss a link that another host has made.
+        if self.volume().is_remote() {
+            return Ok(false);
+        }
+        let stat = fstat(self.fd()).map_err(|errno| self.error(DiskOp::Directory, errno.into()))?;
+        Ok(stat.st_nlink == 0)
+    }
 }
 
 #[cfg(test)]

@@ -168,6 +168,20 @@ fn misaligned_and_out_of_bounds_io_is_rejected_with_a_reason() {
 }
 
 #[test]
+fn file_is_deleted_with_its_last_hard_link() {
+    on_each_route(async |shard, dir| {
+        let disk = shard.disk();
+        let [path, link] = ["data", "link"].map(|name| dir.path().join(name));
+        let file = disk.open(&path, OpenOptions::create_new()).await.unwrap();
+        std::fs::hard_link(&path, &link).unwrap();
+        disk.remove_file(&path).await.unwrap();
+        assert!(!file.is_deleted().await.unwrap());
+        disk.remove_file(&link).await.unwrap();
+        assert!(file.is_deleted().await.unwrap());
+    });
+}
+
+#[test]
 fn full_file_system_is_detected() {
     on_each_backend(async |shard, _| {
         let disk = shard.disk();

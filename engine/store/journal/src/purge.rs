@@ -3,19 +3,18 @@
 
 use crate::header::{Name, SPARE_NAME, retired_name};
 use crate::journal::Journal;
-use crate::scan::zero;
 use crate::{JournalError, Purged};
-use hadal_env::{Disk, DiskError, File, OpenOptions};
+use hadal_env::{Disk, DiskError, DiskOp, File, OpenOptions};
 use hadal_types::TxId;
 use std::collections::VecDeque;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 /// Pending work for [`Journal::sweep`]. Its size is bounded by the number of segments.
 pub(crate) struct Leftovers<D: Disk> {
-    /// The temporary paths of purged segments, oldest first, each with a flag for whether the
-    /// segment was finalized.
-    retired: VecDeque<(PathBuf, bool)>,
+    /// The temporary paths of purged segments, oldest first.
+    retired: VecDeque<PathBuf>,
     /// Finalized segments with unused space at the end, and the length to truncate each one to.
     pub(crate) oversized: VecDeque<(Rc<D::File>, u64)>,
     /// The number of temporary names used so far.
@@ -42,7 +41,7 @@ impl<D: Disk> Default for Leftovers<D> {
 /// One unit of work for a sweep.
 enum Leftover<D: Disk> {
     Oversized(Rc<D::File>, u64),
-    Retired(PathBuf, bool),
+    Retired(PathBuf),
 }
 
 /// Marks the sweep as finished when dropped.
@@ -74,16 +73,12 @@ impl<D: Disk> Journal<D> {
         let purgeable = self.purgeable(below);
         guard.arm("purge");
         for first in purgeable {
-            let (path, finalized) = {
-                let inner = self.inner.borrow();
-                let info = &inner.segment(first)?.info;
-                (self.path(info), info.finalized)
-            };
+            let path = self.path(&self.inner.borrow().segment(first)?.info);
             self.inner.borrow_mut().segments.remove(&first);
             let retired = self.retired_path();
             self.disk.rename(&path, &retired).await?;
             let mut inner = self.inner.borrow_mut();
-            inner.leftovers.retired.push_back((retired, finalized));
+            inner.leftovers.retired.push_back(retired);
             purged.segments.push(first);
         }
         let mut removed = false;
@@ -139,19 +134,10 @@ impl<D: Disk> Journal<D> {
         let mut removed = false;
         loop {
             self.inner.borrow().check_poison()?;
-            let leftover = self.next_leftover();
-            if let Some(Leftover::Retired(path, _)) = &leftover
-                && step_bytes < u64::MAX
-            {
-                self.shrink(path, step_bytes).await?;
-            }
-            match leftover {
+            match self.next_leftover() {
                 Some(Leftover::Oversized(file, length)) => file.truncate(length).await?,
-                Some(Leftover::Retired(path, true)) if !self.inner.borrow().spare => {
-                    self.make_spare(&path).await?;
-                }
-                Some(Leftover::Retired(path, _)) => {
-                    self.disk.remove_file(&path).await?;
+                Some(Leftover::Retired(path)) => {
+                    self.delete(&path, step_bytes).await?;
                     removed = true;
                 }
                 None if std::mem::take(&mut removed) => self.disk.sync_dir(&self.directory).await?,
@@ -210,9 +196,9 @@ impl<D: Disk> Journal<D> {
             leftovers.out_of_space = false;
             return Some(Leftover::Oversized(file, length));
         }
-        let (path, finalized) = leftovers.retired.pop_front()?;
+        let path = leftovers.retired.pop_front()?;
         leftovers.out_of_space = false;
-        Some(Leftover::Retired(path, finalized))
+        Some(Leftover::Retired(path))
     }
 
     fn retired_path(&self) -> PathBuf {
@@ -254,36 +240,48 @@ impl<D: Disk> Journal<D> {
         purgeable
     }
 
-    /// Truncates a purged segment's file until at most one step is left.
-    async fn shrink(&self, path: &Path, step_bytes: u64) -> Result<(), DiskError> {
-        let file = self.disk.open(path, OpenOptions::write().direct()).await?;
-        let mut length = file.length().await?;
-        if length > step_bytes {
-            // Otherwise, a crash could leave a truncated file under the segment's name.
-            self.disk.sync_dir(&self.directory).await?;
+    /// Removes a purged segment's file, and frees its space in steps if that is possible.
+    async fn delete(&self, path: &Path, step_bytes: u64) -> Result<(), DiskError> {
+        let large = self.open_if_longer(path, step_bytes).await?;
+        self.disk.remove_file(path).await?;
+        let Some(file) = large else {
+            return Ok(());
+        };
+        match self.shrink(&file, step_bytes).await {
+            // A copy-on-write file system needs space to truncate. Closing the file frees the rest.
+            Err(error) if error.is_full() && error.op == DiskOp::Truncate => Ok(()),
+            outcome => outcome,
         }
-        while length > step_bytes {
-            length -= step_bytes;
-            file.truncate(length).await?;
-        }
-        Ok(())
     }
 
-    /// Recycles a purged segment's file as the spare. The temporary name is made durable first,
-    /// because a crash could otherwise leave a half-zeroed file under a segment's name.
-    async fn make_spare(&self, path: &Path) -> Result<(), DiskError> {
+    /// Opens a file for writing, if it is longer than `bytes` and not write-protected.
+    async fn open_if_longer(&self, path: &Path, bytes: u64) -> Result<Option<D::File>, DiskError> {
+        if bytes == u64::MAX {
+            return Ok(None);
+        }
+        match self.disk.open(path, OpenOptions::write().direct()).await {
+            Ok(file) => Ok((file.length().await? > bytes).then_some(file)),
+            Err(error) if error.source.kind() == ErrorKind::PermissionDenied => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Empties a file that was just removed, unless it has another name, such as in a backup.
+    async fn shrink(&self, file: &D::File, step_bytes: u64) -> Result<(), DiskError> {
+        // A check before the removal could miss a hard link that is made just after it.
+        if !file.is_deleted().await? {
+            return Ok(());
+        }
+        // Otherwise, a crash could leave a truncated file under the segment's name.
         self.disk.sync_dir(&self.directory).await?;
-        let file = self
-            .disk
-            .open(path, OpenOptions::write().direct().dsync())
-            .await?;
-        let length = self.initial_length();
-        file.truncate(length).await?;
-        file.allocate(0, length).await?;
-        zero(&self.disk, &file, 0, length).await?;
-        file.sync_data().await?;
-        drop(file);
-        self.keep_as_spare(path).await
+        let mut length = file.length().await?;
+        while length > 0 {
+            length = length.saturating_sub(step_bytes);
+            file.truncate(length).await?;
+            // A journaling file system would otherwise discard many steps in one commit.
+            file.sync_data().await?;
+        }
+        Ok(())
     }
 
     /// Installs a durable, zero-filled file as the spare.

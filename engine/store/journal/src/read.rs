@@ -49,8 +49,9 @@ impl<D: Disk> Journal<D> {
         max_bytes: usize,
     ) -> Result<Option<Chunk>, JournalError> {
         let outcome = self.read_chunk(from, up_to, max_bytes).await;
-        if matches!(outcome, Err(JournalError::Unreadable { .. })) {
-            // A segment that was purged and truncated during the read is not corrupt.
+        let is_missing = matches!(&outcome, Err(JournalError::Disk(it)) if it.is_not_found());
+        if is_missing || matches!(outcome, Err(JournalError::Unreadable { .. })) {
+            // A segment that was purged during the read is neither corrupt nor lost.
             self.find_segment(from)?;
         }
         outcome
@@ -185,7 +186,8 @@ impl RecordCursor {
     /// record, returns the number of bytes that record needs.
     fn walk(&mut self, buffer: &[u8], limit: TxId, max_bytes: usize) -> Option<usize> {
         while self.position.txid <= limit {
-            let rest = &buffer[self.at..];
+            // A truncated file may end before the first record.
+            let rest = buffer.get(self.at..)?;
             let record = match parse(rest) {
                 Parsed::Record(record) if record.txid == self.position.txid => record,
                 Parsed::Short(needed) => return Some(needed),

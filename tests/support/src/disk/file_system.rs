@@ -213,6 +213,12 @@ impl FileSystem {
         file.edit(|old| *old = content);
     }
 
+    pub(super) fn hard_link(&mut self, original: &Path, link: &Path) {
+        let inode = self.names[original];
+        self.names.insert(link.to_owned(), inode);
+        self.durable_names.insert(link.to_owned(), inode);
+    }
+
     /// Durably removes `root` and everything below it.
     pub(super) fn remove_all(&mut self, root: &Path) {
         let stays = |path: &PathBuf| !path.starts_with(root);

@@ -237,6 +237,11 @@ impl MemDisk {
         self.state().fs.put(path.as_ref(), content);
     }
 
+    /// Durably gives a file another name.
+    pub fn hard_link(&self, original: &Path, link: &Path) {
+        self.state().fs.hard_link(original, link);
+    }
+
     /// Durably modifies a file, which must have no unsynced changes.
     pub fn edit<T>(&self, path: &Path, change: impl FnOnce(&mut Vec<u8>) -> T) -> T {
         self.state().fs.file(path).edit(change)

@@ -448,4 +448,9 @@ impl File for MemFile {
         self.apply(DiskOp::Directory, |it| it.visible.len() as u64)
             .await
     }
+
+    async fn is_deleted(&self) -> Result<bool> {
+        let check = |it: &mut DiskState| it.fs.names.values().all(|inode| *inode != self.inode);
+        self.disk.apply(DiskOp::Directory, &self.path, check).await
+    }
 }

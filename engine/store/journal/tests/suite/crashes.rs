@@ -20,8 +20,7 @@ struct Progress {
 }
 
 /// Writes and finalizes two segments, using a mix of small and large appends that make the files
-/// grow. Then purges the first segment, which turns its file into the spare, and starts a third
-/// segment from the spare.
+/// grow. Then purges the first segment, and starts a third segment from the spare.
 async fn workload(disk: &MemDisk, progress: &Cell<Progress>) -> Result<(), JournalError> {
     let journal = try_open(disk, 0).await?;
     let result = write(&journal, progress).await;
@@ -91,15 +90,18 @@ async fn write(journal: &MemJournal, progress: &Cell<Progress>) -> Result<(), Jo
                 .collect::<Result<Vec<_>, _>>()?;
             break;
         }
+        if first == 61 {
+            // A spare is created only while a segment is open.
+            journal.sweep().await?;
+        }
         let last = batches[batches.len() - 1].1;
         journal.finalize(TxId(first), TxId(last), None).await?;
         update_progress(&|progress| progress.finalized = last);
         if first == 61 {
             journal.purge(TxId(61)).await?;
-            journal.sweep().await?;
+            journal.sweep_in_steps(4096).await?;
         }
     }
-    // Create a spare from scratch.
     journal.sweep().await
 }
 

@@ -3,5 +3,6 @@
 mod common;
 mod copies;
 mod crashes;
+mod purges;
 mod rot;
 mod scenarios;

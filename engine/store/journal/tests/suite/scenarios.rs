@@ -498,41 +498,6 @@ fn appends_continue_during_a_sweep() {
     assert_eq!(read.len() as u64, last - 150);
 }
 
-#[test]
-fn purged_segment_shrinks_in_steps_and_never_looks_corrupt() {
-    let disk = new_disk();
-    let journal = open(&disk);
-    block_on(segment(&journal, 1, 1, 150));
-    block_on(start(&journal, 1, 151)).unwrap();
-    block_on(journal.sweep()).unwrap();
-    let whole = disk.content(finalized(1, 150));
-    // The first read opens the file, and the second is overtaken by the purge.
-    block_on(journal.read(TxId(1), TxId(1), 300)).unwrap();
-    let mut read = pin!(journal.read(TxId(100), TxId(100), 300));
-    assert!(read.as_mut().now_or_never().is_none());
-    block_on(journal.purge(TxId(151))).unwrap();
-
-    let mut pages = Vec::new();
-    let mut sweep = pin!(journal.sweep_in_steps(ALIGN as u64));
-    while sweep.as_mut().now_or_never().transpose().unwrap().is_none() {
-        let names = disk.names(DIRECTORY);
-        let retired = names.iter().find(|name| name.starts_with("retired_"));
-        pages.extend(retired.map(|name| disk.content(path(name)).len() / ALIGN));
-        disk.each_crash(0, |crashed| {
-            if crashed.files().contains(&finalized(1, 150)) {
-                assert!(crashed.content(finalized(1, 150)).starts_with(&whole));
-            }
-        });
-    }
-    pages.dedup();
-    assert!(pages.ends_with(&[4, 3, 2, 1]), "{pages:?}");
-    let read = block_on(read);
-    assert!(
-        matches!(read, Err(JournalError::TxidUnavailable { .. })),
-        "{read:?}"
-    );
-}
-
 /// Running out of space for a spare file is not an error, and appends continue.
 #[test]
 fn appends_continue_when_disk_has_no_room_for_a_spare() {
