@@ -269,9 +269,13 @@ impl Batch {
         epoch: Epoch,
         first: TxId,
         before: Digest,
-        payloads: impl IntoIterator<Item = P>,
+        payloads: impl IntoIterator<Item = P, IntoIter: Clone>,
     ) -> Result<Self, BatchError> {
-        let mut out = Vec::new();
+        // Growing the buffer would copy the records, and leave unused space in the writer's window.
+        let payloads = payloads.into_iter();
+        let framed_len = |payload: P| RECORD_HEAD_LEN + payload.as_ref().len();
+        let total: usize = payloads.clone().map(framed_len).sum();
+        let mut out = Vec::with_capacity(total.min(BATCH_BYTES_MAX));
         let mut after = before;
         let mut last = TxId(first.0 - 1);
         for payload in payloads {

@@ -318,9 +318,10 @@ impl WriterState {
         let slots = self.batches_max.saturating_sub(self.in_flight.len());
         let limit = Batching::batch_edits(self.edits.len(), slots);
         let count = self.edits.iter().take(limit).take_while(fits).count();
-        let records = self.edits.drain(..count).map(|(_, record)| record);
+        let records = self.edits.range(..count).map(|(_, record)| record);
         let batch = Batch::frame(self.writer.epoch(), first, self.digest.0, records)
             .expect("edits have consecutive txids and are far below the record size limit");
+        self.edits.drain(..count);
         self.digest = LogDigest(batch.digest());
         let appended = self.writer.append(
             now,
