@@ -78,13 +78,16 @@ impl JournalKeeper {
         loop {
             let mark = journal.keeper.mark();
             let now = env.now();
-            if journal
-                .read(Writer::poll_timeout)
-                .is_some_and(|at| at <= now)
+            // Edits go first, and timers wait for a batch that is briefly held back. The batch
+            // carries the commit mark, which would otherwise take a message to each JournalNode.
+            let held_until = journal.send_edits(now);
+            if held_until.is_none()
+                && journal
+                    .read(Writer::poll_timeout)
+                    .is_some_and(|at| at <= now)
             {
                 journal.update(|writer| writer.handle_timeout(now));
             }
-            let held_until = journal.send_edits(now);
             while let Some(output) = journal.next_output() {
                 execute(&keeper, output);
             }
@@ -93,8 +96,10 @@ impl JournalKeeper {
                 journal.events_waiting(),
                 EVENTS_MAX,
             );
-            let latest = held_until.unwrap_or(now.after_ms(SLEEP_MS));
-            let due = journal.read(Writer::poll_timeout).unwrap_or(latest);
+            let latest = now.after_ms(SLEEP_MS);
+            let due = held_until
+                .or_else(|| journal.read(Writer::poll_timeout))
+                .unwrap_or(latest);
             next_turn(&env, due.min(latest), journal.keeper.changed(mark)).await;
         }
     }
