@@ -18,6 +18,7 @@ mod prefixes;
 mod redundancy;
 mod remembered;
 mod replicas;
+mod sparse;
 mod standing;
 mod table;
 mod under_construction;

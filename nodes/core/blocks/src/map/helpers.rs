@@ -10,7 +10,6 @@ use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt::Debug;
-use hadal_types::PARTITION_COUNT;
 
 /// Minimum number of replicas in a report before helper threads are used. Waking them costs about
 /// as much as comparing a few thousand replicas.
@@ -83,7 +82,7 @@ impl BlockMap {
         self.deepen_sums(storage, replicas);
         let parts: Vec<Reported<'_>> = reports
             .iter()
-            .flat_map(|it| it.split(PARTITION_COUNT))
+            .flat_map(|it| self.parts_to_merge(*it))
             .collect();
         for mut merged in self.merge_parts(view, storage, &parts) {
             self.totals.replace(merged.before, merged.after);

@@ -47,6 +47,44 @@ pub(super) struct Slot {
     at: usize,
 }
 
+/// A lookup that reads one entry at a time, so that many can be interleaved. Its moves do not branch
+/// on the keys, and affect only how much is left for [`BlockTable::finish`].
+pub(super) struct Search<'a> {
+    pub(super) key: u64,
+    entries: &'a [Entry],
+    slot: Slot,
+    /// The number of bits that selected the bucket.
+    bits: u32,
+}
+
+impl Search<'_> {
+    pub(super) fn entry(&self) -> Option<&Entry> {
+        self.entries.get(self.slot.at)
+    }
+
+    /// Skips as many entries as are expected between the current one and the key.
+    pub(super) fn interpolate(&mut self) {
+        let gap = self.gap();
+        let fraction = gap >> (BITS_MAX - self.bits);
+        self.advance(((fraction * self.entries.len() as i64) >> 32) + i64::from(gap > 0));
+    }
+
+    /// Moves one entry toward the key.
+    pub(super) fn step(&mut self) {
+        self.advance(self.gap().signum());
+    }
+
+    fn gap(&self) -> i64 {
+        self.entry()
+            .map_or(0, |it| self.key.wrapping_sub(it.key) as i64)
+    }
+
+    fn advance(&mut self, by: i64) {
+        let last = self.entries.len() as i64 - 1;
+        self.slot.at = (self.slot.at as i64 + by).min(last).max(0) as usize;
+    }
+}
+
 #[derive(Debug)]
 pub(crate) struct BlockTable {
     buckets: Vec<Bucket>,
@@ -294,7 +332,24 @@ impl BlockTable {
         }
     }
 
+    #[inline]
+    pub(super) fn search(&self, key: u64) -> Search<'_> {
+        let slot = self.estimate(key);
+        Search {
+            key,
+            entries: &self.buckets[slot.bucket].entries,
+            slot,
+            bits: self.bucket_of(key).1,
+        }
+    }
+
+    #[inline]
+    pub(super) fn finish(&self, search: &Search<'_>) -> Option<&Entry> {
+        Some(self.at(self.find_from(search.slot, search.key).ok()?))
+    }
+
     /// Like [`Self::find`], but faster if the key directly follows the entry at `previous`.
+    #[inline(always)]
     pub(super) fn find_after(&self, previous: Option<Slot>, key: u64) -> Option<Slot> {
         if let Some(Slot { bucket, at }) = previous
             && self.buckets[bucket]
@@ -589,6 +644,10 @@ mod tests {
         assert!(table.buckets.len() >= ids.len() / BUCKET_MAX);
         for id in &ids {
             assert_eq!(table.get(mix(BlockId(*id))).unwrap().block().id.0, *id);
+            let mut search = table.search(mix(BlockId(*id)));
+            search.interpolate();
+            search.step();
+            assert_eq!(table.finish(&search).unwrap().block().id.0, *id);
         }
         let overhead = table.allocated() as f64 / (ids.len() * size_of::<Entry>()) as f64;
         assert!(overhead < 1.25, "{overhead}");

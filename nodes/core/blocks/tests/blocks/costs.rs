@@ -142,6 +142,22 @@ fn planted_keep_refuted_locations_is_caught() {
 }
 
 #[test]
+fn full_report_checks_every_replica_against_the_map() {
+    let (mut w, disks) = loaded(1_000);
+    let mut blocks = finalized(&disks[2]);
+    w.report(2, &blocks);
+    w.run_due();
+    assert_eq!(visits(&mut w, |w| w.report(2, &blocks)), 1_000);
+    // A standby would only queue the mismatch.
+    w.m.become_active(w.now, crate::world::EPOCH);
+    w.run_due();
+    // The index by storage cannot reveal this change.
+    blocks[0].length += 1;
+    w.report(2, &blocks);
+    assert_eq!((w.live(blocks[0].id), w.safe().0), (0, 999));
+}
+
+#[test]
 fn late_storage_is_confirmed_in_rounds_and_reports_its_open_replicas() {
     let (mut w, mut disks) = loaded(33_000);
     w.m.leave_safe_mode(w.now);
