@@ -12,9 +12,7 @@ use hadal_namesystem::{ImageSource, LocationSource, Namesystem, NamesystemConfig
 use hadal_proto::edit::{Edit, EditOp};
 use hadal_proto::erasure::EcPolicy;
 use hadal_shard::Cores;
-use hadal_types::{
-    Block, BlockId, CallId, ClientId, GenerationStamp, InodeId, NamespaceInfo, Tick,
-};
+use hadal_types::{Block, BlockId, CallId, ClientId, GenerationStamp, InodeId, Tick};
 use std::time::Instant;
 
 /// The number of single-block files.
@@ -138,7 +136,7 @@ pub(crate) fn file_name(number: usize) -> String {
 
 /// Like [`build`], but with the given directory size.
 pub(crate) fn build_with(files: usize, files_per_dir: usize) -> Namesystem {
-    let mut builder = Builder::new(NamespaceInfo::default());
+    let mut builder = Builder::new(NamesystemConfig::default());
     let mut parent = InodeId::ROOT;
     for number in 0..files {
         if number % files_per_dir == 0 {
@@ -156,11 +154,7 @@ pub(crate) struct Builder {
 }
 
 impl Builder {
-    pub(crate) fn new(info: NamespaceInfo) -> Self {
-        let config = NamesystemConfig {
-            info,
-            ..NamesystemConfig::default()
-        };
+    pub(crate) fn new(config: NamesystemConfig) -> Self {
         Self {
             namesystem: Namesystem::format(config, BlockConfig::default(), 42),
             last_inode: InodeId::ROOT,

@@ -35,6 +35,7 @@ use anyhow::{Context, Result, bail, ensure};
 use clap::ValueEnum;
 use disks::Disks;
 use events::{COLD_START, Event, FIRST_WRITE, SPARE_FILES};
+use hadal_types::FormatVersion;
 use layout::Layout;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use results::Results;
@@ -188,7 +189,13 @@ async fn prepare(settings: &Settings, servers: &Servers, layout: Layout) -> Resu
     let mut disks = Disks::new(layout, servers.info().await?);
     if !settings.use_existing {
         let images = servers.data(NAMENODES[0]).join("images");
-        disks = spawn_blocking(move || image::write(&images, &disks).map(|()| disks)).await??;
+        let version = if settings.previous_format {
+            FormatVersion::OLDEST
+        } else {
+            FormatVersion::CURRENT
+        };
+        disks = spawn_blocking(move || image::write(&images, &disks, version).map(|()| disks))
+            .await??;
         servers::run(servers.daemon(NAMENODES[0], &["-initializeSharedEdits", "--force"])).await?;
     }
     servers.save(&template)?;

@@ -71,6 +71,9 @@ pub struct Settings {
     /// Reuse the files left by an earlier run with `--keep-results`.
     #[arg(long, global = true)]
     pub use_existing: bool,
+    /// Generate the image of `large-cluster` in the format of the previous release.
+    #[arg(long, global = true)]
+    pub previous_format: bool,
     /// Run this shell command after the events of `large-cluster`, while the load continues.
     /// `NAMENODE_URL` is set to the active NameNode's web UI.
     #[arg(long, global = true, value_name = "COMMAND")]

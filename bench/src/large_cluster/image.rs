@@ -7,13 +7,13 @@ use crate::image::{Builder, NOW, block_of, file_name, save_with_locations};
 use crate::large_namespace::write_image;
 use crate::restart::call;
 use anyhow::Result;
-use hadal_namesystem::Namesystem;
+use hadal_namesystem::{Namesystem, NamesystemConfig};
 use hadal_proto::datanode::Request;
 use hadal_proto::edit::EditOp;
 use hadal_proto::erasure::{Fingerprint, Verification};
 use hadal_proto::quota::Quota;
 use hadal_proto::storage::StoragePolicy;
-use hadal_types::{InodeId, NamespaceInfo};
+use hadal_types::{FormatVersion, InodeId};
 use std::path::Path;
 use std::sync::mpsc::sync_channel;
 
@@ -23,8 +23,13 @@ pub(super) const WORK: &str = "/work";
 const NODES_AHEAD: usize = 4;
 
 /// Writes an image to `directory` as a NameNode would after all disks have reported.
-pub(super) fn write(directory: &Path, disks: &Disks) -> Result<()> {
-    let mut namesystem = build(disks.layout, &disks.info);
+pub(super) fn write(directory: &Path, disks: &Disks, format_version: FormatVersion) -> Result<()> {
+    let config = NamesystemConfig {
+        info: disks.info.clone(),
+        format_version,
+        ..NamesystemConfig::default()
+    };
+    let mut namesystem = build(disks.layout, config);
     namesystem.start(NOW);
     std::thread::scope(|scope| {
         // Another core sorts and encodes the reports.
@@ -58,8 +63,8 @@ fn requests(disks: &Disks, node: usize) -> Vec<Request> {
     requests
 }
 
-fn build(layout: Layout, info: &NamespaceInfo) -> Namesystem {
-    let mut builder = Builder::new(info.clone());
+fn build(layout: Layout, config: NamesystemConfig) -> Namesystem {
+    let mut builder = Builder::new(config);
     let quota = |inode| {
         let quota = Quota {
             names: Some(1 << 40),
