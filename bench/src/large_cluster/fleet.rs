@@ -338,9 +338,10 @@ impl Fleet {
         };
         match (output, response) {
             (ActorOutput::SendTransferFailed { .. }, _) => actor.handle_transfer_failed(now, None),
-            (ActorOutput::SendReport { .. } | ActorOutput::SendDigest { .. }, Err(fault)) => {
-                actor.handle_report_failed(now, Some(&fault))
-            }
+            (
+                ActorOutput::SendReport { storage, .. } | ActorOutput::SendDigest { storage, .. },
+                Err(fault),
+            ) => actor.handle_report_failed(now, storage, Some(&fault)),
             (_, Err(fault)) => actor.handle_fault(now, &fault),
             (ActorOutput::SendReport { storage, .. }, Ok(_)) => {
                 actor.handle_report_done(now, storage);

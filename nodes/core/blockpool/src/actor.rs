@@ -4,6 +4,7 @@
 
 mod config;
 mod output;
+mod root_batch;
 
 pub use config::ActorConfig;
 pub use output::ActorOutput;
@@ -12,13 +13,21 @@ use crate::error_reports::ErrorReports;
 use crate::pending_reports::PendingReports;
 use crate::readiness::Contact;
 use crate::schedule::ReportSchedule;
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeSet, VecDeque};
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use hadal_proto::client::BadReplica;
 use hadal_proto::datanode::{ChangeKind, DigestRequest, ReplicaChange};
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{Block, DatanodeUuid, Planted, Random, StorageUuid, Tick};
+use root_batch::RootBatch;
+
+/// A full report, or a round of a digest report, that was sent with a report slot.
+#[derive(Clone, Copy, Debug)]
+struct SentReport {
+    report_id: u64,
+    is_first_round: bool,
+}
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Phase {
@@ -57,11 +66,12 @@ pub struct Actor {
     /// The storage for which the NameNode has granted a report slot. Cleared when that report
     /// starts.
     granted: Option<StorageUuid>,
-    /// What the NameNode requested for the next round of the current digest report.
-    next_round: Option<(StorageUuid, DigestRequest)>,
+    /// The ID of each unfinished digest report, and what the NameNode requested for its next round.
+    next_rounds: VecDeque<(StorageUuid, u64, DigestRequest)>,
+    roots: RootBatch,
     /// Storages whose next report must be a full report because an operator requested one.
     needs_full_report: BTreeSet<StorageUuid>,
-    report_in_flight: bool,
+    report_in_flight: Option<SentReport>,
     report_id: u64,
     heartbeat_in_flight: bool,
     /// Whether the address or the storages have changed since the last registration was sent.
@@ -96,9 +106,10 @@ impl Actor {
             storages,
             due_reports: BTreeSet::new(),
             granted: None,
-            next_round: None,
+            next_rounds: VecDeque::new(),
+            roots: RootBatch::default(),
             needs_full_report: BTreeSet::new(),
-            report_in_flight: false,
+            report_in_flight: None,
             report_id: 0,
             heartbeat_in_flight: false,
             is_registration_stale: false,
@@ -120,10 +131,9 @@ impl Actor {
         self.due_reports
             .retain(|storage| storages.contains(storage));
         self.granted = self.granted.filter(|storage| storages.contains(storage));
-        self.next_round = self
-            .next_round
-            .take()
-            .filter(|(storage, _)| storages.contains(storage));
+        self.next_rounds
+            .retain(|(storage, ..)| storages.contains(storage));
+        self.roots.retain(storages);
     }
 
     /// Returns whether the DataNode is registered with this NameNode.
@@ -192,9 +202,10 @@ impl Actor {
 
     /// Abandons any granted or in-progress report. The storage still needs to be reported.
     fn abandon_report(&mut self) {
-        self.report_in_flight = false;
+        self.report_in_flight = None;
         self.granted = None;
-        self.next_round = None;
+        self.next_rounds.clear();
+        self.roots.reset();
     }
 
     /// Changes that this NameNode has not acknowledged.
@@ -217,6 +228,7 @@ impl Actor {
         self.heartbeat_in_flight = false;
         self.pending.handle_failed();
         self.error_reports.handle_disconnected();
+        self.roots = RootBatch::default();
         self.is_unreachable = true;
         self.abandon_report();
     }
@@ -320,7 +332,9 @@ impl Actor {
         // The last storage that had to report may have failed.
         self.note_progress();
         self.heartbeat_in_flight = false;
-        if let Some(storage) = slot.filter(|storage| self.due_reports.contains(storage)) {
+        if let Some(storage) =
+            slot.filter(|it| self.due_reports.contains(it) && self.roots.is_idle())
+        {
             self.granted = Some(storage);
         }
     }
@@ -336,36 +350,62 @@ impl Actor {
     /// Handles the response to a round of a digest report. The report is complete if the NameNode
     /// requests nothing more.
     pub fn handle_digest(&mut self, now: Tick, storage: StorageUuid, ask: Option<DigestRequest>) {
-        match ask {
-            None => self.handle_report_done(now, storage),
-            Some(ask) if self.report_in_flight => {
-                self.report_in_flight = false;
-                self.next_round = Some((storage, ask));
+        if self.roots.awaits(storage) {
+            match (self.roots.handle_response(storage), ask) {
+                (Some(_), None) => self.note_reported(now, storage),
+                (Some(id), Some(ask)) => self.next_rounds.push_back((storage, id, ask)),
+                (None, _) => self.request_next_slot(now),
             }
+            return;
+        }
+        match (self.report_in_flight.take(), ask) {
+            (sent, None) => {
+                if sent.is_some_and(|it| it.is_first_round) {
+                    let due = self.due_reports.difference(&self.needs_full_report);
+                    self.roots.start(due.copied().filter(|it| *it != storage));
+                }
+                self.note_reported(now, storage);
+            }
+            (Some(sent), Some(ask)) => self.next_rounds.push_front((storage, sent.report_id, ask)),
             // This is a late response to a report that has since been abandoned.
-            Some(_) => {}
+            (None, Some(_)) => {}
         }
     }
 
     /// Records that the NameNode received a complete block report.
     pub fn handle_report_done(&mut self, now: Tick, storage: StorageUuid) {
-        self.report_in_flight = false;
+        self.report_in_flight = None;
+        self.note_reported(now, storage);
+    }
+
+    fn note_reported(&mut self, now: Tick, storage: StorageUuid) {
         self.needs_full_report.remove(&storage);
         self.due_reports.remove(&storage);
         self.note_progress();
         if self.due_reports.is_empty() {
             let random = self.random.next_u64();
             self.schedule.handle_report_sent(now, random);
-        } else {
+            self.roots.reset();
+        }
+        self.request_next_slot(now);
+    }
+
+    fn request_next_slot(&mut self, now: Tick) {
+        if !self.due_reports.is_empty() && !self.is_reporting() {
             self.schedule.heartbeat_now(now);
         }
     }
 
     /// Handles a rejected or lost block report. The storage still needs to be reported, so the next
     /// heartbeat requests another slot.
-    pub fn handle_report_failed(&mut self, now: Tick, fault: Option<&Fault>) {
-        self.report_in_flight = false;
-        self.next_round = None;
+    pub fn handle_report_failed(&mut self, now: Tick, storage: StorageUuid, fault: Option<&Fault>) {
+        if self.roots.awaits(storage) {
+            // Without a slot, a rejection is routine and must not delay incremental reports. If the
+            // cause is more serious, the heartbeat fails too.
+            self.roots.handle_response(storage);
+            return self.request_next_slot(now);
+        }
+        self.report_in_flight = None;
         if let Some(fault) = fault {
             self.handle_fault(now, fault);
         }
@@ -495,6 +535,8 @@ impl Actor {
     pub fn report_now(&mut self, now: Tick) {
         let random = self.random.next_u64();
         self.schedule.schedule_report(now, 0, random);
+        // The roots in flight may predate the reason for this report, such as a failover.
+        self.roots.reset();
         self.due_reports = self.storages.iter().copied().collect();
         self.schedule.heartbeat_now(now);
     }
@@ -563,8 +605,7 @@ impl Actor {
             if self.schedule.report_due(now) && self.due_reports.is_empty() {
                 self.due_reports = self.storages.iter().copied().collect();
             }
-            let needs_slot =
-                self.schedule.report_due(now) && !self.report_in_flight && !self.has_report();
+            let needs_slot = self.schedule.report_due(now) && !self.is_reporting();
             let wants_report = if needs_slot {
                 self.due_reports.iter().copied().collect()
             } else {
@@ -581,7 +622,12 @@ impl Actor {
 
     /// Returns whether a block report, or its next round, can be sent.
     fn has_report(&self) -> bool {
-        !self.report_in_flight && (self.granted.is_some() || self.next_round.is_some())
+        self.report_in_flight.is_none()
+            && (self.granted.is_some() || !self.next_rounds.is_empty() || self.roots.has_unsent())
+    }
+
+    fn is_reporting(&self) -> bool {
+        self.report_in_flight.is_some() || self.has_report() || !self.roots.is_idle()
     }
 
     fn poll_report(&mut self) -> Option<ActorOutput> {
@@ -589,17 +635,28 @@ impl Actor {
             return None;
         }
         let includes = self.pending.sequence();
-        let (storage, ask) = match (self.next_round.take(), self.granted.take()) {
-            (Some((storage, ask)), _) => (storage, Some(ask)),
-            (None, storage) => (storage?, None),
-        };
-        self.report_in_flight = true;
+        let (granted, new_id) = (self.granted.take(), self.report_id + 1);
+        if let Some(storage) = self.roots.poll(new_id) {
+            self.report_id = new_id;
+            return Some(ActorOutput::SendDigest {
+                storage,
+                report_id: new_id,
+                includes,
+                ask: None,
+            });
+        }
         // All rounds of a digest report share one report ID. A full report that follows them gets a
         // new ID.
-        if ask.is_none() || ask == Some(DigestRequest::Full) {
-            self.report_id += 1;
-        }
-        let report_id = self.report_id;
+        let (storage, report_id, ask) = match self.next_rounds.pop_front() {
+            Some((storage, _, DigestRequest::Full)) => (storage, new_id, Some(DigestRequest::Full)),
+            Some((storage, id, ask)) => (storage, id, Some(ask)),
+            None => (granted?, new_id, None),
+        };
+        self.report_id = self.report_id.max(report_id);
+        self.report_in_flight = Some(SentReport {
+            report_id,
+            is_first_round: ask.is_none(),
+        });
         let is_full = ask == Some(DigestRequest::Full)
             || (ask.is_none()
                 && (self.needs_full_report.contains(&storage) || !self.config.digest_reports));

@@ -318,13 +318,7 @@ impl Reports {
     /// Acquires a report slot for this storage and starts recording incremental changes.
     fn admit_report(&mut self, editor: &Editor<'_>, storage: u32) -> Result<(), Fault> {
         let view = &editor.view();
-        if view.nodes.is_departing(storage) {
-            let reason = "its previous replicas are still being removed";
-            return Err(retry_fault(view, storage, reason.into()));
-        }
-        if view.nodes.storage(storage).lost && view.nodes.is_unreadable(storage) {
-            return Err(retry_fault(view, storage, "its disk is hung".into()));
-        }
+        check_storage(view, storage)?;
         if !self.grant_slot(editor, storage) {
             let slots = view.config.report_slots;
             return Err(Fault::new(
@@ -379,6 +373,18 @@ impl Reports {
         };
         editor.events.push(event);
     }
+}
+
+/// Checks that a storage is in a state to report.
+fn check_storage(view: &View<'_>, storage: u32) -> Result<(), Fault> {
+    if view.nodes.is_departing(storage) {
+        let reason = "its previous replicas are still being removed";
+        return Err(retry_fault(view, storage, reason.into()));
+    }
+    if view.nodes.storage(storage).lost && view.nodes.is_unreadable(storage) {
+        return Err(retry_fault(view, storage, "its disk is hung".into()));
+    }
+    Ok(())
 }
 
 /// Applies the report's non-FINALIZED replicas, except those that changed after the report was

@@ -121,16 +121,15 @@ fn each_storage_is_reported_once_after_registration() {
     let mut actor = registered();
     let now = Tick(0);
     let mut reported = Vec::new();
+    let wants_report = expect_heartbeat(&mut actor, now);
+    assert_eq!(
+        actor.poll_output(now),
+        None,
+        "the first report needs a slot"
+    );
+    actor.handle_heartbeat(Some(wants_report[0]));
     for _ in 0..2 {
         assert!(!actor.has_reported());
-        let wants_report = expect_heartbeat(&mut actor, now);
-        assert!(!wants_report.is_empty());
-        assert_eq!(
-            actor.poll_output(now),
-            None,
-            "no report is sent without a slot"
-        );
-        actor.handle_heartbeat(Some(wants_report[0]));
         let Some(SendDigest { storage, .. }) = actor.poll_output(now) else {
             panic!("expected a digest report");
         };
@@ -199,6 +198,57 @@ fn digest_rounds_wait_for_pending_changes_and_follow_requests() {
     assert!(!actor.has_report());
 }
 
+/// Returns all output, which must be digest rounds, as pairs of storage and report ID.
+fn digests(actor: &mut Actor) -> Vec<(StorageUuid, u64)> {
+    let pair = |output| match output {
+        SendDigest {
+            storage, report_id, ..
+        } => (storage, report_id),
+        other => panic!("expected a digest report, got {other:?}"),
+    };
+    core::iter::from_fn(|| actor.poll_output(Tick(0)))
+        .map(pair)
+        .collect()
+}
+
+/// Returns an actor whose first root has matched, and the storages whose roots are in flight.
+fn with_roots_in_flight() -> (Actor, [StorageUuid; 3]) {
+    let (mut actor, all @ [first, a, b, c]) = (actor(), [1, 2, 3, 4].map(StorageUuid));
+    actor.set_storages(all.into());
+    actor.handle_registered(Tick(0));
+    expect_heartbeat(&mut actor, Tick(0));
+    actor.handle_heartbeat(Some(first));
+    assert_eq!(digests(&mut actor), [(first, 1)]);
+    actor.handle_digest(Tick(0), first, None);
+    assert_eq!(digests(&mut actor), [(a, 2), (b, 3), (c, 4)]);
+    (actor, [a, b, c])
+}
+
+#[test]
+fn batched_roots_that_differ_continue_one_at_a_time() {
+    let ((mut actor, [a, b, c]), now) = (with_roots_in_flight(), Tick(0));
+    actor.handle_digest(now, a, Some(DigestRequest::Nodes));
+    actor.handle_digest(now, b, Some(DigestRequest::Nodes));
+    actor.handle_report_failed(now, c, Some(&Fault::new(FaultClass::Busy, "later")));
+    for expected in [(a, 2), (b, 3)] {
+        assert_eq!(digests(&mut actor), [expected]);
+        actor.handle_digest(now, expected.0, None);
+    }
+    assert_eq!(expect_heartbeat(&mut actor, now), [c]);
+}
+
+#[test]
+fn batched_roots_do_not_satisfy_a_later_request_to_report() {
+    for event in [Actor::report_now, Actor::handle_registered] {
+        let (mut actor, storages) = with_roots_in_flight();
+        event(&mut actor, Tick(0));
+        for storage in storages {
+            actor.handle_digest(Tick(0), storage, None);
+        }
+        assert_eq!(expect_heartbeat(&mut actor, Tick(0)).len(), 4);
+    }
+}
+
 #[test]
 fn operator_can_trigger_a_full_report() {
     let mut actor = registered();
@@ -230,6 +280,7 @@ fn rejected_report_is_retried() {
     ));
     actor.handle_report_failed(
         Tick(0),
+        StorageUuid(1),
         Some(&Fault::new(FaultClass::Busy, "later").with_value(500)),
     );
     assert_eq!(actor.poll_output(Tick(0)), None, "paused");
@@ -453,9 +504,9 @@ fn failed_transfer_is_reported_after_corrupt_replica() {
 fn triggered_report_covers_only_storages_in_use() {
     let mut actor = registered();
     let now = Tick(0);
+    let wants_report = expect_heartbeat(&mut actor, now);
+    actor.handle_heartbeat(Some(wants_report[0]));
     for _ in 0..2 {
-        let wants_report = expect_heartbeat(&mut actor, now);
-        actor.handle_heartbeat(Some(wants_report[0]));
         let Some(SendDigest { storage, .. }) = actor.poll_output(now) else {
             panic!("expected a digest report");
         };

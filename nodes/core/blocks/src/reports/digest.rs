@@ -8,7 +8,7 @@
 //! next turn by requesting the leaves of no node.
 
 use super::session::{DigestSession, Summary};
-use super::{Reports, apply_open_replicas, retry_fault, sequence_fault};
+use super::{Reports, apply_open_replicas, check_storage, retry_fault, sequence_fault};
 use crate::editor::Editor;
 use crate::map::{ALL_KEYS, Comparison, MergeTally, Reported, entries_below};
 use alloc::collections::{BTreeSet, VecDeque};
@@ -102,10 +102,21 @@ impl Reports {
                 applied,
             ));
         }
-        self.admit_report(editor, storage)?;
+        // A root needs a slot only if more rounds follow. DataNodes send a batch of roots after one
+        // that had a slot, so the slots still limit their rate.
+        let is_batched =
+            matches!(report.round, DigestRound::Root { .. }) && !self.admission.has(storage);
+        if is_batched {
+            check_storage(&editor.view(), storage)?;
+        } else {
+            self.admit_report(editor, storage)?;
+        }
         let mut session = self.digest_session(editor, storage, report)?;
         session.summary.acknowledged = session.summary.acknowledged.min(report.acknowledged);
         let ask = self.compare_round(editor, node, storage, &mut session, report)?;
+        if is_batched && ask.is_some() {
+            self.admit_batched(editor, storage)?;
+        }
         match &ask {
             None => {
                 let newer = self
@@ -120,6 +131,18 @@ impl Reports {
             Some(_) => self.sessions_mut(storage).digest = Some(session),
         }
         Ok(ask)
+    }
+
+    /// Acquires a slot for the rest of a report that started without one. A DataNode gets only one
+    /// this way, or its crash could block all slots until they expire.
+    fn admit_batched(&mut self, editor: &Editor<'_>, storage: u32) -> Result<(), Fault> {
+        let siblings = &editor.nodes.owner(storage).storages;
+        if siblings.iter().any(|it| self.admission.has(*it)) {
+            let message = "another storage of this DataNode is reporting; request a slot later";
+            let delay_ms = editor.config().heartbeat_interval_ms;
+            return Err(Fault::new(FaultClass::Busy, message).with_value(delay_ms));
+        }
+        self.admit_report(editor, storage)
     }
 
     /// Returns the session that a round belongs to. The first round starts a new session.

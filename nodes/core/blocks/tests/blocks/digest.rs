@@ -661,6 +661,25 @@ fn disabled_digests_fall_back_to_full_reports() {
     assert_eq!(w.live(it.id), 1);
 }
 
+#[test]
+fn root_needs_a_slot_only_if_it_differs() {
+    let config = BlockConfig {
+        report_slots: 1,
+        ..config()
+    };
+    let mut w = World::active(config, &[RACK; 65]);
+    let it = w.stored_on(1, &[0]);
+    for dn in 1..65 {
+        w.dns[dn].wants = w.dns[dn].storages.clone();
+        w.heartbeat_response(dn);
+    }
+    let disk: Disk = [(it.id.0, (it, ReplicaState::Finalized))].into();
+    assert_eq!(digest(&mut w, 0, &disk).rounds, ["Root"]);
+    w.dns[0].report_id += 1;
+    let differing = round(&w, 0, reply(&Disk::new(), None), Vec::new());
+    assert_eq!(class(w.call(0, differing)), FaultClass::Busy);
+}
+
 /// An aborted report does not prevent its storage from reporting again.
 #[test]
 fn aborted_report_can_be_restarted() {

@@ -235,12 +235,15 @@ async fn handle_response<E: Env>(
         Outcome::Heartbeat(result) | Outcome::Incremental(result) => {
             call_failed(slot, "report", now, result.err());
         }
-        Outcome::Report(_, Err(error)) | Outcome::Digest(_, Err(error), _) => {
+        Outcome::Report(storage, Err(error)) | Outcome::Digest(storage, Err(error), _) => {
             let fault = error.fault().cloned();
-            log_failure(slot, "block report", Some(&error));
+            // Waiting for a report slot is routine.
+            if fault.as_ref().is_none_or(|it| it.class != FaultClass::Busy) {
+                log_failure(slot, "block report", Some(&error));
+            }
             slot.actor
                 .borrow_mut()
-                .handle_report_failed(now, fault.as_ref());
+                .handle_report_failed(now, storage, fault.as_ref());
         }
     }
 }

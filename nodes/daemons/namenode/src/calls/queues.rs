@@ -24,6 +24,8 @@ const SLICE_CALLS_MAX: usize = 512;
 const HOLD_POLL_MS: u64 = 5;
 /// The capacity of each queue. Further DataNodes wait for room.
 const QUEUED_MAX: usize = 4_096;
+/// The maximum number of root digests that a DataNode can queue in one turn.
+const TURN_ROOTS_MAX: usize = 16;
 
 /// A bounded queue that any thread can add to.
 pub(crate) struct Queue<T> {
@@ -80,7 +82,7 @@ pub(crate) struct DatanodeCall {
     stream: u64,
     /// `None` if the stream has ended.
     pub(crate) call: Option<(datanode::Request, Responder<DatanodeProtocol>)>,
-    /// The stream queues nothing more until this is dropped.
+    /// The stream does not get its next turn until this is dropped.
     pub(crate) receipt: Sender<Infallible>,
 }
 
@@ -128,15 +130,26 @@ impl Queues {
         peer: DatanodePeer,
         mut next: impl AsyncFnMut() -> Option<(datanode::Request, Responder<DatanodeProtocol>)>,
     ) {
+        use datanode::DigestRound::Root;
         use datanode::Request::{BlockReport, DigestReport};
         let (peer, mut previous) = (Arc::new(peer), None);
         let stream = self.streams.fetch_add(1, Ordering::Relaxed);
+        let mut roots = 0;
         loop {
             let call = next().await;
-            // Queuing one call at a time keeps a DataNode's calls in order across both queues, and
-            // makes the DataNodes take turns.
+            // Consecutive roots share a turn, so that their responses can share a packet.
+            let is_root = matches!(&call, Some((DigestReport { report }, _)) if matches!(report.round, Root { .. }));
+            roots = if is_root {
+                roots % TURN_ROOTS_MAX + 1
+            } else {
+                0
+            };
+            // Waiting for the previous call keeps a DataNode's calls in order across both queues,
+            // and makes the DataNodes take turns.
             let (receipt, handled) = async_channel::bounded(1);
-            if let Some(previous) = previous.replace(handled) {
+            if let Some(previous) = previous.replace(handled)
+                && roots <= 1
+            {
                 let _closed = previous.recv().await;
             }
             let queue = match call {
