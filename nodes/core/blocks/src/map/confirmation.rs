@@ -5,6 +5,7 @@
 //! to differ, they are rolled back before anything else can read the map.
 
 use super::by_storage::{Additions, Holdings};
+use super::entry::INLINE;
 use super::helpers::Piece;
 use super::merge::{FastPath, partition_keys};
 use super::partition::{Counters, Partition};
@@ -18,6 +19,12 @@ use hadal_types::{Block, Digest, Planted, ReplicaState, mix};
 
 /// The minimum number of locations per thread. Fewer would not be worth a wakeup.
 const SHARE_MIN: usize = 1_024;
+/// The number of locations from which the share of slow ones is estimated.
+const SAMPLES: usize = 64;
+/// A storage is sparse if it has less than one in this many blocks.
+const SPARSE_RATIO: usize = 16;
+/// The relative cost of a sparse storage's replica, whose entry also misses the TLB.
+const SPARSE_COST: usize = 4;
 
 /// The outcome of comparing a digest with remembered locations.
 #[derive(Clone, Copy, Debug, Default)]
@@ -135,6 +142,33 @@ fn prefetch(partitions: &[Partition], batch: &[Location]) {
 }
 
 impl BlockMap {
+    /// Estimates how long it takes to confirm a whole storage. The unit is one replica on the fast
+    /// path. An internal block or a replica on the general path adds `slow_cost`.
+    pub(crate) fn confirmation_cost(
+        &self,
+        view: &View<'_>,
+        storage: u32,
+        slow_cost: usize,
+    ) -> usize {
+        let Some(Remembered { keys, .. }) = self.remembered(view.nodes, storage) else {
+            return 0;
+        };
+        let stride = (keys.len() / SAMPLES).max(1);
+        let slow = keys.iter().step_by(stride).filter(|location| {
+            let table = &self.partitions[partition_at(location.key)].table;
+            table.get(location.key).is_some_and(|entry| {
+                let is_full = usize::from(entry.count) >= INLINE.min(entry.target());
+                is_full || entry.is_member() || !entry.is_plain()
+            })
+        });
+        let blocks: usize = self.partitions.iter().map(|it| it.table.len()).sum();
+        let is_sparse = keys.len() < blocks / SPARSE_RATIO;
+        let shared = keys.len() * if is_sparse { SPARSE_COST } else { 1 };
+        let threads = self.helpers.as_ref().map_or(1, |it| it.count().max(1));
+        // Indexing and slow steps run on one thread.
+        (shared / threads).max(keys.len() / 2) + slow.count() * stride * slow_cost
+    }
+
     /// If `matches` accepts the digest of a storage's remembered replicas in a range of keys, adds
     /// them as if the DataNode had reported them. The caller must apply the returned effects.
     #[must_use]

@@ -32,10 +32,10 @@ const ROUND_REPLICAS: usize = 2_048;
 const STARTUP_ROUND_REPLICAS: usize = REPORT_PART_MAX;
 /// About this many replicas can take the fast path in the time that one excess replica takes.
 const SLOW_COST: usize = 12;
-/// After startup, a storage with up to this many remembered locations is confirmed by its root.
+/// A storage with up to this many remembered locations is confirmed by its root.
 const ROOT_REPLICAS: usize = 8_192;
-/// The same limit during startup.
-const STARTUP_ROOT_REPLICAS: usize = 1 << 19;
+/// During startup, so is one that takes no longer than this many replicas on the fast path.
+const STARTUP_ROOT_COST: usize = 1 << 18;
 
 impl Reports {
     /// Handles one round of a digest report. The root and the inner nodes are compared only if they
@@ -195,14 +195,12 @@ impl Reports {
                 let (map, nodes) = (editor.map(), &*editor.nodes);
                 let remembered = map.remembered_count(nodes, storage);
                 let expected = map.expected_count(nodes, storage);
-                let limit = if is_starting(editor) {
-                    STARTUP_ROOT_REPLICAS
-                } else {
-                    ROOT_REPLICAS
-                };
+                let cost = || map.confirmation_cost(&editor.view(), storage, SLOW_COST);
+                let fits = remembered <= ROOT_REPLICAS
+                    || (is_starting(editor) && cost() <= STARTUP_ROOT_COST);
                 // If the roots cannot match, do not look up the remembered blocks twice.
                 let has_more = *replicas as usize > expected + nodes.node(node).deletions.len();
-                if remembered > limit || (remembered > 0 && has_more) {
+                if !fits || (remembered > 0 && has_more) {
                     return Ok(Some(DigestRequest::Nodes));
                 }
                 let known = map.digests(nodes, storage, 1, &[ALL_KEYS]).get(0);

@@ -680,6 +680,30 @@ fn root_needs_a_slot_only_if_it_differs() {
     assert_eq!(class(w.call(0, differing)), FaultClass::Busy);
 }
 
+#[test]
+fn storage_with_many_slow_replicas_is_confirmed_in_rounds_during_startup() {
+    let mut w = World::new(config(), &[RACK; 2]);
+    let mut disk = Disk::new();
+    w.m.remember_storages(w.dns.iter().map(|it| (it.uuid, it.storages[0])).collect());
+    for id in 1..=21_000 {
+        let new = block(id, 1_000, 5);
+        w.m.load_remembered(new, InodeId(7), 1, false, &[0, 1]);
+        disk.insert(id, (new, ReplicaState::Finalized));
+    }
+    // These missing blocks keep the NameNode in safe mode.
+    for id in 21_001..22_000 {
+        w.m.load_remembered(block(id, 1_000, 5), InodeId(7), 1, false, &[]);
+    }
+    w.next_block = 22_000;
+    w.start_as_standby();
+    w.register(0);
+    w.register(1);
+    assert_eq!(digest(&mut w, 0, &disk).rounds, ["Root"]);
+    // All of the second storage's replicas are excess.
+    assert_eq!(digest(&mut w, 1, &disk).rounds[..2], ["Root", "Nodes"]);
+    assert_eq!(w.m.unconfirmed(), 0);
+}
+
 /// An aborted report does not prevent its storage from reporting again.
 #[test]
 fn aborted_report_can_be_restarted() {
