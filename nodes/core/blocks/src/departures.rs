@@ -6,7 +6,7 @@ use crate::datanodes::{AdminState, Contact, Registry};
 use crate::editor::Editor;
 use crate::map::partition_at;
 use crate::reports::Reports;
-use crate::schedule::Budget;
+use crate::schedule::{Budget, NODES_PER_STEP};
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use hadal_types::Planted;
@@ -45,20 +45,30 @@ impl Departures {
         self.queue.len()
     }
 
-    /// Marks DataNodes that have stopped sending heartbeats as stale, and later as dead.
-    pub(crate) fn check_heartbeats(&mut self, editor: &mut Editor<'_>, reports: &mut Reports) {
+    /// Marks DataNodes that have stopped sending heartbeats as stale, and later as dead. Returns
+    /// `false` if that needs another step.
+    pub(crate) fn check_heartbeats(
+        &mut self,
+        editor: &mut Editor<'_>,
+        reports: &mut Reports,
+    ) -> bool {
         let queued = self.queue.iter();
         let mut departing: usize = queued.map(|it| replicas_on(editor, &it.storages)).sum();
+        let mut changed = 0;
         for node in editor.nodes.alive().to_vec() {
+            if changed == NODES_PER_STEP {
+                return false;
+            }
             let entry = editor.nodes.node(node);
             if !editor.view().is_overdue(node) {
                 let silent_ms = editor.now().ms_since(entry.last_heartbeat);
                 if silent_ms >= editor.config().stale_interval_ms {
-                    editor.nodes.lose_contact(node, Contact::Stale);
+                    changed += usize::from(editor.nodes.lose_contact(node, Contact::Stale));
                 }
             } else if matches!(entry.admin_state, AdminState::InMaintenance { .. }) {
                 // The node is in maintenance, so it is expected to return with its replicas.
                 mark_dead_in_maintenance(editor, reports, node);
+                changed += 1;
                 let entry = editor.nodes.node(node);
                 let event = BlockEvent::Dead {
                     datanode: entry.uuid,
@@ -71,12 +81,14 @@ impl Departures {
             {
                 // Its replicas would have to wait their turn anyway. While it is only stale,
                 // one heartbeat brings it back, without a report or a single copy.
-                editor.nodes.lose_contact(node, Contact::Overdue);
+                changed += usize::from(editor.nodes.lose_contact(node, Contact::Overdue));
             } else {
                 departing += replicas_on(editor, &entry.storages);
                 self.begin(editor, reports, node, DepartureKind::Datanode);
+                changed += 1;
             }
         }
+        true
     }
 
     /// Marks a DataNode as dead. Each of its replicas still counts until

@@ -11,6 +11,9 @@ use alloc::collections::BTreeMap;
 use hadal_types::Tick;
 use waiting::WaitLists;
 
+/// The number of DataNodes whose storages one step may visit.
+pub(crate) const NODES_PER_STEP: usize = 256;
+
 /// Maximum number of map entries that one step examines. This takes about a millisecond.
 const ENTRIES_MAX: usize = 50_000;
 /// Maximum number of blocks that one step updates or checks. This also takes about a millisecond.

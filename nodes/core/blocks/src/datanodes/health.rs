@@ -4,7 +4,7 @@
 use super::{Datanode, Health, Registry, Storage, slow_nodes};
 use crate::api::BlockEvent;
 use crate::events::Events;
-use crate::schedule::Schedule;
+use crate::schedule::{NODES_PER_STEP, Schedule};
 use crate::status::Status;
 use alloc::vec::Vec;
 use core::iter::once;
@@ -141,11 +141,14 @@ impl Registry {
         (health, owner.is_leaving())
     }
 
-    pub(crate) fn lose_contact(&mut self, node: u32, contact: Contact) {
-        if self.node(node).alive && self.node(node).contact < contact {
+    /// Returns whether this changes anything.
+    pub(crate) fn lose_contact(&mut self, node: u32, contact: Contact) -> bool {
+        let is_worse = self.node(node).alive && self.node(node).contact < contact;
+        if is_worse {
             self.node_mut(node).contact = contact;
             self.reindex(node);
         }
+        is_worse
     }
 
     /// Returns the duration of `checks` at the pace at which heartbeats currently arrive.
@@ -194,14 +197,17 @@ impl Registry {
         now.after_ms((self.config.heartbeat_interval_ms / CHECKS).max(1))
     }
 
-    /// Finds the silent and the slow nodes. Returns `false` if there is no point in checking again
-    /// before the next heartbeat.
-    pub(crate) fn check_health(&mut self, now: Tick, events: &mut Events) -> bool {
+    /// Finds the silent and the slow nodes. Returns when to check again, or `None` if there is no
+    /// point in that before the next heartbeat.
+    pub(crate) fn check_health(&mut self, now: Tick, events: &mut Events) -> Option<Tick> {
         if self.is_deaf(now) {
-            return false;
+            return None;
         }
-        let since = self.reception.since;
+        let (since, mut changed) = (self.reception.since, 0);
         for node in self.alive.clone() {
+            if changed == NODES_PER_STEP {
+                return Some(now);
+            }
             let entry = self.node(node);
             let limit_ms = self.checks_ms(match entry.contact {
                 Contact::Suspected => SUSPECTED_CHECKS,
@@ -211,7 +217,7 @@ impl Registry {
             let has_left = entry.disconnected && entry.last_heartbeat >= since;
             let is_late = now.ms_since(entry.last_heartbeat.max(since)) >= limit_ms;
             if (has_left || is_late) && !Planted::IgnoreSilence.is_on() {
-                self.lose_contact(node, Contact::Silent);
+                changed += usize::from(self.lose_contact(node, Contact::Silent));
             }
             let entry = self.node_mut(node);
             let is_responsive = entry.is_responsive();
@@ -221,7 +227,7 @@ impl Registry {
             }
         }
         slow_nodes::compare_latencies(self, now);
-        true
+        Some(self.next_health_check(now))
     }
 }
 

@@ -168,7 +168,8 @@ fn outliers(registry: &Registry) -> (Vec<(Part, Outlier)>, usize) {
         if let Some((median_us, threshold)) = median_and_threshold(values, SLOW_FLOOR_US) {
             let slow = samples
                 .into_iter()
-                .filter(|it| weighted(it.0, it.1) > threshold);
+                // Most samples are so far below the threshold that their weight does not matter.
+                .filter(|it| it.1 > threshold / 2 && weighted(it.0, it.1) > threshold);
             outliers.extend(slow.map(|(part, us)| (part, Outlier { us, median_us })));
         }
     }

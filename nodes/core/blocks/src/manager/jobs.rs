@@ -51,9 +51,8 @@ impl BlockManager {
             return self.replay_reports();
         }
         if self.schedule.is_due(Timer::Health, now) {
-            if self.nodes.check_health(now, &mut self.events) {
-                self.schedule
-                    .set(Timer::Health, self.nodes.next_health_check(now));
+            if let Some(next) = self.nodes.check_health(now, &mut self.events) {
+                self.schedule.set(Timer::Health, next);
             } else {
                 self.schedule.stop(Timer::Health);
             }
@@ -141,7 +140,10 @@ impl BlockManager {
     /// Checks the DataNodes and starts the periodic jobs.
     fn begin_round(&mut self, now: Tick) {
         let editor = &mut editor!(self);
-        self.departures.check_heartbeats(editor, &mut self.reports);
+        if !self.departures.check_heartbeats(editor, &mut self.reports) {
+            // The timer is still due.
+            return;
+        }
         self.nodes.compare_nodes();
         if self.status.is_populated() {
             self.groups.admit_imported_groups(&self.status, &self.nodes);

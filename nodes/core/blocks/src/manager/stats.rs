@@ -6,6 +6,7 @@ use crate::datanodes::{AdminState, Flag, Total, slow_parts};
 use crate::map::{
     ALL_KEYS, BADLY_DISTRIBUTED, Entry, HIGHEST, LEVELS, MISPLACED, Partition, UPKEEP,
 };
+use crate::schedule::NODES_PER_STEP;
 use crate::stop_check::StopCheck;
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -226,7 +227,6 @@ impl BlockManager {
         from: usize,
         worst: &mut Option<NodeShortage>,
     ) -> Option<usize> {
-        const NODES_PER_STEP: usize = 256;
         let is_cluster_low = self.nodes.total(Total::Remaining) < self.nodes.total(Total::Used) / 9;
         let mut found = Vec::new();
         for node in self.nodes.all().iter().skip(from).take(NODES_PER_STEP) {

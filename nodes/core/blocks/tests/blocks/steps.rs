@@ -130,3 +130,19 @@ fn planted_overtaking_of_queued_reports_is_detected() {
     let _planted = hadal_types::plant(&[hadal_types::Planted::OvertakeQueuedReports]);
     promotion_replays_reports_in_steps_and_in_order();
 }
+
+#[test]
+fn datanodes_that_fail_together_are_marked_in_steps() {
+    let mut w = World::active(config(), &["/default-rack"; 260]);
+    w.advance(config().stale_interval_ms);
+    for stale in [256, 260] {
+        assert!(w.m.poll_timeout().is_some_and(|due| due <= w.now));
+        w.m.handle_timeout(w.now);
+        assert_eq!(w.m.stats().stale_datanodes, stale);
+    }
+    w.advance(config().dead_interval_ms);
+    for dead in [256, 260] {
+        w.m.handle_timeout(w.now);
+        assert_eq!(w.m.stats().dead_datanodes, dead);
+    }
+}
