@@ -43,6 +43,7 @@ use crate::status::{Promotion, Status};
 use crate::sweeps::Sweeps;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::ops::Range;
 use hadal_proto::datanode::Claim;
 use hadal_proto::erasure::BlockGroup;
 use hadal_types::{
@@ -67,6 +68,8 @@ pub struct BlockManager {
     replication: Replication,
     departures: Departures,
     decommission: Decommission,
+    /// The DataNodes to which the latest host lists have yet to be applied.
+    awaiting_hosts: Range<u32>,
 }
 
 impl BlockManager {
@@ -108,6 +111,7 @@ impl BlockManager {
             replication: Replication::default(),
             departures: Departures::default(),
             decommission: Decommission::default(),
+            awaiting_hosts: 0..0,
         }
     }
 

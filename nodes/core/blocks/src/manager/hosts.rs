@@ -6,6 +6,7 @@ use crate::decommission::{
     BlockingBlock, Shortage, StrandedSearch, awaits_zone, is_entry_blocking_decommission, shortage,
 };
 use crate::departures::DepartureKind;
+use crate::schedule::NODES_PER_STEP;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -15,28 +16,36 @@ use hadal_types::{BlockId, DatanodeUuid, InodeId, Tick};
 impl BlockManager {
     /// Applies the operator's host lists. DataNodes that are no longer included are dropped and
     /// cannot register. DataNodes on the exclude or maintenance list start the corresponding
-    /// transition, and those removed from either list return to service.
+    /// transition, and those removed from either list return to service. In a large cluster, this
+    /// takes [further steps](Self::continue_host_lists).
     pub fn set_hosts(&mut self, now: Tick, hosts: HostLists) {
         self.status.advance(now);
         self.nodes.load_hosts(now, hosts);
-        self.with_first_step(|this| {
-            for node in 0..this.nodes.all().len() as u32 {
-                if !this.nodes.is_known(node) {
-                    continue;
-                }
-                if this.nodes.node(node).alive && !this.nodes.is_admitted(node) {
-                    this.depart(node, DepartureKind::Datanode);
-                }
-                let editor = &mut editor!(this);
-                this.decommission.apply_exclusion(
-                    editor,
-                    &mut this.reports,
-                    &mut this.departures,
-                    node,
-                );
-            }
-        });
+        self.awaiting_hosts = 0..self.nodes.all().len() as u32;
+        self.with_first_step(Self::continue_host_lists);
         self.editor().check_safe_mode();
+    }
+
+    /// Applies the host lists to the next batch of DataNodes, as [`Self::handle_timeout`] does.
+    /// Returns `false` if none was left.
+    pub fn continue_host_lists(&mut self) -> bool {
+        let batch: Vec<u32> = self.awaiting_hosts.by_ref().take(NODES_PER_STEP).collect();
+        for &node in &batch {
+            if !self.nodes.is_known(node) {
+                continue;
+            }
+            if self.nodes.node(node).alive && !self.nodes.is_admitted(node) {
+                self.depart(node, DepartureKind::Datanode);
+            }
+            let editor = &mut editor!(self);
+            self.decommission.apply_exclusion(
+                editor,
+                &mut self.reports,
+                &mut self.departures,
+                node,
+            );
+        }
+        !batch.is_empty()
     }
 
     /// Applies records from an edit or an image. They also hold for DataNodes that register later.

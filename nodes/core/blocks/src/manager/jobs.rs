@@ -50,6 +50,10 @@ impl BlockManager {
         if self.is_replaying_reports() {
             return self.replay_reports();
         }
+        // Jobs wait, so that they do not copy blocks to a DataNode that is about to leave.
+        if self.continue_host_lists() {
+            return;
+        }
         if self.schedule.is_due(Timer::Health, now) {
             if let Some(next) = self.nodes.check_health(now, &mut self.events) {
                 self.schedule.set(Timer::Health, next);
@@ -72,7 +76,7 @@ impl BlockManager {
     #[must_use]
     pub fn poll_timeout(&self) -> Option<Tick> {
         let has_work = |job: &Job| self.has_work(*job);
-        if self.is_replaying_reports() || SCANS.iter().any(has_work) || STEPS.iter().any(has_work) {
+        if self.holds_back_jobs() || SCANS.iter().any(has_work) || STEPS.iter().any(has_work) {
             return Some(self.status.now());
         }
         // If the safe mode extension has expired but the safe block count has fallen below the
@@ -81,6 +85,10 @@ impl BlockManager {
         let safe_mode = safe_mode.filter(|deadline| *deadline > self.status.now());
         let timers = [Timer::Round, Timer::Refill, Timer::Health].map(|it| self.schedule.get(it));
         timers.into_iter().flatten().chain(safe_mode).min()
+    }
+
+    fn holds_back_jobs(&self) -> bool {
+        self.is_replaying_reports() || !self.awaiting_hosts.is_empty()
     }
 
     fn has_work(&self, job: Job) -> bool {
@@ -180,7 +188,7 @@ impl BlockManager {
     pub(super) fn with_first_step<R>(&mut self, begin: impl FnOnce(&mut Self) -> R) -> R {
         let before = self.in_progress();
         let result = begin(self);
-        if self.in_progress() > before && !self.is_replaying_reports() {
+        if self.in_progress() > before && !self.holds_back_jobs() {
             self.step(&STEPS);
         }
         result

@@ -1,7 +1,7 @@
 //! Tests that work on many blocks runs in steps, so that clients can be served in between.
 
 use crate::world::{EPOCH, World, block, config};
-use hadal_blocks::BlockConfig;
+use hadal_blocks::{BlockConfig, HostLists};
 use hadal_types::{BlockId, HaState, TxId};
 
 const RACKS: [&str; 2] = ["/default-rack"; 2];
@@ -145,4 +145,18 @@ fn datanodes_that_fail_together_are_marked_in_steps() {
         w.m.handle_timeout(w.now);
         assert_eq!(w.m.stats().dead_datanodes, dead);
     }
+}
+
+#[test]
+fn host_lists_are_applied_in_steps_and_across_a_demotion() {
+    let mut w = World::active(config(), &["/default-rack"; 260]);
+    let hosts = HostLists {
+        include: ["other".into()].into(),
+        ..HostLists::default()
+    };
+    w.m.set_hosts(w.now, hosts);
+    assert_eq!(w.m.stats().dead_datanodes, 256);
+    w.m.become_standby(w.now, HaState::Standby);
+    steps(&mut w);
+    assert_eq!(w.m.stats().dead_datanodes, 260);
 }

@@ -129,6 +129,10 @@ impl Namesystem {
     }
 
     fn step_node_call(&mut self, now: Tick, wall_ms: u64, at: usize) {
+        // A call that follows `dfsadmin -refreshNodes` must see all of its effects.
+        if self.blocks.continue_host_lists() {
+            return;
+        }
         let Some(mut call) = self.node_calls.remove(at) else {
             return;
         };
