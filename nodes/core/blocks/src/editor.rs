@@ -267,6 +267,15 @@ impl<'a> Editor<'a> {
     pub(crate) fn forget_queued(&mut self, node: u32) {
         for storage in self.nodes.node(node).storages.clone() {
             for key in self.map.other_keys(storage) {
+                // Open and corrupt replicas are listed too, and a bad disk can have very many.
+                if !self
+                    .map
+                    .partition_of(unmix(key))
+                    .queued()
+                    .contains_key(&key)
+                {
+                    continue;
+                }
                 self.with(unmix(key), |partition, cx| {
                     partition.forget_queued(key, &[storage], cx)
                 });
