@@ -28,6 +28,8 @@ pub fn is_namenode(holder: ClientId) -> bool {
 const IDLE_HOLDERS_MAX: usize = 1_000;
 /// The number of open files that one bulk renewal visits to find the clients that hold a lease.
 const FILES_PER_RENEWAL: usize = 256;
+/// The number of bulk renewals that one lease check visits to drop the expired ones.
+const HOLDERS_PER_CHECK: usize = 4_096;
 
 /// The state of an open file that is persisted in edits and images.
 #[derive(Clone)]
@@ -64,6 +66,8 @@ pub struct Leases {
     /// While idle clients are being removed: the next open file to visit, and the earlier bulk
     /// renewals of the clients whose leases have not been found yet.
     pruning: Option<(u64, BTreeMap<ClientId, Tick>)>,
+    /// Where the search for expired bulk renewals resumes.
+    next_holder: u128,
     /// When this NameNode became active. Every lease is treated as renewed at this time or later.
     promoted_at: Tick,
     count: u64,
@@ -238,8 +242,14 @@ impl Leases {
                 self.renewed.insert(inode, later);
             }
         }
-        self.bulk_renewals
-            .retain(|_, renewed| now.ms_since(*renewed) <= limit_ms);
+        let mut holders = self.bulk_renewals.range(ClientId(self.next_holder)..);
+        let batch = holders.by_ref().take(HOLDERS_PER_CHECK);
+        let old = batch.filter(|(_, renewed)| now.ms_since(**renewed) > limit_ms);
+        let old: Vec<ClientId> = old.map(|(holder, _)| *holder).collect();
+        self.next_holder = holders.next().map_or(0, |(holder, _)| holder.0);
+        for holder in old {
+            self.bulk_renewals.remove(&holder);
+        }
         let has_more = count == max_checks && expired.len() < count;
         (expired, has_more)
     }
@@ -381,6 +391,19 @@ mod tests {
         }
         assert!(leases.bulk_renewals.len() <= IDLE_HOLDERS_MAX + 2);
         assert!(!leases.is_expired(ONE, Tick::from_ms(560), 60));
+    }
+
+    #[test]
+    fn expired_bulk_renewals_are_dropped_in_steps() {
+        let (mut leases, now) = (Leases::default(), Tick::from_ms(500));
+        for client in 0..5_000 {
+            let renewed = if client < 4_500 { now } else { Tick(0) };
+            leases.bulk_renewals.insert(ClientId(client), renewed);
+        }
+        for left in [5_000, 4_500] {
+            leases.expired(now, 60, 10);
+            assert_eq!(leases.bulk_renewals.len(), left);
+        }
     }
 
     #[test]
