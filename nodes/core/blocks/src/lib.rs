@@ -86,7 +86,7 @@ pub use config::{BlockConfig, PlacementPolicy};
 pub use datanodes::{HostLists, PIPELINE_MAX, Pipeline, Topology};
 pub use decommission::{BlockingBlock, Shortage, StrandedSearch};
 pub use group_table::ConversionPhase;
-pub use manager::BlockManager;
+pub use manager::{BlockManager, MetasaveCursor};
 pub use map::{Helpers, Piece, REPLICAS_MAX, Sorted, Sorting, Staged};
 pub use placement::{NotEnoughTargets, Reason, SkippedNodes};
 pub use status::{DiscardedMetadata, Lineage, SafeModeHistory};

@@ -24,6 +24,8 @@ mod modes;
 mod requests;
 mod stats;
 
+pub use metasave::MetasaveCursor;
+
 use crate::api::BlockEvent;
 use crate::backlog::Backlog;
 use crate::config::BlockConfig;

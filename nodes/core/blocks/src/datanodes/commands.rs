@@ -227,6 +227,13 @@ impl Deletions {
         }
     }
 
+    /// Iterates over the keys and blocks, from the key `first` on.
+    pub(crate) fn blocks_from(&self, first: u64) -> impl Iterator<Item = (u64, Block)> {
+        self.pending
+            .range(first..)
+            .map(|(key, it)| (*key, it.block))
+    }
+
     /// Returns the keys in the given range that are listed for `storage`.
     pub(crate) fn between(&self, (first, last): (u64, u64), storage: u32) -> Vec<u64> {
         self.pending

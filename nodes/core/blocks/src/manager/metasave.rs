@@ -8,7 +8,8 @@
 use super::BlockManager;
 use crate::api::BlockStats;
 use crate::datanodes::AdminState;
-use crate::map::{CorruptReason, LEVELS, MISPLACED, Partition, partition_keys};
+use crate::map::{ALL_KEYS, CorruptReason, LEVELS, MISPLACED, Partition};
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -16,8 +17,16 @@ use core::fmt::Write;
 use hadal_proto::admin::DatanodeState;
 use hadal_types::{Block, InodeId, PARTITION_COUNT};
 
-/// The number of parts per section: one for the title and one for each partition.
-const PARTS: usize = 1 + PARTITION_COUNT;
+/// The number of blocks that one part takes from each list.
+const BLOCKS_PER_PART: usize = 256;
+
+/// The progress of [`BlockManager::metasave_part`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct MetasaveCursor {
+    section: usize,
+    /// The index of a partition or DataNode, and the next key in it. `None` stands for the title.
+    position: Option<(usize, u64)>,
+}
 
 const SECTIONS: [Section; 7] = [
     Section::Waiting,
@@ -42,21 +51,64 @@ enum Section {
 }
 
 impl BlockManager {
-    /// Returns the part with the zero-based index `part`, or `None` if the index is past the last
-    /// part. A part can be empty. `path_of` returns a file's path.
+    /// Returns the next part, which can be empty, or `None` after the last one. `path_of` returns a
+    /// file's path.
     pub fn metasave_part(
         &self,
-        part: usize,
+        cursor: &mut MetasaveCursor,
         path_of: impl Fn(InodeId) -> String,
     ) -> Option<String> {
-        let section = *SECTIONS.get(part / PARTS)?;
+        let section = *SECTIONS.get(cursor.section)?;
+        let count = match section {
+            Section::PendingDeletion => self.nodes.all().len(),
+            _ => PARTITION_COUNT,
+        };
         let mut text = String::new();
-        let written = match part % PARTS {
-            0 => self.write_title(section, &mut text),
-            at => self.write_blocks(section, self.map.partition(at - 1), &path_of, &mut text),
+        let written = match cursor.position.take() {
+            None => {
+                cursor.position = Some((0, 0));
+                self.write_title(section, &mut text)
+            }
+            Some((at, first)) if at < count => {
+                let next = self.next_part_key(section, at, first);
+                cursor.position = Some(next.map_or((at + 1, 0), |key| (at, key)));
+                let keys = (first, next.map_or(u64::MAX, |key| key - 1));
+                self.write_blocks(section, at, keys, &path_of, &mut text)
+            }
+            Some(_) => {
+                cursor.section += 1;
+                Ok(())
+            }
         };
         written.expect("writing to a String cannot fail");
         Some(text)
+    }
+
+    /// Returns the first key that does not fit into the part that begins at `first`.
+    fn next_part_key(&self, section: Section, at: usize, first: u64) -> Option<u64> {
+        fn in_map<V>(map: &BTreeMap<u64, V>, first: u64) -> Option<u64> {
+            map.range(first..).nth(BLOCKS_PER_PART).map(|it| *it.0)
+        }
+        let in_set = |set: &BTreeSet<u64>| set.range(first..).nth(BLOCKS_PER_PART).copied();
+        let partition = || self.map.partition(at);
+        match section {
+            Section::Waiting => partition().levels()[..MISPLACED]
+                .iter()
+                .filter_map(in_set)
+                .min(),
+            Section::Missing => {
+                let missing = in_set(&partition().levels()[LEVELS - 1]).into_iter();
+                missing.chain(in_map(partition().corrupt(), first)).min()
+            }
+            Section::Postponed => in_set(partition().postponed()),
+            Section::Reconstructing => in_map(partition().pending(), first),
+            Section::PendingDeletion => {
+                let mut blocks = self.nodes.node(at as u32).deletions.blocks_from(first);
+                blocks.nth(BLOCKS_PER_PART).map(|it| it.0)
+            }
+            Section::Corrupt => in_map(partition().corrupt(), first),
+            Section::Datanodes => None,
+        }
     }
 
     fn write_title(&self, section: Section, out: &mut String) -> core::fmt::Result {
@@ -79,8 +131,8 @@ impl BlockManager {
                 )
             }
             Section::Missing => {
-                let damaged =
-                    (0..PARTITION_COUNT).flat_map(|at| self.map.partition(at).wholly_damaged());
+                let damaged = (0..PARTITION_COUNT)
+                    .flat_map(|at| self.map.partition(at).wholly_damaged(ALL_KEYS));
                 let missing = in_level(LEVELS - 1) + damaged.count() as u64;
                 writeln!(out, "Metasave: Blocks currently missing: {missing}")
             }
@@ -112,26 +164,30 @@ impl BlockManager {
     fn write_blocks(
         &self,
         section: Section,
-        partition: &Partition,
+        at: usize,
+        (first, last): (u64, u64),
         path_of: &impl Fn(InodeId) -> String,
         out: &mut String,
     ) -> core::fmt::Result {
+        let partition = || self.map.partition(at);
         match section {
             Section::Waiting => {
-                let levels = partition.levels()[..MISPLACED].iter().flatten();
-                self.write_block_list(partition, levels, path_of, out)
+                let levels = partition().levels()[..MISPLACED].iter();
+                let keys = levels.flat_map(|it| it.range(first..=last));
+                self.write_block_list(partition(), keys, path_of, out)
             }
             Section::Missing => {
-                let level = partition.levels()[LEVELS - 1].iter();
-                let keys = level.chain(partition.wholly_damaged());
-                self.write_block_list(partition, keys, path_of, out)
+                let level = partition().levels()[LEVELS - 1].range(first..=last);
+                let keys = level.chain(partition().wholly_damaged((first, last)));
+                self.write_block_list(partition(), keys, path_of, out)
             }
             Section::Postponed => {
-                self.write_block_list(partition, partition.postponed().iter(), path_of, out)
+                let keys = partition().postponed().range(first..=last);
+                self.write_block_list(partition(), keys, path_of, out)
             }
             Section::Reconstructing => {
-                for (key, pending) in partition.pending() {
-                    if let Some(entry) = partition.table().get(*key) {
+                for (key, pending) in partition().pending().range(first..=last) {
+                    if let Some(entry) = partition().table().get(*key) {
                         let (block, copies) = (entry.block(), pending.targets.len());
                         let age_s = self.status.now().ms_since(pending.since) / 1_000;
                         writeln!(
@@ -144,21 +200,16 @@ impl BlockManager {
                 Ok(())
             }
             Section::PendingDeletion => {
-                for node in self.nodes.live().filter(|it| it.deletions.len() > 0) {
-                    for storage in &node.storages {
-                        let keys = node
-                            .deletions
-                            .between(partition_keys(partition.index()), *storage);
-                        for deletion in keys.iter().filter_map(|key| node.deletions.get(*key)) {
-                            writeln!(out, "{} {}", node.address, name(&deletion.block))?;
-                        }
-                    }
+                let node = self.nodes.node(at as u32);
+                let blocks = node.deletions.blocks_from(first);
+                for (_, block) in blocks.take_while(|it| it.0 <= last) {
+                    writeln!(out, "{} {}", node.address, name(&block))?;
                 }
                 Ok(())
             }
             Section::Corrupt => {
-                for (key, replicas) in partition.corrupt() {
-                    let replica_count = partition.table().replicas(*key).len();
+                for (key, replicas) in partition().corrupt().range(first..=last) {
+                    let replica_count = partition().table().replicas(*key).len();
                     for replica in replicas {
                         let storage = self.nodes.storage(replica.storage);
                         let state = if storage.lost { "FAILED" } else { "NORMAL" };
@@ -180,7 +231,7 @@ impl BlockManager {
                 }
                 Ok(())
             }
-            Section::Datanodes => self.datanodes(partition.index(), out),
+            Section::Datanodes => self.datanodes(at, out),
         }
     }
 

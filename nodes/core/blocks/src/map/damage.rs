@@ -29,8 +29,9 @@ impl Partition {
     }
 
     /// Returns the keys of the COMPLETE blocks that have only damaged replicas.
-    pub(crate) fn wholly_damaged(&self) -> impl Iterator<Item = &u64> {
-        self.corrupt.keys().filter(|key| {
+    pub(crate) fn wholly_damaged(&self, (first, last): (u64, u64)) -> impl Iterator<Item = &u64> {
+        let keys = self.corrupt.range(first..=last).map(|it| it.0);
+        keys.filter(|key| {
             self.table
                 .get(**key)
                 .is_some_and(|it| it.is_complete() && self.live(it) == 0 && self.finalized(it) > 0)

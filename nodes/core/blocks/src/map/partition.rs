@@ -540,10 +540,6 @@ impl Partition {
         &self.levels.0
     }
 
-    pub(crate) fn index(&self) -> usize {
-        self.index
-    }
-
     pub(crate) fn table(&self) -> &BlockTable {
         &self.table
     }

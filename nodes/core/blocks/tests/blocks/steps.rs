@@ -1,7 +1,7 @@
 //! Tests that work on many blocks runs in steps, so that clients can be served in between.
 
 use crate::world::{EPOCH, World, block, config};
-use hadal_blocks::{BlockConfig, HostLists};
+use hadal_blocks::{BlockConfig, HostLists, MetasaveCursor};
 use hadal_types::{BlockId, HaState, TxId};
 
 const RACKS: [&str; 2] = ["/default-rack"; 2];
@@ -159,4 +159,19 @@ fn host_lists_are_applied_in_steps_and_across_a_demotion() {
     w.m.become_standby(w.now, HaState::Standby);
     steps(&mut w);
     assert_eq!(w.m.stats().dead_datanodes, 260);
+}
+
+#[test]
+fn metasave_lists_every_deletion_once_in_short_parts() {
+    let mut w = World::active(config(), &RACKS);
+    let ids: Vec<_> = (0..600).map(|_| w.stored_on(1, &[0]).id).collect();
+    w.remove(&ids);
+    steps(&mut w);
+    let mut cursor = MetasaveCursor::default();
+    let parts = std::iter::from_fn(|| w.m.metasave_part(&mut cursor, |_| String::new()));
+    let counts = parts.map(|it| it.matches("blk_").count());
+    assert_eq!(
+        counts.filter(|it| *it > 0).collect::<Vec<_>>(),
+        [256, 256, 88]
+    );
 }

@@ -11,6 +11,7 @@ use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::String;
 use core::task::Poll;
+use hadal_blocks::MetasaveCursor;
 use hadal_namespace::state::View;
 use hadal_namespace::tree::footprint;
 use hadal_namespace::tree::usage::SpaceCensus;
@@ -155,23 +156,24 @@ impl Namesystem {
         self.state.leases().open_from(from).next().map(|it| it.0)
     }
 
-    /// Returns one part of the `dfsadmin -metasave` output. Parts are numbered from 0, and the
-    /// result is `None` after the last part.
+    /// Returns the next part of the `dfsadmin -metasave` output, or `None` after the last one.
     ///
     /// # Errors
     /// Fails if this NameNode is not active.
-    pub fn metasave_part(&self, part: usize) -> Result<Option<String>, Fault> {
+    pub fn metasave_part(&self, cursor: &mut MetasaveCursor) -> Result<Option<String>, Fault> {
         self.reader().require_active()?;
-        let Some(part) = part.checked_sub(1) else {
+        let mut header = String::new();
+        if *cursor == MetasaveCursor::default() {
             let counts = self.state.tree().counts();
             let (inodes, blocks) = (counts.directories + counts.files, counts.blocks);
-            return Ok(Some(format!(
+            header = format!(
                 "{inodes} files and directories, {blocks} blocks = {} total filesystem objects\n",
                 inodes + blocks
-            )));
-        };
+            );
+        }
         let path_of = |inode| self.state.tree().path_of(inode);
-        Ok(self.blocks.metasave_part(part, path_of))
+        let part = self.blocks.metasave_part(cursor, path_of);
+        Ok(part.map(|it| header + it.as_str()))
     }
 
     /// Ends the current journal segment with an `EndSegment` edit and starts a new one. Returns the

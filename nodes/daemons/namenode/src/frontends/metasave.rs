@@ -2,6 +2,7 @@
 //! to a file.
 
 use crate::node::Node;
+use hadal_blocks::MetasaveCursor;
 use hadal_env::{Disk, DiskError, Env, File, OpenOptions};
 use hadal_proto::admin::Response;
 use hadal_proto::{Fault, FaultClass};
@@ -32,15 +33,15 @@ fn path_of(dir: &Path, name: &str) -> Result<PathBuf, Fault> {
 /// result is not a consistent snapshot.
 pub(crate) async fn run<E: Env>(node: Rc<Node<E>>, name: String) -> Result<Response, Fault> {
     let path = path_of(&node.config.log_dir, &name)?;
+    let mut cursor = MetasaveCursor::default();
     // On a standby, this fails before anything is written.
-    let mut text = part(&node, 0)?.unwrap_or_default();
+    let mut text = part(&node, &mut cursor)?.unwrap_or_default();
     let file = create(node.env.disk(), &path).await.map_err(disk_fault)?;
-    let (mut next, mut written) = (1, 0);
+    let mut written = 0;
     loop {
-        let next_part = part(&node, next)?;
+        let next_part = part(&node, &mut cursor)?;
         let is_last = next_part.is_none();
         text += &next_part.unwrap_or_default();
-        next += 1;
         if text.len() >= PIECE || is_last {
             for piece in text.as_bytes().chunks(PIECE) {
                 let mut buf = node.env.disk().buf(PIECE).await;
@@ -59,10 +60,10 @@ pub(crate) async fn run<E: Env>(node: Rc<Node<E>>, name: String) -> Result<Respo
     }
 }
 
-fn part<E: Env>(node: &Node<E>, part: usize) -> Result<Option<String>, Fault> {
+fn part<E: Env>(node: &Node<E>, cursor: &mut MetasaveCursor) -> Result<Option<String>, Fault> {
     let slot = node.namesystem.borrow();
     let starting = || Fault::new(FaultClass::Retry, "the NameNode is starting; try again");
-    slot.as_ref().ok_or_else(starting)?.metasave_part(part)
+    slot.as_ref().ok_or_else(starting)?.metasave_part(cursor)
 }
 
 async fn create<D: Disk>(disk: &D, path: &Path) -> Result<D::File, DiskError> {
