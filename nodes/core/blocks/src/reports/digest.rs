@@ -38,9 +38,9 @@ const ROOT_REPLICAS: usize = 8_192;
 const STARTUP_ROOT_COST: usize = 1 << 18;
 
 impl Reports {
-    /// Handles one round of a digest report. The root and the inner nodes are compared only if they
-    /// reflect exactly the incremental reports that this NameNode has applied. If they do not, or
-    /// if a round is missing, the DataNode gets an error and starts over.
+    /// Handles one round of a digest report. The root is compared only if it reflects exactly the
+    /// incremental reports that this NameNode has applied. If it does not, or if a round is
+    /// missing, the DataNode gets an error and starts over.
     pub(crate) fn digest_report(
         &mut self,
         editor: &mut Editor<'_>,
@@ -81,13 +81,10 @@ impl Reports {
         report: &DigestReport,
     ) -> Result<Option<DigestRequest>, Fault> {
         let applied = self.sender(node).incremental;
-        // A report can have dozens of these rounds, and on a busy DataNode an incremental report
+        // A report can have dozens of later rounds, and on a busy DataNode an incremental report
         // would overtake one of them in every attempt. At worst, that makes a leaf differ.
-        let may_lag = matches!(
-            report.round,
-            DigestRound::Leaves { .. } | DigestRound::Replicas { .. }
-        );
-        let is_in_sequence = if may_lag {
+        let is_root = matches!(report.round, DigestRound::Root { .. });
+        let is_in_sequence = if !is_root {
             self.sender(node)
                 .recent_changes
                 .covers(report.includes, applied)
@@ -104,8 +101,7 @@ impl Reports {
         }
         // A root needs a slot only if more rounds follow. DataNodes send a batch of roots after one
         // that had a slot, so the slots still limit their rate.
-        let is_batched =
-            matches!(report.round, DigestRound::Root { .. }) && !self.admission.has(storage);
+        let is_batched = is_root && !self.admission.has(storage);
         if is_batched {
             check_storage(&editor.view(), storage)?;
         } else {
