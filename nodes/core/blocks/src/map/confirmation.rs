@@ -5,7 +5,7 @@
 //! to differ, they are rolled back before anything else can read the map.
 
 use super::by_storage::{Additions, Holdings};
-use super::entry::INLINE;
+use super::entry::{Entry, INLINE};
 use super::helpers::Piece;
 use super::merge::{FastPath, partition_keys};
 use super::partition::{Counters, Partition};
@@ -14,6 +14,7 @@ use super::view::{Context, Effect, View};
 use super::{BlockMap, PREFETCH_BATCH, partition_at};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
+use core::hint::black_box;
 use core::ops::Range;
 use hadal_types::{Block, Digest, Planted, ReplicaState, mix};
 
@@ -77,7 +78,7 @@ impl Trial {
         let cx = &mut Context { view, effects };
         let starts = positions.clone().step_by(PREFETCH_BATCH);
         for (start, batch) in starts.zip(list.keys[positions].chunks(PREFETCH_BATCH)) {
-            prefetch(partitions, batch);
+            prefetch_racks(&prefetch(partitions, batch), view);
             for (position, &location) in (start..).zip(batch) {
                 let key = location.key;
                 if list.is_dropped(position) || (!others.is_empty() && others.contains(&key)) {
@@ -129,16 +130,39 @@ impl Trial {
     }
 }
 
-/// Like [`BlockMap::prefetch`], but for up to [`PREFETCH_BATCH`] locations in `partitions`.
-fn prefetch(partitions: &[Partition], batch: &[Location]) {
-    let (first, mut entries) = (partitions[0].index, [None; PREFETCH_BATCH]);
-    for (entry, location) in entries.iter_mut().zip(batch) {
+/// Like [`BlockMap::prefetch`], but for up to [`PREFETCH_BATCH`] locations in `partitions`. Each
+/// level of indirection has its own short loop. Returns the entries that it read.
+fn prefetch<'a>(
+    partitions: &'a [Partition],
+    batch: &[Location],
+) -> [Option<&'a Entry>; PREFETCH_BATCH] {
+    let first = partitions[0].index;
+    let mut buckets: [Option<&Vec<Entry>>; PREFETCH_BATCH] = [None; PREFETCH_BATCH];
+    for (bucket, location) in buckets.iter_mut().zip(batch) {
         let table = &partitions[partition_at(location.key) - first].table;
-        *entry = table.try_at(table.hinted(*location));
+        *bucket = Some(table.bucket(location.key));
+    }
+    let mut entries: [Option<&Entry>; PREFETCH_BATCH] = [None; PREFETCH_BATCH];
+    for ((entry, &bucket), location) in entries.iter_mut().zip(&buckets).zip(batch) {
+        *entry = bucket.and_then(|it| it.get(usize::from(location.hint)));
     }
     // An entry can span two cache lines.
-    let entries = entries[..batch.len()].iter().flatten();
-    core::hint::black_box(entries.fold(0, |sum, it| sum ^ it.key ^ u64::from(it.is_plain())));
+    let found = entries[..batch.len()].iter().flatten();
+    black_box(found.fold(0, |sum, it| sum ^ it.key ^ u64::from(it.is_plain())));
+    entries
+}
+
+/// Loads the racks that [`Partition::is_in_order`] reads when a block gets its last replica.
+fn prefetch_racks(entries: &[Option<&Entry>], view: &View<'_>) {
+    let mut sum = 0_u32;
+    for entry in entries.iter().flatten() {
+        if usize::from(entry.count) + 1 == entry.target()
+            && let [first, second] = entry.inline()[..]
+        {
+            sum ^= view.nodes.rack_of(first) ^ view.nodes.rack_of(second);
+        }
+    }
+    black_box(sum);
 }
 
 impl BlockMap {

@@ -43,6 +43,9 @@ impl BlockMap {
         {
             return false;
         }
+        // In a large map, the buckets' lengths miss the cache as often as their entries do.
+        let buckets: Vec<_> = keys().map(|key| partition(key).table.bucket(key)).collect();
+        black_box(buckets.iter().fold(0, |sum, it| sum ^ it.len()));
         let mut searches: Vec<Search<'_>> =
             keys().map(|key| partition(key).table.search(key)).collect();
         load(&searches, |entry| entry.key);

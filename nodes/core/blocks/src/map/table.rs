@@ -276,7 +276,7 @@ impl BlockTable {
 
     /// Returns the slot that a remembered block has unless its bucket has changed.
     #[inline]
-    pub(super) fn hinted(&self, location: Location) -> Slot {
+    fn hinted(&self, location: Location) -> Slot {
         Slot {
             bucket: self.bucket_of(location.key).0,
             at: location.hint.into(),
@@ -294,8 +294,14 @@ impl BlockTable {
     }
 
     #[inline]
-    pub(super) fn try_at(&self, slot: Slot) -> Option<&Entry> {
+    fn try_at(&self, slot: Slot) -> Option<&Entry> {
         self.buckets[slot.bucket].entries.get(slot.at)
+    }
+
+    /// Returns a key's bucket without reading it, which making a slice would do.
+    #[inline]
+    pub(super) fn bucket(&self, key: u64) -> &Vec<Entry> {
+        &self.buckets[self.bucket_of(key).0].entries
     }
 
     /// Returns the entries that a search for `key` is likely to read.
