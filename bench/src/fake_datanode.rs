@@ -203,12 +203,17 @@ pub(crate) struct ReplicaSet {
 }
 
 impl ReplicaSet {
-    pub(crate) fn new(info: &NamespaceInfo, mut blocks: Vec<Block>) -> Self {
+    fn new(info: &NamespaceInfo, mut blocks: Vec<Block>) -> Self {
+        let mut set = Self::without_digests(info, &mut blocks);
+        blocks.iter().for_each(|block| set.tree.insert(block));
+        set
+    }
+
+    fn without_digests(info: &NamespaceInfo, blocks: &mut [Block]) -> Self {
         blocks.sort_unstable_by_key(|block| mix(block.id));
-        let mut tree = DigestTree::new(DigestKey::new(info));
+        let tree = DigestTree::new(DigestKey::new(info));
         let mut entries = Vec::with_capacity(blocks.len() * ReportEntries::ENTRY_LEN);
-        for block in &blocks {
-            tree.insert(block);
+        for block in &*blocks {
             ReportEntries::push(&mut entries, block);
         }
         Self {
@@ -233,7 +238,7 @@ impl ReplicaSet {
     }
 
     /// Builds a full report, with one request per part.
-    pub(crate) fn parts(&self, header: &BlockReport) -> Vec<Request> {
+    fn parts(&self, header: &BlockReport) -> Vec<Request> {
         let count = self.entries.len().div_ceil(PART_BYTES).max(1);
         let part = |part: usize| {
             let from = part * PART_BYTES;
@@ -253,6 +258,15 @@ impl ReplicaSet {
             Request::BlockReport { report }
         };
         (0..count).map(part).collect()
+    }
+
+    /// Like [`Self::parts`], without the cost of hashing `blocks`.
+    pub(crate) fn one_report(
+        info: &NamespaceInfo,
+        mut blocks: Vec<Block>,
+        header: &BlockReport,
+    ) -> Vec<Request> {
+        Self::without_digests(info, &mut blocks).parts(header)
     }
 
     /// Like [`Self::round`], without the cost of sorting and encoding all of `blocks`.

@@ -4,7 +4,9 @@
 use super::layout::{DISKS, Layout, REPLICATION};
 use crate::fake_datanode::{self, ReplicaSet};
 use crate::image::BLOCK_BYTES;
-use hadal_proto::datanode::{DigestRequest, DigestRound, OpenReplica, Registration, StorageReport};
+use hadal_proto::datanode::{
+    BlockReport, DigestRequest, DigestRound, OpenReplica, Registration, Request, StorageReport,
+};
 use hadal_proto::storage::StorageType;
 use hadal_types::{Block, BlockId, Digest, DigestKey, NamespaceInfo, ReplicaState, StorageUuid};
 use std::collections::HashMap;
@@ -224,8 +226,8 @@ impl Disks {
         }
     }
 
-    pub(super) fn replica_set(&self, storage: usize) -> ReplicaSet {
-        ReplicaSet::new(&self.info, self.blocks(storage).collect())
+    pub(super) fn full_report(&self, storage: usize, header: &BlockReport) -> Vec<Request> {
+        ReplicaSet::one_report(&self.info, self.blocks(storage).collect(), header)
     }
 
     pub(super) fn open_replicas(&self, storage: usize) -> Vec<OpenReplica> {

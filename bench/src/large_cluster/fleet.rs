@@ -301,8 +301,7 @@ impl Fleet {
             } => {
                 return self
                     .disks
-                    .replica_set(storage_of(storage))
-                    .parts(&header(storage, report_id, includes));
+                    .full_report(storage_of(storage), &header(storage, report_id, includes));
             }
             ActorOutput::SendDigest {
                 storage,

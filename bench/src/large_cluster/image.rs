@@ -58,7 +58,7 @@ fn requests(disks: &Disks, node: usize) -> Vec<Request> {
     let mut requests = vec![Request::Register { registration }];
     for storage in disks.working(node) {
         let header = report_header(node, storage_uuid(storage), 1);
-        requests.extend(disks.replica_set(storage).parts(&header));
+        requests.extend(disks.full_report(storage, &header));
     }
     requests
 }
