@@ -2,6 +2,7 @@
 //! replicas takes only 40 bytes.
 
 use crate::datanodes::{Registry, STORAGES_MAX};
+use alloc::vec::Vec;
 use core::ops::Deref;
 use hadal_proto::storage::StoragePolicy;
 use hadal_types::{Block, BlockState, GenerationStamp, InodeId, U48, unmix};
@@ -211,6 +212,13 @@ impl Entry {
     pub(crate) fn image_indices(&self) -> impl Iterator<Item = u32> + Clone {
         let image_indices = self.replicas.iter().map(|image_index| unpack(*image_index));
         image_indices.take_while(|image_index| *image_index != NO_IMAGE_INDEX)
+    }
+
+    /// Appends a copy to `entries`. `push` would copy it through the stack, and reading it back from
+    /// there stalls until earlier stores that missed the cache have completed.
+    #[inline(always)]
+    pub(super) fn append_to(&self, entries: &mut Vec<Self>) {
+        entries.extend_from_slice(core::slice::from_ref(self));
     }
 
     /// Clears the locations loaded from the image so that the slots can hold replicas.

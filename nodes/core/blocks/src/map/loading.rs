@@ -14,7 +14,11 @@ use hadal_proto::erasure::{BlockGroup, EcPolicy};
 use hadal_proto::storage::StoragePolicy;
 use hadal_types::{Block, BlockId, BlockState, DigestKey, InodeId, PARTITION_COUNT, mix};
 
-/// Unsorted entries for one partition.
+/// How many entries or locations are collected before they are moved to scattered addresses. Only
+/// a short loop lets the processor overlap the cache misses.
+const SCATTER_BATCH: usize = 256;
+
+/// Unsorted entries.
 #[derive(Debug, Default)]
 pub(crate) struct Piece {
     pub(crate) entries: Vec<Entry>,
@@ -73,6 +77,8 @@ impl Piece {
 pub struct Staged {
     /// Indexed by partition.
     parts: Vec<StagedPart>,
+    /// The entries that are not in `parts` or `locations` yet.
+    batch: Piece,
     /// The striped groups, and whether each is under construction.
     pub(crate) striped: Vec<(Block, EcPolicy, bool)>,
     policy: Option<StoragePolicy>,
@@ -91,6 +97,17 @@ impl Counts {
             self.0.resize(at + 1, 0);
         }
         self.0[at] += 1;
+    }
+
+    fn add_piece(&mut self, piece: &Piece) {
+        for entry in &piece.entries {
+            for image_index in entry.image_indices() {
+                self.add(image_index);
+            }
+        }
+        for (_, image_index) in &piece.overflow {
+            self.add(*image_index);
+        }
     }
 }
 
@@ -124,6 +141,7 @@ impl Staged {
         };
         Self {
             parts: (0..PARTITION_COUNT).map(|_| part()).collect(),
+            batch: Piece::default(),
             striped: Vec::new(),
             locations: Counts::default(),
             policy: Some(StoragePolicy::default()),
@@ -141,21 +159,35 @@ impl Staged {
     ) {
         let key = mix(block.id);
         let part = &mut self.parts[(key >> 56) as usize];
-        let added = part
-            .piece
+        let added = self
+            .batch
             .push(key, block, inode, replication, open, image_indices);
         part.counters.add(added.counters);
-        image_indices.iter().for_each(|it| self.locations.add(*it));
         if added.is_open {
             part.open.push(key);
         }
         // A striped group's policy is in its first member.
         if self.policy != Some(StoragePolicy::default())
             && block.id.split().is_none_or(|(_, index)| index == 0)
-            && let Some(entry) = part.piece.entries.last_mut()
+            && let Some(entry) = self.batch.entries.last_mut()
         {
             entry.policy = self.policy;
             part.has_policies = true;
+        }
+        if self.batch.entries.len() >= SCATTER_BATCH {
+            self.flush();
+        }
+    }
+
+    fn flush(&mut self) {
+        self.locations.add_piece(&self.batch);
+        for entry in &self.batch.entries {
+            entry.append_to(&mut self.parts[(entry.key >> 56) as usize].piece.entries);
+        }
+        self.batch.entries.clear();
+        for (key, image_index) in self.batch.overflow.drain(..) {
+            let piece = &mut self.parts[(key >> 56) as usize].piece;
+            piece.overflow.push((key, image_index));
         }
     }
 
@@ -209,16 +241,16 @@ impl Sorting {
         // Appending locations one by one to tens of thousands of lists would miss the cache every
         // time, and on the thread that collects all partitions. So group them here.
         let mut counts = Counts::default();
-        self.partition
-            .table
-            .staged_locations()
-            .for_each(|it| counts.add(it));
+        for piece in self.partition.table.pieces() {
+            counts.add_piece(piece);
+        }
         let (mut spans, mut total) = (Vec::with_capacity(counts.0.len()), 0_u32);
         for count in counts.0 {
             spans.push((total, total));
             total += count;
         }
         let mut locations = alloc::vec![Location::default(); total as usize];
+        let mut batch = Vec::with_capacity(SCATTER_BATCH);
         // An image could list a storage twice for the same block.
         let (mut key, mut seen) = (0, Vec::new());
         self.partition.unstage(|location, image_index| {
@@ -227,17 +259,33 @@ impl Sorting {
             }
             if seen.iter().all(|it: &u32| *it != image_index) {
                 seen.push(image_index);
-                let (_, end) = &mut spans[image_index as usize];
-                locations[*end as usize] = location;
-                *end += 1;
+                batch.push((location, image_index));
+                if batch.len() >= SCATTER_BATCH {
+                    scatter(&mut batch, &mut spans, &mut locations);
+                }
             }
         });
+        scatter(&mut batch, &mut spans, &mut locations);
         Sorted {
             partition: self.partition,
             locations,
             spans,
         }
     }
+}
+
+/// Moves each location in `batch` to the end of the span for its image index.
+fn scatter(batch: &mut Vec<(Location, u32)>, spans: &mut [(u32, u32)], locations: &mut [Location]) {
+    let mut positions = [0_u32; SCATTER_BATCH];
+    for (at, (_, image_index)) in batch.iter().enumerate() {
+        let (_, end) = &mut spans[*image_index as usize];
+        positions[at] = *end;
+        *end += 1;
+    }
+    for ((location, _), position) in batch.iter().zip(&positions) {
+        locations[*position as usize] = *location;
+    }
+    batch.clear();
 }
 
 impl BlockMap {
@@ -277,7 +325,8 @@ impl BlockMap {
     }
 
     /// See [`crate::BlockManager::stage`].
-    pub(crate) fn stage(&mut self, staged: Staged) {
+    pub(crate) fn stage(&mut self, mut staged: Staged) {
+        staged.flush();
         self.add_lists(staged.locations.0.len());
         for (list, count) in self.remembered.iter_mut().zip(staged.locations.0) {
             list.staged += count as usize;

@@ -88,6 +88,7 @@ impl Counters {
         }
     }
 
+    #[inline]
     pub(crate) fn add(&mut self, other: Self) {
         self.complete += other.complete;
         self.safe += other.safe;

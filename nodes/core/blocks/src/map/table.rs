@@ -142,6 +142,10 @@ impl BlockTable {
             .expect("at least one piece is staged")
     }
 
+    pub(super) fn pieces(&self) -> &[Piece] {
+        &self.staged
+    }
+
     pub(super) fn is_staged(&self) -> bool {
         !self.staged.is_empty()
     }
@@ -189,8 +193,8 @@ impl BlockTable {
         let mut buckets: Vec<Vec<Entry>> = sizes.into_iter().map(with_room).collect();
         let mut overflow = Vec::new();
         for piece in staged {
-            for entry in piece.entries {
-                buckets[self.bucket_of(entry.key).0].push(entry);
+            for entry in &piece.entries {
+                entry.append_to(&mut buckets[self.bucket_of(entry.key).0]);
             }
             overflow.extend(piece.overflow);
         }
