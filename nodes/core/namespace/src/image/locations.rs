@@ -48,10 +48,12 @@ pub(super) fn other_members(
     version: FormatVersion,
 ) -> Vec<BlockId> {
     let mut members = Vec::new();
-    if version < FormatVersion::V7 {
+    let striping = inode.extras().ec_policy();
+    // Most files have no groups, and even the empty iterators below are costly to build.
+    if version < FormatVersion::V7 || (striping.is_none() && !tree.groups.has_converted(id)) {
         return members;
     }
-    if let Some(policy) = inode.extras().ec_policy() {
+    if let Some(policy) = striping {
         // The first member has the ID of its group.
         for group in tree.owned_blocks(id) {
             members.extend((1..policy.width()).map(|index| group.id.internal(index)));

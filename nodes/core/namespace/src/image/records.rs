@@ -326,13 +326,18 @@ impl<'a> Reader<'a> {
 
     #[inline(always)]
     fn text_up_to(&mut self, len_max: usize) -> Result<&'a str, ImageError> {
+        let bytes = self.prefixed(len_max)?;
+        core::str::from_utf8(bytes).map_err(|_| self.malformed("text"))
+    }
+
+    #[inline(always)]
+    fn prefixed(&mut self, len_max: usize) -> Result<&'a [u8], ImageError> {
         let length = self.number()?;
         let length = usize::try_from(length)
             .ok()
             .filter(|length| *length <= len_max)
             .ok_or_else(|| self.malformed("text length"))?;
-        let bytes = self.take(length)?;
-        core::str::from_utf8(bytes).map_err(|_| self.malformed("text"))
+        self.take(length)
     }
 
     #[inline(always)]
@@ -346,10 +351,14 @@ impl<'a> Reader<'a> {
 
     /// Reads an inode and its name. The caller has already read the ID.
     #[inline(always)]
-    pub(crate) fn inode(&mut self, owners: usize) -> Result<(Inode, &'a str), ImageError> {
+    pub(crate) fn inode(&mut self, owners: usize) -> Result<(Inode, &'a [u8]), ImageError> {
         let kind = self.number()?;
         let parent = self.number48()?;
-        let name = self.text_up_to(COMPONENT_LEN_MAX)?;
+        let name = self.prefixed(COMPONENT_LEN_MAX)?;
+        // The first test is much faster for short strings.
+        if !name.is_ascii() && core::str::from_utf8(name).is_err() {
+            return Err(self.malformed("text"));
+        }
         let permission = self.number16()?;
         let owner = self.number()?;
         let owner = u32::try_from(owner)

@@ -100,7 +100,7 @@ fn inodes(chunk: &Bytes, owners: usize, last_inode: u64) -> Result<Inodes, Image
                 output.marked_open += u64::from(file.is_open);
             }
         }
-        page.push(slot(id), inode, name.as_bytes());
+        page.push(slot(id), inode, name);
     }
     output.end_page(id, &mut page);
     output.last = id;
