@@ -81,7 +81,11 @@ impl SmallDisk {
     pub fn fill(&self) -> PathBuf {
         use std::io::Write;
         let path = self.0.join("filler");
-        let mut file = std::fs::File::create(&path).expect("cannot create the filler file");
+        let file = std::fs::File::options()
+            .create(true)
+            .append(true)
+            .open(&path);
+        let mut file = file.expect("cannot create the filler file");
         // Write progressively smaller pieces until no space is left.
         for size in [1 << 16, 1 << 12, 1] {
             let piece = vec![0x5a; size];

@@ -120,6 +120,10 @@ fn full_journalnodes_reject_edits_and_lose_nothing() {
         // edits. The last roll fails.
         if edit % 10 == 9 {
             cluster.hadal("-D client.retry_window=5s dfsadmin -rollEdits");
+            // Finalizing a segment releases its unused space, which could last for many rolls.
+            for disk in &disks {
+                disk.fill();
+            }
         }
     }
     let rejected = cluster.hadal("-D client.retry_window=5s dfs -mkdir /refused");
