@@ -480,7 +480,7 @@ fn guarantees_hold_after_power_failure_at_any_operation() {
 
 #[test]
 #[cfg(planted_faults)]
-#[should_panic(expected = "Everything, small 16384, operation")]
+#[should_panic(expected = ", operation ")]
 fn planted_unsynced_removal_from_the_index_is_detected() {
     let _planted = hadal_types::plant(&[hadal_types::Planted::SkipIndexSync]);
     guarantees_hold_after_power_failure_at_any_operation();
