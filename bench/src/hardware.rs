@@ -211,7 +211,7 @@ impl Session<'_> {
                 title,
                 notes: vec![
                     note.into(),
-                    format!("A real NameNode has {files} blocks, and {DATANODES} fake DataNodes report about {replicas} replicas each. Latency is for one whole report, and CPU time is the NameNode's."),
+                    format!("The NameNode holds {files} blocks, and {DATANODES} fake DataNodes report about {replicas} replicas each. Latency is for one whole report, and CPU time is the NameNode's."),
                     "The network limit is a bare QUIC call of the same size, on loopback. Reports do not use the disk.".into(),
                 ],
                 series: vec![
@@ -230,7 +230,7 @@ impl Session<'_> {
             section(
                 1,
                 "Repeated block reports",
-                "Nothing has changed since the last report. This is Hadal's worst case, because a real DataNode would send only a digest.",
+                "Nothing has changed since the last report. A real Hadal DataNode would send only a digest.",
             ),
         ]
     }

@@ -65,7 +65,7 @@ pub(super) fn describe(rows: &[Row]) -> Option<String> {
     let medians = rows.iter().filter_map(|row| Some(row.latency?.p50_us));
     let (rate, ms) = (number(peak.median), number(medians.reduce(f64::min)? / 1e3));
     Some(format!(
-        "up to {rate} {}, median latency from {ms} ms",
+        "up to {rate} {}; the lowest median latency at any load is {ms} ms",
         peak.unit
     ))
 }
