@@ -97,6 +97,7 @@ pub(super) fn measure<T: Testbed>(bed: &mut T, files: usize, runs: usize) -> Res
     let tallies = |count: usize| -> Vec<Tally> { (0..count).map(|_| Tally::default()).collect() };
 
     let (mut first, mut pid) = (CONCURRENCY.map(|_| tallies(runs)), 0);
+    #[expect(clippy::needless_range_loop, reason = "`run` is the inner index")]
     for run in 0..runs {
         eprintln!("  NameNode start {} of {runs}", run + 1);
         pid = bed.restart()?;
