@@ -85,7 +85,7 @@ wire_struct! {
         ///
         /// For a mutation, it also states that no attempt ran at or before this txid, so a retry
         /// must not raise it. A Hadoop client cannot state that, so its mutations carry
-        /// [`ClientCall::FIRST_ATTEMPT`] or [`ClientCall::LATER_ATTEMPT`] instead.
+        /// [`ClientCall::first_attempt`] or [`ClientCall::LATER_ATTEMPT`] instead.
         pub seen: TxId,
         /// Whether a standby or observer may serve the call. This applies only to requests for
         /// which [`Request::is_standby_read`] is true. The active NameNode serves all other calls.
@@ -105,11 +105,22 @@ wire_struct! {
 }
 
 impl ClientCall {
-    /// A value of [`Self::seen`]: the client had not sent this mutation before.
-    pub const FIRST_ATTEMPT: TxId = TxId(u64::MAX);
-    /// A value of [`Self::seen`]: the mutation may have run at any time, or its
-    /// [`Self::FIRST_ATTEMPT`] may still be in flight.
-    pub const LATER_ATTEMPT: TxId = TxId(u64::MAX - 1);
+    /// A value of [`Self::seen`]: the mutation may have run at any time, or its first attempt may
+    /// still be in flight.
+    pub const LATER_ATTEMPT: TxId = TxId(Self::FIRST_ATTEMPT_BIT - 1);
+    const FIRST_ATTEMPT_BIT: u64 = 1 << 63;
+
+    /// A value of [`Self::seen`]: this is not a retry, and was sent after the given txid.
+    #[must_use]
+    pub fn first_attempt(sent_after: TxId) -> TxId {
+        TxId(sent_after.0 | Self::FIRST_ATTEMPT_BIT)
+    }
+
+    /// The inverse of [`Self::first_attempt`].
+    #[must_use]
+    pub fn as_first_attempt(seen: TxId) -> Option<TxId> {
+        seen.0.checked_sub(Self::FIRST_ATTEMPT_BIT).map(TxId)
+    }
 }
 
 wire_struct! {

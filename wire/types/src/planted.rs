@@ -130,6 +130,8 @@ faults! {
     ForgetEvictions,
     /// The retry cache evicts the outcome of a retry whose first attempt may still arrive.
     EvictPinnedOutcomes,
+    /// A Hadoop client's first attempt is assumed to arrive before any other that is not pinned.
+    TrustFirstAttempts,
     /// Replaying a file creation does not add a lease.
     ForgetLeasesOnReplay,
     /// Replay skips edits that set permissions, owners, times and replication.

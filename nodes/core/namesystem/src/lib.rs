@@ -49,6 +49,7 @@
 //! * `parked`: the calls that wait for something other than a commit.
 //! * `backlog`: the work that edits and operations leave for jobs.
 //! * `barrier`: holds replies until the edits that they could have seen are committed.
+//! * `first_attempts`: recognizes the Hadoop calls that another attempt may have overtaken.
 //! * `budget`: the memory that the namespace may take.
 //! * `reserve`: lets light users pass while a backlog is over its limit.
 //! * `output`: what the driver is asked to do.
@@ -62,6 +63,7 @@ mod barrier;
 mod budget;
 mod checkpointer;
 mod config;
+mod first_attempts;
 mod jobs;
 mod key_queues;
 mod namesystem;

@@ -15,6 +15,7 @@ use crate::backlog::Backlog;
 use crate::barrier::Barrier;
 use crate::budget::{Budget, Throttles};
 use crate::config::NamesystemConfig;
+use crate::first_attempts::FirstAttempts;
 use crate::jobs::Jobs;
 use crate::output::{Event, Limit, Output};
 use crate::parked::Parked;
@@ -45,6 +46,7 @@ pub struct Namesystem {
     role: Role,
     budget: Budget,
     throttles: Throttles,
+    first_attempts: FirstAttempts,
     state: State,
     blocks: BlockManager,
     barrier: Barrier,
@@ -137,6 +139,7 @@ impl Namesystem {
             role: Role::STARTING,
             budget: Budget::new(&config.memory),
             throttles: Throttles::new(&config),
+            first_attempts: FirstAttempts::default(),
             log: EditLog::new(seed),
             backlog: Backlog::new(state.tree()),
             parked: Parked::default(),
@@ -257,6 +260,13 @@ impl Namesystem {
     #[must_use]
     pub fn committed(&self) -> TxId {
         self.barrier.committed()
+    }
+
+    /// Returns a txid that precedes every call on a TCP connection that is accepted now. It is the
+    /// argument for [`hadal_proto::client::ClientCall::first_attempt`].
+    #[must_use]
+    pub fn txid_before_new_connections(&self) -> TxId {
+        self.first_attempts.txid_before_new_connections()
     }
 
     /// Returns whether every edit committed before this NameNode started has been applied. An image
@@ -442,6 +452,7 @@ impl Namesystem {
             namespace: Journaled::new(&mut self.state, &mut self.log, &mut self.barrier),
             blocks: &mut self.blocks,
             throttles: &mut self.throttles,
+            first_attempts: &mut self.first_attempts,
             backlog: &mut self.backlog,
             parked: &mut self.parked,
         };

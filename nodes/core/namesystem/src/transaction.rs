@@ -10,6 +10,7 @@ use crate::backlog::Backlog;
 use crate::barrier::Barrier;
 use crate::budget::{Budget, Throttles};
 use crate::config::NamesystemConfig;
+use crate::first_attempts::FirstAttempts;
 use crate::output::{Answer, Event, Limit, Output};
 use crate::parked::Parked;
 use alloc::borrow::Cow;
@@ -123,6 +124,7 @@ pub(crate) struct Transaction<'a> {
     pub(crate) role: &'a Role,
     pub(crate) budget: &'a Budget,
     pub(crate) throttles: &'a mut Throttles,
+    pub(crate) first_attempts: &'a mut FirstAttempts,
     pub(crate) namespace: Journaled<'a>,
     pub(crate) blocks: &'a mut BlockManager,
     pub(crate) backlog: &'a mut Backlog,
@@ -145,13 +147,17 @@ impl Transaction<'_> {
         op: EditOp,
     ) -> TxId {
         // An older format drops the field, and the standby must apply the same edit.
-        let has_user = self.state().format().version >= FormatVersion::V8;
-        let user = if has_user {
+        let user = if self.edits_have_user() {
             context.caller.user_hash() + u32::from(context.pins_outcome()) * Edit::PINNED
         } else {
             0
         };
         self.log(user, context.client(), context.call, option, op)
+    }
+
+    /// Returns whether the current format stores [`Edit::user`].
+    pub(crate) fn edits_have_user(&self) -> bool {
+        self.state().format().version >= FormatVersion::V8
     }
 
     pub(crate) fn committed(&self) -> TxId {

@@ -99,7 +99,8 @@ pub(crate) async fn serve<E: Sockets>(
     );
     drop(host);
     let outcome = async {
-        let session = if let Some(kerberos) = &front_end.options().kerberos {
+        let opened_after = front_end.namenode.txid_before_new_connections();
+        let mut session = if let Some(kerberos) = &front_end.options().kerberos {
             // Boxed so that its state is freed after the login.
             let login = Box::pin(log_in(front_end, kerberos, stream, &mut buffers, &mut slot));
             let Some(session) = login.await? else {
@@ -115,6 +116,7 @@ pub(crate) async fn serve<E: Sockets>(
             .await;
             identified.ok_or(ClientError::Slow)??
         };
+        session.opened_after = opened_after;
         let admitted = front_end
             .admit_user(&session.user.name)
             .and_then(|counted| {
@@ -367,21 +369,21 @@ async fn serve_calls<E: Sockets>(
         .token
         .clone()
         .map(|token| Box::pin(token.ended(front_end)));
-    // Once the token is invalid, running calls finish but no new ones start.
-    let mut token_fault = None;
+    // Once there is a reason to close the connection, running calls finish but no new ones start.
+    let mut closing = None;
     // Takes the place of reading while a large request waits for memory.
     let mut reservation = None;
     loop {
         if running == 0
-            && let Some(fault) = token_fault.take()
+            && let Some(reason) = closing.take()
         {
-            return Err(SaslError::Fault(fault).into());
+            return Err(reason);
         }
         let mut wants_input = false;
         while !wants_input
             && buffers.has_room(calls.len)
             && running < WEIGHT_MAX
-            && token_fault.is_none()
+            && closing.is_none()
             && reservation.is_none()
         {
             let frame = buffers.channel.take_frame(&mut buffers.input)?;
@@ -436,12 +438,16 @@ async fn serve_calls<E: Sockets>(
         tokio::select! {
             biased;
             Some(fault) = OptionFuture::from(token_watch.as_mut()), if token_watch.is_some() => {
-                (token_watch, token_fault) = (None, Some(fault));
+                (token_watch, closing) = (None, Some(SaslError::Fault(fault).into()));
             }
             // Poll finished calls before writing, so that their responses go out together.
             finished = poll_fn(|cx| calls.poll_next(cx)), if running > 0 => {
                 running -= weight(&finished.call);
                 buffers.end_call(&finished.call);
+                if session.must_reconnect.take() {
+                    let reason = "the retry cache has dropped results since this connection was opened; reconnect";
+                    closing = Some(ClientError::Busy(reason.into()));
+                }
                 if let Some(finished) = open.handle_completed(|| env.now(), finished) {
                     finished.put(front_end, session, buffers);
                 }

@@ -46,6 +46,10 @@ pub(crate) struct Session {
     pub(crate) token: Option<ValidToken>,
     /// When `recoverLease` was last answered for a file that had to be recovered.
     pub(crate) last_recovery: Cell<Option<Tick>>,
+    /// A txid that precedes all of the connection's calls.
+    pub(crate) opened_after: TxId,
+    /// Set if a call was rejected that could have run on a newer connection.
+    pub(crate) must_reconnect: Cell<bool>,
 }
 
 impl Session {
@@ -61,6 +65,8 @@ impl Session {
             kerberos: None,
             token: None,
             last_recovery: Cell::new(None),
+            opened_after: TxId(0),
+            must_reconnect: Cell::new(false),
         }
     }
 }
@@ -226,7 +232,7 @@ impl<'a, E: Sockets> RpcCall<'a, E> {
             // The state ID advances between attempts, so it does not date the first one.
             ClientCall::LATER_ATTEMPT
         } else {
-            ClientCall::FIRST_ATTEMPT
+            ClientCall::first_attempt(self.session.opened_after)
         };
         // Boxed before the future is built, which would otherwise hold and move several copies.
         let call = Box::new(ClientCall {
@@ -241,7 +247,11 @@ impl<'a, E: Sockets> RpcCall<'a, E> {
             context: self.call.caller_context(),
         });
         async move {
-            let reply = self.send(&call).await?;
+            let reply = self.send(&call).await.inspect_err(|fault| {
+                if fault.is_forgotten_call() && call.seen != ClientCall::LATER_ATTEMPT {
+                    self.session.must_reconnect.set(true);
+                }
+            })?;
             self.txid.set(self.txid.get().max(reply.txid.0));
             Ok(reply.response)
         }

@@ -36,9 +36,9 @@
 //! user's calls that may have been sent before a txid. Neither covers a call with a new ID from a
 //! client that has seen a recent txid, so a full cache does not limit throughput.
 //!
-//! No user's mark can cover a Hadoop client's first attempt, which carries no txid. Its own retry
-//! may have overtaken it, however, so the outcome of such a retry is pinned until it expires. A
-//! retry is refused if there is no room to pin it ([`RetryCache::can_pin`]).
+//! A Hadoop client's first attempt carries no txid, so it is normally exempt from its user's mark.
+//! Its own retry may have overtaken it, however, so the outcome of a retry is pinned until it
+//! expires. A retry is refused if there is no room to pin it ([`RetryCache::can_pin`]).
 
 mod call_index;
 mod marks;

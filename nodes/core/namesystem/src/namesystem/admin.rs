@@ -211,7 +211,7 @@ impl Namesystem {
             limit: self.config.memory.limit as u64,
             namespace: footprint::total(self.state.tree()),
             namespace_budget: self.budget.bytes,
-            retry_cache: self.state.retry().bytes() as u64,
+            retry_cache: (self.state.retry().bytes() + self.first_attempts.bytes()) as u64,
         });
         stats.last_written = self.applied();
         stats.last_applied = self.applied();

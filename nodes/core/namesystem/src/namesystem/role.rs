@@ -39,6 +39,10 @@ impl Namesystem {
         }
         self.parked
             .change_role(HaState::Active, &self.config.name, &mut self.barrier);
+        if !self.config.alone && self.state.retry().bytes() > 0 {
+            self.first_attempts
+                .inherit(now, self.applied(), &self.config);
+        }
         self.role.ha = HaState::Active;
         self.role.epoch = epoch;
         self.transaction(now, wall_ms).start_id_ranges();

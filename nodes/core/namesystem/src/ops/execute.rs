@@ -11,7 +11,7 @@ use crate::transaction::reader::Reader;
 use alloc::format;
 use hadal_namespace::access::conceal::named_as_requested;
 use hadal_namespace::lease::is_namenode;
-use hadal_proto::client::{Kind, Reply, Request, Response, Retry};
+use hadal_proto::client::{ClientCall, Kind, Reply, Request, Response, Retry};
 use hadal_proto::erasure::PolicyState;
 use hadal_proto::{Fault, FaultClass, JavaException};
 use hadal_types::{ClientId, Planted};
@@ -108,12 +108,17 @@ pub(crate) fn client_call(
 /// Rejects a call that has no cached outcome if it may have run before, or could run again.
 #[inline]
 fn check_at_most_once(
-    tx: &Transaction<'_>,
+    tx: &mut Transaction<'_>,
     context: Context<'_>,
     request: &Request,
 ) -> Result<(), Fault> {
     let (cache, caller) = (tx.state().retry(), context.caller);
-    if cache.may_have_evicted(caller, context.client(), context.call, context.seen) {
+    let call = (context.client(), context.call);
+    // As a txid, any other first attempt's value is beyond every user's mark.
+    let seen = ClientCall::as_first_attempt(context.seen)
+        .filter(|sent_after| tx.first_attempts.may_be_late(call, *sent_after))
+        .unwrap_or(context.seen);
+    if cache.may_have_evicted(caller, call.0, call.1, seen) {
         let committed = tx.committed().0;
         return Err(Fault::forgotten_call(
             request.name(),
@@ -121,7 +126,15 @@ fn check_at_most_once(
             committed,
         ));
     }
-    if context.pins_outcome() && !cache.can_pin(caller, tx.state().tree()) {
+    if !context.pins_outcome() {
+        return Ok(());
+    }
+    let has_room = if tx.edits_have_user() {
+        cache.can_pin(caller, tx.state().tree())
+    } else {
+        tx.first_attempts.record_retry(tx.now, call, tx.config)
+    };
+    if !has_room {
         let (operation, user) = (request.name(), &caller.user);
         let message = format!(
             "this {operation} call was refused, because the retry cache has no room for more \

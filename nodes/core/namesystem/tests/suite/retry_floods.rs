@@ -101,33 +101,55 @@ fn planted_eviction_without_marks_is_detected() {
     no_call_runs_twice_and_only_the_flooder_is_rejected();
 }
 
-/// Hadoop's attempts carry no txid, and either of two can arrive first.
-#[test]
-fn delayed_hadoop_attempt_does_not_run_after_a_flood_of_clients() {
+fn small_cache(format_version: FormatVersion) -> World {
     let memory = NamenodeMemory {
         namespace: 100_000,
         retry_cache: 200_000,
         ..NamenodeMemory::default()
     };
-    let mut world = World::with(NamesystemConfig { memory, ..config() });
+    let mut world = World::with(NamesystemConfig {
+        memory,
+        format_version,
+        alone: false,
+        ..config()
+    });
     attempt(&mut world, "u", &client_call(1, 0, mkdirs("/d"))).unwrap();
-    let call = |client: u128, seen| ClientCall {
+    world
+}
+
+fn call(client: u128, seen: TxId) -> ClientCall {
+    ClientCall {
         seen,
         ..client_call(client, 1, chmod("/d", (client % 0o700) as u16))
-    };
-    let (first, later) = (ClientCall::FIRST_ATTEMPT, ClientCall::LATER_ATTEMPT);
+    }
+}
+
+fn on_new_connection(world: &World) -> TxId {
+    ClientCall::first_attempt(world.ns.txid_before_new_connections())
+}
+
+fn flood_with_clients(world: &mut World) {
+    for client in 1_000..3_000 {
+        let call = call(client, on_new_connection(world));
+        attempt(world, "u", &call).expect("a new call was rejected");
+    }
+}
+
+/// Hadoop's attempts carry no txid, and either of two can arrive first.
+#[test]
+fn delayed_hadoop_attempt_does_not_run_after_a_flood_of_clients() {
+    let mut world = small_cache(FormatVersion::CURRENT);
+    let (first, later) = (on_new_connection(&world), ClientCall::LATER_ATTEMPT);
     let retried: Vec<_> = (2..1_000)
         .map_while(|it| Some((it, attempt(&mut world, "u", &call(it, later)).ok()?)))
         .collect();
     assert!(!retried.is_empty());
-    for client in 1_000..3_000 {
-        attempt(&mut world, "u", &call(client, first)).expect("a new call was rejected");
-    }
+    flood_with_clients(&mut world);
     let successors = [world.replayed(), reload(&world.ns)].map(|ns| World::active(ns, 2));
     for mut world in successors.into_iter().chain([world]) {
         for &(client, txid) in &retried {
             let answer = attempt(&mut world, "u", &call(client, first));
-            assert_eq!(answer.unwrap(), txid, "a call ran twice");
+            assert_eq!(answer.ok(), Some(txid), "a pinned outcome was lost");
         }
         let fault = attempt(&mut world, "u", &call(1_000, later)).unwrap_err();
         assert!(fault.is_forgotten_call(), "{fault:?}");
@@ -137,8 +159,69 @@ fn delayed_hadoop_attempt_does_not_run_after_a_flood_of_clients() {
 
 #[cfg(planted_faults)]
 #[test]
-#[should_panic(expected = "a call ran twice")]
+#[should_panic(expected = "a pinned outcome was lost")]
 fn planted_eviction_of_pinned_outcomes_is_detected() {
     let _planted = hadal_types::plant(&[hadal_types::Planted::EvictPinnedOutcomes]);
     delayed_hadoop_attempt_does_not_run_after_a_flood_of_clients();
+}
+
+fn assert_does_not_run(world: &mut World, call: &ClientCall) {
+    let before = world.ns.applied();
+    drop(attempt(world, "u", call));
+    assert_eq!(world.ns.applied(), before, "a call ran twice");
+}
+
+#[test]
+fn overtaken_attempt_does_not_run_before_outcomes_can_be_pinned() {
+    let mut world = small_cache(FormatVersion::V7);
+    let delayed = call(2, on_new_connection(&world));
+    attempt(&mut world, "u", &call(2, ClientCall::LATER_ATTEMPT)).unwrap();
+    flood_with_clients(&mut world);
+    assert_does_not_run(&mut world, &delayed);
+    attempt(&mut world, "u", &call(3, delayed.seen)).unwrap();
+}
+
+#[test]
+fn attempt_that_was_sent_to_the_standby_does_not_run_after_a_failover() {
+    let hedged = ClientCall::first_attempt(TxId(0));
+    for format_version in [FormatVersion::V7, FormatVersion::CURRENT] {
+        for seen in [hedged, ClientCall::LATER_ATTEMPT] {
+            for floods_first in [false, true] {
+                let mut world = small_cache(format_version);
+                attempt(&mut world, "u", &call(2, seen)).unwrap();
+                if floods_first {
+                    flood_with_clients(&mut world);
+                }
+                let mut world = World::active(reload(&world.ns), 2);
+                world.advance(60_000);
+                let accepted_late = on_new_connection(&world);
+                world.advance(60_000);
+                if !floods_first {
+                    flood_with_clients(&mut world);
+                }
+                assert_does_not_run(&mut world, &call(2, accepted_late));
+                let new_call = call(3, on_new_connection(&world));
+                attempt(&mut world, "u", &new_call).unwrap();
+                if format_version >= FormatVersion::V8 {
+                    attempt(&mut world, "light", &call(4, hedged)).unwrap();
+                }
+            }
+        }
+    }
+}
+
+#[cfg(planted_faults)]
+#[test]
+#[should_panic(expected = "a call ran twice")]
+fn planted_trust_in_an_overtaken_attempt_is_detected() {
+    let _planted = hadal_types::plant(&[hadal_types::Planted::TrustFirstAttempts]);
+    overtaken_attempt_does_not_run_before_outcomes_can_be_pinned();
+}
+
+#[cfg(planted_faults)]
+#[test]
+#[should_panic(expected = "a call ran twice")]
+fn planted_trust_in_a_hedged_attempt_is_detected() {
+    let _planted = hadal_types::plant(&[hadal_types::Planted::TrustFirstAttempts]);
+    attempt_that_was_sent_to_the_standby_does_not_run_after_a_failover();
 }

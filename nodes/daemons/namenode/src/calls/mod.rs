@@ -25,7 +25,7 @@ use call_queue::CallQueue;
 use fair_share::FairShare;
 use groups::Groups;
 use hadal_env::{Clock, Random};
-use hadal_namesystem::DecidingPolicies;
+use hadal_namesystem::{DecidingPolicies, Namesystem};
 use hadal_proto::Fault;
 use hadal_proto::activity::{CallQueueStats, Timing};
 use hadal_proto::admin::{AdminProtocol, NamenodeStats, Pauses, ShardRequests};
@@ -96,9 +96,17 @@ pub(crate) struct Calls {
     leases_recovered: Cell<u64>,
     recovery_lost_bytes: Cell<u64>,
     pub(crate) single_replica_pipelines: Cell<u64>,
-    /// See [`LocalCalls::tokens_cancelled`](crate::LocalCalls::tokens_cancelled).
-    pub(crate) tokens_cancelled: Arc<AtomicU64>,
+    pub(crate) published: Arc<Published>,
     token_removal_mark: Cell<u32>,
+}
+
+/// What front ends on any shard can learn about the namespace without a call.
+#[derive(Default)]
+pub(crate) struct Published {
+    /// See [`LocalCalls::tokens_cancelled`](crate::LocalCalls::tokens_cancelled).
+    pub(crate) tokens_cancelled: AtomicU64,
+    /// See [`Namesystem::txid_before_new_connections`].
+    pub(crate) txid_before_new_connections: AtomicU64,
 }
 
 impl Calls {
@@ -125,7 +133,7 @@ impl Calls {
             leases_recovered: Cell::new(0),
             recovery_lost_bytes: Cell::new(0),
             single_replica_pipelines: Cell::new(0),
-            tokens_cancelled: Arc::default(),
+            published: Arc::default(),
             token_removal_mark: Cell::new(0),
         }
     }
@@ -275,11 +283,18 @@ impl Calls {
             .collect();
     }
 
-    /// Tells the front ends if tokens were removed. They get a separate counter, because the
-    /// namespace's `mark` can return to an earlier value after a reload.
-    pub(crate) fn note_token_removals(&self, mark: u32) {
+    /// Updates [`Published`].
+    pub(crate) fn publish(&self, namesystem: &Namesystem) {
+        let txid = namesystem.txid_before_new_connections();
+        self.published
+            .txid_before_new_connections
+            .store(txid.0, Ordering::Relaxed);
+        // Front ends get a separate counter, because a reload can take the mark back.
+        let mark = namesystem.token_removal_mark();
         if self.token_removal_mark.replace(mark) != mark {
-            self.tokens_cancelled.fetch_add(1, Ordering::Relaxed);
+            self.published
+                .tokens_cancelled
+                .fetch_add(1, Ordering::Relaxed);
         }
     }
 

@@ -2,6 +2,7 @@
 
 use super::client_calls::Opened;
 use super::mailbox::Mailbox;
+use crate::calls::Published;
 use crate::calls::accounts::{Account, Accounts, Charge, Purpose};
 use crate::calls::log::ClientPeer;
 use crate::calls::open_call::{OpenCall, Recipient, call_bytes};
@@ -13,10 +14,11 @@ use hadal_proto::client::{ClientCall, Reply};
 use hadal_proto::sharing::{Resource, Shortage};
 use hadal_proto::{Fault, FaultClass};
 use hadal_quic::Responder;
+use hadal_types::TxId;
 use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use tokio::sync::oneshot;
 
 /// The maximum number of admin calls from one shard that may wait for the namespace.
@@ -61,7 +63,7 @@ pub struct LocalCalls {
     admin: Sender<AdminCall>,
     peer: ClientPeer,
     accounts: Arc<Accounts>,
-    tokens_cancelled: Arc<AtomicU64>,
+    published: Arc<Published>,
 }
 
 impl LocalCalls {
@@ -69,14 +71,14 @@ impl LocalCalls {
         mailbox: Rc<Mailbox<Opened>>,
         admin: Sender<AdminCall>,
         accounts: Arc<Accounts>,
-        tokens_cancelled: Arc<AtomicU64>,
+        published: Arc<Published>,
     ) -> Self {
         Self {
             mailbox,
             admin,
             accounts,
             peer: ClientPeer::front_end(),
-            tokens_cancelled,
+            published,
         }
     }
 
@@ -84,7 +86,17 @@ impl LocalCalls {
     /// expiring. A front end needs to recheck its connections' tokens only when this has changed.
     #[must_use]
     pub fn tokens_cancelled(&self) -> u64 {
-        self.tokens_cancelled.load(Ordering::Relaxed)
+        self.published.tokens_cancelled.load(Ordering::Relaxed)
+    }
+
+    /// Returns a txid that precedes every call on a TCP connection that is accepted now.
+    #[must_use]
+    pub fn txid_before_new_connections(&self) -> TxId {
+        TxId(
+            self.published
+                .txid_before_new_connections
+                .load(Ordering::Relaxed),
+        )
     }
 
     /// Creates a stream for a new client.

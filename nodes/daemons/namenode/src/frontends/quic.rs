@@ -7,6 +7,7 @@ use super::mailbox::{Batches, Mailbox};
 use super::metasave;
 use super::receive_window::ReceiveWindow;
 use crate::audit::Origin;
+use crate::calls::Published;
 use crate::calls::accounts::{Accounts, Charge, Purpose};
 use crate::calls::fair_share::WINDOW_US;
 use crate::calls::log::ClientPeer;
@@ -37,7 +38,7 @@ use std::net::IpAddr;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 
 /// The memory that a user is charged for a connection, and for each stream of client calls.
 const CONNECTION_BYTES: usize = 34 << 10;
@@ -67,7 +68,7 @@ enum ArrivalPayload<C: Conn> {
 /// What a shard needs from the namespace shard to serve connections.
 #[derive(Clone)]
 struct Ready {
-    tokens_cancelled: Arc<AtomicU64>,
+    published: Arc<Published>,
     queues: Arc<Queues>,
     accounts: Arc<Accounts>,
 }
@@ -75,7 +76,7 @@ struct Ready {
 impl Ready {
     fn of<E: Env>(node: &Node<E>) -> Self {
         Self {
-            tokens_cancelled: Arc::clone(&node.calls.tokens_cancelled),
+            published: Arc::clone(&node.calls.published),
             queues: Arc::clone(&node.calls.queues),
             accounts: Arc::clone(&node.calls.accounts),
         }
@@ -148,7 +149,7 @@ pub(crate) fn start_front_end<E: Env>(clients: &Rc<ClientCalls<E>>, start: Start
         mailbox,
         admin,
         ready.accounts,
-        ready.tokens_cancelled,
+        ready.published,
     ));
 }
 
@@ -221,7 +222,7 @@ pub async fn receive<E: Env>(
                     mailbox,
                     admin,
                     ready.accounts,
-                    ready.tokens_cancelled,
+                    ready.published,
                 ));
             }
         });

@@ -28,8 +28,7 @@ impl<E: Env> Node<E> {
             is_idle &= !self.note_commits();
             if is_idle {
                 if let Some(namesystem) = self.namesystem.borrow().as_ref() {
-                    self.calls
-                        .note_token_removals(namesystem.token_removal_mark());
+                    self.calls.publish(namesystem);
                 }
                 return self.calls.flush();
             }
