@@ -344,6 +344,15 @@ pub(super) fn diff_snapshots(
                 tree.path_of(root)
             )));
         };
+        Ok(Some(snapshot))
+    };
+    let (from, to) = (find(names[0])?, find(names[1])?);
+    // HDFS has none of the following checks, so they come last. It finds no changes between a
+    // snapshot and itself, whatever that snapshot contains.
+    for (name, state) in names.into_iter().zip([from, to]) {
+        let Some(snapshot) = state.filter(|_| from != to) else {
+            continue;
+        };
         let Some(route) = tree.route_in(root, top, Some(snapshot)) else {
             let message = format!("Directory does not exist in snapshot {name}: {resolved}");
             return Err(Fault::new(FaultClass::NotFound, message));
@@ -357,9 +366,7 @@ pub(super) fn diff_snapshots(
             let access = if is_known { EXECUTE } else { READ | EXECUTE };
             checker.require_access_in(id, Some(snapshot), access)?;
         }
-        Ok(Some(snapshot))
-    };
-    let (from, to) = (find(names[0])?, find(names[1])?);
+    }
     let age = |state: Option<&Snapshot>| state.map_or(SnapshotId::MAX, |it| it.id);
     let is_forward = age(from) < age(to);
     let (earlier, later) = if is_forward { (from, to) } else { (to, from) };

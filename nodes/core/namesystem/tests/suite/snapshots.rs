@@ -136,6 +136,29 @@ fn invalid_snapshot_calls_get_hdfs_messages() {
 }
 
 #[test]
+fn diff_looks_up_both_snapshots_before_it_looks_inside_them() {
+    let mut world = World::new();
+    world.mkdirs("/d");
+    take_snapshot(&mut world, "/d", "s");
+    world.mkdirs("/d/new");
+    let between = |from: &str, to: &str| Request::GetSnapshotDiff {
+        path: "/d/new".into(),
+        from: from.into(),
+        to: to.into(),
+        start_after: String::new(),
+    };
+    for (from, to) in [("s", "x"), ("x", "s"), ("x", "x"), ("x", "y")] {
+        let message = throws(&mut world, between(from, to), JavaException::Snapshot);
+        assert!(message.ends_with("/d with name x"), "{message}");
+    }
+    let same = world.call(between("s", "s")).unwrap();
+    assert!(matches!(same, Response::SnapshotDiff { page } if page.entries.is_empty()));
+    for request in [between("s", ""), between("", "s"), diff("/d/missing", "x")] {
+        assert_eq!(world.fails(request).0, FaultClass::NotFound);
+    }
+}
+
+#[test]
 fn diff_reveals_nothing_about_a_directory_that_the_caller_cannot_enter() {
     let mut world = World::new();
     world.mkdirs("/d");
