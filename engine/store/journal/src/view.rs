@@ -33,6 +33,8 @@ pub struct SegmentView {
     bytes: Bytes,
     position: usize,
     last: TxId,
+    /// The txid that the records must reach, or 0 if it is unknown.
+    expected_last: TxId,
     finished: bool,
 }
 
@@ -54,11 +56,22 @@ impl SegmentView {
         let header = SegmentHeader::decode(&bytes).ok_or(ViewError::NotASegment)?;
         Ok(Self {
             last: TxId(header.first.0.saturating_sub(1)),
+            expected_last: TxId(0),
             header,
             bytes,
             position: HEADER_LEN,
             finished: false,
         })
+    }
+
+    /// If `name` is that of a finalized segment, makes it an error for the records to end early.
+    /// A purge truncates a segment, even while another process is reading or copying it.
+    #[must_use]
+    pub fn with_file_name(mut self, name: &str) -> Self {
+        if let Name::Finalized(_, last) = Name::parse(name) {
+            self.expected_last = last;
+        }
+        self
     }
 
     /// The segment's header.
@@ -95,6 +108,9 @@ impl Iterator for SegmentView {
                     txid: framed.txid,
                     payload: self.bytes.slice(payload),
                 }))
+            }
+            Parsed::Zero | Parsed::Short(_) if self.last < self.expected_last => {
+                self.damaged("is truncated")
             }
             Parsed::Zero => None,
             Parsed::Short(_) if rest.iter().all(|byte| *byte == 0) => None,
@@ -146,6 +162,16 @@ mod tests {
         };
         assert!(view.next().is_none() || error.is_none());
         (txids, error)
+    }
+
+    #[test]
+    fn finalized_segment_that_ends_between_records_is_truncated() {
+        let name = crate::header::finalized_name(TxId(5), TxId(6));
+        for (txids, errors) in [(&[5, 6][..], 0), (&[5][..], 1)] {
+            let view = SegmentView::new(segment(txids).into()).unwrap();
+            let records = view.with_file_name(&name);
+            assert_eq!(records.filter(Result::is_err).count(), errors);
+        }
     }
 
     #[test]

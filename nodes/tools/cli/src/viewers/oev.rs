@@ -65,7 +65,8 @@ pub(crate) fn run(console: &Console, args: &OevArgs) -> Result<i32> {
     let render = || input.display().to_string();
     let bytes = std::fs::read(input).with_context(|| format!("cannot read {}", render()))?;
     let view = SegmentView::new(Bytes::from(bytes))
-        .with_context(|| args.files.describe_unreadable("oev"))?;
+        .with_context(|| args.files.describe_unreadable("oev"))?
+        .with_file_name(&input.file_name().unwrap_or_default().to_string_lossy());
     args.files
         .show(console, |out| write(out, view, args.processor))
 }
