@@ -3,7 +3,7 @@
 
 use crate::cpu::own_cpu_seconds;
 use crate::edits::RECORD_BYTES;
-use crate::report::{BenchmarkResult, Better, Row, Run};
+use crate::report::{BenchmarkResult, Better, Row, Run, callers_label};
 use crate::settings::Settings;
 use crate::stats::Latencies;
 use anyhow::{Context, Result, ensure};
@@ -263,7 +263,7 @@ impl AppendLoad {
                     let latencies = append(&disk, &file, records, slots).await?;
                     runs.push(Run::of_batches(records, start.elapsed(), latencies));
                 }
-                let (load, unit) = (format!("{records} callers"), ("txn/s", Better::Higher));
+                let (load, unit) = (callers_label(records), ("txn/s", Better::Higher));
                 rows.push(Row::new("durable append", load, unit, "", &runs[1..])?);
             }
             Ok(rows)

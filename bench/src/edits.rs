@@ -2,7 +2,7 @@
 //! share one device.
 
 use crate::disk;
-use crate::report::{BenchmarkResult, Better, Row, Run, show};
+use crate::report::{BenchmarkResult, Better, Row, Run, callers_label, show};
 use crate::scratch_journal::{Hosts, JOURNALNODES, ScratchJournal};
 use crate::settings::{Settings, values_or_default};
 use crate::stats::Latencies;
@@ -97,10 +97,10 @@ async fn rows(
             journal.roll_and_purge().await.map_err(Error::msg)?;
             per_batch = records / (journal.batches() - batches_before) as f64;
         }
-        batches.push(format!("{per_batch:.0} with {callers} callers"));
+        batches.push(format!("{per_batch:.0} with {}", callers_label(*callers)));
         let row = Row::new(
             "edits to the quorum",
-            format!("{callers} callers"),
+            callers_label(*callers),
             ("txn/s", Better::Higher),
             "1 M txn",
             &runs,

@@ -213,7 +213,7 @@ use Better::{Higher, Lower};
 use Statistic::{Best, Cpu, Median, P50, P99, Sum, Worst};
 
 const CALLERS_64: &[&str] = &["64 callers"];
-const CALLERS_1: &[&str] = &[" 1 callers"];
+const CALLERS_1: &[&str] = &[" 1 caller"];
 const MILLION: &[&str] = &[" 1000000 "];
 const FIVE_MILLION: &[&str] = &[" 5000000 "];
 const ANY_LOAD: &[&str] = &[];

@@ -8,8 +8,9 @@ mod reports;
 use crate::disk::AppendLoad;
 use crate::edits::{self, RECORD_BYTES};
 use crate::environment::Environment;
+use crate::hdfs::java::Java;
 use crate::quic::{Ends, Transfer, with_pair};
-use crate::report::{Document, Row, show};
+use crate::report::{Document, Row, callers_label, show};
 use crate::scratch_journal::{Hosts, ScratchJournal};
 use crate::settings::{Settings, values_or_default};
 use anyhow::{Context, Result, ensure};
@@ -79,17 +80,13 @@ pub fn run(
 
     let mut session = Session {
         settings: &settings,
-        hdfs_skip_reason: if options.no_hdfs {
-            Some("--no-hdfs was given".into())
-        } else {
-            apache::missing_prerequisite()
-        },
         started: Instant::now(),
         steps: 0,
         has_failed: false,
     };
-    let edits = session.edits(&options.hosts, callers)?;
-    let [first, repeated] = session.reports(files);
+    let java = session.prepare_hdfs(options.no_hdfs);
+    let edits = session.edits(&java, &options.hosts, callers)?;
+    let [first, repeated] = session.reports(&java, files);
     let sections = [edits, first, repeated];
 
     let results = sections.iter().map(Section::result).collect();
@@ -109,14 +106,13 @@ type Outcome<T> = Result<T, String>;
 
 struct Session<'a> {
     settings: &'a Settings,
-    hdfs_skip_reason: Option<String>,
     started: Instant,
     steps: usize,
     has_failed: bool,
 }
 
 impl Session<'_> {
-    const STEPS: usize = 7;
+    const STEPS: usize = 8;
 
     fn step<T>(
         &mut self,
@@ -140,7 +136,19 @@ impl Session<'_> {
         })
     }
 
-    fn edits(&mut self, hosts: &Hosts, callers: &[usize]) -> Result<Section> {
+    fn prepare_hdfs(&mut self, no_hdfs: bool) -> Outcome<Java> {
+        const FAILED: &str = "cannot download HDFS or compile its load; --no-hdfs skips it";
+        let skip_reason = if no_hdfs {
+            Some("--no-hdfs was given".into())
+        } else {
+            apache::missing_prerequisite()
+        };
+        // The step prints the output of Maven or javac, which is too long to repeat for each chart.
+        self.step("Preparing HDFS", skip_reason.clone(), apache::prepare)
+            .map_err(|_| skip_reason.unwrap_or_else(|| FAILED.into()))
+    }
+
+    fn edits(&mut self, java: &Outcome<Java>, hosts: &Hosts, callers: &[usize]) -> Result<Section> {
         let (settings, is_local) = (self.settings, hosts.journalnodes.is_empty());
         let journal = ScratchJournal::start(settings, hosts)?;
         let mut notes = vec![
@@ -178,8 +186,14 @@ impl Session<'_> {
         let unfair = (!is_local).then(|| "its JournalNodes can run only on this host".into());
         let hdfs = self.step(
             "Edits: HDFS",
-            self.hdfs_skip_reason.clone().or(unfair),
-            || apache::edits(settings, callers),
+            java.as_ref().err().cloned().or(unfair),
+            || {
+                apache::edits(
+                    java.as_ref().expect("the step was not skipped"),
+                    settings,
+                    callers,
+                )
+            },
         );
         Ok(Section {
             title: "Edits",
@@ -193,7 +207,7 @@ impl Session<'_> {
         })
     }
 
-    fn reports(&mut self, files: usize) -> [Section; 2] {
+    fn reports(&mut self, java: &Outcome<Java>, files: usize) -> [Section; 2] {
         let settings = self.settings;
         let replicas = files * REPLICATION / DATANODES;
         let network = self.step("Block reports: network limit", None, || {
@@ -202,8 +216,12 @@ impl Session<'_> {
         let hadal = self.step("Block reports: Hadal", None, || {
             reports::hadal(settings, files)
         });
-        let hdfs = self.step("Block reports: HDFS", self.hdfs_skip_reason.clone(), || {
-            apache::reports(settings, files)
+        let hdfs = self.step("Block reports: HDFS", java.as_ref().err().cloned(), || {
+            apache::reports(
+                java.as_ref().expect("the step was not skipped"),
+                settings,
+                files,
+            )
         });
         let section = |index: usize, title, note: &str| {
             let rows = |both: &Outcome<[Vec<Row>; 2]>| both.clone().map(|it| it[index].clone());
@@ -247,7 +265,7 @@ fn edits_network_limit(
         let mut rows = Vec::new();
         for &items in callers {
             let transfer = Transfer {
-                load: format!("{items} callers"),
+                load: callers_label(items),
                 unit: "txn/s",
                 senders: 1,
                 items,

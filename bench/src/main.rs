@@ -1,7 +1,7 @@
 //! Usage: `hadal-bench BENCHMARK [--json FILE]` or `hadal-bench compare A.json B.json`.
 
 use anyhow::{Context, Result, ensure};
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use hadal_bench::environment::Environment;
 use hadal_bench::hdfs::striped;
 use hadal_bench::report::{BenchmarkResult, Document};
@@ -185,7 +185,29 @@ struct Options {
     settings: Settings,
 }
 
+/// Adapts the help for a global option to `hardware`, which ignores most of them.
+fn for_hardware(option: clap::Arg) -> clap::Arg {
+    let help = match option.get_long() {
+        Some("dir" | "json" | "port-base" | "seconds") => return option,
+        Some("files") => "Number of blocks in the NameNode that receives the reports",
+        Some("mtu") => "UDP payload bytes per datagram. Defaults to 1452, as on Ethernet",
+        Some("out") => "Output directory for hardware.html",
+        Some("runs") => "Number of measured runs per load. At least 3",
+        Some("threads") => "Numbers of concurrent callers that submit edits, such as 1,64",
+        _ => return option.hide(true),
+    };
+    option.help(help)
+}
+
 impl Arguments {
+    fn from_words(words: impl IntoIterator<Item = String>) -> Result<Self, clap::Error> {
+        let root = Self::command();
+        // A subcommand's own copy of a global option replaces the inherited one.
+        let options: Vec<_> = root.get_arguments().cloned().map(for_hardware).collect();
+        let root = root.mut_subcommand("hardware", |it| it.args(options));
+        Self::from_arg_matches(&root.try_get_matches_from(words)?)
+    }
+
     /// A median needs three runs. Rounds against HDFS are so slow that a subset may use fewer.
     fn has_enough_runs(&self) -> bool {
         let settings = &self.options.settings;
@@ -571,7 +593,7 @@ fn run(arguments: &Arguments, command: String) -> Result<ExitCode> {
 fn main() -> ExitCode {
     let words: Vec<String> = std::env::args().map(normalize).collect();
     let command = words[1..].join(" ");
-    let arguments = match Arguments::try_parse_from(words) {
+    let arguments = match Arguments::from_words(words) {
         Ok(arguments) => arguments,
         Err(error) => {
             let code = if error.use_stderr() {
@@ -595,7 +617,7 @@ mod tests {
 
     fn parse(line: &str) -> Result<Arguments, clap::Error> {
         let words = std::iter::once("hadal-bench").chain(line.split(' '));
-        Arguments::try_parse_from(words.map(|word| normalize(word.into())))
+        Arguments::from_words(words.map(|word| normalize(word.into())))
     }
 
     #[test]
@@ -611,6 +633,17 @@ mod tests {
         assert_eq!(settings.files, Some(1000));
         assert_eq!(settings.operations, ["create", "open"]);
         assert!(settings.keep_results && !settings.use_existing);
+    }
+
+    #[test]
+    fn hardware_help_lists_only_the_options_that_apply() {
+        let help = |line: &str| parse(line).err().unwrap().to_string();
+        assert!(help("hardware --help").contains("--threads"));
+        assert!(!help("hardware --help").contains("--keep-results"));
+        assert!(help("namespace --help").contains("--keep-results"));
+        let arguments = parse("--runs 5 hardware --files 100").unwrap();
+        let settings = arguments.options.settings;
+        assert_eq!((settings.runs, settings.files), (5, Some(100)));
     }
 
     #[test]

@@ -222,6 +222,11 @@ pub fn number(value: f64) -> String {
     format!("{value:.decimals$}")
 }
 
+/// Describes a load of `count` concurrent callers.
+pub(crate) fn callers_label(count: usize) -> String {
+    format!("{count} caller{}", if count == 1 { "" } else { "s" })
+}
+
 /// Prints a finished row as a progress message.
 pub(crate) fn show(row: &Row) {
     eprintln!(

@@ -8,11 +8,11 @@ use crate::hdfs::apache::{create_conf, xml};
 use crate::hdfs::in_scratch_dir;
 use crate::hdfs::java::{HARDWARE, Java, Program, SOURCES};
 use crate::hosts::Process;
-use crate::report::{Better, Row, Run, show};
+use crate::report::{Better, Row, Run, callers_label, show};
 use crate::scratch_journal::JOURNALNODES;
 use crate::settings::Settings;
 use crate::stats::Latencies;
-use anyhow::{Context, Result};
+use anyhow::Result;
 use harness::{Ports, Reaper};
 use std::fs;
 use std::ops::Range;
@@ -38,9 +38,16 @@ pub(super) fn missing_prerequisite() -> Option<String> {
     ))
 }
 
+/// Downloads HDFS and compiles its load.
+pub(super) fn prepare() -> Result<Java> {
+    let java = Java::new()?;
+    java.build(&HARDWARE)?;
+    Ok(java)
+}
+
 /// Starts JVMs that see only the configuration in one scratch directory.
-struct Launcher {
-    java: Java,
+struct Launcher<'a> {
+    java: &'a Java,
     libraries: PathBuf,
     dir: PathBuf,
     conf: PathBuf,
@@ -48,12 +55,10 @@ struct Launcher {
     ports: Ports,
 }
 
-impl Launcher {
-    fn new(settings: &Settings, dir: &Path) -> Result<Self> {
-        const FAILED: &str = "cannot download HDFS or compile its load; --no-hdfs skips it";
-        let java = Java::new().context(FAILED)?;
+impl<'a> Launcher<'a> {
+    fn new(java: &'a Java, settings: &Settings, dir: &Path) -> Result<Self> {
         let this = Self {
-            libraries: java.build(&HARDWARE).context(FAILED)?,
+            libraries: java.build(&HARDWARE)?,
             java,
             dir: dir.into(),
             conf: create_conf(dir)?,
@@ -104,9 +109,9 @@ fn take_latencies(load: &mut Program) -> Result<Latencies> {
     Ok(latencies)
 }
 
-pub(super) fn edits(settings: &Settings, callers: &[usize]) -> Result<Vec<Row>> {
+pub(super) fn edits(java: &Java, settings: &Settings, callers: &[usize]) -> Result<Vec<Row>> {
     in_scratch_dir(settings, |dir| {
-        let launcher = Launcher::new(settings, dir)?;
+        let launcher = Launcher::new(java, settings, dir)?;
         let (mut daemons, mut addresses) = (Vec::new(), Vec::new());
         for index in 0..JOURNALNODES {
             let [rpc, http] = [index, JOURNALNODES + index].map(|it| launcher.address(it));
@@ -154,16 +159,16 @@ pub(super) fn edits(settings: &Settings, callers: &[usize]) -> Result<Vec<Row>> 
         }
         let row = |&callers: &usize| {
             let runs: Result<Vec<Run>> = (0..=settings.runs).map(|_| run(callers)).collect();
-            let (load, unit) = (format!("{callers} callers"), ("txn/s", Better::Higher));
+            let (load, unit) = (callers_label(callers), ("txn/s", Better::Higher));
             Row::new("edits to the quorum", load, unit, "1 M txn", &runs?[1..]).inspect(show)
         };
         callers.iter().map(row).collect()
     })
 }
 
-pub(super) fn reports(settings: &Settings, files: usize) -> Result<[Vec<Row>; 2]> {
+pub(super) fn reports(java: &Java, settings: &Settings, files: usize) -> Result<[Vec<Row>; 2]> {
     in_scratch_dir(settings, |dir| {
-        let launcher = Launcher::new(settings, dir)?;
+        let launcher = Launcher::new(java, settings, dir)?;
         fs::write(dir.join("placement"), reports::placement(files)?)?;
         let mut bed = Hdfs {
             namenode: None,
@@ -175,14 +180,14 @@ pub(super) fn reports(settings: &Settings, files: usize) -> Result<[Vec<Row>; 2]
     })
 }
 
-struct Hdfs {
+struct Hdfs<'a> {
     namenode: Option<Process>,
     load: Program,
     heap_mib: usize,
-    launcher: Launcher,
+    launcher: Launcher<'a>,
 }
 
-impl Testbed for Hdfs {
+impl Testbed for Hdfs<'_> {
     fn restart(&mut self) -> Result<i32> {
         self.namenode = None;
         let mut java = self.launcher.java();
