@@ -237,6 +237,39 @@ mod tests {
     }
 
     #[test]
+    fn only_consecutive_roots_share_a_turn_up_to_a_limit() {
+        let request = |round| Request::DigestReport {
+            report: datanode::DigestReport {
+                uuid: DatanodeUuid(1),
+                storage: StorageUuid(1),
+                report_id: 1,
+                includes: 0,
+                acknowledged: Epoch(1),
+                round,
+                open: Vec::new(),
+            },
+        };
+        let root = request(datanode::DigestRound::Root {
+            replicas: 0,
+            digest: Default::default(),
+        });
+        let nodes = request(datanode::DigestRound::Nodes {
+            digests: Vec::new(),
+        });
+        let roots = std::iter::repeat_n(root.clone(), TURN_ROOTS_MAX + 2);
+        let mut requests = roots.chain([Request::VersionRequest, root, nodes]);
+        let next = async || Some((requests.next()?, Responder::local().0));
+        let queues = Queues::default();
+        let mut posting = pin!(queues.post(peer(), next));
+        for turn in [[TURN_ROOTS_MAX, 0], [2, 0], [0, 1], [1, 0], [1, 0]] {
+            assert!(posting.as_mut().now_or_never().is_none());
+            let queued = [&queues.reports, &queues.datanodes]
+                .map(|it| std::iter::from_fn(|| it.rx.try_recv().ok()).count());
+            assert_eq!(queued, turn);
+        }
+    }
+
+    #[test]
     fn calls_of_one_datanode_stay_in_order_across_queues() {
         let queues = Queues::default();
         let report = Request::BlockReport {

@@ -15,6 +15,7 @@ use hadal_env::{Env, next_turn};
 use hadal_proto::frame::Ack;
 use hadal_proto::qjournal::{Call, JournalStream, Request, TracedHead};
 use hadal_qjournal::writer::{Jn, Output, RequestId, StreamId, Writer};
+use hadal_types::Tick;
 use std::cell::RefCell;
 use std::rc::Rc;
 
@@ -78,16 +79,7 @@ impl JournalKeeper {
         loop {
             let mark = journal.keeper.mark();
             let now = env.now();
-            // Edits go first, and timers wait for a batch that is briefly held back. The batch
-            // carries the commit mark, which would otherwise take a message to each JournalNode.
-            let held_until = journal.send_edits(now);
-            if held_until.is_none()
-                && journal
-                    .read(Writer::poll_timeout)
-                    .is_some_and(|at| at <= now)
-            {
-                journal.update(|writer| writer.handle_timeout(now));
-            }
+            let due = advance(journal, now);
             while let Some(output) = journal.next_output() {
                 execute(&keeper, output);
             }
@@ -96,13 +88,25 @@ impl JournalKeeper {
                 journal.events_waiting(),
                 EVENTS_MAX,
             );
-            let latest = now.after_ms(SLEEP_MS);
-            let due = held_until
-                .or_else(|| journal.read(Writer::poll_timeout))
-                .unwrap_or(latest);
-            next_turn(&env, due.min(latest), journal.keeper.changed(mark)).await;
+            next_turn(&env, due, journal.keeper.changed(mark)).await;
         }
     }
+}
+
+/// Passes waiting edits to the writer and runs its timers. Returns when to call again.
+pub(super) fn advance(journal: &SharedWriter, now: Tick) -> Tick {
+    // Edits go first, and timers wait for a batch that is briefly held back. The batch
+    // carries the commit mark, which would otherwise take a message to each JournalNode.
+    let held_until = journal.send_edits(now);
+    if held_until.is_none()
+        && journal
+            .read(Writer::poll_timeout)
+            .is_some_and(|at| at <= now)
+    {
+        journal.update(|writer| writer.handle_timeout(now));
+    }
+    let due = held_until.or_else(|| journal.read(Writer::poll_timeout));
+    due.unwrap_or(Tick::NEVER).min(now.after_ms(SLEEP_MS))
 }
 
 fn execute<E: Env>(keeper: &Rc<KeeperState<E>>, output: Output) {

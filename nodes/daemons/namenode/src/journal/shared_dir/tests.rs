@@ -4,10 +4,12 @@
 mod nfs;
 
 use super::*;
+use crate::journal::keeper::advance;
+use crate::journal::writer::SharedWriter;
 use bytes::Bytes;
-use hadal_env::{Clock, File, OpenOptions};
+use hadal_env::{Clock, File, Notify, OpenOptions};
 use hadal_qjournal::writer::{EditBatch, Event, Output, Writer, WriterConfig};
-use hadal_types::{BlockPoolId, ClusterId, Epoch};
+use hadal_types::{BlockPoolId, ClusterId, Epoch, Tick};
 use sim::{Crash, DiskFault, NodeId, SimEnv, World};
 use std::net::SocketAddr;
 use store_journal::Batch;
@@ -169,6 +171,63 @@ impl<E: Env> Namenode<E> {
         let ops = batch.records().map(|record| record.payload).collect();
         (batch.last().0, ops)
     }
+}
+
+#[test]
+fn keeper_lets_a_held_batch_carry_the_commit_mark() {
+    Fixture::new().run(|env| async move {
+        let mut nn = Namenode::new(&env, "nn1");
+        let end = nn.claim().await.unwrap();
+        nn.begin().await;
+        let Namenode {
+            shared,
+            writer,
+            mut sequence,
+            ..
+        } = nn;
+        let journal = SharedWriter::new(writer, 4, Notify::new());
+        journal.start_log(end.digest);
+        let submit = |first: u64, count: usize, now: Tick| {
+            journal.append(TxId(first), vec![Bytes::from_static(b"edit"); count]);
+            advance(&journal, now)
+        };
+        // Returns the number of edits and the commit mark of each batch that was sent.
+        let mut turn = async |now: Tick| {
+            advance(&journal, now);
+            let mut sent = Vec::new();
+            while let Some(output) = journal.next_output() {
+                if let Output::Batch {
+                    jn,
+                    stream,
+                    head,
+                    records,
+                } = output
+                {
+                    sent.push((head.count, head.committed.txid.0));
+                    sequence += 1;
+                    for ack in shared.append(sequence, &head, records).await {
+                        journal.update(|it| it.handle_ack(now, jn, stream, &ack));
+                    }
+                }
+            }
+            sent
+        };
+
+        // After overlapping batches, a single edit waits for other callers.
+        let start = env.now();
+        submit(1, 32, start);
+        submit(33, 32, start);
+        assert_eq!(turn(start).await, [(32, 0), (32, 0)]);
+        let mark_due = advance(&journal, start);
+        let held_until = submit(65, 1, mark_due);
+        assert!(held_until > mark_due, "the keeper would spin");
+        assert!(turn(mark_due).await.is_empty());
+        assert_eq!(turn(held_until).await, [(1, 64)]);
+
+        // With no edits waiting, the mark is sent alone.
+        let mark_due = advance(&journal, held_until);
+        assert_eq!(turn(mark_due).await, [(0, 65)]);
+    });
 }
 
 #[test]
