@@ -8,7 +8,7 @@
 use super::BlockManager;
 use crate::api::BlockStats;
 use crate::datanodes::AdminState;
-use crate::map::{ALL_KEYS, CorruptReason, LEVELS, MISPLACED, Partition};
+use crate::map::{CorruptReason, LEVELS, MISPLACED, Partition};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::String;
@@ -26,10 +26,13 @@ pub struct MetasaveCursor {
     section: usize,
     /// The index of a partition or DataNode, and the next key in it. `None` stands for the title.
     position: Option<(usize, u64)>,
+    /// The blocks found so far that have only damaged replicas.
+    damaged: u64,
 }
 
-const SECTIONS: [Section; 7] = [
+const SECTIONS: [Section; 8] = [
     Section::Waiting,
+    Section::CountDamaged,
     Section::Missing,
     Section::Postponed,
     Section::Reconstructing,
@@ -42,6 +45,8 @@ const SECTIONS: [Section; 7] = [
 #[derive(Clone, Copy)]
 enum Section {
     Waiting,
+    /// Writes nothing, but counts blocks for the title of the next section.
+    CountDamaged,
     Missing,
     Postponed,
     Reconstructing,
@@ -67,12 +72,15 @@ impl BlockManager {
         let written = match cursor.position.take() {
             None => {
                 cursor.position = Some((0, 0));
-                self.write_title(section, &mut text)
+                self.write_title(section, cursor.damaged, &mut text)
             }
             Some((at, first)) if at < count => {
                 let next = self.next_part_key(section, at, first);
                 cursor.position = Some(next.map_or((at + 1, 0), |key| (at, key)));
                 let keys = (first, next.map_or(u64::MAX, |key| key - 1));
+                if matches!(section, Section::CountDamaged) {
+                    cursor.damaged += self.map.partition(at).wholly_damaged(keys).count() as u64;
+                }
                 self.write_blocks(section, at, keys, &path_of, &mut text)
             }
             Some(_) => {
@@ -106,12 +114,12 @@ impl BlockManager {
                 let mut blocks = self.nodes.node(at as u32).deletions.blocks_from(first);
                 blocks.nth(BLOCKS_PER_PART).map(|it| it.0)
             }
-            Section::Corrupt => in_map(partition().corrupt(), first),
+            Section::CountDamaged | Section::Corrupt => in_map(partition().corrupt(), first),
             Section::Datanodes => None,
         }
     }
 
-    fn write_title(&self, section: Section, out: &mut String) -> core::fmt::Result {
+    fn write_title(&self, section: Section, damaged: u64, out: &mut String) -> core::fmt::Result {
         let BlockStats {
             live_datanodes,
             dead_datanodes,
@@ -130,10 +138,9 @@ impl BlockManager {
                     "Metasave: Blocks waiting for reconstruction: {waiting}"
                 )
             }
+            Section::CountDamaged => Ok(()),
             Section::Missing => {
-                let damaged = (0..PARTITION_COUNT)
-                    .flat_map(|at| self.map.partition(at).wholly_damaged(ALL_KEYS));
-                let missing = in_level(LEVELS - 1) + damaged.count() as u64;
+                let missing = in_level(LEVELS - 1) + damaged;
                 writeln!(out, "Metasave: Blocks currently missing: {missing}")
             }
             Section::Postponed => {
@@ -176,6 +183,7 @@ impl BlockManager {
                 let keys = levels.flat_map(|it| it.range(first..=last));
                 self.write_block_list(partition(), keys, path_of, out)
             }
+            Section::CountDamaged => Ok(()),
             Section::Missing => {
                 let level = partition().levels()[LEVELS - 1].range(first..=last);
                 let keys = level.chain(partition().wholly_damaged((first, last)));

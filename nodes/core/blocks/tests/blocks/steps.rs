@@ -175,3 +175,18 @@ fn metasave_lists_every_deletion_once_in_short_parts() {
         [256, 256, 88]
     );
 }
+
+#[test]
+fn metasave_counts_damaged_blocks_across_parts() {
+    let mut w = World::active(config(), &RACKS);
+    for _ in 0..300 {
+        let (lost, readable) = (w.stored_on(2, &[0, 1]), w.stored_on(2, &[0, 1]));
+        w.damaged(0, lost);
+        w.damaged(1, lost);
+        w.damaged(0, readable);
+    }
+    let mut cursor = MetasaveCursor::default();
+    let mut parts = std::iter::from_fn(|| w.m.metasave_part(&mut cursor, |_| String::new()));
+    let title = parts.find(|it| it.contains("currently missing")).unwrap();
+    assert_eq!(title, "Metasave: Blocks currently missing: 300\n");
+}

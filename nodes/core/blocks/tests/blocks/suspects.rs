@@ -50,7 +50,7 @@ fn reports_about_unknown_replicas_are_ignored() {
 }
 
 impl World {
-    fn damaged(&mut self, dn: usize, block: Block) {
+    pub(crate) fn damaged(&mut self, dn: usize, block: Block) {
         self.moved(dn, dn, block);
     }
 
