@@ -19,7 +19,7 @@ use crate::groups::{awaits_spare, group_awaits_zone, is_group_served};
 use crate::map::partition_at;
 use crate::reader::Reader;
 use crate::reports::Reports;
-use crate::schedule::{Budget, Space};
+use crate::schedule::{Budget, NODES_PER_STEP, Space};
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -148,22 +148,29 @@ impl Decommission {
         }
     }
 
-    /// Puts DataNodes back in service when their maintenance ends.
+    /// Puts DataNodes back in service when their maintenance ends. Returns `false` if that needs
+    /// another step.
     pub(crate) fn end_maintenance(
         &mut self,
         editor: &mut Editor<'_>,
         reports: &mut Reports,
         departures: &mut Departures,
-    ) {
+    ) -> bool {
         if editor.nodes.maintained() == 0 {
-            return;
+            return true;
         }
+        // Each node that returns starts a recount.
+        let limit = self.recounts.len() + NODES_PER_STEP;
         for node in 0..editor.nodes.all().len() as u32 {
+            if self.recounts.len() == limit {
+                return false;
+            }
             let until = editor.nodes.node(node).admin_state.until();
             if until.is_some_and(|until| until <= editor.now()) {
                 self.set_admin_state(editor, reports, departures, node, WantedState::InService);
             }
         }
+        true
     }
 
     /// Starts a round of checks. For each DataNode that is leaving service, the round runs until it

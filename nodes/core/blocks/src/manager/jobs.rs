@@ -148,7 +148,12 @@ impl BlockManager {
     /// Checks the DataNodes and starts the periodic jobs.
     fn begin_round(&mut self, now: Tick) {
         let editor = &mut editor!(self);
-        if !self.departures.check_heartbeats(editor, &mut self.reports) {
+        let (reports, departures) = (&mut self.reports, &mut self.departures);
+        if !departures.check_heartbeats(editor, reports)
+            || !self
+                .decommission
+                .end_maintenance(editor, reports, departures)
+        {
             // The timer is still due.
             return;
         }
@@ -161,9 +166,6 @@ impl BlockManager {
             self.schedule.stop(Timer::Registration);
             self.drop_unregistered_storages();
         }
-        let editor = &mut editor!(self);
-        self.decommission
-            .end_maintenance(editor, &mut self.reports, &mut self.departures);
         self.decommission.begin_checks(&self.nodes);
         let next_round = now.after_ms(self.status.config().replication_interval_ms);
         self.schedule.set(Timer::Round, next_round);

@@ -190,3 +190,23 @@ fn metasave_counts_damaged_blocks_across_parts() {
     let title = parts.find(|it| it.contains("currently missing")).unwrap();
     assert_eq!(title, "Metasave: Blocks currently missing: 300\n");
 }
+
+#[test]
+fn maintenance_that_ends_together_ends_in_steps() {
+    let mut w = World::active(config(), &["/default-rack"; 260]);
+    let duration_ms = config().replication_interval_ms;
+    let names = w.dns.iter().map(|it| it.name.clone());
+    let hosts = HostLists {
+        maintenance: names.map(|it| (it, Some(duration_ms))).collect(),
+        ..HostLists::default()
+    };
+    w.m.set_hosts(w.now, hosts);
+    steps(&mut w);
+    w.advance(duration_ms);
+    for left in [4, 0] {
+        w.m.handle_timeout(w.now);
+        let report = w.m.datanode_report(w.now);
+        let states = report.iter().map(|it| it.state.name());
+        assert_eq!(states.filter(|it| it.contains("maintenance")).count(), left);
+    }
+}
