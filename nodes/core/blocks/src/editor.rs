@@ -16,7 +16,7 @@ use crate::map::{
     Reported, View,
 };
 use crate::reader::Reader;
-use crate::schedule::{Schedule, Wait};
+use crate::schedule::{Budget, Schedule, Wait};
 use crate::status::{Progress, Status};
 use alloc::vec::Vec;
 use hadal_proto::client::BadReplica;
@@ -260,26 +260,37 @@ impl<'a> Editor<'a> {
         self.nodes.require_registration(node);
         let name = self.nodes.node(node).name.clone();
         self.events.push(BlockEvent::ReportsDropped { name });
-        self.forget_queued(node);
+        self.forget_queued(node, &mut Budget::for_step());
     }
 
-    /// Drops a DataNode's queued reports.
-    pub(crate) fn forget_queued(&mut self, node: u32) {
+    /// Drops a DataNode's queued reports. Returns `false` if some are left for later steps, in
+    /// which case the node cannot report until it has registered again.
+    pub(crate) fn forget_queued(&mut self, node: u32, budget: &mut Budget) -> bool {
         for storage in self.nodes.node(node).storages.clone() {
-            for key in self.map.other_keys(storage) {
-                // Open and corrupt replicas are listed too, and a bad disk can have very many.
-                if !self
-                    .map
-                    .partition_of(unmix(key))
-                    .queued()
-                    .contains_key(&key)
-                {
-                    continue;
+            let mut from = 0;
+            while let Some(key) = self.map.next_queued(storage, from) {
+                if budget.is_spent() {
+                    self.nodes.require_registration(node);
+                    self.schedule.dropping.insert(node);
+                    return false;
                 }
+                budget.spend(1);
                 self.with(unmix(key), |partition, cx| {
                     partition.forget_queued(key, &[storage], cx)
                 });
+                from = key;
             }
+        }
+        true
+    }
+
+    /// Continues [`Self::forget_queued`] for one DataNode.
+    pub(crate) fn continue_dropping(&mut self, budget: &mut Budget) {
+        // If the node has registered meanwhile, its queued reports are new.
+        if let Some(node) = self.schedule.dropping.pop_first()
+            && self.nodes.node(node).must_reregister
+        {
+            self.forget_queued(node, budget);
         }
     }
 

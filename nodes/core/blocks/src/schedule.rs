@@ -7,7 +7,7 @@ mod waiting;
 pub(crate) use garbage::Garbage;
 pub(crate) use waiting::{ListId, Space, Urgency, Wait};
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use hadal_types::Tick;
 use waiting::WaitLists;
 
@@ -75,6 +75,8 @@ pub(crate) enum Timer {
 pub(crate) struct Schedule {
     pub(crate) waiting: WaitLists,
     pub(crate) garbage: Garbage,
+    /// The DataNodes that have queued reports left to drop.
+    pub(crate) dropping: BTreeSet<u32>,
     /// Indexed by [`Timer`].
     timers: [Option<Tick>; 4],
     /// The position (see `scan_step`) of the scan that fills the replication queues, or `None` if

@@ -14,7 +14,7 @@ use hadal_types::Tick;
 const SCANS: [Job; 2] = [Job::Scan, Job::Postponed];
 /// The jobs that share the budget of a step. Each one that has work gets an equal part, so that
 /// none can starve another.
-const STEPS: [Job; 9] = [
+const STEPS: [Job; 10] = [
     Job::Round,
     Job::Replication,
     Job::Backlog,
@@ -23,6 +23,7 @@ const STEPS: [Job; 9] = [
     Job::Recounts,
     Job::Checks,
     Job::Sweeps,
+    Job::DropReports,
     Job::Garbage,
 ];
 
@@ -38,6 +39,7 @@ enum Job {
     Recounts,
     Checks,
     Sweeps,
+    DropReports,
     Garbage,
 }
 
@@ -103,6 +105,7 @@ impl BlockManager {
             Job::Recounts => self.decommission.recounts() > 0,
             Job::Checks => self.decommission.has_checks() && !self.status.is_promoting(),
             Job::Sweeps => self.sweeps.has_work(),
+            Job::DropReports => !self.schedule.dropping.is_empty(),
             Job::Garbage => !self.schedule.garbage.is_empty(),
         }
     }
@@ -140,6 +143,7 @@ impl BlockManager {
                     self.sweeps.step(editor, budget);
                     self.try_finish_promotion();
                 }
+                Job::DropReports => editor.continue_dropping(budget),
                 Job::Garbage => editor.schedule.garbage.step(budget),
             }
         }

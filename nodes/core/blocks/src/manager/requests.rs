@@ -6,6 +6,7 @@ use crate::departures::DepartureKind;
 use crate::groups::{fingerprint_reported, group_processed};
 use crate::locations::group_for_decoding;
 use crate::map::ALL_KEYS;
+use crate::schedule::Budget;
 use crate::schedule::Timer;
 use alloc::format;
 use alloc::string::ToString;
@@ -299,6 +300,12 @@ impl BlockManager {
         let known = self.nodes.find(registration.uuid);
         if let Some(node) = known {
             self.nodes.check_departed(node, registration)?;
+            if !self.editor().forget_queued(node, &mut Budget::for_step()) {
+                return Err(Fault::new(
+                    FaultClass::Retry,
+                    "this DataNode's queued reports are still being dropped; register again",
+                ));
+            }
         }
         let again = known.is_some();
         let was_alive = known.is_some_and(|node| self.nodes.node(node).alive);
@@ -315,7 +322,6 @@ impl BlockManager {
         self.nodes.resume(node, &self.status, again, was_alive);
         self.reports.registered(node);
         let storages = self.nodes.node(node).storages.clone();
-        self.editor().forget_queued(node);
         if self.nodes.node(node).sending > 0 {
             // A node that has restarted has forgotten its transfers. Abandon them, or they would
             // count against its transfer limit until they timed out.

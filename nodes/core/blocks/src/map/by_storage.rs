@@ -135,6 +135,16 @@ impl BlockMap {
         self.holdings(storage).others.iter().copied().collect()
     }
 
+    /// Returns the first block at or after key `from` that has a queued report from a storage.
+    pub(crate) fn next_queued(&self, storage: u32, from: u64) -> Option<u64> {
+        // Open and corrupt replicas are listed too, and a bad disk can have very many.
+        if self.queued() == 0 {
+            return None;
+        }
+        let mut keys = self.holdings(storage).others.range(from..).copied();
+        keys.find(|key| self.partitions[partition_at(*key)].is_queued(*key, storage))
+    }
+
     /// Returns the sorted keys in a range of all blocks that are indexed for a storage.
     pub(super) fn keys_on(&self, storage: u32, range: (u64, u64)) -> Vec<u64> {
         let holdings = self.holdings(storage);

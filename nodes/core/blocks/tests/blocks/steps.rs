@@ -1,7 +1,8 @@
 //! Tests that work on many blocks runs in steps, so that clients can be served in between.
 
-use crate::world::{EPOCH, World, block, config};
+use crate::world::{EPOCH, World, block, class, config};
 use hadal_blocks::{BlockConfig, HostLists, MetasaveCursor};
+use hadal_proto::FaultClass;
 use hadal_types::{BlockId, HaState, TxId};
 
 const RACKS: [&str; 2] = ["/default-rack"; 2];
@@ -209,4 +210,41 @@ fn maintenance_that_ends_together_ends_in_steps() {
         let states = report.iter().map(|it| it.state.name());
         assert_eq!(states.filter(|it| it.contains("maintenance")).count(), left);
     }
+}
+
+/// Returns a standby to which dn0 has reported 2,500 blocks that are ahead of its edits.
+fn lagging_standby(queued_reports_max: usize) -> World {
+    let config = BlockConfig {
+        queued_reports_max,
+        ..config()
+    };
+    let mut w = World::new(config, &RACKS);
+    w.start_as_standby();
+    w.register(0);
+    for id in 1..=2_500 {
+        w.received(0, block(id, 1, 1));
+    }
+    w
+}
+
+#[test]
+fn overflowing_reports_are_dropped_in_steps() {
+    let mut w = lagging_standby(2_499);
+    assert_eq!(w.m.stats().queued_reports, 1_500);
+    assert!(steps(&mut w) > 1);
+    assert_eq!(w.m.stats().queued_reports, 0);
+    w.register(0);
+}
+
+#[test]
+fn registration_drops_old_reports_in_steps_and_keeps_new_ones() {
+    let mut w = lagging_standby(10_000);
+    for left in [1_500, 500] {
+        assert_eq!(class(w.try_register(0)), FaultClass::Retry);
+        assert_eq!(w.m.stats().queued_reports, left);
+    }
+    w.register(0);
+    w.received(0, block(1, 1, 1));
+    steps(&mut w);
+    assert_eq!(w.m.stats().queued_reports, 1);
 }
