@@ -201,8 +201,13 @@ impl Leases {
         }
     }
 
-    /// Renews all leases that belong to `holder`.
-    pub fn renew_for_holder(&mut self, holder: ClientId, now: Tick) {
+    /// Renews all leases that belong to `holder`. If that finishes the removal of idle clients,
+    /// returns their table, which can be too large to free in one step.
+    pub fn renew_for_holder(
+        &mut self,
+        holder: ClientId,
+        now: Tick,
+    ) -> Option<BTreeMap<ClientId, Tick>> {
         self.bulk_renewals.insert(holder, now);
         let open = usize::try_from(self.count).unwrap_or(usize::MAX);
         if self.pruning.is_none()
@@ -212,15 +217,18 @@ impl Leases {
             // safe to forget clients without a lease, because a new lease counts as just renewed.
             self.pruning = Some((0, core::mem::take(&mut self.bulk_renewals)));
         }
-        if let Some((from, mut earlier)) = self.pruning.take() {
-            let mut files = self.open.range(from);
-            for (_, lease) in files.by_ref().take(FILES_PER_RENEWAL) {
-                if let Some(renewed) = earlier.remove(&lease.holder) {
-                    self.bulk_renewals.entry(lease.holder).or_insert(renewed);
-                }
+        let (from, mut earlier) = self.pruning.take()?;
+        let mut files = self.open.range(from);
+        for (_, lease) in files.by_ref().take(FILES_PER_RENEWAL) {
+            if let Some(renewed) = earlier.remove(&lease.holder) {
+                self.bulk_renewals.entry(lease.holder).or_insert(renewed);
             }
-            self.pruning = files.next().map(|(next, _)| (next, earlier));
         }
+        let Some((next, _)) = files.next() else {
+            return Some(earlier);
+        };
+        self.pruning = Some((next, earlier));
+        None
     }
 
     /// Checks up to `max_checks` client leases, oldest first, and returns the files whose leases
@@ -386,9 +394,9 @@ mod tests {
         let mut leases = Leases::default();
         leases.add(ONE, A);
         leases.renew_for_holder(A, Tick::from_ms(500));
-        for client in 10..10_000 {
-            leases.renew_for_holder(ClientId(client), Tick::from_ms(500));
-        }
+        let renew = |client| leases.renew_for_holder(ClientId(client), Tick::from_ms(500));
+        let returned: usize = (10..10_000).filter_map(renew).map(|it| it.len()).sum();
+        assert_eq!(returned + leases.bulk_renewals.len(), 9_991);
         assert!(leases.bulk_renewals.len() <= IDLE_HOLDERS_MAX + 2);
         assert!(!leases.is_expired(ONE, Tick::from_ms(560), 60));
     }

@@ -5,6 +5,7 @@ mod lease_monitor;
 pub(crate) mod rules;
 
 use alloc::vec::Vec;
+use hadal_blocks::BlockManager;
 use hadal_namespace::state::State;
 use hadal_namespace::state::recount::Recounts;
 use hadal_namespace::tree::Tree;
@@ -49,7 +50,8 @@ impl Backlog {
     }
 
     /// Drops all work except the policy walk, which standbys run too.
-    pub(crate) fn step_down(&mut self) {
+    pub(crate) fn step_down(&mut self, blocks: &mut BlockManager) {
+        self.lease_monitor.stop(blocks);
         *self = Self {
             policy_walk: core::mem::take(&mut self.policy_walk),
             ..Self::default()

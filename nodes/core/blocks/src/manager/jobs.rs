@@ -89,6 +89,14 @@ impl BlockManager {
         timers.into_iter().flatten().chain(safe_mode).min()
     }
 
+    /// Frees a collection of any size over the next calls to [`Self::handle_timeout`], in any role.
+    pub fn free_in_steps(
+        &mut self,
+        items: impl IntoIterator<Item: 'static, IntoIter: Send + Sync + 'static>,
+    ) {
+        self.schedule.garbage.add(items);
+    }
+
     fn holds_back_jobs(&self) -> bool {
         self.is_replaying_reports() || !self.awaiting_hosts.is_empty()
     }

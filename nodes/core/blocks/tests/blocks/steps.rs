@@ -4,6 +4,7 @@ use crate::world::{EPOCH, World, block, class, config};
 use hadal_blocks::{BlockConfig, HostLists, MetasaveCursor};
 use hadal_proto::FaultClass;
 use hadal_types::{BlockId, HaState, TxId};
+use std::sync::Arc;
 
 const RACKS: [&str; 2] = ["/default-rack"; 2];
 
@@ -247,4 +248,13 @@ fn registration_drops_old_reports_in_steps_and_keeps_new_ones() {
     w.received(0, block(1, 1, 1));
     steps(&mut w);
     assert_eq!(w.m.stats().queued_reports, 1);
+}
+
+#[test]
+fn large_table_is_freed_in_steps_after_a_demotion() {
+    let (mut w, item) = (World::active(config(), &RACKS), Arc::new(()));
+    w.m.free_in_steps(vec![item.clone(); 100_000]);
+    w.m.become_standby(w.now, HaState::Standby);
+    assert!(steps(&mut w) > 3);
+    assert_eq!(Arc::strong_count(&item), 1);
 }

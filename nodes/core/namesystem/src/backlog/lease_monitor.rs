@@ -2,6 +2,7 @@
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
+use hadal_blocks::BlockManager;
 use hadal_namespace::lease::Leases;
 use hadal_namespace::tree::effect::Effect;
 use hadal_types::{InodeId, Tick};
@@ -68,6 +69,11 @@ impl LeaseMonitor {
         self.files.clear();
         self.adopt_from = Some(InodeId(0));
         self.adopt(now, leases);
+    }
+
+    /// Forgets all files. There can be as many as there are open files.
+    pub(crate) fn stop(&mut self, blocks: &mut BlockManager) {
+        blocks.free_in_steps(core::mem::take(&mut self.files));
     }
 
     /// Adds a batch of the files that the previous active NameNode was recovering.

@@ -101,7 +101,7 @@ impl Namesystem {
             HaState::Standby
         };
         self.role.epoch = Epoch(0);
-        self.backlog.step_down();
+        self.backlog.step_down(&mut self.blocks);
         self.release_committed_view();
         self.blocks.become_standby(now, self.role.ha);
         self.drain_block_events();

@@ -59,7 +59,9 @@ pub(crate) fn renew_leases(
 
 pub(crate) fn renew_all_leases(tx: &mut Transaction<'_>, context: Context<'_>) -> Response {
     let (now, leases) = (tx.now, tx.leases_for_renewal());
-    leases.renew_for_holder(context.client(), now);
+    if let Some(idle) = leases.renew_for_holder(context.client(), now) {
+        tx.blocks.free_in_steps(idle);
+    }
     Response::Done
 }
 
