@@ -1,6 +1,7 @@
 //! Tests the front ends for Hadoop's protocols, using real daemons in a simulated world.
 
 mod careless_calls;
+mod hedged_calls;
 mod rpc;
 mod sick_nodes;
 mod silent_nodes;
