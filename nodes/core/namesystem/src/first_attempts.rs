@@ -17,7 +17,7 @@ use hadal_types::{CallId, ClientId, Planted, Tick, TxId};
 /// before the server does (Linux's default `tcp_synack_retries`).
 const SAMPLES: usize = 9;
 const SAMPLE_INTERVAL_MS: u64 = 8_000;
-/// The memory for one retry, in half-full collections.
+/// The memory for one retry, assuming that the collections are half full.
 const RETRY_BYTES: usize = 160;
 /// Keeps a step short if a burst of retries expires together.
 const EXPIRED_PER_STEP: usize = 4_096;
@@ -41,7 +41,7 @@ impl FirstAttempts {
         self.samples[0]
     }
 
-    /// Needs no timer of its own, because a late call errs on the safe side.
+    /// Needs no timer of its own, because sampling late only makes the txids older.
     pub(crate) fn advance(&mut self, now: Tick, committed: TxId) {
         if now >= self.next_sample {
             self.samples[0] = committed;

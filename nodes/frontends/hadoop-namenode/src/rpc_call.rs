@@ -48,7 +48,7 @@ pub(crate) struct Session {
     pub(crate) last_recovery: Cell<Option<Tick>>,
     /// A txid that precedes all of the connection's calls.
     pub(crate) opened_after: TxId,
-    /// Set if a call was rejected that could have run on a newer connection.
+    /// Set if a rejected call might have been accepted on a newer connection.
     pub(crate) must_reconnect: Cell<bool>,
 }
 

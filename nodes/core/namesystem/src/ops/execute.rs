@@ -114,7 +114,7 @@ fn check_at_most_once(
 ) -> Result<(), Fault> {
     let (cache, caller) = (tx.state().retry(), context.caller);
     let call = (context.client(), context.call);
-    // As a txid, any other first attempt's value is beyond every user's mark.
+    // A first attempt that cannot be late keeps its flag bit, and so exceeds every user's mark.
     let seen = ClientCall::as_first_attempt(context.seen)
         .filter(|sent_after| tx.first_attempts.may_be_late(call, *sent_after))
         .unwrap_or(context.seen);

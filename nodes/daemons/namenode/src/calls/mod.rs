@@ -289,7 +289,7 @@ impl Calls {
         self.published
             .txid_before_new_connections
             .store(txid.0, Ordering::Relaxed);
-        // Front ends get a separate counter, because a reload can take the mark back.
+        // Front ends get a separate counter, because a reload can restore an earlier mark.
         let mark = namesystem.token_removal_mark();
         if self.token_removal_mark.replace(mark) != mark {
             self.published
