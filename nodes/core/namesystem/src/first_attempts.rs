@@ -10,13 +10,15 @@
 //!   then on a connection that the client opened before the failover.
 
 use crate::config::NamesystemConfig;
-use alloc::collections::{BTreeSet, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use hadal_namespace::state::retry::RetryCache;
 use hadal_types::{CallId, ClientId, Planted, Tick, TxId};
 
-/// The oldest sample is at least 64 s old. A client can consider itself connected for that long
-/// before the server does (Linux's default `tcp_synack_retries`).
-const SAMPLES: usize = 9;
+/// How long a client can consider itself connected before the server does (Linux's default
+/// `tcp_synack_retries`).
+const HANDSHAKE_MS: u64 = 64_000;
 const SAMPLE_INTERVAL_MS: u64 = 8_000;
+const SAMPLES: usize = (HANDSHAKE_MS / SAMPLE_INTERVAL_MS) as usize + 1;
 /// The memory for one retry, assuming that the collections are half full.
 const RETRY_BYTES: usize = 160;
 /// Keeps a step short if a burst of retries expires together.
@@ -32,7 +34,9 @@ pub(crate) struct FirstAttempts {
     /// The last txid of the previous active NameNode, and when its outcomes expire.
     inherited: Option<(TxId, Tick)>,
     retried: BTreeSet<Call>,
-    expiries: VecDeque<(Tick, Call)>,
+    /// The calls in `retried`, oldest first, each with the hash of its user.
+    expiries: VecDeque<(Tick, u32, Call)>,
+    retries_by_user: BTreeMap<u32, usize>,
 }
 
 impl FirstAttempts {
@@ -42,16 +46,23 @@ impl FirstAttempts {
     }
 
     /// Needs no timer of its own, because sampling late only makes the txids older.
-    pub(crate) fn advance(&mut self, now: Tick, committed: TxId) {
+    pub(crate) fn advance(&mut self, now: Tick, committed: TxId, cache: &RetryCache) {
         if now >= self.next_sample {
             self.samples[0] = committed;
             self.samples.rotate_left(1);
             self.next_sample = now.after_ms(SAMPLE_INTERVAL_MS);
         }
+        if self.samples[..2].contains(&TxId(0)) {
+            // This NameNode has just started, so rely on the timestamps of the edits.
+            self.samples[0] = cache.txid_older_than(HANDSHAKE_MS).unwrap_or_default();
+        }
         self.inherited.take_if(|(_, expiry)| *expiry < now);
-        let expired = self.expiries.partition_point(|(expiry, _)| *expiry < now);
-        for (_, call) in self.expiries.drain(..expired.min(EXPIRED_PER_STEP)) {
+        let expired = self.expiries.partition_point(|(expiry, ..)| *expiry < now);
+        for (_, user, call) in self.expiries.drain(..expired.min(EXPIRED_PER_STEP)) {
             self.retried.remove(&call);
+            if let Some(count @ 2..) = self.retries_by_user.remove(&user) {
+                self.retries_by_user.insert(user, count - 1);
+            }
         }
     }
 
@@ -64,17 +75,21 @@ impl FirstAttempts {
     pub(crate) fn record_retry(
         &mut self,
         now: Tick,
+        user: u32,
         call: Call,
         config: &NamesystemConfig,
     ) -> bool {
         if self.retried.contains(&call) {
             return true;
         }
-        if self.bytes() >= config.memory.retry_cache / 2 {
+        // Each user must leave as much room as they take.
+        let own = self.retries_by_user.get(&user).copied().unwrap_or(0);
+        if self.bytes() + own * RETRY_BYTES >= config.memory.retry_cache / 2 {
             return false;
         }
         let expiry = now.after_ms(config.retry_cache_ms);
-        self.expiries.push_back((expiry, call));
+        self.expiries.push_back((expiry, user, call));
+        self.retries_by_user.insert(user, own + 1);
         self.retried.insert(call)
     }
 

@@ -494,6 +494,13 @@ impl RetryCache {
             && self.pinned_bytes + bytes <= memory / 4 * quarters
     }
 
+    /// Returns a recent txid that is at least `age_ms` old, if the heaviest user has one.
+    pub fn txid_older_than(&self, age_ms: u64) -> Option<TxId> {
+        let queue = &self.queues[&self.by_size.last()?.1];
+        let entry = queue.recorded_before(self.clock.now_ms.checked_sub(age_ms)?)?;
+        Some(entry.txid)
+    }
+
     fn borrowable(&self, tree: &Tree) -> usize {
         let used = footprint::total(tree) as usize;
         self.memory.namespace.saturating_sub(used) / 2

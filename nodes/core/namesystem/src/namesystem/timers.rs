@@ -114,7 +114,8 @@ impl Namesystem {
                 self.fire(timer, now, wall_ms);
             }
         }
-        self.first_attempts.advance(now, self.committed());
+        self.first_attempts
+            .advance(now, self.committed(), self.state.retry());
         let evicted = self.state.retry().evicted();
         if evicted > self.reported_evictions {
             self.limit_reached(Limit::RetryCache, evicted - self.reported_evictions);

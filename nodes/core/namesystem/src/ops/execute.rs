@@ -132,7 +132,8 @@ fn check_at_most_once(
     let has_room = if tx.edits_have_user() {
         cache.can_pin(caller, tx.state().tree())
     } else {
-        tx.first_attempts.record_retry(tx.now, call, tx.config)
+        tx.first_attempts
+            .record_retry(tx.now, caller.user_hash(), call, tx.config)
     };
     if !has_room {
         let (operation, user) = (request.name(), &caller.user);

@@ -182,6 +182,34 @@ fn overtaken_attempt_does_not_run_before_outcomes_can_be_pinned() {
 }
 
 #[test]
+fn one_users_retries_leave_room_for_others_and_expire() {
+    let mut world = small_cache(FormatVersion::V7);
+    let retry = |client| ClientCall {
+        seen: ClientCall::LATER_ATTEMPT,
+        ..client_call(client, 1, mkdirs("/d"))
+    };
+    assert!((2..1_000).any(|client| attempt(&mut world, "u", &retry(client)).is_err()));
+    attempt(&mut world, "light", &retry(1_000)).unwrap();
+    world.advance(660_000);
+    attempt(&mut world, "u", &retry(1_001)).unwrap();
+}
+
+#[test]
+fn restarted_namenode_serves_a_user_whose_evicted_results_are_old() {
+    let mut world = small_cache(FormatVersion::CURRENT);
+    for client in 2..2_000 {
+        world.wall_ms += 500;
+        let call = call(client, on_new_connection(&world));
+        attempt(&mut world, "u", &call).unwrap();
+    }
+    let mut world = World::active(reload(&world.ns), 2);
+    world.advance(5_000);
+    attempt(&mut world, "u", &call(2_000, ClientCall::LATER_ATTEMPT)).unwrap_err();
+    let call = call(2_001, on_new_connection(&world));
+    attempt(&mut world, "u", &call).unwrap();
+}
+
+#[test]
 fn attempt_that_was_sent_to_the_standby_does_not_run_after_a_failover() {
     let hedged = ClientCall::first_attempt(TxId(0));
     for format_version in [FormatVersion::V7, FormatVersion::CURRENT] {

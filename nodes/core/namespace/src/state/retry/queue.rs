@@ -33,6 +33,12 @@ impl Queue {
         self.chunks.front()?.get(self.first % CHUNK)
     }
 
+    /// Returns one of the last entries that were recorded before a time.
+    pub(super) fn recorded_before(&self, ms: u64) -> Option<&RetryEntry> {
+        let older = self.chunks.partition_point(|it| it[0].recorded_ms < ms);
+        self.chunks[older.checked_sub(1)?].first()
+    }
+
     #[inline]
     pub(super) fn push(&mut self, entry: RetryEntry) {
         if self.end.is_multiple_of(CHUNK) {
