@@ -12,18 +12,21 @@ pub(crate) use search::Exclusions;
 
 use crate::api::PlacementRequest;
 use crate::config::{BlockConfig, PlacementPolicy};
-use crate::datanodes::{Flag, Health, NodeSet, Registry, Spread};
+use crate::datanodes::{Datanode, Flag, Health, NodeSet, Registry, Spread};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::cell::{Cell, RefCell};
-use core::net::IpAddr;
+use core::net::{IpAddr, SocketAddr};
 use hadal_proto::client::ReplicaTarget;
 use hadal_proto::erasure::{EcPolicy, LocatedMember};
 use hadal_proto::storage::{PolicyFit, StorageType};
 use hadal_proto::topology::ClientRacks;
-use hadal_types::{Planted, Random};
+use hadal_types::{DatanodeUuid, Planted, Random};
 use search::{Limits, Loads, Scope, Search};
 use smallvec::{SmallVec, smallvec};
+
+/// How many of a pipeline's nodes a writer tries as the source of a transfer.
+const SOURCES_MAX: usize = 3;
 
 /// Where a block's data comes from, as far as that is known.
 #[derive(Clone, Copy, Debug, Default)]
@@ -169,6 +172,30 @@ impl Placement {
             nodes.note_scheduled(*storage, request.block_size);
         }
         Ok(nodes.targets(&storages))
+    }
+
+    /// Returns the DataNodes to favor as additions to a pipeline: none, unless one of its
+    /// `survivors` sees a partition.
+    ///
+    /// The nodes across a partition report themselves as isolated one by one. Until then, they are
+    /// the best choice for spread, and would use up the writer's three transfers. A survivor is
+    /// most likely to reach its own rack.
+    pub(crate) fn within_reach(
+        &self,
+        nodes: &Registry,
+        survivors: &[DatanodeUuid],
+    ) -> Vec<SocketAddr> {
+        let survivors = survivors.iter().filter_map(|it| nodes.find(*it));
+        let survivors = survivors.map(|it| nodes.node(it));
+        let mut favored = Vec::new();
+        if survivors.clone().any(Datanode::sees_partition) {
+            for source in survivors.filter(|it| it.is_responsive()).take(SOURCES_MAX) {
+                let mut rack = nodes.rack_nodes()[source.rack as usize].clone();
+                self.shuffle(&mut rack);
+                favored.extend(rack.iter().map(|it| nodes.node(*it).address));
+            }
+        }
+        favored
     }
 
     /// See [`crate::BlockManager::choose_group_targets`].

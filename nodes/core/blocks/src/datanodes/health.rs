@@ -79,6 +79,11 @@ impl Datanode {
         impairments.any(|it| matches!(it, Impairment::Isolated { .. }))
     }
 
+    /// Returns whether the node seems to be on either side of a partition between DataNodes.
+    pub(crate) fn sees_partition(&self) -> bool {
+        self.is_isolated() || self.peer_sample.divided_since.is_some()
+    }
+
     pub(crate) fn has_hung_volume(&self) -> bool {
         let mut impairments = self.impairments.iter();
         impairments.any(|it| matches!(it, Impairment::HungVolume { .. }))

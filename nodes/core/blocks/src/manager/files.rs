@@ -68,7 +68,12 @@ impl BlockManager {
         if waited_ms.is_some() && self.is_settling() && request.existing.iter().any(is_unknown) {
             return None;
         }
-        if let Ok(targets) = self.choose_targets(request) {
+        let favored = self.placement.within_reach(&self.nodes, request.existing);
+        let nearby = PlacementRequest {
+            favored: &favored,
+            ..request.clone()
+        };
+        if let Ok(targets) = self.choose_targets(&nearby) {
             return Some(targets);
         }
         let timeout_ms = self.status.config().restart_timeout_ms;

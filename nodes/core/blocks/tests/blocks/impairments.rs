@@ -34,6 +34,29 @@ fn place(w: &mut World) -> Result<Vec<String>, hadal_blocks::NotEnoughTargets> {
 }
 
 #[test]
+fn replacement_stays_on_a_survivors_rack_during_a_partition() {
+    let mut w = World::active(config(), &["/a", "/a", "/a", "/b", "/b", "/b"]);
+    let is_on_a = |w: &mut World, survivors: [usize; 2]| {
+        let request = PlacementRequest {
+            count: 1,
+            existing: &survivors.map(|it| w.dns[it].uuid),
+            ..Default::default()
+        };
+        let offered = w.m.choose_replacements(w.now, &request, None).unwrap();
+        w.dns[..3].iter().any(|it| it.uuid == offered[0].datanode)
+    };
+    // One unreachable peer is no reason to give up the spread.
+    for (peer, stays) in [(3, false), (4, true)] {
+        let uuid = w.dns[peer].uuid;
+        w.dns[0].unreachable.push(uuid);
+        w.heartbeat(0);
+        assert_eq!(is_on_a(&mut w, [0, 1]), stays);
+    }
+    isolate(&mut w, 3);
+    assert!((0..10).all(|_| is_on_a(&mut w, [3, 1])));
+}
+
+#[test]
 fn isolated_node_is_used_only_alone_and_as_a_last_resort() {
     let mut w = World::active(config(), &["/a"; 3]);
     isolate(&mut w, 0);
