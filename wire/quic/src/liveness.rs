@@ -25,6 +25,8 @@ const FIRST_PROBE_DELAY_MS: u64 = STALL_MS / 4;
 const MISSES_MIN: u64 = 2;
 /// The timeout of a probe that only checks whether a suspect is back.
 const REPROBE_MS: u64 = 200;
+/// The timeout of a probe that confirms other evidence of a broken link.
+const CONFIRM_MS: u64 = 500;
 /// How long misses count after the last probe. This spans the steps of a pipeline recovery.
 const REMEMBER_MS: u64 = 10_000;
 /// How often a stream checks the result of another stream's probe.
@@ -167,6 +169,13 @@ impl<R: Runtime> Liveness<R> {
             .sleep_until(after_ms(FIRST_PROBE_DELAY_MS))
             .await;
         self.watch(address, 1).await;
+    }
+
+    /// Returns whether the node misses one short probe, which always takes its full time. This only
+    /// confirms that a reported fault has not ended, and proves nothing by itself.
+    pub async fn is_still_unreachable(&self, address: &Address) -> bool {
+        let deadline = self.runtime.now().after_ms(CONFIRM_MS);
+        !self.probe(address, deadline).await
     }
 
     async fn watch(&self, address: &Address, misses_max: u64) {

@@ -275,11 +275,12 @@ impl Isolation {
         false
     }
 
-    /// Returns whether the NameNode has reported `node` as isolated since the time `after`.
+    /// Returns the time of the NameNode's latest report, if it lists `node` as isolated.
     #[must_use]
-    pub fn is_peer_isolated(&self, node: DatanodeUuid, after: Tick) -> bool {
+    pub fn reported_isolated(&self, node: DatanodeUuid) -> Option<Tick> {
         let mut peers = self.links.iter().map(|it| &it.peer);
-        self.peers_received > after && peers.any(|peer| peer.uuid == node && peer.is_isolated)
+        let is_listed = peers.any(|peer| peer.uuid == node && peer.is_isolated);
+        is_listed.then_some(self.peers_received)
     }
 
     /// Returns whether there are peers and all of them have a hung volume. That happens when shared

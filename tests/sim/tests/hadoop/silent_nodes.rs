@@ -129,10 +129,22 @@ fn java(scene: &Scene) -> Client {
 
 /// Runs `test` with each client, on the file `/f`, which has three replicas and one record.
 fn run(datanodes: usize, test: impl AsyncFn(&Scene, Kind, File<'_>) + Copy + 'static) {
+    run_on_racks(datanodes, 1, test);
+}
+
+/// Like [`run`], with the DataNodes assigned to the racks in turn.
+fn run_on_racks(
+    datanodes: usize,
+    racks: usize,
+    test: impl AsyncFn(&Scene, Kind, File<'_>) + Copy + 'static,
+) {
     let cluster = cluster(Default::default(), Default::default())
         .datanodes(datanodes)
         .tune_namenode(|config| config.blocks = BlockConfig::default())
-        .tune_datanode(|_, config| {
+        .tune_datanode(move |index, config| {
+            if racks > 1 {
+                config.rack = format!("/{}", index % racks);
+            }
             config.actor = ActorConfig::default();
             config.stream_timeout_ms = 60_000;
             config.peer_check_interval_ms = 3_000;
@@ -271,6 +283,37 @@ fn two_silent_nodes_are_replaced_in_time() {
 fn planted_lack_of_probes_is_detected() {
     let _planted = hadal_types::plant(&[hadal_types::Planted::NeverProbe]);
     writers_survive_the_loss_of_one_of_three_datanodes();
+}
+
+/// The survivors of a pipeline may be on both sides of the cut, and so may their replacements.
+#[test]
+fn writers_move_to_one_side_when_two_racks_are_cut_apart() {
+    // The outcome depends on where the cut falls between two probes or heartbeats.
+    for phase_ms in [0, 1_000, 2_000] {
+        run_on_racks(6, 2, async move |scene, kind, _| {
+            println!("{kind:?}, cut after {phase_ms} ms");
+            let world = scene.env.world();
+            let mut clients = Vec::from_iter((0..8).map(|_| java(scene)));
+            let mut files = Vec::new();
+            for (index, client) in clients.iter_mut().enumerate() {
+                let mut file = File::create(scene, client, kind, &format!("/f{index}"), 3).await;
+                file.sync_record().await.unwrap();
+                files.push(file);
+            }
+            world.sleep(Duration::from_millis(phase_ms)).await;
+            let staying = Vec::from_iter(datanodes(&world).step_by(2));
+            for node in datanodes(&world).skip(1).step_by(2) {
+                staying.iter().for_each(|it| world.cut(node, *it));
+            }
+            let syncs = futures_util::future::try_join_all(files.iter_mut().map(File::sync_record));
+            in_time(scene, LIMIT_MS, syncs).await.unwrap();
+            for file in &files {
+                let nodes = file.nodes(&world);
+                assert!(nodes.len() > 1, "{nodes:?}");
+                assert!(nodes.iter().all(|it| staying.contains(it)), "{nodes:?}");
+            }
+        });
+    }
 }
 
 #[test]

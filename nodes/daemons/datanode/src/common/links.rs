@@ -4,10 +4,11 @@
 use crate::config::DatanodeConfig;
 use hadal_blockpool::isolation::{Outcome, Probe};
 use hadal_blockpool::{Isolation, PipelineError};
-use hadal_env::{Clock, Notify};
+use hadal_env::{Clock, Notify, Runtime};
 use hadal_proto::client::ReplicaTarget;
 use hadal_proto::datanode::Peer;
 use hadal_proto::{Fault, FaultClass};
+use hadal_quic::Liveness;
 use hadal_types::{DatanodeUuid, Tick};
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
@@ -119,16 +120,15 @@ impl Links {
 
     /// Resolves once this node or one of the downstream `targets` is known to be isolated. Never
     /// resolves if there are no targets.
-    pub(crate) async fn broken(
+    pub(crate) async fn broken<R: Runtime>(
         &self,
-        clock: &impl Clock,
+        clock: &R,
+        liveness: &Liveness<R>,
         targets: &[ReplicaTarget],
     ) -> PipelineError {
         if targets.is_empty() {
             return std::future::pending().await;
         }
-        // Ignore earlier reports that a target is isolated. The target may have recovered before it
-        // was chosen for this pipeline.
         let started = clock.now();
         loop {
             let mark = self.updated.mark();
@@ -136,10 +136,16 @@ impl Links {
                 return PipelineError::here(fault);
             }
             let isolated = self.get(|isolation| {
-                let mut targets = (1..).zip(targets);
-                targets.find(|(_, target)| isolation.is_peer_isolated(target.datanode, started))
+                (1..).zip(targets).find_map(|(index, target)| {
+                    Some((index, target, isolation.reported_isolated(target.datanode)?))
+                })
             });
-            if let Some((index, target)) = isolated {
+            // An earlier report needs confirmation, because the target may have recovered before it
+            // was chosen for this pipeline.
+            if let Some((index, target, reported_at)) = isolated
+                && (reported_at > started
+                    || Box::pin(liveness.is_still_unreachable(&target.address.into())).await)
+            {
                 let message = format!("{} cannot reach most other DataNodes", target.address);
                 return PipelineError {
                     bad_node: Some(index),

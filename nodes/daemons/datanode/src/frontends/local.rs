@@ -282,8 +282,7 @@ impl<E: Env> LocalShard<E> {
         pool: &BlockPoolId,
         targets: &[ReplicaTarget],
     ) -> PipelineError {
-        let links = &self.pools.of(pool).common.links;
-        links.broken(self.env(), targets).await
+        self.pools.of(pool).broken_link(targets).await
     }
 
     /// Returns a fault if this DataNode is isolated. Call this before blaming a peer that seems

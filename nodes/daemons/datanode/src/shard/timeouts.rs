@@ -2,6 +2,7 @@
 //! data.
 
 use super::Shard;
+use hadal_blockpool::PipelineError;
 use hadal_env::{Address, Env};
 use hadal_proto::client::ReplicaTarget;
 use hadal_proto::transfer::ack_timeout_step_ms;
@@ -36,6 +37,12 @@ impl<E: Env> Shard<E> {
         self.liveness
             .unless_silent(pipeline, timeout_ms, work)
             .await
+    }
+
+    /// Resolves once this node or one of the downstream `targets` is known to be isolated.
+    pub(crate) async fn broken_link(&self, targets: &[ReplicaTarget]) -> PipelineError {
+        let links = &self.common.links;
+        links.broken(&self.env, &self.liveness, targets).await
     }
 
     /// Returns how long this node may spend on one step, including waiting for a buffer. This is

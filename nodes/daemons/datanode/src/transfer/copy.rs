@@ -9,8 +9,9 @@ use crate::shard::notice::Notice;
 use crate::shard::timeouts::addresses_of;
 use crate::shard::{NetConn, Shard, VolumeDisk};
 use bytes::Bytes;
+use futures_util::future::{Either, select};
 use hadal_blockpool::WorkClass;
-use hadal_env::{Conn, DiskHealth, Env, Expect};
+use hadal_env::{Address, Conn, DiskHealth, Env, Expect};
 use hadal_proto::client::ReplicaTarget;
 use hadal_proto::datanode::TransferWork;
 use hadal_proto::frame::{Ack, FrameKind};
@@ -156,8 +157,12 @@ pub(crate) async fn copy_block<E: Env>(
             return sent.await;
         }
         // The writer is waiting, and can try another target.
-        let sent = shard.unless_silent(&addresses_of(targets, id), sent).await;
-        sent.unwrap_or_else(|| Err(CopyFailure::connection_lost("the target is not responding")))
+        let sent = select(sent, Box::pin(cut_off(shard, targets)));
+        match shard.unless_silent(&addresses_of(targets, id), sent).await {
+            Some(Either::Left((outcome, _))) => outcome,
+            Some(Either::Right((failure, _))) => Err(failure),
+            None => Err(CopyFailure::connection_lost("the target is not responding")),
+        }
     };
     match shard.unless_reads_hang(id, sent).await? {
         Ok(()) => Ok(()),
@@ -188,6 +193,21 @@ pub(crate) async fn copy_block<E: Env>(
         }
         Err(CopyFailure::Target(target, fault)) => Err(CopyError { fault, target }),
         Err(CopyFailure::Local(fault)) => Err(fault.into()),
+    }
+}
+
+/// Resolves once a partition is known to separate this node from the first target.
+async fn cut_off<E: Env>(shard: &Shard<E>, targets: &[ReplicaTarget]) -> CopyFailure {
+    let Some(first) = targets.first() else {
+        return std::future::pending().await;
+    };
+    let address = Address::from(first.address);
+    loop {
+        let error = shard.broken_link(targets).await;
+        // An isolated node may hold the only replica, and may still reach this target.
+        if shard.liveness.is_still_unreachable(&address).await {
+            return CopyFailure::Target(Some(0), error.fault);
+        }
     }
 }
 

@@ -114,7 +114,7 @@ pub(crate) async fn unless_isolated<E: Env, T>(
     header: &WriteBlock,
     work: impl Future<Output = T>,
 ) -> Result<T, PipelineError> {
-    let broken = shard.common.links.broken(&shard.env, &header.targets);
+    let broken = shard.broken_link(&header.targets);
     // Check the links first, so that an isolated node does not even dial.
     match select(pin!(broken), pin!(work)).await {
         Either::Left((failure, _)) => Err(failure),
