@@ -65,7 +65,7 @@ impl<D: Disk> WatchedDisk<D> {
 
     /// Watches `work`, which reads from the device by other means, as if it were a single read.
     pub async fn track_read<T>(&self, work: impl Future<Output = T>) -> T {
-        self.watch.track(IoClass::Read, false, work).await
+        self.watch.track(IoClass::Read, false, 0, work).await
     }
 }
 
@@ -88,7 +88,7 @@ fn track<T>(
     let operation = Box::pin(operation);
     async move {
         check_open(watch)?;
-        watch.track(class, false, operation).await
+        watch.track(class, false, 0, operation).await
     }
 }
 
@@ -204,8 +204,11 @@ impl<F: File> File for WatchedFile<F> {
         if let Err(error) = check_open(&self.watch) {
             return (Err(error), buf);
         }
+        let bytes = range.len();
         let read = Box::pin(self.file.read_at(buf, range, offset));
-        self.watch.track(IoClass::Read, self.is_direct, read).await
+        self.watch
+            .track(IoClass::Read, self.is_direct, bytes, read)
+            .await
     }
 
     async fn write_at(
@@ -217,9 +220,10 @@ impl<F: File> File for WatchedFile<F> {
         if let Err(error) = check_open(&self.watch) {
             return (Err(error), buf);
         }
+        let bytes = range.len();
         let write = Box::pin(self.file.write_at(buf, range, offset));
         self.watch
-            .track(IoClass::Write, self.is_direct, write)
+            .track(IoClass::Write, self.is_direct, bytes, write)
             .await
     }
 
@@ -242,8 +246,9 @@ impl<F: File> File for WatchedFile<F> {
             offset: write.offset,
         });
         let inner: Vec<_> = inner.collect();
+        let bytes: usize = writes.iter().map(|write| write.range.len()).sum();
         let write = Box::pin(F::write_in_order(buf, &inner));
-        watch.track(IoClass::Write, *is_direct, write).await
+        watch.track(IoClass::Write, *is_direct, bytes, write).await
     }
 
     fn sync_data(&self) -> impl Future<Output = Result<(), DiskError>> {

@@ -501,8 +501,8 @@ section! {
         /// kernel about each volume. It treats virtual disks, ZFS, Btrfs and network file systems
         /// as solid-state, so set `rotational` if they are backed by spinning disks.
         pub disk_kind: DiskKind = DiskKind::Auto,
-        /// A volume is considered hung if its reads, writes or syncs stop making progress for this
-        /// long, or if a single operation takes six times as long. A hung volume gets no new
+        /// A volume is considered hung if a read, write or sync takes this long. On a busy disk
+        /// that is making progress, it may take up to six times as long. A hung volume gets no new
         /// replicas, and its writers continue on other DataNodes. The volume returns to service
         /// automatically, and does not count as failed. 0 disables the check.
         pub disk_timeout: Duration = Duration(5_000),

@@ -60,6 +60,14 @@ fn java_writer_drops_the_node_with_a_hung_disk() {
     only_the_victim_is_dropped(|world, victim, _| world.disk_of(victim).hang("/", Hang::Writes));
 }
 
+/// The disk's probe is outside this directory, and keeps completing.
+#[test]
+fn java_writer_drops_the_node_on_which_only_some_files_hang() {
+    only_the_victim_is_dropped(|world, victim, _| {
+        world.disk_of(victim).hang("/data/current", Hang::Writes);
+    });
+}
+
 #[test]
 fn java_writer_drops_the_isolated_node() {
     only_the_victim_is_dropped(|world, victim, others| {

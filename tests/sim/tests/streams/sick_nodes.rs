@@ -149,6 +149,16 @@ fn writers_leave_a_hung_disk_and_return_when_it_recovers() {
 
 #[test]
 fn open_pipeline_drops_only_the_hung_node() {
+    only_the_hung_node_is_dropped("/");
+}
+
+/// The disk's probe is outside this directory, and keeps completing.
+#[test]
+fn open_pipeline_drops_the_node_on_which_only_some_files_hang() {
+    only_the_hung_node_is_dropped("/data/current");
+}
+
+fn only_the_hung_node_is_dropped(dir: &'static str) {
     for position in 0..3 {
         run_on_dn1(&start(3, 4, &["/data"]), move |scene| async move {
             let data = content(20_000, 3);
@@ -160,7 +170,7 @@ fn open_pipeline_drops_only_the_hung_node() {
             let hung = scene.last_block("/f").await.1.remove(position);
             let world = scene.env.world();
             let node = world.node(&hung).expect("the DataNode exists");
-            world.disk_of(node).hang("/", Hang::Writes);
+            world.disk_of(node).hang(dir, Hang::Writes);
             file.write_all(&data[5_000..])
                 .await
                 .expect("write the file");
