@@ -9,6 +9,10 @@ use hadal_env::{NetError, NetErrorKind};
 use std::task::Waker;
 use std::time::Duration;
 
+/// How long TCP keeps sending new data without acknowledgments. After a tail loss probe and a
+/// retransmission timeout, Linux only repeats the oldest segment.
+const TCP_STALL_DELAY: Duration = Duration::from_millis(500);
+
 /// Wakes all tasks in the list and clears it.
 pub(super) fn wake_all(wakers: &mut Vec<Waker>) {
     for waker in wakers.drain(..) {
@@ -84,9 +88,12 @@ pub(crate) fn handle_event(shared: &WorldState, event: NetEvent) {
         NetEvent::Close { conn, side, error } => {
             let Some(state) = net.conn(conn) else { return };
             let (from, to) = (state.sides[1 - side].node, state.sides[side].node);
+            // TCP's FIN cannot overtake data that is waiting for acknowledgments.
+            let mut streams = state.streams.iter().flat_map(|slot| &slot.stream);
+            let is_stuck = state.is_tcp && streams.any(|it| it.pipes[1 - side].stalled);
             // A lost close message is not retransmitted. The peer finds out when its idle timeout
             // expires.
-            if !net.is_cut(from, to) {
+            if !is_stuck && !net.is_cut(from, to) {
                 end_side(shared, &mut net, conn, side, error);
             }
         }
@@ -133,6 +140,7 @@ fn deliver(shared: &WorldState, net: &mut NetState, conn: ConnKey, stream: Strea
     let Some(state) = net.conn(conn) else { return };
     let (from, to) = (state.sides[side].node, state.sides[1 - side].node);
     let receiver_ended = state.sides[1 - side].ended.is_some();
+    let loses_acks = state.is_tcp && net.is_cut(to, from);
     let cut = net.is_cut(from, to);
     let Some(state) = net.conn(conn) else { return };
     let Some(pipe) = state.stream(stream).map(|stream| &mut stream.pipes[side]) else {
@@ -142,7 +150,9 @@ fn deliver(shared: &WorldState, net: &mut NetState, conn: ConnKey, stream: Strea
     if receiver_ended {
         return;
     }
-    if cut {
+    let has_timed_out =
+        loses_acks && now - *pipe.unacknowledged_since.get_or_insert(now) > nanos(TCP_STALL_DELAY);
+    if cut || has_timed_out {
         pipe.stalled = true;
         net.counters.stalls += 1;
         return;
@@ -348,6 +358,9 @@ pub(super) fn links_healed(shared: &WorldState) {
                         continue;
                     };
                     let pipe = &mut stream.pipes[side];
+                    if !reverse_cut {
+                        pipe.unacknowledged_since = None;
+                    }
                     if !reverse_cut && pipe.held_credit > 0 {
                         let held_bytes = std::mem::take(&mut pipe.held_credit);
                         pipe.credit(held_bytes);

@@ -34,6 +34,8 @@ pub(super) struct Pipe {
     pub(super) scheduled: bool,
     /// Whether the pipe is waiting for a cut link to be repaired.
     pub(super) stalled: bool,
+    /// When the first data arrived whose TCP acknowledgment could not get back to the sender.
+    pub(super) unacknowledged_since: Option<u64>,
     /// Data that has arrived but has not been read yet.
     arrived: VecDeque<Bytes>,
     fin_arrived: bool,

@@ -3,8 +3,11 @@
 use super::NetConfig;
 use crate::world::on;
 use crate::{Crash, NodeId, SimConn, SimEnv, SimRecv, SimSend, World, WorldConfig};
-use bytes::Bytes;
-use hadal_env::{Clock, Conn, Env, Expect, Net, NetErrorKind, RecvStream, Runtime, SendStream};
+use bytes::{Bytes, BytesMut};
+use hadal_env::{
+    Clock, Conn, Env, Expect, Net, NetErrorKind, RecvStream, Runtime, SendStream, Sockets,
+    TcpStream, within,
+};
 use hadal_types::Role;
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
@@ -312,6 +315,30 @@ fn one_way_cut_times_out_the_receiving_side_first() {
             10,
             "the client should hear the server until the server times out"
         );
+    });
+}
+
+#[test]
+fn tcp_stalls_until_its_acknowledgments_arrive() {
+    let (world, server, client) = world(6);
+    let remote = world.env_of(server);
+    on(&world, client, move |env| async move {
+        let listener = remote.listen();
+        let sender = env.connect_tcp(addr(1)).await.expect("connect");
+        let receiver = remote.accept(&listener).await.expect("accept");
+        let has_arrived = async || {
+            let mut buffer = BytesMut::with_capacity(1);
+            let read = within(&env, 1_000, receiver.read(&mut buffer)).await;
+            matches!(read, Some(Ok(1)))
+        };
+        env.world().cut_one_way(server, client);
+        for arrives in [true, false] {
+            sender.write(&mut &b"x"[..]).await.expect("write");
+            assert_eq!(has_arrived().await, arrives);
+            env.sleep_until(env.now().after_ms(1_000)).await;
+        }
+        env.world().heal();
+        assert!(has_arrived().await);
     });
 }
 
