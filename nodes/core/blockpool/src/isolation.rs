@@ -82,6 +82,7 @@ impl Link {
 #[derive(Clone, Debug)]
 pub struct Isolation {
     name: String,
+    heartbeat_interval_ms: u64,
     probe_interval_ms: u64,
     /// The maximum time that a live, unreachable peer needs to become a witness.
     verdict_timeout_ms: u64,
@@ -97,6 +98,7 @@ impl Isolation {
     pub fn new(name: String, heartbeat_interval_ms: u64, probe_interval_ms: u64) -> Self {
         Self {
             name,
+            heartbeat_interval_ms,
             probe_interval_ms,
             // Each peer needs one heartbeat to become a witness. This node learns of that heartbeat
             // by the end of the probe in progress, and the next probe confirms that the peer is
@@ -229,6 +231,13 @@ impl Isolation {
         self.is_isolated.then(|| Impairment::Isolated {
             peers: witnesses.map(|it| it.peer.name.clone()).collect(),
         })
+    }
+
+    /// Returns whether the active NameNode has stopped answering heartbeats. There can then be no
+    /// witnesses, so this DataNode may be isolated without knowing it.
+    #[must_use]
+    pub fn has_lost_namenode(&self, now: Tick) -> bool {
+        !self.links.is_empty() && now.ms_since(self.peers_received) > 2 * self.heartbeat_interval_ms
     }
 
     /// Returns the peers that failed their latest probe.

@@ -7,7 +7,7 @@ use crate::probe::{PROBE_INTERVAL_MS, find_dead};
 use crate::slow_response::SlowResponse;
 use crate::status::Failure;
 use crate::target::{forget, link, targets_of};
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use hadal_datanode::{AckSink, Arrival, FrameSource, PipelineError};
 use hadal_env::{Sockets, TcpStream, pause, when_woken, within};
 use hadal_hadoop::hdfs::parse_storage;
@@ -42,7 +42,7 @@ enum Phase {
     /// The client is waiting for the response to its request.
     Setup,
     Streaming,
-    /// A failure has been reported to the client, and nothing more will be sent.
+    /// The pipeline has failed, and the client gets nothing but the report of that failure.
     Failed,
 }
 
@@ -53,6 +53,8 @@ struct Pipeline<'a, E: Sockets> {
     response: SlowResponse,
     framer: RefCell<Framer>,
     phase: Cell<Phase>,
+    /// A failed node and its status, to be reported when the client sends its next packet.
+    deferred: Cell<Option<(usize, Status)>>,
     /// Whether the pipeline has acknowledged anything since the watchdog's last check.
     has_progressed: Cell<bool>,
     /// Held while sending to the client, so that partly sent messages do not interleave.
@@ -90,35 +92,25 @@ pub(crate) async fn write_block<E: Sockets>(
         response,
         framer: RefCell::new(Framer::new(chunker)),
         phase: Cell::new(Phase::Setup),
+        deferred: Cell::new(None),
         has_progressed: Cell::new(false),
         sending: Mutex::new(()),
     };
-    let mut acks = pipeline;
-    let packets = PacketSource {
-        pipeline,
-        input,
-        window: None,
+    pipeline.serve(&header, input, started).await?;
+    let Some((node, status)) = pipeline.deferred.get() else {
+        return Ok(());
     };
-    let mut receiving = pin!(shard.write(client.host(), &header, packets, &mut acks));
-    let watchdog = pin!(pipeline.watchdog(&header));
-    let setup_timeout = pin!(pipeline.setup_timeout(started));
-    let serving = async {
-        let failure = tokio::select! {
-            biased;
-            () = &mut receiving => return Ok(()),
-            failure = when_woken(watchdog) => failure,
-            failure = when_woken(setup_timeout) => failure,
-        };
-        // Notify the client right away so that it can start recovery while the receiver is still
-        // closing the replica.
-        futures_util::join!(pipeline.fail(failure), receiving).0
-    };
-    let keep_alive = pin!(pipeline.keep_alive());
-    tokio::select! {
-        biased;
-        outcome = serving => outcome,
-        never = when_woken(keep_alive) => match never {},
+    // Do not keep the buffer for packets, which is no longer paid for.
+    if !std::mem::take(input).has_packet() {
+        let mut byte = BytesMut::with_capacity(1);
+        let timeout_ms = client.front_end.options().stream_timeout_ms;
+        within(client.env(), timeout_ms, client.stream.read(&mut byte))
+            .await
+            .transpose()?;
     }
+    client
+        .send_message(&PipelineAckProto::failed(UNKNOWN_SEQNO, node, status))
+        .await
 }
 
 /// Blames the local node if it is shutting down. A stopping node loses its downstream connection,
@@ -162,6 +154,46 @@ async fn fail_setup<E: Sockets>(
 }
 
 impl<E: Sockets> Pipeline<'_, E> {
+    /// Receives the block until it is complete or the pipeline fails.
+    async fn serve(
+        &self,
+        header: &WriteBlock,
+        input: &mut Input,
+        started: Tick,
+    ) -> Result<(), ClientError> {
+        let mut acks = self;
+        let packets = PacketSource {
+            pipeline: self,
+            input,
+            window: None,
+        };
+        let mut receiving = pin!(self.client.front_end.shard.write(
+            self.client.host(),
+            header,
+            packets,
+            &mut acks
+        ));
+        let watchdog = pin!(self.watchdog(header));
+        let setup_timeout = pin!(self.setup_timeout(started));
+        let serving = async {
+            let failure = tokio::select! {
+                biased;
+                () = &mut receiving => return Ok(()),
+                failure = when_woken(watchdog) => failure,
+                failure = when_woken(setup_timeout) => failure,
+            };
+            // Notify the client right away so that it can start recovery while the receiver is still
+            // closing the replica.
+            futures_util::join!(self.fail(failure), receiving).0
+        };
+        let keep_alive = pin!(self.keep_alive());
+        tokio::select! {
+            biased;
+            outcome = serving => outcome,
+            never = when_woken(keep_alive) => match never {},
+        }
+    }
+
     /// Sends heartbeat acks while a packet is stuck, so that the client waits to be told which node
     /// has failed. The Java client's timeout runs from the last ack, even while it has nothing to
     /// send, and it drops the first node when that timeout expires.
@@ -260,6 +292,18 @@ impl<E: Sockets> Pipeline<'_, E> {
             failure.reason
         );
         let phase = self.phase.replace(Phase::Failed);
+        let pool = self.request.header.base_header.block.pool();
+        // To a host that can send but not receive, the NameNode and the next node both look dead.
+        // If the client believed it, it would drop a healthy node and keep this one. Another packet
+        // from the client rules that out, and without one, the client times out on this node.
+        if phase == Phase::Streaming
+            && node > 0
+            && self.framer.borrow().ack_tracker.is_empty()
+            && self.client.front_end.shard.has_lost_namenode(&pool)
+        {
+            self.deferred.set(Some((node, failure.status)));
+            return Ok(());
+        }
         let _sending = self.sending.lock().await;
         match phase {
             Phase::Setup => fail_setup(self.client, self.request, &self.response, failure).await,

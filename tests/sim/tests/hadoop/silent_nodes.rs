@@ -206,6 +206,33 @@ fn writers_survive_the_loss_of_one_of_three_datanodes() {
     }
 }
 
+/// In both cases, the first node hears neither from the NameNode nor from the rest of the pipeline.
+#[test]
+fn first_node_without_a_namenode_is_dropped_only_if_it_cannot_hear_the_writer() {
+    for hears_writer in [false, true] {
+        run(5, async move |scene, kind, mut file| {
+            if kind == Kind::Native {
+                return;
+            }
+            let world = scene.env.world();
+            let nodes = file.nodes(&world);
+            let (first, others) = nodes.split_at(1);
+            let namenodes = (0..).map_while(|index| world.node(&namenode_name(index)));
+            namenodes.for_each(|it| world.cut_one_way(it, first[0]));
+            match hears_writer {
+                true => others.iter().for_each(|it| world.crash(*it, Crash::Power)),
+                false => Fault::CanOnlySend.apply(scene, first[0]),
+            }
+            world.reset_connections(first[0], others[0]);
+            world.sleep(Duration::from_secs(15)).await;
+            file.sync_record().await.unwrap();
+            let mut kept = file.nodes(&world);
+            kept.retain(|it| nodes.contains(it));
+            assert_eq!(kept, if hears_writer { first } else { others });
+        });
+    }
+}
+
 #[test]
 fn close_and_append_go_around_a_silent_node_that_later_gets_its_replica() {
     for position in 0..3 {

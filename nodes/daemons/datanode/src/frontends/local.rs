@@ -291,6 +291,13 @@ impl<E: Env> LocalShard<E> {
         self.pools.of(pool).common.links.diagnose(self.env()).await
     }
 
+    /// Returns whether [`Self::diagnose_links`] may be wrong because the active NameNode is silent.
+    #[must_use]
+    pub fn has_lost_namenode(&self, pool: &BlockPoolId) -> bool {
+        let links = &self.pools.of(pool).common.links;
+        links.get(|it| it.has_lost_namenode(self.env().now()))
+    }
+
     /// Forces the next [`Self::peer_name`] call to redial, because the address may now belong to
     /// another DataNode.
     pub fn forget_peer(&self, pool: &BlockPoolId, address: SocketAddr) {
