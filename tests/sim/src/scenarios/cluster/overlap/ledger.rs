@@ -98,6 +98,21 @@ impl File {
         }
     }
 
+    /// Excuses unsynced bytes that survive only after a torn page that has a tail record. The store
+    /// ends such a replica in that record, which may be the only copy of synced bytes.
+    fn excuse_shadowed(&mut self, index: usize, mut replicas: Vec<Replica>) {
+        let end = self.intact_end(index, &replicas);
+        for replica in &mut replicas {
+            if let Some(page) = replica.shadowed_page
+                && !self.blocks[index].damaged.contains(&replica.node)
+            {
+                replica.pages.truncate(page);
+            }
+        }
+        let gap = self.intact_end(index, &replicas).max(self.synced)..end;
+        self.excuse(index, gap, false);
+    }
+
     /// Records that a block has no intact copy from `gap.start` on.
     fn excuse(&mut self, index: usize, mut gap: Range<u64>, was_stored: bool) {
         let block = &mut self.blocks[index];
@@ -227,6 +242,7 @@ impl Ledger {
             }
             let was_stored = gap.start < old_end;
             file.excuse(index, gap, was_stored);
+            file.excuse_shadowed(index, replicas);
         }
     }
 

@@ -67,6 +67,8 @@ pub(super) struct Replica {
     pub(super) headers: Vec<Span>,
     /// What is on the disk.
     pub(super) pages: Vec<Page>,
+    /// The first page that is not intact, if a tail record has an earlier, shorter version of it.
+    pub(super) shadowed_page: Option<usize>,
     /// The published write buffers that continue or replace those pages, with their offsets.
     buffers: Vec<(usize, Bytes)>,
     chunk_bytes: usize,
@@ -83,6 +85,7 @@ impl Replica {
             is_finalized: bytes[12] == FINALIZED,
             headers: vec![header.clone()],
             pages: Vec::new(),
+            shadowed_page: None,
             buffers: Vec::new(),
             chunk_bytes: u32_at(bytes, 64) as usize,
         })
@@ -177,9 +180,20 @@ fn parse_files(node: NodeId, data: &Span, meta: &Span) -> Option<Replica> {
             true => sequence == u64_at(header, 56),
             false => sequence >= u64_at(header, 88),
         };
-        if !record.is_record(b"HADALTAI") || !is_current || page != replica.pages.len() as u64 {
-            return None;
-        }
+        (record.is_record(b"HADALTAI") && is_current).then_some((
+            page as usize,
+            offset,
+            sequence,
+            record,
+        ))
+    });
+    let tails = Vec::from_iter(tails);
+    let first_bad = replica.pages.iter().position(|it| !it.is_intact);
+    replica.shadowed_page = first_bad.filter(|bad| tails.iter().any(|(page, ..)| page == bad));
+    let tails = tails
+        .into_iter()
+        .filter(|(page, ..)| *page == replica.pages.len());
+    let tails = tails.filter_map(|(_, offset, sequence, record)| {
         let data = meta.part(offset + PAGE, u32_at(record.bytes(), 12) as usize)?;
         let page = replica.next_page(data, meta, offset + TAIL_HEADER_BYTES)?;
         Some((sequence, record, page))
@@ -218,6 +232,7 @@ fn add_buffers(world: &Handle, node: NodeId, replicas: &mut Vec<Replica>) {
                 is_finalized: false,
                 headers: Vec::new(),
                 pages: Vec::new(),
+                shadowed_page: None,
                 buffers: vec![piece],
                 chunk_bytes: label.geometry.bytes_per_checksum,
             }),
