@@ -10,7 +10,7 @@ use crate::hosts::Host;
 use crate::settings::Settings;
 use anyhow::{Context, Result, ensure};
 use hadal_client_core::Dfs;
-use hadal_proto::access_key::AccessKey;
+use hadal_proto::access_key::{AccessKey, KeyRestrictions};
 use hadal_types::{Epoch, Role};
 use harness::s3::Gateway;
 use std::collections::BTreeMap;
@@ -123,8 +123,12 @@ impl Testbed {
             .ok();
         bed.admin.set_permission(BUCKET_DIR, 0o777).await?;
         for user in [CARELESS, INNOCENT] {
-            bed.keys
-                .insert(user, bed.admin.create_access_key(user, "").await?);
+            bed.keys.insert(
+                user,
+                bed.admin
+                    .create_access_key(user, "", KeyRestrictions::default())
+                    .await?,
+            );
         }
         Ok(bed)
     }

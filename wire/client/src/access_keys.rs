@@ -8,7 +8,41 @@ use hadal_proto::access_key::{self as wire, AccessKeyId};
 use hadal_proto::sharing::{Shortage, UserShares};
 use std::fmt;
 use std::net::IpAddr;
-use std::time::SystemTime;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+/// Restrictions for a new access key. They cannot be changed later.
+#[derive(Clone, Default, Debug)]
+#[must_use]
+pub struct AccessKeyOptions(pub(crate) wire::KeyRestrictions);
+
+impl AccessKeyOptions {
+    /// Returns options that restrict nothing.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Makes the key stop working once the NameNode's clock reaches `time`.
+    pub fn expires(mut self, time: SystemTime) -> Self {
+        // The NameNode rejects both ends of the range.
+        let ms = time
+            .duration_since(UNIX_EPOCH)
+            .map_or(0, |it| it.as_millis());
+        self.0.expires_ms = Some(u64::try_from(ms).unwrap_or(u64::MAX));
+        self
+    }
+
+    /// Sets whether the key can only read and list.
+    pub fn read_only(mut self, is_read_only: bool) -> Self {
+        self.0.is_read_only = is_read_only;
+        self
+    }
+
+    /// Limits the key to the objects in an existing bucket.
+    pub fn bucket(mut self, name: &str) -> Self {
+        self.0.bucket = Some(name.into());
+        self
+    }
+}
 
 /// An access key without its secret.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -38,9 +72,24 @@ impl AccessKeyInfo {
         &self.inner.comment
     }
 
-    /// When the key was created. Keys do not expire.
+    /// When the key was created.
     pub fn created(&self) -> SystemTime {
         time(self.inner.created_ms)
+    }
+
+    /// When the key stops working, if ever.
+    pub fn expires(&self) -> Option<SystemTime> {
+        self.inner.restrictions.expires_ms.map(time)
+    }
+
+    /// Whether the key can only read and list.
+    pub fn is_read_only(&self) -> bool {
+        self.inner.restrictions.is_read_only
+    }
+
+    /// The bucket to which the key is limited, if any.
+    pub fn bucket(&self) -> Option<&str> {
+        self.inner.restrictions.bucket.as_deref()
     }
 }
 
@@ -94,6 +143,20 @@ impl Client {
     /// is the cluster's superuser.
     pub async fn create_access_key(&self, comment: &str) -> Result<AccessKey> {
         self.admin().create_access_key(self.user(), comment).await
+    }
+
+    /// Like [`Self::create_access_key`], for a key with less access than its user.
+    ///
+    /// # Errors
+    /// Also fails with `Unsupported` if the cluster's format version is older than 8.
+    pub async fn create_access_key_with(
+        &self,
+        comment: &str,
+        options: &AccessKeyOptions,
+    ) -> Result<AccessKey> {
+        self.admin()
+            .create_access_key_with(self.user(), comment, options)
+            .await
     }
 
     /// Lists the keys of this client's user, oldest first.

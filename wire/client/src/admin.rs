@@ -1,6 +1,6 @@
 //! The operations that need superuser privileges.
 
-use crate::access_keys::{AccessKey, AccessKeyInfo};
+use crate::access_keys::{AccessKey, AccessKeyInfo, AccessKeyOptions};
 use crate::changes::Changes;
 use crate::encryption::EncryptionZone;
 use crate::error::Result;
@@ -31,7 +31,21 @@ impl Admin {
 
     /// Like [`Client::create_access_key`](crate::Client::create_access_key), for any user.
     pub async fn create_access_key(&self, user: &str, comment: &str) -> Result<AccessKey> {
-        let key = self.0.create_access_key(user, comment).await?;
+        self.create_access_key_with(user, comment, &AccessKeyOptions::new())
+            .await
+    }
+
+    /// Like [`Client::create_access_key_with`](crate::Client::create_access_key_with), for any user.
+    pub async fn create_access_key_with(
+        &self,
+        user: &str,
+        comment: &str,
+        options: &AccessKeyOptions,
+    ) -> Result<AccessKey> {
+        let key = self
+            .0
+            .create_access_key(user, comment, options.0.clone())
+            .await?;
         Ok(AccessKey::new(key))
     }
 

@@ -49,7 +49,7 @@ mod snapshot;
 mod staged;
 mod writer;
 
-pub use access_keys::{AccessKey, AccessKeyInfo, Gateway};
+pub use access_keys::{AccessKey, AccessKeyInfo, AccessKeyOptions, Gateway};
 pub use admin::Admin;
 pub use attributes::{Access, Acl, XAttrMode};
 pub use bucket::{Bucket, KeyEntry, KeyPage, ListKeys};

@@ -43,6 +43,27 @@ impl fmt::Display for AccessKeyId {
 }
 
 wire_struct! {
+    /// How a key's access is narrower than its holder's. The default restricts nothing.
+    #[derive(Default)]
+    pub struct KeyRestrictions {
+        /// When the key stops working, in milliseconds since the Unix epoch.
+        pub expires_ms: Option<u64>,
+        /// Whether all mutations are denied.
+        pub is_read_only: bool,
+        /// The name of the only bucket that the key can reach.
+        pub bucket: Option<String>,
+    }
+}
+
+impl KeyRestrictions {
+    /// Returns the time of expiry, if `wall_ms` has reached it.
+    #[must_use]
+    pub fn expired_at(&self, wall_ms: u64) -> Option<u64> {
+        self.expires_ms.filter(|it| *it <= wall_ms)
+    }
+}
+
+wire_struct! {
     /// Everything about an access key except its secret.
     pub struct AccessKeyInfo {
         /// Unique within a namespace.
@@ -53,6 +74,8 @@ wire_struct! {
         pub created_ms: u64,
         /// What the key is for. May be empty, and has no control characters.
         pub comment: String,
+        /// The NameNode enforces these, so it is safe that an older gateway does not receive them.
+        @since(8, KeyRestrictions::default()) pub restrictions: KeyRestrictions,
     }
 }
 

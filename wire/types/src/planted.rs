@@ -140,6 +140,8 @@ faults! {
     ForgetCancellationsOnReplay,
     /// Replay skips edits that revoke access keys.
     ForgetRevocationsOnReplay,
+    /// A key that is limited to a bucket can read any of its holder's files by inode ID.
+    EscapeBucketByInode,
     /// Replay skips edits that take DataNodes out of service.
     ForgetNodeStatesOnReplay,
     /// A NameNode skips the edits that set users' weights and limits when it replays the journal.

@@ -51,14 +51,27 @@ pub fn has_reserved_prefix(path: &str) -> bool {
     names.next() == Some(RESERVED) && matches!(names.next(), Some(INODES | RAW | BUCKETS))
 }
 
+/// Returns the name of the bucket at which a path starts.
+pub fn bucket_in(path: &str) -> Option<&str> {
+    let mut rest = names(path);
+    match [rest.next()?, rest.next()?, rest.next()?] {
+        [RESERVED, BUCKETS, name] => Some(name),
+        _ => None,
+    }
+}
+
+/// Returns the ID in an inode path, unless more components follow it.
+pub fn inode_in(path: &str) -> Option<InodeId> {
+    let [RESERVED, INODES, number] = names(path).take(4).collect::<SmallVec<[_; 4]>>()[..] else {
+        return None;
+    };
+    number.parse().ok().map(InodeId)
+}
+
 /// Returns the path that `path` stands for, if it starts at a known bucket.
 pub fn expand_bucket(tree: &Tree, path: &str) -> Option<String> {
-    let mut rest = names(path);
-    if rest.next()? != RESERVED || rest.next()? != BUCKETS {
-        return None;
-    }
-    let mut expanded = tree.buckets.get(rest.next()?)?.path.clone();
-    for name in rest {
+    let mut expanded = tree.buckets.get(bucket_in(path)?)?.path.clone();
+    for name in names(path).skip(3) {
         if !expanded.ends_with('/') {
             expanded.push('/');
         }
@@ -226,11 +239,7 @@ impl<'a> Resolved<'a> {
     /// without checking permissions. Returns `None` for any other path, or if a directory on the
     /// way is gone.
     pub fn retired(tree: &'a Tree, path: &str) -> Option<Self> {
-        let [RESERVED, INODES, number] = names(path).take(4).collect::<SmallVec<[_; 4]>>()[..]
-        else {
-            return None;
-        };
-        let id = InodeId(number.parse().ok()?);
+        let id = inode_in(path)?;
         tree.retired.get(id)?;
         let parent_of = |entry: &Entry<'a>| {
             let former = tree.retired.get(entry.id).map(|it| it.parent);

@@ -25,7 +25,7 @@
 //!    Then run [`LocationSource`] one chunk at a time.
 //! 7. The reply to `GetEvents` has an empty page, which the driver fills from the journal.
 //! 8. Call [`Namesystem::supply_token_secret`] before passing in a `GetDelegationToken` call, and
-//!    [`Namesystem::supply_access_key`] before a `CreateAccessKey` call.
+//!    [`Namesystem::supply_access_key`] before a call that creates an access key.
 //! 9. To apply other access rules than [`Modes`], call [`Namesystem::set_authorizer`].
 //! 10. Answer each [`Namesystem::poll_key_request`] with [`Namesystem::handle_key`].
 //! 11. Call [`Namesystem::review_memory`] about once a second.

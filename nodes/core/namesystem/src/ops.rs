@@ -61,6 +61,7 @@ use hadal_namespace::state::retry::{CreatedFile, Outcome};
 use hadal_namespace::tree::{Entry, Tree};
 use hadal_namespace::walk::Task;
 use hadal_namespace::walk::summary::SummaryKind;
+use hadal_proto::access_key::KeyRestrictions;
 use hadal_proto::client::{FileStatus, Request, Response, Retry};
 use hadal_proto::import::ImportPhase;
 use hadal_proto::object::FileVersion;
@@ -464,8 +465,13 @@ fn dispatch(
             delegation::look_up_token(tx.reader(), tx.wall_ms, &identifier)
         }
         Request::CreateAccessKey { user, comment } => {
-            access_keys::create(tx, context, user, comment)
+            access_keys::create(tx, context, user, comment, KeyRestrictions::default())
         }
+        Request::CreateRestrictedKey {
+            user,
+            comment,
+            restrictions,
+        } => access_keys::create(tx, context, user, comment, *restrictions),
         Request::ListAccessKeys { user, from } => {
             access_keys::list(tx.reader(), context, user.as_deref(), from)
         }
@@ -507,7 +513,14 @@ fn dispatch(
             buckets::delete_bucket(tx, context, name, only_name)
         }
         Request::ListBuckets { prefix, from } => {
-            Ok(buckets::list_buckets(tx.reader(), context, &prefix, &from))
+            let only = access_keys::bucket_of_key(tx.reader(), context);
+            Ok(buckets::list_buckets(
+                tx.reader(),
+                context,
+                &prefix,
+                &from,
+                only,
+            ))
         }
         Request::GetImportStatus => import::import_status(tx.reader(), context),
         Request::LookUpBlock { block } => import::look_up_block(tx.reader(), context, block),

@@ -92,6 +92,7 @@ fn keys_have_the_access_of_their_holders_and_no_more() {
     fixture.quotas();
     fixture.dev_user_shares_files_with_the_shell();
     fixture.zones();
+    fixture.restricted_keys();
     fixture.each_request_has_its_own_origin();
     attack_with_gateway_certificate(&fixture.cluster, &fixture.id, "ann");
     fixture.secret_does_not_leak();
@@ -168,6 +169,92 @@ impl Fixture {
         assert_denied(&self.send("GET", "zone/file"));
         assert_denied(&self.send("PUT", "zone/file"));
         assert_eq!(self.cluster.cat("/lake/zone/file"), "zone/file");
+    }
+
+    fn restricted_keys(&self) {
+        let cluster = &self.cluster;
+        cluster.hadal("bucket add zone /lake/zone").ok();
+        let [reader, scoped] = ["--read-only --expires-in 1d", "--bucket zone"].map(|options| {
+            let key = cluster
+                .hadal(&format!("--json keys create --user cat {options}"))
+                .ok()
+                .json();
+            let [id, secret] = ["id", "secret"].map(|it| key[it].as_str().unwrap());
+            self.gateway.client(id, secret)
+        });
+        assert_contains(
+            &cluster.hadal("keys list --user cat").ok().stdout,
+            &["read-only", "zone"],
+        );
+        cluster.hadal("dfs -touchz /lake/open/kept").ok();
+        let kept = "/lake/open/kept";
+
+        scoped
+            .request("PUT", "/zone/a")
+            .body(vec![7; 5 << 20])
+            .send()
+            .ok();
+        // Completing an encrypted upload reads its parts back by inode.
+        let upload = scoped
+            .request("POST", "/zone/b")
+            .query("uploads", "")
+            .send()
+            .ok()
+            .values("UploadId");
+        let in_upload = |method| {
+            scoped
+                .request(method, "/zone/b")
+                .query("uploadId", &upload[0])
+        };
+        let copy_part = |number, source| {
+            in_upload("PUT")
+                .query("partNumber", number)
+                .header("x-amz-copy-source", source)
+                .send()
+        };
+        assert_denied(&copy_part("1", kept));
+        let parts = ["1", "2"]
+            .map(|number| {
+                let tag = copy_part(number, "/zone/a").ok().values("ETag").concat();
+                format!("<Part><PartNumber>{number}</PartNumber><ETag>{tag}</ETag></Part>")
+            })
+            .concat();
+        let document = format!("<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>");
+        in_upload("POST").body(document).send().ok();
+        assert_eq!(
+            scoped.request("GET", "/zone/b").send().ok().body.len(),
+            10 << 20
+        );
+        assert_eq!(scoped.request("DELETE", "/zone/b").send().status, 204);
+        assert_eq!(scoped.request("GET", "/").send().values("Name"), ["zone"]);
+
+        let mut denied = vec![
+            scoped.request("GET", kept),
+            scoped.request("GET", "/lake"),
+            scoped.request("GET", "/lake").query("uploads", ""),
+            scoped
+                .request("PUT", "/zone/c")
+                .header("x-amz-copy-source", kept),
+        ];
+        for s3 in [&reader, &scoped] {
+            denied.extend([
+                s3.request("PUT", kept),
+                s3.request("PUT", kept)
+                    .header("x-amz-copy-source", "/zone/a"),
+                s3.request("PUT", "/lake/open/dir/"),
+                s3.request("POST", kept).query("uploads", ""),
+                s3.request("DELETE", kept),
+                s3.request("PUT", "/another"),
+                s3.request("DELETE", "/zone"),
+            ]);
+        }
+        for request in denied {
+            for reply in [request.send(), request.presigned(600).send()] {
+                assert_denied(&reply);
+                assert_contains(&reply.text(), &["The access key"]);
+            }
+        }
+        assert_eq!(reader.request("GET", kept).send().ok().text(), "");
     }
 
     fn each_request_has_its_own_origin(&self) {

@@ -3,7 +3,7 @@
 use super::{Dfs, Operation};
 use crate::dfs::{call, unexpected};
 use crate::namenode::Origin;
-use hadal_proto::access_key::{AccessKey, AccessKeyId, AccessKeyInfo};
+use hadal_proto::access_key::{AccessKey, AccessKeyId, AccessKeyInfo, KeyRestrictions};
 use hadal_proto::client::{CallerContext, ProxiedUser, Request, Response};
 use hadal_proto::sharing::{Shortage, UserShares};
 use std::net::{IpAddr, Ipv4Addr};
@@ -24,10 +24,23 @@ impl Dfs {
         dfs
     }
 
-    /// See [`Request::CreateAccessKey`].
-    pub fn create_access_key(&self, user: &str, comment: &str) -> Operation<'_, AccessKey> {
+    /// See [`Request::CreateAccessKey`] and [`Request::CreateRestrictedKey`].
+    pub fn create_access_key(
+        &self,
+        user: &str,
+        comment: &str,
+        restrictions: KeyRestrictions,
+    ) -> Operation<'_, AccessKey> {
         let (user, comment) = (user.into(), comment.into());
-        let request = Request::CreateAccessKey { user, comment };
+        let request = if restrictions == KeyRestrictions::default() {
+            Request::CreateAccessKey { user, comment }
+        } else {
+            Request::CreateRestrictedKey {
+                user,
+                comment,
+                restrictions: Box::new(restrictions),
+            }
+        };
         Box::pin(async move { call!(self, request, Response::AccessKey { key } => *key) })
     }
 

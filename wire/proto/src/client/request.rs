@@ -5,7 +5,7 @@ use super::table::Cost::{Listing, LongResponse, Small, Walk};
 use super::table::Kind::{ActiveOnly, Read};
 use super::table::{Audit, Cost, Kind, Paths, Retry, calls, mutation};
 use super::{AclEntry, BadReplica, ListingCursor, QuotaChange, ReplicaTarget, XAttr};
-use crate::access_key::AccessKeyId;
+use crate::access_key::{AccessKeyId, KeyRestrictions};
 use crate::admin;
 use crate::delegation::DelegationToken;
 use crate::erasure::{LocatedMember, PolicySpec, PolicyState};
@@ -677,6 +677,11 @@ calls! {
 
     /// Creates a key for `user`.
     @since(7) 237 => CreateAccessKey { user: String, comment: String }
+    where kind = mutation("Cannot create an access key", Retry::AccessKey), paths = [],
+        audit = Audit::always("createAccessKey"), cost = Small;
+
+    /// A separate call, so that an older NameNode cannot create the key without its restrictions.
+    @since(8) 247 => CreateRestrictedKey { user: String, comment: String, restrictions: Box<KeyRestrictions> }
     where kind = mutation("Cannot create an access key", Retry::AccessKey), paths = [],
         audit = Audit::always("createAccessKey"), cost = Small;
 

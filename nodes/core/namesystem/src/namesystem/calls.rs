@@ -204,7 +204,7 @@ impl Namesystem {
             state: &committed,
             ..self.reader()
         };
-        let login = admit(ns, context).map_err(CallError::from);
+        let login = admit(ns, context, wall_ms, &call.request).map_err(CallError::from);
         let response = login.and_then(|()| match &call.request {
             Request::GetServiceState => Ok(self.service_state()),
             // Apply renewals to the live leases, since renewal times are not journaled.
@@ -402,7 +402,7 @@ impl Namesystem {
         self.backlog.token_secret = Some(KeySecret::generate(random));
     }
 
-    /// Like [`Self::supply_token_secret`], for `CreateAccessKey`.
+    /// Like [`Self::supply_token_secret`], for `CreateAccessKey` and `CreateRestrictedKey`.
     pub fn supply_access_key(&mut self, mut random: impl FnMut() -> u64) {
         let id = AccessKeyId::from_bits((u128::from(random()) << 64) | u128::from(random()));
         self.backlog.access_key = Some((id, KeySecret::generate(random)));

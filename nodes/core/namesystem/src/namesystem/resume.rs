@@ -371,7 +371,7 @@ impl Namesystem {
         let peer = peer.with_trail(&trail);
         let holder = OnceCell::new();
         let context = Context::new(peer, &call, &holder).with_proxied(call.proxied.as_ref());
-        if let Err(fault) = admit(self.reader(), context) {
+        if let Err(fault) = admit(self.reader(), context, wall_ms, &call.request) {
             return self.barrier.send(ticket, Answer::Client(Err(fault)));
         }
         let opens = opens_file(&call.request);

@@ -1,5 +1,7 @@
 //! Creates, lists, revokes and checks access keys.
 
+mod restrictions;
+
 use super::invalid;
 use crate::transaction::Transaction;
 use crate::transaction::context::Context;
@@ -7,8 +9,11 @@ use crate::transaction::reader::Reader;
 use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::String;
-use hadal_proto::access_key::{AccessKey, AccessKeyId, AccessKeyInfo, COMMENT_LEN_MAX};
-use hadal_proto::client::{Login, NAME_LEN_MAX, Response};
+use alloc::vec::Vec;
+use hadal_proto::access_key::{
+    AccessKey, AccessKeyId, AccessKeyInfo, COMMENT_LEN_MAX, KeyRestrictions,
+};
+use hadal_proto::client::{Login, NAME_LEN_MAX, Request, Response};
 use hadal_proto::edit::EditOp;
 use hadal_proto::{Fault, FaultClass, JavaException};
 use hadal_types::HaState;
@@ -18,8 +23,13 @@ const KEYS_MAX: usize = 100_000;
 /// The maximum number of keys in one response.
 const PAGE_LEN: usize = 1000;
 
-/// Rejects a gateway's call unless its key exists and belongs to the caller.
-pub(super) fn check_key_login(ns: Reader<'_>, context: Context<'_>) -> Result<(), Fault> {
+/// Rejects a gateway's call unless its key exists, belongs to the caller, and allows the request.
+pub(super) fn check_key_login(
+    ns: Reader<'_>,
+    context: Context<'_>,
+    wall_ms: u64,
+    request: &Request,
+) -> Result<(), Fault> {
     let Some(Login::AccessKey { id }) = context.proxied_client().map(|it| it.login) else {
         return Ok(());
     };
@@ -29,7 +39,9 @@ pub(super) fn check_key_login(ns: Reader<'_>, context: Context<'_>) -> Result<()
     }
     let user = &context.caller.user;
     match ns.tree().access_keys().get(id) {
-        Some(key) if key.info.user == *user => Ok(()),
+        Some(key) if key.info.user == *user => {
+            restrictions::enforce(ns.tree(), &key.info, wall_ms, request)
+        }
         _ => {
             let message = format!("{user} has no access key {id}; it may have been revoked");
             Err(denied(message).thrown_as(JavaException::InvalidToken))
@@ -37,11 +49,21 @@ pub(super) fn check_key_login(ns: Reader<'_>, context: Context<'_>) -> Result<()
     }
 }
 
+/// Returns the bucket to which the key of an admitted call is limited.
+pub(super) fn bucket_of_key<'a>(ns: Reader<'a>, context: Context<'_>) -> Option<&'a str> {
+    let Login::AccessKey { id } = context.proxied_client()?.login else {
+        return None;
+    };
+    let key = ns.tree().access_keys().get(id)?;
+    key.info.restrictions.bucket.as_deref()
+}
+
 pub(super) fn create(
     tx: &mut Transaction<'_>,
     context: Context<'_>,
     user: String,
     comment: String,
+    restrictions: KeyRestrictions,
 ) -> Result<Response, Fault> {
     let ns = tx.reader();
     check_manager(ns, context, Some(&user))?;
@@ -60,7 +82,9 @@ pub(super) fn create(
             )));
         }
     }
-    check_limits(ns, &user)?;
+    restrictions::validate(ns, &restrictions, tx.wall_ms)?;
+    remove_expired(tx, &user);
+    check_limits(tx.reader(), &user)?;
     let generated = tx.backlog.access_key.take();
     let Some((id, secret)) = generated.filter(|it| tx.tree().access_keys().get(it.0).is_none())
     else {
@@ -72,10 +96,25 @@ pub(super) fn create(
         user,
         created_ms: tx.wall_ms,
         comment,
+        restrictions,
     };
     let key = Box::new(AccessKey { info, secret });
     tx.edit(context, EditOp::AddAccessKey { key: key.clone() });
     Ok(Response::AccessKey { key })
+}
+
+/// Keeps short-lived keys from using up their holder's limit.
+fn remove_expired(tx: &mut Transaction<'_>, user: &str) {
+    let expired: Vec<_> = tx
+        .tree()
+        .access_keys()
+        .of_user(user, AccessKeyId::default())
+        .filter(|key| key.info.restrictions.expired_at(tx.wall_ms).is_some())
+        .map(|key| key.info.id)
+        .collect();
+    for id in expired {
+        tx.internal_edit(EditOp::RemoveAccessKey { id });
+    }
 }
 
 fn check_limits(ns: Reader<'_>, user: &str) -> Result<(), Fault> {

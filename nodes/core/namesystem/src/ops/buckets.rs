@@ -31,7 +31,10 @@ const PAGE_BYTES: usize = 16 << 10;
 const MODE: u16 = 0o700;
 
 /// Returns a bucket's current owner, and its directory unless that is gone.
-fn inspect<'a>(tree: &'a Tree, record: &'a BucketRecord) -> (&'a str, Option<Entry<'a>>) {
+pub(super) fn inspect<'a>(
+    tree: &'a Tree,
+    record: &'a BucketRecord,
+) -> (&'a str, Option<Entry<'a>>) {
     let resolved = Resolved::unchecked(tree, &record.path).ok();
     let directory = resolved.and_then(|it| it.directory_of(record));
     let owner = directory.map_or(record.owner.as_str(), |it| tree.owner(it.inode).0);
@@ -167,10 +170,13 @@ pub(super) fn list_buckets(
     context: Context<'_>,
     prefix: &str,
     from: &str,
+    only: Option<&str>,
 ) -> Response {
     let (tree, checker) = (ns.tree(), ns.checker(context).unrecorded());
-    let records = tree.buckets().starting_at(from.max(prefix));
-    let mut records = records.take_while(|it| it.name.starts_with(prefix));
+    let first = from.max(prefix).max(only.unwrap_or_default());
+    let records = tree.buckets().starting_at(first);
+    let mut records = records
+        .take_while(|it| it.name.starts_with(prefix) && only.is_none_or(|only| it.name == only));
     let (mut buckets, mut bytes) = (Vec::new(), 0);
     while bytes < PAGE_BYTES
         && let Some(record) = records.next()

@@ -344,7 +344,7 @@ fn after(wall_ms: u64, duration_ms: u64) -> u64 {
     wall_ms.saturating_add(duration_ms).min(i64::MAX as u64)
 }
 
-fn format_time(wall_ms: u64) -> String {
+pub(super) fn format_time(wall_ms: u64) -> String {
     let time = DateTime::from_timestamp_millis(wall_ms as i64).unwrap_or_default();
     format!("{}+0000", time.format("%Y-%m-%d %H:%M:%S,%3f"))
 }

@@ -17,9 +17,14 @@ use hadal_proto::{Fault, FaultClass, JavaException};
 use hadal_types::{ClientId, Planted};
 
 /// Runs the checks that precede every operation.
-pub(crate) fn admit(ns: Reader<'_>, context: Context<'_>) -> Result<(), Fault> {
+pub(crate) fn admit(
+    ns: Reader<'_>,
+    context: Context<'_>,
+    wall_ms: u64,
+    request: &Request,
+) -> Result<(), Fault> {
     check_token_login(ns, context)?;
-    check_key_login(ns, context)?;
+    check_key_login(ns, context, wall_ms, request)?;
     ns.authorizer.check_call(&context.actor())
 }
 
@@ -30,7 +35,7 @@ pub(crate) fn client_call(
     checked: Option<CheckedSubtree>,
 ) -> Result<Reply, CallError> {
     // This precedes the retry cache, whose responses can include new block tokens.
-    admit(tx.reader(), context)?;
+    admit(tx.reader(), context, tx.wall_ms, &request)?;
     let (kind, applied_before) = (request.kind(), tx.applied());
     let mut meter = None;
     if let Kind::Mutation { refusal, retry } = kind {

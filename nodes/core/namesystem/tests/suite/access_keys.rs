@@ -1,10 +1,17 @@
 //! Tests for access keys.
 
-use crate::support::{World, chmod, client_call, config, info, mkdirs, reload, root, standby_call};
+use crate::authorizer::every_row;
+use crate::hidden_names::{calls, scene};
+use crate::staging::{create_bucket, put};
+use crate::support::{
+    World, chmod, client_call, config, info, locations, mkdirs, reload, root, standby_call,
+};
 use hadal_namesystem::{Caller, NamesystemConfig};
 use hadal_proto::FaultClass::{self, AccessDenied, InvalidArgument, NotFound, QuotaExceeded};
-use hadal_proto::access_key::{AccessKey, AccessKeyId};
+use hadal_proto::access_key::{AccessKey, AccessKeyId, KeyRestrictions};
 use hadal_proto::client::{ClientCall, Login, ProxiedUser, Request, Response};
+use hadal_proto::inode_path;
+use hadal_types::FormatVersion;
 
 type Outcome = Result<Response, FaultClass>;
 
@@ -15,6 +22,17 @@ fn user(name: &str) -> Caller {
 fn create(user: &str) -> Request {
     let (user, comment) = (user.into(), "backups".into());
     Request::CreateAccessKey { user, comment }
+}
+
+/// Asks for a key for Ann.
+fn restricted(restrict: impl FnOnce(&mut KeyRestrictions)) -> Request {
+    let mut restrictions = Box::<KeyRestrictions>::default();
+    restrict(&mut restrictions);
+    Request::CreateRestrictedKey {
+        user: "ann".into(),
+        comment: String::new(),
+        restrictions,
+    }
 }
 
 fn list(user: Option<&str>, from: AccessKeyId) -> Request {
@@ -112,6 +130,7 @@ fn relayed_calls_cannot_manage_keys_even_as_retries() {
     for login in [Login::AccessKey { id }, Login::Simple, Login::Kerberos] {
         for (number, request) in (1..).zip([
             create("ann"),
+            restricted(|it| it.is_read_only = true),
             create("ann"),
             list(Some("ann"), id),
             revoke(&key),
@@ -165,4 +184,106 @@ fn keys_are_bounded_per_user_and_listed_in_pages() {
         }
         assert_eq!(count, expected);
     }
+}
+
+/// Returns whether the key's restrictions, as opposed to anything else, deny the request.
+fn forbids(world: &mut World, key: &AccessKey, request: Request) -> bool {
+    world.submit(&user("ann"), 0, signed(key, "ann", request));
+    world.pump();
+    let outcome = world.answer(0).unwrap();
+    outcome.is_err_and(|it| it.class == AccessDenied && it.message.starts_with("The access key"))
+}
+
+#[test]
+fn read_only_and_expiry_cover_every_call_after_restart_and_failover() {
+    let world = &mut World::new();
+    let end_ms = world.wall_ms + 1000;
+    let request = restricted(|it| (it.is_read_only, it.expires_ms) = (true, Some(end_ms)));
+    let key = key_in(call(world, &root(), request));
+    for other in [reload(&world.ns), world.replayed()] {
+        let other = &mut World::active(other, 2);
+        other.wall_ms = end_ms - 1;
+        assert_eq!(use_key(other, &key, "ann"), Ok(()));
+        for request in every_row().into_iter().filter(Request::is_mutation) {
+            assert!(forbids(other, &key, request.clone()), "{request:?}");
+        }
+        other.wall_ms = end_ms;
+        // A gateway may ask for the service state without any key.
+        for request in every_row()
+            .into_iter()
+            .filter(|it| *it != Request::GetServiceState)
+        {
+            assert!(forbids(other, &key, request.clone()), "{request:?}");
+        }
+        // The next key takes the expired one's place.
+        key_in(call(other, &root(), create("ann")));
+        assert_eq!(call(other, &root(), revoke(&key)), Err(NotFound));
+    }
+}
+
+#[test]
+fn bucket_key_reaches_nothing_outside_its_bucket() {
+    let (mut world, inodes, block) = scene(0o777, "ann");
+    let world = &mut world;
+    for name in ["data", "data2"] {
+        put(world, &format!("/{name}/f"));
+        create_bucket(world, name, &format!("/{name}"));
+    }
+    let key = key_in(call(
+        world,
+        &root(),
+        restricted(|it| it.bucket = Some("data".into())),
+    ));
+    let [top, inside, outside] =
+        ["/data", "/data/f", "/data2/f"].map(|it| inode_path(world.stat(it).unwrap().inode));
+    assert!(!forbids(world, &key, locations(&inside)));
+    assert!(forbids(
+        world,
+        &key,
+        chmod("/.reserved/.buckets/data", 0o777)
+    ));
+
+    let before = world.ns.applied();
+    for path in [
+        "/data2/f",
+        "/.reserved/raw/data2/f",
+        "/.reserved/.buckets/data2/f",
+        &outside,
+        &format!("{top}/.."),
+    ] {
+        for request in calls(path, inodes[3], block) {
+            let names_path = request.paths().iter().any(|it| it.single() == Some(path));
+            let outcome = submit(world, &user("ann"), signed(&key, "ann", request.clone()));
+            assert!(!names_path || outcome.is_err(), "escaped with {request:?}");
+            assert_eq!(world.ns.applied(), before, "{request:?}");
+        }
+    }
+    let dots = locations("/.reserved/.buckets/data/../data2/f");
+    assert!(submit(world, &user("ann"), signed(&key, "ann", dots)).is_err());
+}
+
+#[cfg(planted_faults)]
+#[test]
+#[should_panic(expected = "escaped with GetBlockLocations")]
+fn planted_escape_from_a_bucket_is_detected() {
+    let _planted = hadal_types::plant(&[hadal_types::Planted::EscapeBucketByInode]);
+    bucket_key_reaches_nothing_outside_its_bucket();
+}
+
+#[test]
+fn restrictions_that_cannot_be_honored_create_no_key() {
+    let world = &mut World::new();
+    for expires_ms in [world.wall_ms, u64::MAX] {
+        let request = restricted(|it| it.expires_ms = Some(expires_ms));
+        assert_eq!(call(world, &root(), request), Err(InvalidArgument));
+    }
+    let request = restricted(|it| it.bucket = Some("missing".into()));
+    assert!(call(world, &root(), request).is_err());
+
+    let old = &mut World::with(NamesystemConfig {
+        format_version: FormatVersion::V7,
+        ..config()
+    });
+    let request = restricted(|it| it.is_read_only = true);
+    assert_eq!(call(old, &root(), request), Err(FaultClass::Unsupported));
 }

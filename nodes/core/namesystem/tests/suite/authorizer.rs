@@ -66,7 +66,7 @@ pub(crate) fn deny(world: &mut World, path: &'static str) {
 }
 
 /// Returns a request for each row of the call table, with all arguments empty or zero.
-fn every_row() -> Vec<Request> {
+pub(crate) fn every_row() -> Vec<Request> {
     let blank = |tag| {
         (0..100).find_map(|len| {
             let bytes = [vec![tag], vec![0; len]].concat();

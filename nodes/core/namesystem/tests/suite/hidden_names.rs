@@ -22,6 +22,7 @@ const UNRELATED: &[&str] = &[
     "CheckErasureCodingTopology",
     "CheckSuperuser",
     "CreateAccessKey",
+    "CreateRestrictedKey",
     "FinalizeImport",
     "GatewayHeartbeat",
     "GetCurrentTxid",

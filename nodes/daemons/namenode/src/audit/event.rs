@@ -164,6 +164,7 @@ impl AuditEvent {
             Request::RevokeAccessKey { id } => self.put_paths(Paths::One(&id.to_string()), target),
             Request::ExplainAccess { user, .. }
             | Request::CreateAccessKey { user, .. }
+            | Request::CreateRestrictedKey { user, .. }
             | Request::ListAccessKeys {
                 user: Some(user), ..
             } => self.put_paths(source, user.into()),

@@ -223,7 +223,8 @@ impl<E: Env> Node<E> {
         let random = || self.env.random_u64();
         match call.request {
             client::Request::GetDelegationToken { .. } => namesystem.supply_token_secret(random),
-            client::Request::CreateAccessKey { .. } => namesystem.supply_access_key(random),
+            client::Request::CreateAccessKey { .. }
+            | client::Request::CreateRestrictedKey { .. } => namesystem.supply_access_key(random),
             client::Request::GatewayHeartbeat {
                 port,
                 ref shortages,

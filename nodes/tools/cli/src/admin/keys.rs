@@ -2,14 +2,15 @@
 
 use crate::common::console::{Console, printable};
 use crate::common::global::Global;
-use crate::common::humanize::{Table, listing_time};
+use crate::common::humanize::{Table, listing_time, now_ms};
 use crate::common::operator;
 use anyhow::Result;
 use clap::Subcommand;
-use hadal_client::{AccessKey, Client};
+use hadal_client::{AccessKey, AccessKeyOptions, Client};
 use hadal_proto::access_key::AccessKeyInfo;
 use serde_json::json;
 use std::sync::Arc;
+use std::time::{Duration, SystemTime};
 
 /// The `keys` subcommands.
 #[derive(Subcommand, Debug)]
@@ -22,6 +23,15 @@ pub(crate) enum Keys {
         /// What the key is for
         #[arg(long, value_name = "TEXT")]
         comment: Option<String>,
+        /// Make the key stop working after this long, as in 12h or 90d [default: never]
+        #[arg(long, value_name = "DURATION")]
+        expires_in: Option<hadal_config::Duration>,
+        /// Allow only reading and listing
+        #[arg(long)]
+        read_only: bool,
+        /// Allow access only to the objects in this bucket
+        #[arg(long, value_name = "NAME")]
+        bucket: Option<String>,
     },
     /// List your keys, without their secrets
     List {
@@ -43,10 +53,27 @@ pub(crate) fn run(global: &Global, console: Arc<Console>, verb: &Keys) -> Result
     operator::run(global, console, async |operator| {
         let (client, console) = (Client::from(operator.dfs.clone()), &operator.console);
         match verb {
-            Keys::Create { user, comment } => {
+            Keys::Create {
+                user,
+                comment,
+                expires_in,
+                read_only,
+                bucket,
+            } => {
                 let user = user.as_deref().unwrap_or(&operator.user);
                 let comment = comment.as_deref().unwrap_or_default();
-                let key = client.admin().create_access_key(user, comment).await?;
+                let mut options = AccessKeyOptions::new().read_only(*read_only);
+                if let Some(lifetime) = expires_in {
+                    options =
+                        options.expires(SystemTime::now() + Duration::from_millis(lifetime.0));
+                }
+                if let Some(bucket) = bucket {
+                    options = options.bucket(bucket);
+                }
+                let key = client
+                    .admin()
+                    .create_access_key_with(user, comment, &options)
+                    .await?;
                 print_key(console, &key);
             }
             Keys::List { user, all } => {
@@ -84,18 +111,38 @@ fn print_list(console: &Console, keys: &[AccessKeyInfo]) {
                 "id": it.id.to_string(),
                 "user": it.user,
                 "created_ms": it.created_ms,
+                "expires_ms": it.restrictions.expires_ms,
+                "read_only": it.restrictions.is_read_only,
+                "bucket": it.restrictions.bucket,
                 "comment": it.comment,
             })
         };
         return console.json(&json!({ "keys": keys.iter().map(row).collect::<Vec<_>>() }));
     }
-    let mut table = Table::new(&[false; 4]);
-    table.row(["ID", "USER", "CREATED", "COMMENT"].map(String::from));
+    let mut table = Table::new(&[false; 7]);
+    table.row(
+        [
+            "ID", "USER", "CREATED", "EXPIRES", "ACCESS", "BUCKET", "COMMENT",
+        ]
+        .map(String::from),
+    );
     for key in keys {
+        let restrictions = &key.restrictions;
+        let expires = match restrictions.expired_at(now_ms()) {
+            Some(_) => "expired".into(),
+            None => restrictions.expires_ms.map_or("never".into(), listing_time),
+        };
+        let access = match restrictions.is_read_only {
+            true => "read-only",
+            false => "read-write",
+        };
         table.row([
             key.id.to_string(),
             key.user.clone(),
             listing_time(key.created_ms),
+            expires,
+            access.into(),
+            restrictions.bucket.as_deref().unwrap_or("*").into(),
             key.comment.clone(),
         ]);
     }

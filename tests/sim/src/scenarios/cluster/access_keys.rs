@@ -6,7 +6,7 @@ use crate::report::Invariant;
 use crate::rng::Rng;
 use crate::world::Handle;
 use hadal_client_core::FaultClass;
-use hadal_proto::access_key::AccessKey;
+use hadal_proto::access_key::{AccessKey, KeyRestrictions};
 use hadal_proto::client::{Request, Response};
 use hadal_types::Role;
 
@@ -57,7 +57,17 @@ impl AccessKeys {
 
     async fn create(&mut self) {
         let (user, comment) = (format!("user{}", self.keys.len()), String::new());
-        let request = Request::CreateAccessKey { user, comment };
+        let request = match self.keys.len() % 2 {
+            0 => Request::CreateAccessKey { user, comment },
+            _ => Request::CreateRestrictedKey {
+                user,
+                comment,
+                restrictions: Box::new(KeyRestrictions {
+                    is_read_only: true,
+                    ..KeyRestrictions::default()
+                }),
+            },
+        };
         if let Ok(Response::AccessKey { key }) = self.admin.call(request).await {
             self.keys.push((*key, Expected::Valid));
         }

@@ -52,6 +52,7 @@ impl Scenario for Tokens {
             "VerifyDelegationToken",
             "cancelled tokens refused",
             "CreateAccessKey",
+            "CreateRestrictedKey",
             "RevokeAccessKey",
             "revoked keys refused",
             "tokens issued with a later key",

@@ -47,6 +47,9 @@ impl Render for AccessKey {
             "USER": self.info.user,
             "CREATION_DATE": self.info.created_ms,
             "COMMENT": self.info.comment,
+            "EXPIRY_TIME": self.info.restrictions.expires_ms,
+            "READ_ONLY": self.info.restrictions.is_read_only,
+            "BUCKET": self.info.restrictions.bucket,
         })
     }
 }
