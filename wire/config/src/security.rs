@@ -90,6 +90,9 @@ section! {
         pub max_tokens: u32 = 1_000_000,
         /// The maximum number of S3 access keys that one user can have. With 0, none can be created.
         pub max_access_keys_per_user: u32 = 20,
+        /// Whether access keys survive stale metadata, a rollback or `namenode -recover`.
+        /// This revives those that were revoked in the discarded edits.
+        pub keep_restored_access_keys: bool = false,
         /// When `kerberos` is off, answer a request for a delegation token with a placeholder that
         /// grants no access. For tests that rely on `dfs.namenode.delegation.token.always-use`.
         pub placeholder_tokens: bool = false,

@@ -142,6 +142,8 @@ faults! {
     ForgetRevocationsOnReplay,
     /// A key that is limited to a bucket can read any of its holder's files by inode ID.
     EscapeBucketByInode,
+    /// Access keys survive a restore or a rollback.
+    ReviveAccessKeys,
     /// Replay skips edits that take DataNodes out of service.
     ForgetNodeStatesOnReplay,
     /// A NameNode skips the edits that set users' weights and limits when it replays the journal.

@@ -66,6 +66,9 @@ pub struct NamesystemConfig {
     pub tokens: TokenConfig,
     /// The maximum number of access keys that one user can have.
     pub max_access_keys_per_user: usize,
+    /// Whether access keys stay valid although their revocation may have been lost. With `None`, the
+    /// driver must not begin a new journal for a namespace that has keys.
+    pub keep_restored_access_keys: Option<bool>,
     /// The KMS for encryption zones (`hadoop.security.key.provider.path`). Empty if there is none.
     pub key_provider_uri: String,
     /// The access time precision in milliseconds (`dfs.namenode.accesstime.precision`). Opening a
@@ -197,6 +200,7 @@ impl Default for NamesystemConfig {
             kerberos: false,
             tokens: TokenConfig::default(),
             max_access_keys_per_user: 20,
+            keep_restored_access_keys: Some(false),
             key_provider_uri: String::new(),
             access_time_precision_ms: 3_600_000,
             grace_period_ms: 600_000,

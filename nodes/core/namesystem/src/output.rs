@@ -119,6 +119,11 @@ pub enum Event {
         /// The highest reported generation stamp.
         generation_stamp: GenerationStamp,
     },
+    /// All access keys were revoked, because newer metadata was discarded.
+    AccessKeysRevoked {
+        /// The number of access keys.
+        count: usize,
+    },
     /// A configured limit was reached.
     LimitReached {
         /// Which limit it was.

@@ -156,6 +156,7 @@ fn namesystem_config(config: &Config) -> Result<NamesystemConfig> {
         kerberos: config.security.kerberos,
         key_provider_uri: config.kms.uri.clone(),
         max_access_keys_per_user: config.security.max_access_keys_per_user as usize,
+        keep_restored_access_keys: Some(config.security.keep_restored_access_keys),
         tokens: TokenConfig {
             placeholders: config.security.placeholder_tokens,
             renew_interval_ms: config.security.token_renew_interval.0,

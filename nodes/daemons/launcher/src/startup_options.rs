@@ -146,8 +146,14 @@ pub fn bootstrap_standby(args: &NodeArgs, force: bool, non_interactive: bool) ->
 }
 
 /// Runs `hadal namenode -initializeSharedEdits`.
-pub fn initialize_shared_edits(args: &NodeArgs, force: bool) -> Result<i32> {
-    let (node, settings) = OfflineNamenode::load(args)?;
+pub fn initialize_shared_edits(
+    args: &NodeArgs,
+    force: bool,
+    keep_access_keys: Option<bool>,
+) -> Result<i32> {
+    let (node, mut settings) = OfflineNamenode::load(args)?;
+    // This command serves both planned moves and restores, so neither default would be safe.
+    settings.namesystem.keep_restored_access_keys = keep_access_keys;
     let report = node.run("initialize", async move |env| {
         hadal_namenode::initialize_shared_edits(env, settings, force).await
     })??;
@@ -169,6 +175,9 @@ pub fn recover(args: &NodeArgs, force: bool, non_interactive: bool) -> Result<i3
         eprintln!(
             "namenode -recover: the namespace can be read up to txid {}; recovery would drop edits {first} to {last} and start a new journal (back up the JournalNode directories first if you may need their remaining contents)",
             damage.applied
+        );
+        eprintln!(
+            "namenode -recover: that also revokes all S3 access keys, unless security.keep_restored_access_keys is set"
         );
         force || (can_prompt && prompt("Drop these edits?").unwrap_or(false))
     };

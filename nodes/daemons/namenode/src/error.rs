@@ -293,6 +293,14 @@ pub enum InitializeError {
         /// The NameNode's directory.
         dir: String,
     },
+    /// Only the operator knows whether the image lacks revocations.
+    #[error(
+        "the image holds {count} S3 access keys, so the journal was not started: run this again with `--access-keys keep` if the image has all edits, as in a planned move, or with `--access-keys revoke` if lost edits may have revoked a key"
+    )]
+    HoldsAccessKeys {
+        /// The number of keys in the image.
+        count: usize,
+    },
     /// The journal did not accept the first segment.
     #[error("cannot start the journal after txid {txid}: {reason}")]
     JournalNotStarted {

@@ -252,6 +252,9 @@ pub(crate) struct NamenodeArgs {
         conflicts_with_all = ["format", "bootstrap_standby"]
     )]
     initialize_shared_edits: bool,
+    /// With -initializeSharedEdits, what to do with the image's S3 access keys. Required if it has any
+    #[arg(long, value_name = "ACTION", requires = "initialize_shared_edits")]
+    access_keys: Option<KeyAction>,
     /// Recover from a corrupt journal by replaying it up to the first corrupt edit and then
     /// starting a new journal. The command first shows what will be lost and asks for confirmation
     #[arg(
@@ -280,6 +283,15 @@ pub(crate) struct NamenodeArgs {
     non_interactive: bool,
     #[command(flatten)]
     node: NodeOptions,
+}
+
+/// What a new journal does with access keys.
+#[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
+enum KeyAction {
+    /// Keep them, because the image has all edits
+    Keep,
+    /// Revoke them all, because lost edits may have revoked some
+    Revoke,
 }
 
 /// How to start during a rolling upgrade.
@@ -520,7 +532,8 @@ fn run_namenode(global: &Global, console: &Console, args: NamenodeArgs) -> Resul
         return hadal_launcher::bootstrap_standby(&daemon, args.force, args.non_interactive);
     }
     if args.initialize_shared_edits {
-        return hadal_launcher::initialize_shared_edits(&daemon, args.force);
+        let keep = args.access_keys.map(|it| it == KeyAction::Keep);
+        return hadal_launcher::initialize_shared_edits(&daemon, args.force, keep);
     }
     if args.recover {
         return hadal_launcher::recover(&daemon, args.force, args.non_interactive);

@@ -1,7 +1,7 @@
 //! Tests recovery when all metadata is lost except for one JournalNode or a backup. Each test
 //! follows the procedure in the handbook (`troubleshooting.md`).
 
-use harness::{TestCluster, await_success, eventually, run, take_turn};
+use harness::{TestCluster, assert_contains, await_success, eventually, run, take_turn};
 
 const JOURNALNODES: [&str; 3] = ["jn1", "jn2", "jn3"];
 
@@ -45,11 +45,23 @@ pub(crate) fn wipe(cluster: &TestCluster, ids: &[&str]) {
 }
 
 /// Starts the JournalNodes with empty directories and initializes a journal that continues from
-/// `nn1`'s latest image.
-fn begin_new_journal(cluster: &TestCluster) {
+/// `nn1`'s latest image, which must hold an access key.
+fn begin_new_journal(cluster: &TestCluster, keys: &str) {
     cluster.start_nodes(&JOURNALNODES);
-    cluster.namenode("nn1", &["-initializeSharedEdits"]).ok();
+    let undecided = cluster.namenode("nn1", &["-initializeSharedEdits"]);
+    assert_contains(&undecided.stderr, &["--access-keys keep"]);
+    cluster
+        .namenode("nn1", &["-initializeSharedEdits", "--access-keys", keys])
+        .ok();
     cluster.start_node("nn1");
+}
+
+fn has_key(cluster: &TestCluster) -> bool {
+    cluster
+        .hadal("keys list --user ann")
+        .ok()
+        .stdout
+        .contains("ann")
 }
 
 /// Saves an image, retrying because a NameNode that is starting up rejects the command until it has
@@ -74,6 +86,7 @@ fn namespace_is_recovered_from_one_surviving_journalnode() {
     let cluster = TestCluster::start(1);
     cluster.write_local("content", "content\n");
     put(&cluster, "/kept");
+    cluster.hadal("keys create --user ann").ok();
     await_all_edits_at(&cluster, "jn3");
     cluster.kill_node("nn1");
     cluster.kill_node("jn3");
@@ -83,9 +96,10 @@ fn namespace_is_recovered_from_one_surviving_journalnode() {
     save(&cluster);
     cluster.kill_node("nn1");
     wipe(&cluster, &["jn3"]);
-    begin_new_journal(&cluster);
+    begin_new_journal(&cluster, "keep");
     cluster.await_content("/kept", "content\n");
     put(&cluster, "/new");
+    assert!(has_key(&cluster));
     // Any two of the three JournalNodes are sufficient again.
     for id in JOURNALNODES {
         cluster.kill_node(id);
@@ -100,6 +114,7 @@ fn namespace_is_restored_from_an_image_and_version_file() {
     let cluster = TestCluster::start(1);
     cluster.write_local("content", "content\n");
     put(&cluster, "/kept");
+    cluster.hadal("keys create --user ann").ok();
     save(&cluster);
     cluster.hadal("dfsadmin -fetchImage backup").ok();
     cluster.hadal("dfsadmin -safemode leave").ok();
@@ -112,9 +127,10 @@ fn namespace_is_restored_from_an_image_and_version_file() {
     std::fs::copy(version, namenode_dir.join("VERSION")).expect("VERSION is restored");
     std::fs::rename(cluster.local("backup"), namenode_dir.join("images"))
         .expect("the image is restored");
-    begin_new_journal(&cluster);
+    begin_new_journal(&cluster, "revoke");
     cluster.await_content("/kept", "content\n");
     put(&cluster, "/new");
+    assert!(!has_key(&cluster));
     assert_ne!(cluster.dfs(&["-ls", "/newer"]).code, 0);
 }
 

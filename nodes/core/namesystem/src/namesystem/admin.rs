@@ -280,6 +280,12 @@ impl Namesystem {
         }
     }
 
+    /// Returns the number of access keys, including expired ones.
+    #[must_use]
+    pub fn access_key_count(&self) -> usize {
+        self.state.tree().access_keys().count()
+    }
+
     /// Writes the first edit of a new journal that an operator starts from an image
     /// (`namenode -initializeSharedEdits` or `-recover`). Any edits in the old journal after that
     /// image are discarded.

@@ -2,6 +2,7 @@
 
 mod restrictions;
 
+use super::history::check_revocations_known;
 use super::invalid;
 use crate::transaction::Transaction;
 use crate::transaction::context::Context;
@@ -37,6 +38,7 @@ pub(super) fn check_key_login(
     if ns.role.ha != HaState::Active {
         return Err(ns.redirect_to_active("it cannot confirm that the access key is valid".into()));
     }
+    check_revocations_known(ns)?;
     let user = &context.caller.user;
     match ns.tree().access_keys().get(id) {
         Some(key) if key.info.user == *user => {

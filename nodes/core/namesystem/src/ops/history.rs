@@ -3,8 +3,11 @@
 use crate::output::Event;
 use crate::transaction::Transaction;
 use crate::transaction::reader::Reader;
+use alloc::vec::Vec;
+use hadal_proto::Fault;
+use hadal_proto::access_key::AccessKeyId;
 use hadal_proto::edit::EditOp;
-use hadal_types::{BlockId, Epoch, GenerationStamp, TxId};
+use hadal_types::{BlockId, Epoch, GenerationStamp, Planted, TxId};
 
 /// The number of block IDs and generation stamps to skip beyond a replica that may be forged.
 const FORGED_MARGIN: u64 = 1 << 20;
@@ -74,6 +77,7 @@ fn highest_ids(ns: Reader<'_>) -> (BlockId, GenerationStamp) {
 
 /// Discards all newer state, up to `epoch`.
 pub(crate) fn discard_newer_history(tx: &mut Transaction<'_>, epoch: Epoch) -> TxId {
+    revoke_access_keys(tx);
     let (block, stamp) = highest_ids(tx.reader());
     let (block, generation_stamp) = tx.allocator().beyond(block, stamp);
     tx.internal_edit(EditOp::KeepOlder {
@@ -85,6 +89,7 @@ pub(crate) fn discard_newer_history(tx: &mut Transaction<'_>, epoch: Epoch) -> T
 
 /// Like [`discard_newer_history`], but also rolls back the open upgrade.
 pub(crate) fn roll_back(tx: &mut Transaction<'_>) -> TxId {
+    revoke_access_keys(tx);
     let (block, stamp) = highest_ids(tx.reader());
     let (block, generation_stamp) = tx.allocator().beyond(block, stamp);
     let epoch = Epoch(tx.role.epoch.0.saturating_sub(1));
@@ -93,4 +98,36 @@ pub(crate) fn roll_back(tx: &mut Transaction<'_>) -> TxId {
         block,
         generation_stamp,
     })
+}
+
+/// Rejects a login with an access key while the metadata may lack its revocation.
+pub(super) fn check_revocations_known(ns: Reader<'_>) -> Result<(), Fault> {
+    if ns.state.history().stale_metadata.is_some()
+        && ns.config.keep_restored_access_keys != Some(true)
+    {
+        return Err(ns.safe_mode_fault("Cannot accept access keys"));
+    }
+    Ok(())
+}
+
+/// Revokes all access keys, since nothing records which ones the lost edits revoked. This must
+/// precede the edit that discards those edits, so that a crash cannot commit that alone.
+///
+/// As in HDFS, delegation tokens stay valid. They expire, and running jobs cannot replace them.
+fn revoke_access_keys(tx: &mut Transaction<'_>) {
+    if tx.config.keep_restored_access_keys == Some(true) || Planted::ReviveAccessKeys.is_on() {
+        return;
+    }
+    let keys: Vec<_> = tx
+        .tree()
+        .access_keys()
+        .all(AccessKeyId::default())
+        .map(|it| it.info.id)
+        .collect();
+    if !keys.is_empty() {
+        tx.event(Event::AccessKeysRevoked { count: keys.len() });
+    }
+    for id in keys {
+        tx.internal_edit(EditOp::RemoveAccessKey { id });
+    }
 }

@@ -3,6 +3,7 @@
 use crate::authorizer::every_row;
 use crate::hidden_names::{calls, scene};
 use crate::staging::{create_bucket, put};
+use crate::stale_metadata::losing;
 use crate::support::{
     World, chmod, client_call, config, info, locations, mkdirs, reload, root, standby_call,
 };
@@ -286,4 +287,32 @@ fn restrictions_that_cannot_be_honored_create_no_key() {
     });
     let request = restricted(|it| it.is_read_only = true);
     assert_eq!(call(old, &root(), request), Err(FaultClass::Unsupported));
+}
+
+#[test]
+fn restore_and_rollback_revive_a_revoked_key_only_on_request() {
+    for keep in [false, true] {
+        let world = &mut World::with(NamesystemConfig {
+            keep_restored_access_keys: Some(keep),
+            ..config()
+        });
+        let key = key_in(call(world, &root(), create("ann")));
+        let (mut stale, decided) = losing(world, |it| {
+            it.ok(revoke(&key));
+        });
+        assert_eq!(use_key(&mut stale, &key, "ann").is_ok(), keep);
+        for mut world in decided {
+            assert_eq!(use_key(&mut world, &key, "ann").is_ok(), keep, "revival");
+            let new = key_in(call(&mut world, &root(), create("ann")));
+            assert_eq!(use_key(&mut world, &new, "ann"), Ok(()));
+        }
+    }
+}
+
+#[cfg(planted_faults)]
+#[test]
+#[should_panic(expected = "revival")]
+fn planted_revival_of_keys_is_detected() {
+    let _planted = hadal_types::plant(&[hadal_types::Planted::ReviveAccessKeys]);
+    restore_and_rollback_revive_a_revoked_key_only_on_request();
 }

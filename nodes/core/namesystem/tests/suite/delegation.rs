@@ -1,5 +1,6 @@
 //! Tests for delegation tokens.
 
+use crate::stale_metadata::losing;
 use crate::support::{World, config, info, mkdirs, reload, standby_call};
 use hadal_namesystem::{Caller, ImageSource, NamesystemConfig};
 use hadal_proto::JavaException::{InvalidToken, Io};
@@ -337,4 +338,14 @@ fn placeholder_tokens_are_not_stored_and_grant_no_access() {
     world.ok(verify(&token));
     assert_invalid(world.call(verify(&placeholder)), "can't be found in cache");
     call_with(world, Login::Simple, get("", "")).unwrap_err();
+}
+
+#[test]
+fn running_jobs_keep_their_tokens_through_a_restore_or_a_new_journal() {
+    let world = &mut World::with(secure());
+    let login = login_with(&issue(world, "ann"));
+    let (stale, decided) = losing(world, |_| {});
+    for mut world in decided.into_iter().chain([stale]) {
+        call_with(&mut world, login, info("/")).unwrap();
+    }
 }

@@ -2,7 +2,8 @@
 //! seen newer state.
 
 use crate::datanode::{Node, YES, add, complete, expect_block, with_length};
-use crate::support::{World, config, create, fresh, info, mkdirs, reload, root};
+use crate::rollback::prepare;
+use crate::support::{World, config, create, fresh, info, load, mkdirs, reload, root};
 use hadal_namesystem::NamesystemConfig;
 use hadal_proto::FaultClass;
 use hadal_proto::admin::SafeModeAction;
@@ -39,6 +40,34 @@ fn restored(world: &World, txid: TxId, epoch: u64) -> World {
         ns.replay(world.now, *at, edit);
     }
     World::active(ns, epoch)
+}
+
+/// Takes a backup, runs `change`, and returns to the backup in every way. The first result is still
+/// waiting for an operator's decision.
+pub(crate) fn losing(world: &mut World, change: impl FnOnce(&mut World)) -> (World, [World; 3]) {
+    let backup = world.ns.applied();
+    let (_, view) = prepare(world);
+    change(world);
+    let mut node = Node::register(1, world);
+    let block = write(world, &mut node, "/new");
+    let [stale, mut forced] = [(); 2].map(|()| {
+        let mut stale = restored(world, backup, 2);
+        let node = Node::register_without_report(1, &mut stale);
+        node.newest.set(newest(world, block));
+        node.send_heartbeat(&mut stale);
+        assert!(stale.ns.has_stale_metadata());
+        stale
+    });
+    forced.safe_mode(SafeModeAction::ForceExit);
+    let mut initialized = restored(world, backup, 2);
+    initialized.ns.begin_new_journal(world.wall_ms);
+    let mut rolled_back = World::active(load(view, world.ns.config()), 2);
+    rolled_back.ns.roll_back(world.wall_ms);
+    let restarted = [forced, initialized, rolled_back].map(|mut it| {
+        it.pump();
+        World::active(reload(&it.ns), 3)
+    });
+    (stale, restarted)
 }
 
 /// Creates a cluster with an old and a new file, then restores the metadata from before the new

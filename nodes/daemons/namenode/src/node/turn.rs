@@ -139,6 +139,11 @@ fn log_event(event: &NamesystemEvent, limit: &LogLimit, now: Tick) {
         NamesystemEvent::RepliesFailed { count } => {
             tracing::warn!("{count} calls failed because this NameNode lost the active role")
         }
+        NamesystemEvent::AccessKeysRevoked { count } => {
+            tracing::warn!(
+                "revoked all {count} access keys, because discarded edits may have revoked any of them (see security.keep_restored_access_keys); create new keys with `hadal keys create`"
+            )
+        }
         NamesystemEvent::UnallocatedReplicas {
             block,
             generation_stamp,

@@ -92,6 +92,16 @@ pub(crate) async fn begin_journal<E: Env>(
         load(&node, None).await?
     };
     format_check::check_namespace(&node)?;
+    let keys = node
+        .namesystem
+        .borrow()
+        .as_ref()
+        .map(Namesystem::access_key_count);
+    if let Some(count @ 1..) = keys
+        && node.config.namesystem.keep_restored_access_keys.is_none()
+    {
+        return Err(InitializeError::HoldsAccessKeys { count });
+    }
     let behind = crate::role::catch_up::position(&node);
     let failed = |reason: &str| InitializeError::JournalNotStarted {
         txid: behind.0,
