@@ -347,6 +347,9 @@ impl Client {
 
     /// Creates a directory if needed, makes it an object in its own right, and replaces its
     /// attributes. For the condition, a directory without a [key](Self::list_keys) is absent.
+    ///
+    /// If the user may not change an existing directory, a call with no condition and at most a
+    /// content type succeeds without effect.
     pub async fn create_dir_object(&self, path: &str, options: &StageOptions) -> Result<()> {
         let request = Request::PutDirectory {
             path: path.into(),

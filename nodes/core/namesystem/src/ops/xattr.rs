@@ -143,20 +143,23 @@ pub(super) fn resolve_for_xattr_change<'a>(
     let resolved = checker.resolve(path, Intent::Write)?;
     let target = resolved.require_or("cannot find ")?;
     if name.starts_with("user.") {
-        // Write permission means little on a sticky directory, because everyone usually has it.
-        let is_sticky = target.inode.is_dir() && target.inode.permission() & STICKY != 0;
-        let access = if is_sticky {
-            Access::OWNER
-        } else {
-            Access::target(WRITE)
-        };
-        checker.check(&resolved, access)?;
+        checker.check(&resolved, user_xattr_access(target))?;
     } else if name == UNREADABLE && checker.check(&resolved, Access::OWNER).is_err() {
         // HDFS has no check here, which lets any user permanently hide another user's file
         // from backups that run as the superuser.
         checker.check(&resolved, Access::target(WRITE))?;
     }
     Ok(target)
+}
+
+/// Returns the permission that a change to an inode's `user.*` attributes requires.
+pub(super) fn user_xattr_access(target: Entry<'_>) -> Access {
+    // Write permission means little on a sticky directory, because everyone usually has it.
+    if target.inode.is_dir() && target.inode.permission() & STICKY != 0 {
+        Access::OWNER
+    } else {
+        Access::target(WRITE)
+    }
 }
 
 /// Checks that the inode is within its limits once it has the attribute `name`.

@@ -4,6 +4,7 @@ use crate::acls::{acl_of, modify};
 use crate::buckets::keys;
 use crate::datanode::{BLOCK, assert_replays};
 use crate::hidden_names::bob;
+use crate::metadata::metadata;
 use crate::quotas::{name_quota, set_policy};
 use crate::staging::{
     Upload, create_bucket, create_upload, delete_object, publish, put, put_directory, stage, write,
@@ -12,8 +13,8 @@ use crate::support::{World, chmod, chown, config, reload};
 use crate::zones::make_zone;
 use hadal_namesystem::NamesystemConfig;
 use hadal_proto::client::Request;
-use hadal_proto::encode_versioned;
 use hadal_proto::staging::Condition;
+use hadal_proto::{FaultClass, encode_versioned};
 use hadal_types::FormatVersion;
 
 const V7: FormatVersion = FormatVersion::V7;
@@ -230,4 +231,44 @@ fn another_users_shared_marker_is_removed_in_either_order() {
             assert!(world.stat("/d").is_none(), "{format:?}, {order:?}");
         }
     }
+}
+
+#[test]
+fn putting_another_users_directory_succeeds_only_as_a_mkdir_and_changes_nothing() {
+    let denied = Err(FaultClass::AccessDenied);
+    let world = &mut world_on(V8);
+    for path in ["/d/e", "/sticky", "/private/e"] {
+        world.mkdirs(path);
+    }
+    world.ok(chmod("/sticky", 0o1777));
+    world.ok(chmod("/private", 0o700));
+    world.ok(put_directory("/retained"));
+    world.ok(name_quota("/retained", 9));
+    remove(world, "/retained/");
+    let edits = world.journal.len();
+    for (path, names, condition, expected) in [
+        ("/d", &[][..], Condition::Any, Ok(())),
+        ("/d/e", &["content-type"], Condition::Any, Ok(())),
+        ("/sticky", &["content-type"], Condition::Any, Ok(())),
+        ("/sticky", &["x-amz-meta-a"], Condition::Any, denied),
+        ("/d", &["x-amz-meta-a"], Condition::Any, denied),
+        ("/d", &[], Condition::Absent, denied),
+        ("/d/new", &[], Condition::Any, denied),
+        ("/private/e", &[], Condition::Any, denied),
+        ("/retained", &[], Condition::Any, denied),
+    ] {
+        let mut request = put_directory(path);
+        if let Request::PutDirectory {
+            destination,
+            headers,
+            ..
+        } = &mut request
+        {
+            destination.condition = condition;
+            *headers = metadata(None, names).headers;
+        }
+        let outcome = world.call_as(&bob(), 2, request);
+        assert_eq!(outcome.map(drop).map_err(|it| it.class), expected, "{path}");
+    }
+    assert_eq!(world.journal.len(), edits);
 }

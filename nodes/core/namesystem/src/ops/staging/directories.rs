@@ -9,7 +9,7 @@ use crate::ops::quota::check_new_directories_quota;
 use crate::ops::reclaim::edit_and_reclaim;
 use crate::ops::recovery::{RecoverLeaseOp, recover_for};
 use crate::ops::snapshots::require_no_snapshots;
-use crate::ops::xattr::resolve_for_xattr_change;
+use crate::ops::xattr::{resolve_for_xattr_change, user_xattr_access};
 use crate::transaction::Transaction;
 use crate::transaction::context::Context;
 use crate::transaction::reader::Reader;
@@ -44,10 +44,22 @@ pub(super) fn put_directory(
         let resolved = checker.resolve(path, Intent::Create)?;
         if resolved.target().is_none() {
             checker.check(&resolved, Access::ADD)?;
-        } else if resolved.require_directory()?.inode.headers() == headers {
-            checker.check(&resolved, Access::target(WRITE))?;
         } else {
-            let target = resolve_for_xattr_change(ns, context, path, HEADER_XATTR_PREFIX)?;
+            let target = resolved.require_directory()?;
+            let access = if target.inode.headers() == headers {
+                Access::target(WRITE)
+            } else {
+                user_xattr_access(target)
+            };
+            // pyarrow puts every ancestor of a dataset, with a content type. As with `mkdir -p`,
+            // asking for a directory that is already there needs no permission to change it.
+            let is_mkdir = destination.condition == Condition::Any
+                && headers.iter().all(|it| it.name == "content-type");
+            let exists = target.inode.child_count() > 0 || is_object(ns.tree(), target, None);
+            if is_mkdir && exists && checker.unrecorded().check(&resolved, access).is_err() {
+                return Ok(Response::Done);
+            }
+            checker.check(&resolved, access)?;
             check_replacement(path, target, &headers)?;
         }
         check_condition(
