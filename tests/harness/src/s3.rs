@@ -164,6 +164,7 @@ impl Client {
             headers: [("host".into(), self.address.to_string())].into(),
             body: Vec::new(),
             time: SystemTime::now().into(),
+            region: "us-east-1",
             is_final: false,
         }
     }
@@ -180,6 +181,7 @@ pub struct Request {
     headers: BTreeMap<String, String>,
     body: Vec<u8>,
     time: DateTime<Utc>,
+    region: &'static str,
     /// Whether to send the request without signing it.
     is_final: bool,
 }
@@ -209,6 +211,12 @@ impl Request {
     /// Sets the time of the signature.
     pub fn at(mut self, time: SystemTime) -> Self {
         self.time = time.into();
+        self
+    }
+
+    /// Sets the region of the signature.
+    pub fn region(mut self, region: &'static str) -> Self {
+        self.region = region;
         self
     }
 
@@ -308,7 +316,11 @@ impl Request {
     }
 
     fn scope(&self) -> String {
-        format!("{}/us-east-1/s3/aws4_request", self.time.format("%Y%m%d"))
+        format!(
+            "{}/{}/s3/aws4_request",
+            self.time.format("%Y%m%d"),
+            self.region
+        )
     }
 
     fn header_names(&self) -> String {

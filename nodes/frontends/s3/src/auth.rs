@@ -87,7 +87,7 @@ impl Authenticator {
         let protection = Protection::of(head)?;
         protection.decoded_length(head)?;
         let key = self.secrets.get(key_id, address).await?;
-        self.verifier.verify(head, &claim).await?;
+        self.verifier.verify(head, &claim, key.secret()).await?;
         let chain = (protection == Protection::SignedChunks).then(|| claim.chain(key.secret()));
         head.parts.headers.remove(AUTHORIZATION);
         move_parameters_to_headers(head)?;

@@ -66,8 +66,16 @@ fn only_what_was_signed_takes_effect() {
     assert_rejected(stranger.request("GET", "/"), 403, "InvalidAccessKeyId");
     assert_rejected(put().unsigned(), 403, "AccessDenied");
     assert_rejected(put().query("x-a", &"a".repeat(20_000)), 400, "InvalidURI");
-    assert_rejected(put().at(long_ago), 403, "RequestTimeTooSkewed");
-    assert_rejected(put().at(long_ago).presigned(60), 403, "AccessDenied");
+    for region in ["us-east-1", "US", "my_site"] {
+        let list = || s3.request("GET", "/abc").region(region);
+        for signed in [list().signed(), list().presigned(600)] {
+            signed.send().ok();
+            assert_rejected(signed.query("prefix", "a"), 403, "SignatureDoesNotMatch");
+        }
+        let stale = || put().region(region).at(long_ago);
+        assert_rejected(stale(), 403, "RequestTimeTooSkewed");
+        assert_rejected(stale().presigned(60), 403, "AccessDenied");
+    }
     assert_rejected(
         put().presigned(604_801),
         400,

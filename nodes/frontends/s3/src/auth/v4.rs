@@ -1,7 +1,6 @@
 //! Signature Version 4. s3s verifies the signature and its age. This module adds the checks that
 //! s3s lacks, and S3's errors for malformed credentials.
 
-use super::secrets::Secrets;
 use super::{EXPIRY_MAX_SECONDS, wrong_signature};
 use crate::chunked::SignatureChain;
 use crate::error::from_response;
@@ -12,7 +11,7 @@ use chrono::{DateTime, NaiveDateTime};
 use hyper::header::HeaderValue;
 use hyper::http::Extensions;
 use hyper::{HeaderMap, Method, Uri};
-use s3s::auth::Credentials;
+use s3s::auth::{Credentials, S3Auth, SimpleAuth};
 use s3s::route::S3Route;
 use s3s::service::{S3Service, S3ServiceBuilder};
 use s3s::{Body, HttpRequest, S3, S3Error, S3ErrorCode, S3Request, S3Response, S3Result, s3_error};
@@ -173,23 +172,49 @@ fn parse_time(text: &str) -> Option<String> {
 }
 
 /// s3s does not export its verifier, so this is a whole service. It never sees a request's body.
-pub(super) struct Verifier(S3Service);
+pub(super) struct Verifier {
+    service: S3Service,
+    domains: Domains,
+}
 
 impl Verifier {
-    pub(super) fn new(secrets: Secrets, domains: Domains) -> Self {
+    pub(super) fn new(secrets: impl S3Auth, domains: Domains) -> Self {
         let mut service = S3ServiceBuilder::new(ReturnCredentials);
         service.set_route(ReturnCredentials);
         service.set_auth(secrets);
-        service.set_host(domains);
-        Self(service.build())
+        service.set_host(domains.clone());
+        Self {
+            service: service.build(),
+            domains,
+        }
     }
 
-    pub(super) async fn verify(&self, head: &Head, claim: &Claim<'_>) -> S3Result<()> {
+    /// `secret` belongs to the key that `claim` names.
+    pub(super) async fn verify(
+        &self,
+        head: &Head,
+        claim: &Claim<'_>,
+        secret: &str,
+    ) -> S3Result<()> {
         claim.check_coverage(&head.parts.headers)?;
         if claim.signature.len() != 64 || !claim.signature.bytes().all(|it| it.is_ascii_hexdigit())
         {
             return Err(wrong_signature());
         }
+        match self.call(head, claim).await {
+            Err(error) if rejects_only_the_region(&error) => {}
+            outcome => return outcome,
+        }
+        // That error does not say whose signature was valid, so try again with no other key.
+        let key = SimpleAuth::from_single(claim.key_id, secret);
+        let verifier = Self::new(key, self.domains.clone());
+        match verifier.call(head, claim).await {
+            Err(error) if rejects_only_the_region(&error) => Ok(()),
+            outcome => outcome,
+        }
+    }
+
+    async fn call(&self, head: &Head, claim: &Claim<'_>) -> S3Result<()> {
         let mut request = HttpRequest::from_parts(head.parts.clone(), Body::empty());
         disable_form_parsing(&mut request);
         // s3s does not fall back on the Date header.
@@ -200,7 +225,7 @@ impl Verifier {
             .headers_mut()
             .entry("x-amz-trailer")
             .or_insert(HeaderValue::from_static(""));
-        let response = self.0.call(request).await;
+        let response = self.service.call(request).await;
         let response = response
             .map_err(|error| S3Error::with_source(S3ErrorCode::InternalError, error.into()))?;
         let verified = response.extensions().get::<Credentials>();
@@ -211,6 +236,14 @@ impl Verifier {
             from_response(&response).filter(|it| *it.code() != S3ErrorCode::SignatureDoesNotMatch);
         Err(error.unwrap_or_else(wrong_signature))
     }
+}
+
+/// After it has verified a signature and its age, s3s rejects regions that AWS would not name, such
+/// as s3cmd's default `US`. `only_what_was_signed_takes_effect` fails if that order ever changes.
+fn rejects_only_the_region(error: &S3Error) -> bool {
+    let message = error.message().unwrap_or_default();
+    *error.code() == S3ErrorCode::InvalidRequest
+        && message.starts_with("invalid credential region:")
 }
 
 struct ReturnCredentials;
