@@ -60,6 +60,13 @@ pub const FAILOVER: &[(&str, &str)] = &[
     ("dfs.http.client.retry.max.attempts", "50"),
 ];
 
+/// For `distcp` only, so that other programs see the same checksums as over WebHDFS.
+pub const DISTCP: &[(&str, &str)] = &[
+    // The default checksum depends on where blocks end. Each part of an S3 upload ends a block, so
+    // such a file would never match its copy.
+    ("dfs.checksum.combine.mode", "COMPOSITE_CRC"),
+];
+
 /// For clients that read from observers.
 pub const OBSERVERS: &[(&str, &str)] = &[
     // By default, one redirect to the active keeps a client off the observers for ten minutes.

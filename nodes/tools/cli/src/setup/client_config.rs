@@ -20,8 +20,8 @@ pub(crate) struct ClientConfigArgs {
     /// Generate configuration for Hadoop clients (currently the only supported format)
     #[arg(long, required = true)]
     hadoop: bool,
-    /// Write core-site.xml and hdfs-site.xml to this directory for use as HADOOP_CONF_DIR, instead
-    /// of printing a single combined file
+    /// Write core-site.xml, hdfs-site.xml and distcp-site.xml to this directory for use as
+    /// HADOOP_CONF_DIR, instead of printing a single combined file
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
     /// Let short-circuit readers cache replicas until the DataNode invalidates them. On each
@@ -72,6 +72,8 @@ pub(crate) fn run(global: &Global, console: &Console, args: &ClientConfigArgs) -
     std::fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
     write(&dir.join("core-site.xml"), document(core))?;
     write(&dir.join("hdfs-site.xml"), document(hdfs))?;
+    let distcp = hadoop_clients::DISTCP.iter().map(owned).collect();
+    write(&dir.join("distcp-site.xml"), document(distcp))?;
     let security = &config.security;
     if security.kerberos && !security.krb5_conf.as_os_str().is_empty() {
         write_environment(dir, &security.krb5_conf)?;
@@ -146,7 +148,6 @@ fn hdfs_site(config: &Config) -> Properties {
         ("dfs.blocksize".into(), namenode.block_size.0.to_string()),
     ];
     properties.extend(hadoop_site::namenodes(config));
-    let owned = |&(name, value): &(&str, &str)| (name.into(), value.into());
     properties.extend(hadoop_clients::DATANODES.iter().map(owned));
     let minimum = config.client.replace_datanode_min_replication;
     properties.push((hadoop_clients::MIN_REPLICATION.into(), minimum.to_string()));
@@ -214,8 +215,11 @@ fn short_circuit(config: &Config, uses_shared_memory: bool) -> Properties {
             ),
         ]);
     }
-    let owned = |(name, value): (&str, &str)| (name.into(), value.into());
-    properties.into_iter().map(owned).collect()
+    properties.iter().map(owned).collect()
+}
+
+fn owned(&(name, value): &(&str, &str)) -> (String, String) {
+    (name.into(), value.into())
 }
 
 pub(crate) fn document(properties: Properties) -> String {
