@@ -18,6 +18,7 @@ var groups = []func(*TestState){
 	TestListObjects, TestListObjectsV2, TestListObjectVersions_VD,
 	TestPutObject, TestHeadObject, TestGetObject, TestGetObjectAttributes, TestCopyObject,
 	TestDeleteObject, TestDeleteObjects,
+	TestPutObjectTagging, TestGetObjectTagging, TestDeleteObjectTagging,
 	TestCreateMultipartUpload, TestUploadPart, TestUploadPartCopy, TestListParts,
 	TestListMultipartUploads, TestAbortMultipartUpload, TestCompleteMultipartUpload,
 	TestUnsignedStreaminPayloadTrailer, TestSignedStreaminPayload, TestSignedStreaminPayloadTrailer,

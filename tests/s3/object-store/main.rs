@@ -1,5 +1,5 @@
 //! Runs the `object_store` crate's test suite against the empty bucket that the `AWS_*` variables
-//! describe. It leaves out only tags, which the gateway does not support.
+//! describe. It leaves out only tags, whose test the crate does not export.
 
 use object_store::aws::{AmazonS3Builder, Checksum, S3CopyIfNotExists};
 use object_store::{Error, RetryConfig, integration};

@@ -154,7 +154,8 @@ impl Checksum {
     }
 }
 
-/// The HTTP headers that are stored with an object: at most 120, with 8 KiB in total.
+/// The HTTP headers that are stored with an object: at most 120, with 8 KiB in total. S3's tags
+/// are one more header, `x-amz-tagging`, of up to 12 KiB.
 ///
 /// Anyone who may write the file can set them as the extended attributes `user.s3.*`, so they may
 /// not be valid in HTTP. Bytes that are not UTF-8 are read as U+FFFD.

@@ -14,6 +14,10 @@ pub const HEADER_XATTR_PREFIX: &str = "user.s3.";
 pub const HEADERS_MAX: usize = 120;
 /// The maximum total size of an object's header names and values, in bytes.
 pub const HEADER_BYTES_MAX: usize = 8 << 10;
+/// The header that holds all of an object's tags. It does not count toward the limits above.
+pub const TAGS_HEADER: &str = "x-amz-tagging";
+/// The maximum size of its value, in bytes. S3's ten longest tags fit with three bytes per character.
+pub const TAGS_BYTES_MAX: usize = 12 << 10;
 /// The highest part number, as in S3.
 pub const PARTS_MAX: u16 = 10_000;
 
@@ -273,11 +277,18 @@ impl Header {
 /// # Errors
 /// Returns `InvalidArgument` if they exceed a limit, or if a name is empty or repeated.
 pub fn check_headers(headers: &[Header]) -> Result<(), Fault> {
-    let count = headers.len();
-    let bytes: usize = headers
-        .iter()
-        .map(|it| it.name.len() + it.value.len())
-        .sum();
+    let (mut count, mut bytes) = (0, 0);
+    for Header { name, value } in headers {
+        if name != TAGS_HEADER {
+            count += 1;
+            bytes += name.len() + value.len();
+        } else if value.len() > TAGS_BYTES_MAX {
+            return invalid(format!(
+                "an object's tags may have {TAGS_BYTES_MAX} bytes, but these have {}",
+                value.len()
+            ));
+        }
+    }
     if count > HEADERS_MAX || bytes > HEADER_BYTES_MAX {
         return invalid(format!(
             "an object may have {HEADERS_MAX} headers with {HEADER_BYTES_MAX} bytes in total, but \

@@ -75,6 +75,8 @@ operations! {
 
     GetObjectAttributes: GET Object ["attributes"] &["versionId"];
     GetObjectTagging: GET Object ["tagging"] &["versionId"];
+    PutObjectTagging: PUT Object ["tagging"] &["versionId"];
+    DeleteObjectTagging: DELETE Object ["tagging"] &["versionId"];
     GetObject: GET Object [] READING;
     HeadObject: HEAD Object [] READING;
     PutObject: PUT Object [] &[];
@@ -218,10 +220,12 @@ fn allows_header(operation: Operation, name: &str, value: &[u8]) -> bool {
         | "object-attributes"
         | "part-number-marker"
         | "sdk-checksum-algorithm"
+        | "tagging-directive"
         | "trailer"
         | "website-redirect-location" => true,
         "if-match-last-modified-time" | "if-match-size" => operation == DeleteObject,
         "expected-bucket-owner" => !matches!(operation, ListBuckets | CreateBucket),
+        "tagging" if matches!(operation, PutObject | CopyObject | CreateMultipartUpload) => true,
         "copy-source-range" => operation == UploadPartCopy,
         "copy-source"
         | "copy-source-if-match"
@@ -235,7 +239,6 @@ fn allows_header(operation: Operation, name: &str, value: &[u8]) -> bool {
         | "object-annotation-directive"
         | "optional-object-attributes"
         | "request-payer"
-        | "tagging-directive"
         | "te"
         | "user-agent" => true,
         // These values ask for S3's defaults.
@@ -273,7 +276,9 @@ mod tests {
             ("PUT /abc/k?partNumber=1", "InvalidArgument"),
             ("DELETE /abc?acl", "NotImplemented"),
             ("DELETE /abc/?uploadId=1", "InvalidArgument"),
-            ("DELETE /abc/k?tagging", "NotImplemented"),
+            ("PUT /abc/k?tagging", "PutObjectTagging"),
+            ("DELETE /abc/k?tagging", "DeleteObjectTagging"),
+            ("DELETE /abc?tagging", "NotImplemented"),
             ("GET /abc?list-type=3", "NotImplemented"),
             ("GET /abc?uploads&versions", "NotImplemented"),
             ("POST /abc/k?restore", "NotImplemented"),

@@ -16,6 +16,7 @@ mod payload;
 mod put;
 mod request;
 mod response;
+mod tags;
 mod target;
 
 use crate::context::Context;
@@ -38,7 +39,9 @@ fn handler(operation: Operation) -> Option<Handler> {
         Operation::GetObject => |it| Box::pin(get::get_object(it)),
         Operation::HeadObject => |it| Box::pin(get::head_object(it)),
         Operation::GetObjectAttributes => |it| Box::pin(get::get_attributes(it)),
-        Operation::GetObjectTagging => |it| Box::pin(get::get_tagging(it)),
+        Operation::GetObjectTagging => |it| Box::pin(tags::get(it)),
+        Operation::PutObjectTagging => |it| Box::pin(tags::put(it)),
+        Operation::DeleteObjectTagging => |it| Box::pin(tags::delete(it)),
         Operation::PutObject => |it| Box::pin(put::put_object(it)),
         Operation::CopyObject => |it| Box::pin(copy::copy_object(it)),
         Operation::DeleteObject => |it| Box::pin(delete::delete_object(it)),

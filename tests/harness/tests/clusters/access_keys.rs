@@ -225,6 +225,13 @@ impl Fixture {
             scoped.request("GET", "/zone/b").send().ok().body.len(),
             10 << 20
         );
+        let tags = "<Tagging><TagSet><Tag><Key>a</Key><Value>b</Value></Tag></TagSet></Tagging>";
+        for (method, body) in [("PUT", tags), ("DELETE", "")] {
+            let [allowed, denied] =
+                [&scoped, &reader].map(|s3| s3.request(method, "/zone/b").query("tagging", ""));
+            allowed.body(body).send().ok();
+            assert_denied(&denied.body(body).send());
+        }
         assert_eq!(scoped.request("DELETE", "/zone/b").send().status, 204);
         assert_eq!(scoped.request("GET", "/").send().values("Name"), ["zone"]);
 

@@ -163,6 +163,7 @@ fn objects_behave_as_in_s3() {
     upload_listings(s3);
     operator_aborts_an_abandoned_upload(&cluster, s3);
     control_characters(s3);
+    tags(&cluster, s3);
 
     await_blocks(&cluster, "the orphan is gone", |it| !it.contains(&orphan));
     await_staged(&cluster, 0);
@@ -527,6 +528,75 @@ fn operator_aborts_an_abandoned_upload(cluster: &TestCluster, s3: &Bucket) {
     assert_eq!(listed[0]["bytes"], DIGITS.len());
     cluster.hadal(&format!("bucket abort data --id {id}")).ok();
     assert_fails(part(), 404, "NoSuchUpload");
+}
+
+fn tags(cluster: &TestCluster, s3: &Bucket) {
+    let tagging = |method: &str, key: &str| s3.request(method, key).query("tagging", "");
+    let read = |key: &str| {
+        let reply = tagging("GET", key).send().ok();
+        let (keys, values) = (reply.values("Key"), reply.values("Value"));
+        let count = (!keys.is_empty()).then(|| keys.len().to_string());
+        assert_eq!(s3.head(key).header("x-amz-tagging-count"), count.as_deref());
+        [keys, values].concat().join(",")
+    };
+    let set = |key: &str| {
+        let tag = "<Tag><Key>k=</Key><Value>+</Value></Tag>";
+        tagging("PUT", key).body(format!("<Tagging><TagSet>{tag}</TagSet></Tagging>"))
+    };
+    let tagged = |request: Request| request.header("x-amz-tagging", "a=1+2&b=%C3%A9");
+    let (from_header, from_body) = ("a,b,1 2,é", "k=,+");
+
+    for key in ["t/f", "t/d/"] {
+        tagged(s3.put(key, "")).send().ok();
+        assert_eq!(read(key), from_header);
+        for _ in 0..2 {
+            assert_eq!(tagging("DELETE", key).send().status, 204);
+            assert_eq!(read(key), "");
+        }
+        set(key).send().ok();
+        assert_eq!(read(key), from_body);
+    }
+    for key in ["t/", "t/d", "t/f/", "t/missing"] {
+        assert_fails(set(key), 404, "NoSuchKey");
+    }
+    for metadata in ["COPY", "REPLACE"] {
+        for (directive, expected) in [("COPY", from_body), ("REPLACE", from_header)] {
+            let copy = tagged(s3.copy("t/f", "t/copy"))
+                .header("x-amz-metadata-directive", metadata)
+                .header("x-amz-tagging-directive", directive);
+            value(copy, "ETag");
+            assert_eq!(read("t/copy"), expected);
+        }
+    }
+    for key in ["t/parts", "zone/tagged"] {
+        let id = value(tagged(s3.create_upload(key)), "UploadId");
+        let part = s3.put(key, DIGITS).query("partNumber", "1");
+        part.query("uploadId", &id).send().ok();
+        let complete = s3.request("POST", key).body(format!(
+            "<CompleteMultipartUpload>
+               <Part><PartNumber>1</PartNumber><ETag>{DIGITS_ETAG}</ETag></Part>
+             </CompleteMultipartUpload>"
+        ));
+        value(complete.query("uploadId", &id), "ETag");
+        assert_eq!(read(key), from_header);
+        s3.put(key, "").send().ok();
+        assert_eq!(read(key), "");
+    }
+
+    let script = "hadal dfs -chmod 444 /buckets/data/t/f
+                  hadal dfs -touchz /buckets/data/t/native
+                  hadal dfs -chown s3 /buckets/data/t/native
+                  hadal dfs -setfattr -n user.s3.x-amz-tagging -v a% /buckets/data/t/native";
+    cluster.script(script).ok();
+    for request in [set("t/f"), tagging("DELETE", "t/f")] {
+        assert_fails(request, 403, "AccessDenied");
+    }
+    assert_fails(tagging("GET", "t/native"), 400, "InvalidTag");
+    // This file's ETag depends on its modification time.
+    let before = etag(s3.head("t/native"));
+    set("t/native").send().ok();
+    assert_eq!(read("t/native"), from_body);
+    assert_eq!(etag(s3.head("t/native")), before);
 }
 
 fn control_characters(s3: &Bucket) {

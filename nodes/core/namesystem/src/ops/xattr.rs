@@ -16,6 +16,7 @@ use hadal_namespace::tree::Entry;
 use hadal_proto::client::{Response, XAttr};
 use hadal_proto::edit::EditOp;
 use hadal_proto::encryption::{FILE_XATTR, ZONE_XATTR};
+use hadal_proto::object::{HEADER_XATTR_PREFIX, TAGS_BYTES_MAX, TAGS_HEADER};
 use hadal_proto::xattr::{XATTRS_MAX, canonical_name, is_raw_path, split_name};
 use hadal_proto::{Fault, JavaException};
 
@@ -68,10 +69,12 @@ pub(super) fn set_xattr(
     replace: bool,
 ) -> Result<Response, Fault> {
     let (_, short_name) = split_name(&xattr.name)?;
-    let (size, limit) = (
-        short_name.len() + xattr.value.len(),
-        tx.config.max_xattr_size,
-    );
+    let size = short_name.len() + xattr.value.len();
+    let limit = if holds_tags(&xattr.name) {
+        short_name.len() + TAGS_BYTES_MAX
+    } else {
+        tx.config.max_xattr_size
+    };
     if size > limit {
         return Err(illegal(format!(
             "The XAttr is too big. The maximum combined size of the name and value is {limit}, \
@@ -162,6 +165,11 @@ pub(super) fn user_xattr_access(target: Entry<'_>) -> Access {
     }
 }
 
+/// Tags that are set later have the same limits as in a PUT, which ignores the configured ones.
+fn holds_tags(name: &str) -> bool {
+    name.strip_prefix(HEADER_XATTR_PREFIX) == Some(TAGS_HEADER)
+}
+
 /// Checks that the inode is within its limits once it has the attribute `name`.
 fn check_xattr_count(ns: Reader<'_>, target: Entry<'_>, name: &str) -> Result<(), Fault> {
     let existing = target
@@ -175,8 +183,9 @@ fn check_xattr_count(ns: Reader<'_>, target: Entry<'_>, name: &str) -> Result<()
     let limited = names
         .clone()
         .filter(|it| it.starts_with("user.") || it.starts_with("trusted."));
+    let limited = if holds_tags(name) { 0 } else { limited.count() };
     for (count, limit) in [
-        (limited.count(), ns.config.max_xattrs_per_inode),
+        (limited, ns.config.max_xattrs_per_inode),
         (names.count(), XATTRS_MAX),
     ] {
         if count > limit {

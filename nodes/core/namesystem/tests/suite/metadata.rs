@@ -11,7 +11,8 @@ use hadal_proto::FaultClass;
 use hadal_proto::client::{FileStatus, Request, Response};
 use hadal_proto::object::ChecksumAlgorithm::{self, Crc32, Crc64Nvme, Sha256};
 use hadal_proto::object::{
-    Checksum, ChecksumKind, Digests, ETag, FileVersion, Header, ObjectMetadata, ObjectPart,
+    Checksum, ChecksumKind, Digests, ETag, FileVersion, HEADERS_MAX, Header, ObjectMetadata,
+    ObjectPart, TAGS_BYTES_MAX, TAGS_HEADER,
 };
 
 pub(crate) fn digests(seed: u8, algorithm: ChecksumAlgorithm, parts: &[u64]) -> Digests {
@@ -257,4 +258,27 @@ fn directory_marker_respects_the_limit_on_attributes() {
         FaultClass::InvalidArgument,
         "129 extended attributes",
     );
+}
+
+#[test]
+fn tags_have_their_own_limit_however_they_are_set() {
+    let mut world = World::new();
+    world.touch("/f");
+    for (len, fits) in [(TAGS_BYTES_MAX, true), (TAGS_BYTES_MAX + 1, false)] {
+        let tags = "a".repeat(len);
+        let mut full = metadata(None, &[TAGS_HEADER]);
+        full.headers[0].value = tags.clone().into_bytes();
+        let others = (0..HEADERS_MAX).flat_map(|it| metadata(None, &[&it.to_string()]).headers);
+        full.headers.extend(others);
+        for request in [
+            set("/f", None, &full),
+            crate::xattrs::set("/f", "user.s3.x-amz-tagging", &tags),
+        ] {
+            if fits {
+                world.ok(request);
+            } else {
+                assert_eq!(world.fails(request).0, FaultClass::InvalidArgument);
+            }
+        }
+    }
 }

@@ -1,14 +1,16 @@
-//! The content headers and user metadata that are stored with an object.
+//! The content headers, user metadata and tags that are stored with an object.
 
 use super::request::{Headers, Request};
 use super::response::{set, try_set};
+use super::tags::Tags;
 use crate::error;
 use data_encoding::BASE64;
 use hadal_client::{Attributes, Object};
+use hadal_proto::object::TAGS_HEADER;
 use hyper::{HeaderMap, StatusCode};
 use s3s::{S3Result, s3_error};
 
-/// The headers that are stored, besides user metadata.
+/// The headers that are stored, besides user metadata and tags.
 const STANDARD: [&str; 7] = [
     "cache-control",
     "content-disposition",
@@ -45,9 +47,11 @@ pub(super) fn parse(headers: &Headers) -> S3Result<Attributes> {
             message,
         ));
     }
+    let tags = Tags::parse(headers.get(TAGS_HEADER).unwrap_or_default())?.encode();
     let standard = STANDARD
         .iter()
-        .filter_map(|&name| Some((name, headers.get(name)?)));
+        .filter_map(|&name| Some((name, headers.get(name)?)))
+        .chain(tags.as_deref().map(|it| (TAGS_HEADER, it)));
     let owned = |(name, value): (&str, &str)| (name.to_owned(), value.to_owned());
     Ok(Attributes {
         headers: standard.filter(|it| !it.1.is_empty()).map(owned).collect(),
@@ -55,13 +59,28 @@ pub(super) fn parse(headers: &Headers) -> S3Result<Attributes> {
     })
 }
 
-/// Returns the attributes of a copy that keeps its source's. As in S3, a redirect is never copied.
-pub(super) fn copied(source: &Object, mut requested: Attributes) -> Attributes {
-    let mut attributes = source.attributes().clone();
-    attributes.headers.remove(REDIRECT);
-    attributes
-        .headers
-        .extend(requested.headers.remove_entry(REDIRECT));
+/// Combines the attributes of a copy's source and of its request, as the two directives say.
+pub(super) fn of_copy(
+    source: &Object,
+    requested: &Attributes,
+    replaces_metadata: bool,
+    replaces_tags: bool,
+) -> Attributes {
+    let origin = |replaces: bool| {
+        if replaces {
+            requested
+        } else {
+            source.attributes()
+        }
+    };
+    let mut attributes = origin(replaces_metadata).clone();
+    // As in S3, a redirect is never copied.
+    for (name, replaces) in [(REDIRECT, true), (TAGS_HEADER, replaces_tags)] {
+        match origin(replaces).headers.get(name) {
+            Some(value) => attributes.headers.insert(name.into(), value.clone()),
+            None => attributes.headers.remove(name),
+        };
+    }
     attributes
 }
 
@@ -91,6 +110,12 @@ pub(super) fn write(request: &Request, object: &Object, headers: &mut HeaderMap)
     for (name, value) in &stored.user {
         let name = [USER_PREFIX, name].concat();
         invalid += usize::from(!try_set(headers, &name, &to_ascii(value)));
+    }
+    if let Some(text) = stored.headers.get(TAGS_HEADER) {
+        match Tags::parse(text) {
+            Ok(tags) => set(headers, "x-amz-tagging-count", tags.count()),
+            Err(_) => invalid += 1,
+        }
     }
     if invalid > 0 {
         set(headers, "x-amz-missing-meta", invalid);

@@ -4,14 +4,13 @@ use super::conditions::{self, Verdict};
 use super::multipart::NewPart;
 use super::payload::Payload;
 use super::put::Put;
-use super::request::Request;
+use super::request::{Request, decode_parameter};
 use super::response::{Element, Response, keep_alive, quoted, xml_date};
 use super::target::{Target, etag};
 use super::{attributes, checksum};
 use crate::bucket;
 use crate::error::from_client;
 use hadal_client::{Checksum, Condition, ETag, File, Object, ObjectOptions};
-use percent_encoding::percent_decode_str;
 use s3s::{S3Error, S3Result, dto, s3_error};
 use std::ops::Range;
 use std::time::SystemTime;
@@ -19,8 +18,7 @@ use std::time::SystemTime;
 pub(super) async fn copy_object(request: Request) -> S3Result<Response> {
     let (target, source) = (request.target()?, source(&request)?);
     let headers = &request.headers;
-    // Either way, the copy has no tags.
-    replaces(&request, "x-amz-tagging-directive")?;
+    let replaces_tags = replaces(&request, "x-amz-tagging-directive")?;
     let replaces_attributes = replaces(&request, "x-amz-metadata-directive")?;
     let requested = attributes::parse(headers)?;
     let algorithm = checksum::requested_algorithm(headers)?;
@@ -41,11 +39,7 @@ pub(super) async fn copy_object(request: Request) -> S3Result<Response> {
     let old_algorithm = object.checksum().map(|it| it.algorithm);
     let mut put = Put {
         target,
-        attributes: if replaces_attributes {
-            requested
-        } else {
-            attributes::copied(&object, requested)
-        },
+        attributes: attributes::of_copy(&object, &requested, replaces_attributes, replaces_tags),
         condition,
         algorithm: algorithm.or(old_algorithm),
         mode: is_in_place.then(|| object.metadata().permissions().mode()),
@@ -171,13 +165,8 @@ fn source(request: &Request) -> S3Result<Target> {
         Some((path, version)) => (path, Some(version)),
         None => (text, None),
     };
-    let is_escape = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
     // Some clients, such as s5cmd, encode the source like a query parameter.
-    let path = path.replace('+', " ");
-    let decoded = percent_decode_str(&path).decode_utf8().ok();
-    let path = decoded
-        .filter(|_| path.split('%').skip(1).all(is_escape))
-        .ok_or_else(|| invalid("It must be URL-encoded UTF-8."))?;
+    let path = decode_parameter(path).ok_or_else(|| invalid("It must be URL-encoded UTF-8."))?;
     let names = path.strip_prefix('/').unwrap_or(&path).split_once('/');
     let (bucket, key) = names.ok_or_else(|| invalid("It must be BUCKET/KEY."))?;
     Target::new(&request.context.client, bucket, key, version)

@@ -231,9 +231,3 @@ fn page_of_parts(request: &Request, parts: &[ObjectPart]) -> S3Result<Option<Ele
         .children(page.iter().map(describe));
     Ok(Some(element))
 }
-
-/// No object can have tags, but the AWS CLI asks for them before it copies a large one.
-pub(super) async fn get_tagging(request: Request) -> S3Result<Response> {
-    request.target()?.describe(&ObjectOptions::new()).await?;
-    Ok(Element::new("Tagging").field("TagSet", "").into_response())
-}

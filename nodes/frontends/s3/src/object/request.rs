@@ -3,6 +3,7 @@
 use super::target::Target;
 use crate::context::Context;
 use hyper::{HeaderMap, Uri};
+use percent_encoding::percent_decode_str;
 use s3s::xml::{Deserialize, Deserializer};
 use s3s::{Body, S3Request, S3Result, s3_error};
 use std::collections::BTreeMap;
@@ -143,6 +144,15 @@ impl Headers {
         let all = self.0.iter();
         all.filter_map(move |(name, value)| Some((name.strip_prefix(prefix)?, value.as_str())))
     }
+}
+
+/// Decodes text that is encoded like a query parameter. Returns `None` if it is malformed.
+pub(super) fn decode_parameter(text: &str) -> Option<String> {
+    let is_escape = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
+    let text = text.replace('+', " ");
+    let decoded = percent_decode_str(&text).decode_utf8().ok()?;
+    let is_valid = text.split('%').skip(1).all(is_escape);
+    is_valid.then(|| decoded.into_owned())
 }
 
 /// Parses a parameter that is a non-negative integer. An empty one counts as missing.

@@ -81,6 +81,8 @@ fn stays_in_bucket(tree: &Tree, bucket: &str, request: &Request) -> bool {
         Request::GetFileInfo { path }
         | Request::GetObject { path, .. }
         | Request::SetObjectMetadata { path, .. }
+        | Request::SetXAttr { path, .. }
+        | Request::RemoveXAttr { path, .. }
         | Request::ListKeys { path, .. }
         | Request::Stage { path, .. }
         | Request::Publish { path, .. }
