@@ -13,6 +13,7 @@ use hadal_proto::staging::{
     Completion, Condition, PartPage, PartTag, Receipt, UploadId, UploadMetadata,
 };
 use hadal_proto::{Fault, FaultClass, inode_path};
+use hadal_types::Planted;
 use md5::{Digest, Md5};
 
 /// The number of blocks to locate when opening an object. Each needs a signed token, and many
@@ -77,7 +78,10 @@ impl<R: Runtime> Objects<R> {
     ) -> Result<ObjectStatus, ClientError> {
         let (mut status, metadata) = self.get(path, offset, limit, with_parts).await?;
         // A striped file cannot be flushed.
-        if status.under_construction && status.ec_policy.is_none() {
+        if status.under_construction
+            && status.ec_policy.is_none()
+            && !Planted::IgnoreFlushedLength.is_on()
+        {
             Box::pin(DfsInputStream::include_flushed(
                 self.0.clone(),
                 path,

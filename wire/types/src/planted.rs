@@ -114,6 +114,10 @@ faults! {
     RevealNames,
     /// A publish or a delete succeeds even though its condition does not hold.
     IgnoreConditions,
+    /// A publish replaces a file that the caller may not write.
+    ReplaceReadOnlyFiles,
+    /// Deleting an object prunes directories that have a mode or an ACL of their own.
+    PruneAnyMode,
     /// A published file appears in the snapshots that were taken while it was staged.
     PublishIntoSnapshots,
     /// A part that is uploaded again keeps its old blocks.
@@ -367,6 +371,8 @@ faults! {
     /// A reader fetches further block locations by path, even if the path now refers to a different
     /// file.
     ReadByPath,
+    /// An object that is open for writing ends at the length that the NameNode has recorded.
+    IgnoreFlushedLength,
 }
 
 #[cfg(not(planted_faults))]

@@ -5,6 +5,15 @@ use serde_json::Value;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
+pub(crate) fn http_address(cluster: &TestCluster, id: &str) -> String {
+    let status = cluster.dev(&["status", "--json"]).ok().json();
+    let mut nodes = status["processes"].as_array().unwrap().iter();
+    let node = nodes
+        .find(|node| node["id"] == id)
+        .expect("the node is listed");
+    node["http"].as_str().unwrap().into()
+}
+
 /// Sends an HTTP request to node `id` and returns the response status and body.
 pub(crate) fn http_request(
     cluster: &TestCluster,
@@ -12,12 +21,7 @@ pub(crate) fn http_request(
     head: &str,
     body: &str,
 ) -> Result<(u16, String), String> {
-    let status = cluster.dev(&["status", "--json"]).ok().json();
-    let mut nodes = status["processes"].as_array().unwrap().iter();
-    let node = nodes
-        .find(|node| node["id"] == id)
-        .expect("the node is listed");
-    let address = node["http"].as_str().unwrap();
+    let address = &http_address(cluster, id);
     let exchange = || -> std::io::Result<String> {
         let mut stream = TcpStream::connect(address)?;
         let length = body.len();

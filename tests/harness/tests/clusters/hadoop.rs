@@ -1,6 +1,8 @@
 //! Tests with unmodified Hadoop clients from Maven Central. These tests require Maven and JDK 17 or
 //! newer. Run them with `cargo test -p harness --test clusters -- --ignored hadoop::`.
 
+mod mixed;
+
 use harness::{Roles, TestClient, TestCluster, run, take_turn};
 use nix::sys::signal::Signal;
 use std::io::{BufRead, BufReader, Write};
@@ -26,21 +28,26 @@ fn make_jars() -> PathBuf {
             .arg(sources.join("pom.xml"))
             .arg(format!("-DoutputDirectory={}", dir.display()));
         run(&mut maven).ok();
-        let mut compiler = Command::new("javac");
-        compiler
-            .arg("-cp")
-            .arg(dir.join("*"))
-            .arg("-d")
-            .arg(&dir)
-            .arg(sources.join("Client.java"));
-        run(&mut compiler).ok();
         std::fs::write(dir.join("complete"), "").expect("the marker file is written");
     }
+    // The sources may have changed since the download.
+    let mut compiler = Command::new("javac");
+    compiler
+        .arg("-cp")
+        .arg(dir.join("*"))
+        .arg("-d")
+        .arg(&dir)
+        .args(["Client.java", "Calls.java"].map(|it| sources.join(it)));
+    run(&mut compiler).ok();
     dir
 }
 
-/// Starts `Client.java` with the configuration that Hadal generates for this cluster.
 fn client(cluster: &TestCluster, args: &[&str]) -> Child {
+    start_class(cluster, "Client", args)
+}
+
+/// Starts a Java class with the configuration that Hadal generates for this cluster.
+fn start_class(cluster: &TestCluster, class: &str, args: &[&str]) -> Child {
     let (conf, jars) = (cluster.local("conf"), jars());
     let path = conf.to_str().expect("the path is valid UTF-8");
     cluster
@@ -49,7 +56,7 @@ fn client(cluster: &TestCluster, args: &[&str]) -> Child {
     Command::new("java")
         .arg("-cp")
         .arg(format!("{path}:{0}:{0}/*", jars.display()))
-        .arg("Client")
+        .arg(class)
         .args(args)
         .current_dir(cluster.local(""))
         .stdin(Stdio::piped())

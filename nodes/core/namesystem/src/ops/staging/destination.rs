@@ -59,7 +59,7 @@ impl Slot {
         check_condition(path, destination.condition, target)?;
         if target.is_some() {
             checker.check(&resolved, Access::REMOVE)?;
-            if !destination.force {
+            if !destination.force && !Planted::ReplaceReadOnlyFiles.is_on() {
                 checker.check(&resolved, Access::target(WRITE))?;
             }
         }

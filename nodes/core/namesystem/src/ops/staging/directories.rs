@@ -28,7 +28,7 @@ use hadal_proto::edit::EditOp;
 use hadal_proto::object::{HEADER_XATTR_PREFIX, Header, check_headers};
 use hadal_proto::staging::{Condition, DEFAULT_UMASK, Destination, DirectoryKind};
 use hadal_proto::{Fault, FaultClass};
-use hadal_types::{FormatVersion, InodeId};
+use hadal_types::{FormatVersion, InodeId, Planted};
 
 pub(super) fn put_directory(
     tx: &mut Transaction<'_>,
@@ -254,6 +254,7 @@ impl Planner<'_> {
         let results_from = |mode| {
             let (permission, acl) = inherit(default_acl, mode, true);
             permission == it.inode.permission() && acl == it.inode.extras().acl
+                || Planted::PruneAnyMode.is_on()
         };
         // Hadal 0.4.0 gave new directories their parent's mode. A marker may also have it from a
         // chmod, so it is kept as soon as its key can be deleted without it.
