@@ -108,6 +108,9 @@ impl ClientCall {
     /// A value of [`Self::seen`]: the mutation may have run at any time, or its first attempt may
     /// still be in flight.
     pub const LATER_ATTEMPT: TxId = TxId(Self::FIRST_ATTEMPT_BIT - 1);
+    /// A value of [`Self::seen`]: the mutation comes from Hadoop's Router, which does not say
+    /// whether it is a retry. All attempts carry this value, so the outcome need not be pinned.
+    pub const ROUTED_ATTEMPT: TxId = TxId(Self::FIRST_ATTEMPT_BIT - 2);
     const FIRST_ATTEMPT_BIT: u64 = 1 << 63;
 
     /// A value of [`Self::seen`]: this is not a retry, and was sent after the given txid.

@@ -72,6 +72,29 @@ id!(
     /// key.
     CallId, u64, ""
 );
+
+impl CallId {
+    /// The top 16 bits of the IDs from [`Self::part_of`].
+    const PART: u64 = 0xfffe;
+
+    /// Identifies one of several requests that a proxy makes for its client's call `number`.
+    #[must_use]
+    pub fn part_of(number: u16, part: u32) -> Self {
+        Self(Self::PART << 48 | u64::from(number) << 32 | u64::from(part))
+    }
+
+    /// Returns the series of 65,536 calls that this one belongs to, and its position there. Within
+    /// a series, a higher ID never has a lower position.
+    #[must_use]
+    #[inline]
+    pub fn series_and_position(self) -> (u64, u16) {
+        match self.0 >> 48 {
+            Self::PART => (u64::MAX, (self.0 >> 32) as u16),
+            _ => (self.0 >> 16, self.0 as u16),
+        }
+    }
+}
+
 uuid!(
     /// Identifies a client library instance. Chosen randomly at startup.
     ClientId, "client-"

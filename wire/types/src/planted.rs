@@ -136,6 +136,8 @@ faults! {
     EvictPinnedOutcomes,
     /// A Hadoop client's first attempt is assumed to arrive before any other that is not pinned.
     TrustFirstAttempts,
+    /// A call from Hadoop's Router is assumed to be new if it has no cached outcome.
+    TrustRoutedCalls,
     /// Replaying a file creation does not add a lease.
     ForgetLeasesOnReplay,
     /// Replay skips edits that set permissions, owners, times and replication.

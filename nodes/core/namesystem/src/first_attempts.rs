@@ -31,6 +31,9 @@ pub(crate) struct FirstAttempts {
     /// Recently committed txids, oldest first.
     samples: [TxId; SAMPLES],
     next_sample: Tick,
+    /// The samples of one retention period, oldest first, each with the time when it expires.
+    unexpired: VecDeque<(Tick, TxId)>,
+    expired: TxId,
     /// The last txid of the previous active NameNode, and when its outcomes expire.
     inherited: Option<(TxId, Tick)>,
     retried: BTreeSet<Call>,
@@ -45,12 +48,30 @@ impl FirstAttempts {
         self.samples[0]
     }
 
+    /// Returns a txid so old that no client still retries a call that ran at or before it. Unlike
+    /// the cache's clock, this advances even if every call is rejected.
+    pub(crate) fn txid_before_live_calls(&self) -> TxId {
+        self.expired
+    }
+
     /// Needs no timer of its own, because sampling late only makes the txids older.
-    pub(crate) fn advance(&mut self, now: Tick, committed: TxId, cache: &RetryCache) {
+    pub(crate) fn advance(
+        &mut self,
+        now: Tick,
+        committed: TxId,
+        cache: &RetryCache,
+        retention_ms: u64,
+    ) {
         if now >= self.next_sample {
             self.samples[0] = committed;
             self.samples.rotate_left(1);
             self.next_sample = now.after_ms(SAMPLE_INTERVAL_MS);
+            self.unexpired
+                .push_back((now.after_ms(retention_ms), committed));
+            while let Some(&(_, txid)) = self.unexpired.front().filter(|it| it.0 < now) {
+                self.expired = txid;
+                self.unexpired.pop_front();
+            }
         }
         if self.samples[..2].contains(&TxId(0)) {
             // This NameNode has just started, so rely on the timestamps of the edits.

@@ -39,9 +39,13 @@
 //! A Hadoop client's first attempt carries no txid, so it is normally exempt from its user's mark.
 //! Its own retry may have overtaken it, however, so the outcome of a retry is pinned until it
 //! expires. A retry is refused if there is no room to pin it ([`RetryCache::can_pin`]).
+//!
+//! Any call from Hadoop's Router can be a retry, so its user's mark would reject them all. The cache
+//! therefore keeps hashes of the clients behind that mark ([`RetryCache::may_have_evicted_id`]).
 
 mod call_index;
 mod marks;
+mod merged;
 mod queue;
 
 use crate::access::caller::Caller;
@@ -521,6 +525,13 @@ impl RetryCache {
         }
         let recorded_ms = self.marks.covering(caller.user_hash(), client, call, seen);
         recorded_ms.is_some_and(|it| it.saturating_add(self.retention_ms) >= self.clock.now_ms)
+    }
+
+    /// Returns whether an evicted outcome can have these IDs. This is slower than
+    /// [`Self::may_have_evicted`], but usually clears a new call that only its user's mark covers.
+    pub fn may_have_evicted_id(&self, client: ClientId, call: CallId) -> bool {
+        let since_ms = self.clock.now_ms.saturating_sub(self.retention_ms);
+        self.marks.may_contain(client, call, since_ms) && !Planted::TrustRoutedCalls.is_on()
     }
 
     /// Records the edit's outcome, if it has one, and removes expired outcomes.

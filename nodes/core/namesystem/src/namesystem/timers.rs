@@ -114,8 +114,12 @@ impl Namesystem {
                 self.fire(timer, now, wall_ms);
             }
         }
-        self.first_attempts
-            .advance(now, self.committed(), self.state.retry());
+        self.first_attempts.advance(
+            now,
+            self.committed(),
+            self.state.retry(),
+            self.config.retry_cache_ms,
+        );
         let evicted = self.state.retry().evicted();
         if evicted > self.reported_evictions {
             self.limit_reached(Limit::RetryCache, evicted - self.reported_evictions);

@@ -119,11 +119,18 @@ fn check_at_most_once(
 ) -> Result<(), Fault> {
     let (cache, caller) = (tx.state().retry(), context.caller);
     let call = (context.client(), context.call);
-    // A first attempt that cannot be late keeps its flag bit, and so exceeds every user's mark.
-    let seen = ClientCall::as_first_attempt(context.seen)
-        .filter(|sent_after| tx.first_attempts.may_be_late(call, *sent_after))
-        .unwrap_or(context.seen);
-    if cache.may_have_evicted(caller, call.0, call.1, seen) {
+    let may_have_run = if context.seen == ClientCall::ROUTED_ATTEMPT {
+        let seen = tx.first_attempts.txid_before_live_calls();
+        cache.may_have_evicted(caller, call.0, call.1, seen)
+            && cache.may_have_evicted_id(call.0, call.1)
+    } else {
+        // A first attempt that cannot be late keeps its flag bit, and so exceeds every user's mark.
+        let seen = ClientCall::as_first_attempt(context.seen)
+            .filter(|sent_after| tx.first_attempts.may_be_late(call, *sent_after))
+            .unwrap_or(context.seen);
+        cache.may_have_evicted(caller, call.0, call.1, seen)
+    };
+    if may_have_run {
         let committed = tx.committed().0;
         return Err(Fault::forgotten_call(
             request.name(),

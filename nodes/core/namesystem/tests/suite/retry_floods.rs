@@ -4,7 +4,7 @@ use crate::support::{World, chmod, client_call, config, mkdirs, reload};
 use hadal_namesystem::{Caller, NamesystemConfig};
 use hadal_proto::Fault;
 use hadal_proto::client::ClientCall;
-use hadal_types::{FormatVersion, NamenodeMemory, TxId};
+use hadal_types::{CallId, FormatVersion, NamenodeMemory, TxId};
 use test_support::Rng;
 
 fn attempt(world: &mut World, user: &str, call: &ClientCall) -> Result<TxId, Fault> {
@@ -252,4 +252,68 @@ fn planted_trust_in_an_overtaken_attempt_is_detected() {
 fn planted_trust_in_a_hedged_attempt_is_detected() {
     let _planted = hadal_types::plant(&[hadal_types::Planted::TrustFirstAttempts]);
     attempt_that_was_sent_to_the_standby_does_not_run_after_a_failover();
+}
+
+/// Has room for the marks of 15 clients, and for the hashes of 576 more.
+fn tiny_cache(format_version: FormatVersion) -> World {
+    let mut config = NamesystemConfig {
+        format_version,
+        retry_cache_max: 8,
+        alone: false,
+        ..config()
+    };
+    config.memory.retry_cache = 20_000;
+    let mut world = World::with(config);
+    attempt(&mut world, "u", &client_call(1, 0, mkdirs("/d"))).unwrap();
+    world
+}
+
+fn routed(client: u128, number: u16) -> ClientCall {
+    ClientCall {
+        // The part is a hash, so it does not rise with the number.
+        call: CallId::part_of(number, !u32::from(number)),
+        ..call(client, ClientCall::ROUTED_ATTEMPT)
+    }
+}
+
+#[test]
+fn full_cache_runs_new_routed_calls_but_not_their_retries() {
+    let round = |number| (2..100).map(move |client| routed(client, number));
+    for format_version in [FormatVersion::V7, FormatVersion::CURRENT] {
+        let mut world = tiny_cache(format_version);
+        for call in round(0).chain(round(1)) {
+            attempt(&mut world, "u", &call).expect("a new call was rejected");
+        }
+        let mut standby = World::active(world.replayed(), 2);
+        for call in round(2) {
+            attempt(&mut standby, "u", &call).expect("a new call was rejected");
+        }
+        for mut world in [World::active(reload(&world.ns), 2), standby, world] {
+            world.advance(300_000);
+            for call in round(0).chain(round(1)) {
+                assert_does_not_run(&mut world, &call);
+            }
+        }
+    }
+}
+
+#[cfg(planted_faults)]
+#[test]
+#[should_panic(expected = "a call ran twice")]
+fn planted_trust_in_routed_calls_is_detected() {
+    let _planted = hadal_types::plant(&[hadal_types::Planted::TrustRoutedCalls]);
+    full_cache_runs_new_routed_calls_but_not_their_retries();
+}
+
+#[test]
+fn flood_of_routed_clients_stops_only_its_user_until_it_expires() {
+    let mut world = tiny_cache(FormatVersion::CURRENT);
+    let rejected = (2..1_000).find(|it| attempt(&mut world, "u", &routed(*it, 0)).is_err());
+    let rejected = rejected.expect("the hashes have no bound");
+    for client in 2..rejected {
+        assert_does_not_run(&mut world, &routed(client, 0));
+    }
+    attempt(&mut world, "light", &routed(rejected, 0)).unwrap();
+    world.advance(720_000);
+    attempt(&mut world, "u", &routed(rejected, 0)).unwrap();
 }

@@ -3,12 +3,12 @@
 use alloc::collections::{BTreeMap, VecDeque};
 use hadal_types::{CallId, ClientId};
 
-/// A client's calls whose IDs differ only in the low 16 bits. This keeps each [`CallIndex`] small
-/// enough to grow without a pause, and separates processes that share a client ID.
+/// A client's calls in one [series](CallId::series_and_position). This keeps each [`CallIndex`]
+/// small enough to grow without a pause, and separates processes that share a client ID.
 pub(super) type Series = (ClientId, u64);
 
 pub(super) fn series_of(client: ClientId, call: CallId) -> Series {
-    (client, call.0 >> 16)
+    (client, call.series_and_position().0)
 }
 
 /// Maps each call to the sequence number of its newest retry cache entry. Entries are added and

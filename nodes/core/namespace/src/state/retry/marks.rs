@@ -1,6 +1,7 @@
 //! [`Marks`] covers every outcome that the retry cache has evicted, in bounded memory.
 
 use super::call_index::{Series, series_of};
+use super::merged::MergedSeries;
 use super::{Outcome, RetryEntry};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -32,12 +33,13 @@ fn raise<K: Ord>(marks: &mut BTreeMap<K, Mark>, key: K, to: Mark) {
 }
 
 /// Removes and returns the older half of `marks` if there are more than `max`.
-fn take_excess<K: Ord>(marks: &mut BTreeMap<K, Mark>, max: usize) -> Vec<Mark> {
+fn take_excess<K: Ord + Copy>(marks: &mut BTreeMap<K, Mark>, max: usize) -> Vec<(K, Mark)> {
     let mut excess = Vec::new();
     if marks.len() > max {
         let mut txids: Vec<_> = marks.values().map(|it| it.txid).collect();
         let median = *txids.select_nth_unstable(marks.len() / 2).1;
-        excess.extend(marks.values().filter(|it| it.txid <= median).copied());
+        let older = marks.iter().filter(|(_, it)| it.txid <= median);
+        excess.extend(older.map(|(key, mark)| (*key, *mark)));
         marks.retain(|_, it| it.txid > median);
     }
     excess
@@ -49,6 +51,7 @@ fn take_excess<K: Ord>(marks: &mut BTreeMap<K, Mark>, max: usize) -> Vec<Mark> {
 pub(super) struct Marks {
     series: BTreeMap<Series, Mark>,
     users: BTreeMap<u32, Mark>,
+    merged: MergedSeries,
     /// When the newest evicted entry was recorded, or `None` if there are no marks.
     pub(super) newest_ms: Option<u64>,
 }
@@ -69,6 +72,7 @@ impl Marks {
         self.newest_ms = self.newest_ms.max(Some(entry.recorded_ms));
         if entry.client == ClientId::default() {
             raise(&mut self.users, user, mark);
+            self.merged.add_unknown(entry.recorded_ms);
         } else {
             raise(&mut self.series, series_of(entry.client, entry.call), mark);
         }
@@ -76,10 +80,15 @@ impl Marks {
 
     /// Merges marks if there are more than `max` of either kind.
     pub(super) fn limit(&mut self, max: usize) {
-        for mark in take_excess(&mut self.series, max) {
+        let excess = take_excess(&mut self.series, max);
+        if let Some(newest_ms) = excess.iter().map(|(_, it)| it.recorded_ms).max() {
+            let calls = excess.iter().map(|(series, mark)| (series.0, mark.call));
+            self.merged.add(newest_ms, calls);
+        }
+        for (_, mark) in excess {
             raise(&mut self.users, mark.user, mark);
         }
-        for mut mark in take_excess(&mut self.users, max) {
+        for (_, mut mark) in take_excess(&mut self.users, max) {
             mark.user = ANY_USER;
             raise(&mut self.users, ANY_USER, mark);
         }
@@ -94,8 +103,7 @@ impl Marks {
         seen: TxId,
     ) -> Option<u64> {
         let is_undated = seen == ClientCall::LATER_ATTEMPT;
-        let series = self.series.get(&series_of(client, call));
-        let series = series.filter(|it| call <= it.call);
+        let series = self.of_series(client, call);
         let of_user = |user: u32| {
             self.users
                 .get(&user)
@@ -103,6 +111,18 @@ impl Marks {
         };
         let marks = [series, of_user(user), of_user(ANY_USER)];
         marks.into_iter().flatten().map(|it| it.recorded_ms).max()
+    }
+
+    fn of_series(&self, client: ClientId, call: CallId) -> Option<&Mark> {
+        let mark = self.series.get(&series_of(client, call));
+        mark.filter(|it| call <= it.call)
+    }
+
+    /// Returns whether an evicted entry, recorded since `since_ms`, can have these IDs.
+    pub(super) fn may_contain(&self, client: ClientId, call: CallId, since_ms: u64) -> bool {
+        self.of_series(client, call)
+            .is_some_and(|it| it.recorded_ms >= since_ms)
+            || self.merged.may_contain(client, call, since_ms)
     }
 
     /// Returns the marks as image records. The client ID is inverted, so that software that does
