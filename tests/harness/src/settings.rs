@@ -15,7 +15,8 @@ impl TestCluster {
             let has_key = |line: &&str| line.split(" =").next() == Some(*key);
             let old = config.lines().find(has_key);
             let old = old.unwrap_or_else(|| panic!("no {key} in the configuration of {id}"));
-            config = config.replace(&format!("{old}\n"), &format!("{key} = {value}\n"));
+            // Match whole lines, because one key can be the end of another.
+            config = config.replace(&format!("\n{old}\n"), &format!("\n{key} = {value}\n"));
         }
         std::fs::write(self.config_file(id), config).expect("cannot write the configuration");
     }

@@ -2,6 +2,7 @@
 
 mod careless_calls;
 mod hedged_calls;
+mod routers;
 mod rpc;
 mod sick_nodes;
 mod silent_nodes;

@@ -609,6 +609,10 @@ section! {
         /// example: `[{ name = "hive", hosts = ["10.1.0.0/16"], groups = ["*"] }]`. NameNodes reload
         /// this setting on SIGHUP and on `dfsadmin -refreshSuperUserGroupsConfiguration`.
         pub proxy_users: Vec<ProxyUser> = Vec::new(),
+        /// The users that Hadoop's Routers run as. NameNodes trust them to report each client's
+        /// address and call IDs. They also need an entry in `hadoop.proxy_users`.
+        #[hadoop("dfs.namenode.ip-proxy-users", List)]
+        pub ip_proxy_users: Vec<String> = Vec::new(),
         /// A `hadoop-policy.xml` with service ACLs, which restrict the users and hosts of every
         /// protocol, including Hadal's own. NameNodes and DataNodes need the file to start, and
         /// reload it when it changes. If empty, service ACLs are off.

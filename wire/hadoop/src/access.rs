@@ -173,6 +173,7 @@ impl Access {
                 real_user: real_user.map(str::to_owned),
                 login,
                 is_redirected: false,
+                router: None,
             }),
         })
     }

@@ -52,6 +52,41 @@ impl CallerContext {
     }
 }
 
+/// The fields that Hadoop's Router puts in front of its client's caller context.
+#[derive(Clone, Copy, Debug)]
+pub struct RouterFields<'a> {
+    /// Missing from the Router's own calls.
+    pub client_ip: Option<&'a str>,
+    /// Missing unless the client used RPC.
+    pub client_id: Option<&'a str>,
+    /// Negative unless the client used RPC.
+    pub call_id: Option<&'a str>,
+    /// What the client can have written. This includes `realUser`.
+    pub rest: &'a str,
+}
+
+impl<'a> RouterFields<'a> {
+    /// Takes each field only from its place in the Router's order. A search would find the client's
+    /// own version of a field that the Router has omitted.
+    #[must_use]
+    pub fn split(context: &'a str) -> Self {
+        let mut rest = context;
+        let keys = ["clientIp:", "clientPort:", "clientId:", "clientCallId:"];
+        let [client_ip, _, client_id, call_id] = keys.map(|key| {
+            let text = rest.strip_prefix(key)?;
+            let (value, tail) = text.split_once(',').unwrap_or((text, ""));
+            rest = tail;
+            Some(value)
+        });
+        Self {
+            client_ip,
+            client_id,
+            call_id,
+            rest,
+        }
+    }
+}
+
 impl Wire for CallerContext {
     const MIN_LEN: usize = String::MIN_LEN + Bytes::MIN_LEN;
 

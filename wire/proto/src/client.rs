@@ -13,7 +13,7 @@ use crate::access::AccessExplanation;
 use crate::access_key::{AccessKey, AccessKeyId, AccessKeyInfo};
 pub use crate::block_token::{BlockToken, DataEncryptionKey};
 use crate::bucket::BucketStatus;
-pub use crate::caller_context::CallerContext;
+pub use crate::caller_context::{CallerContext, RouterFields};
 use crate::delegation::{DelegationToken, KeySecret, TokenHolder};
 use crate::encryption::{EncryptionZone, FileEncryption};
 pub use crate::erasure::REPLICATION_POLICY;

@@ -35,6 +35,7 @@ impl ProxiedUser {
                 real_user: None,
                 login: Login::AccessKey { id },
                 is_redirected: false,
+                router: None,
             }),
         }
     }
@@ -54,6 +55,7 @@ impl ProxiedUser {
                     real_user: None,
                     login: Login::AccessKey { .. },
                     is_redirected: false,
+                    router: None,
                 }),
             }
         )
@@ -64,7 +66,9 @@ impl ProxiedUser {
     #[must_use]
     pub fn requester(&self) -> Cow<'_, str> {
         match &self.client {
-            Some(client) if client.login == Login::Simple => client.address.to_string().into(),
+            Some(client) if client.login == Login::Simple => {
+                client.login_address().to_string().into()
+            }
             Some(client) => client.real_user.as_ref().unwrap_or(&self.name).into(),
             None => self.name.as_str().into(),
         }
@@ -86,6 +90,16 @@ wire_struct! {
         /// Whether the client followed a WebHDFS redirect. A service may pass one on to its user,
         /// so `address` need not be the service's.
         @since(7, false) pub is_redirected: bool,
+        /// The Hadoop Router that forwarded the call, and vouches for `address`.
+        @since(8, None) pub router: Option<IpAddr>,
+    }
+}
+
+impl ProxiedClient {
+    /// Returns the host that logged in, to which proxy user rules and service ACLs apply.
+    #[must_use]
+    pub fn login_address(&self) -> IpAddr {
+        self.router.unwrap_or(self.address)
     }
 }
 

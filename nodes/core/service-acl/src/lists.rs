@@ -44,7 +44,7 @@ impl<'a> Subject<'a> {
         Self {
             user: Some(&user.name),
             real_user: client.and_then(|it| it.real_user.as_deref()),
-            address: client.map(|it| it.address).or(relay),
+            address: client.map(|it| it.login_address()).or(relay),
         }
     }
 }

@@ -59,6 +59,7 @@ pub(crate) fn namenode_front_ends(
         }),
         https: config.security.https,
         automatic_failover: config.ha.automatic,
+        ip_proxy_users: config.hadoop.ip_proxy_users.clone(),
         access: access(config),
         service_acls: security.service_acls.clone(),
         groups,

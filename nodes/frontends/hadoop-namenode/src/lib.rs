@@ -18,6 +18,7 @@ mod login;
 mod methods;
 mod namespace;
 mod options;
+mod router;
 mod rpc_call;
 mod server;
 mod slow_calls;

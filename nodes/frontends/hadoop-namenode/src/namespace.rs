@@ -54,7 +54,7 @@ impl<E: Sockets> RpcCall<'_, E> {
         let answer = self.forward(Request::GetLocatedFileInfo {
             for_reading: request.need_block_token(),
             path: request.src.unwrap_or_default(),
-            reader_host: Some(self.session.host),
+            reader_host: Some(self.client_host()),
         });
         let status = parts!(answer.await?, Response::FileInfo { status } => status);
         let fs = status.map(HdfsFileStatusProto::unnamed);
@@ -161,7 +161,7 @@ impl<E: Sockets> RpcCall<'_, E> {
             path: src,
             limit: u32::MAX,
             opens: true,
-            reader_host: Some(self.session.host),
+            reader_host: Some(self.client_host()),
         });
         let mut file = parts!(answer.await?, Response::Locations { locations } => locations);
         file.end_at_recorded_length(offset);

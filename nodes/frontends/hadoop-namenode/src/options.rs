@@ -30,6 +30,8 @@ pub struct Options {
     pub automatic_failover: bool,
     /// Controls which clients may connect.
     pub access: Access,
+    /// The users of Hadoop's Routers, whose caller contexts identify their clients.
+    pub ip_proxy_users: Vec<String>,
     /// The NameNode's service ACLs, which it enforces itself.
     pub service_acls: ServiceAcls,
     /// If set, every client needs a ticket or a delegation token.
@@ -72,6 +74,7 @@ impl Default for Options {
             https: false,
             automatic_failover: false,
             access: Access::default(),
+            ip_proxy_users: Vec::new(),
             service_acls: ServiceAcls::default(),
             kerberos: None,
             login_log: LoginLog::default(),

@@ -4,6 +4,7 @@ use crate::answer::{CallResult, Failure, parts, response};
 use crate::credentials::ValidToken;
 use crate::front_end::FrontEnd;
 use crate::methods;
+use crate::router::{self, ClientIds, RoutedClient};
 use hadal_admission::Service;
 use hadal_env::Sockets;
 use hadal_hadoop::access::Origin;
@@ -16,7 +17,7 @@ use hadal_proto::client::{ClientCall, ProxiedUser, Reply, Request, Response};
 use hadal_proto::{Fault, FaultClass, admin};
 use hadal_types::{CallId, ClientId, Tick, TxId};
 use prost::Message;
-use std::cell::Cell;
+use std::cell::{Cell, OnceCell};
 use std::fmt::Display;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -37,8 +38,10 @@ const TOKEN_PROTOCOLS: [&str; 2] = [
 /// The client on one connection.
 pub(crate) struct Session {
     pub(crate) user: ProxiedUser,
-    /// The client's address, used for replica placement.
+    /// The peer's address. See also [`RpcCall::client_host`].
     pub(crate) host: IpAddr,
+    /// Whether the peer may speak for other clients.
+    pub(crate) is_router: bool,
     pub(crate) stream: LocalStream,
     /// The principals, if the client logged in with a ticket.
     pub(crate) kerberos: Option<KerberosUser>,
@@ -60,6 +63,7 @@ impl Session {
     ) -> Self {
         Self {
             stream: front_end.namenode.stream(&user.name),
+            is_router: router::is_router(front_end.options(), &user),
             user,
             host: origin.address,
             kerberos: None,
@@ -121,7 +125,10 @@ impl<E: Sockets> FrontEnd<E> {
             attempt.seen = seen;
             match namenode.call(env, stream, service, attempt, length).await {
                 Err(fault) if matches!(fault.class, FaultClass::Busy | FaultClass::Retry) => {
-                    if fault.class == FaultClass::Retry && call.request.is_mutation() {
+                    if fault.class == FaultClass::Retry
+                        && call.request.is_mutation()
+                        && seen != ClientCall::ROUTED_ATTEMPT
+                    {
                         // The attempt may have run, so the next must not claim to be the first.
                         seen = ClientCall::LATER_ATTEMPT;
                     }
@@ -148,6 +155,8 @@ pub(crate) struct RpcCall<'a, E: Sockets> {
     service: Option<Service>,
     /// The client ID used by the retry cache.
     client: u128,
+    /// Set before the call runs, if it comes from a Router.
+    routed: OnceCell<Box<RoutedClient>>,
     /// The highest txid seen in any NameNode response to this call.
     txid: Cell<u64>,
     /// Whether the NameNode has checked the client's login during this call.
@@ -173,10 +182,25 @@ impl<'a, E: Sockets> RpcCall<'a, E> {
                 }
                 Err(_) => xxh3_128(&call.header.client_id),
             },
+            routed: OnceCell::new(),
             txid: Cell::new(0),
             was_checked: Cell::new(false),
             supports_encryption: Cell::new(true),
         }
+    }
+
+    fn user(&self) -> &ProxiedUser {
+        self.routed.get().map_or(&self.session.user, |it| &it.user)
+    }
+
+    fn routed_ids(&self) -> Option<ClientIds> {
+        self.routed.get()?.ids
+    }
+
+    /// Returns the address by which replicas are placed and sorted.
+    pub(crate) fn client_host(&self) -> IpAddr {
+        let client = self.user().client.as_ref();
+        client.map_or(self.session.host, |it| it.address)
     }
 
     /// Returns the state ID to include in the response, which is the latest txid seen. Clients that
@@ -199,9 +223,12 @@ impl<'a, E: Sockets> RpcCall<'a, E> {
         &self,
         request: Request,
     ) -> impl Future<Output = Result<Response, Fault>> {
-        let (client, call) = (self.client, self.call.header.call_id.unsigned_abs());
-        let call = CallId(call.into());
-        self.forward_as(ClientId(client), call, request)
+        let number = self.call.header.call_id.unsigned_abs();
+        let (client, call) = match self.routed_ids() {
+            Some(ids) => ids.key(self.call),
+            None => (ClientId(self.client), CallId(number.into())),
+        };
+        self.forward_as(client, call, request)
     }
 
     /// Sends a request on behalf of a writer. Hadal identifies a lease holder by client ID while
@@ -215,7 +242,10 @@ impl<'a, E: Sockets> RpcCall<'a, E> {
         let process = xxh3_64(&self.client.to_be_bytes()) << 32;
         let call = process | u64::from(self.call.header.call_id.unsigned_abs());
         let client = ClientId(xxh3_128(name.as_bytes()));
-        self.forward_as(client, CallId(call), request)
+        let call = self
+            .routed_ids()
+            .map_or(CallId(call), ClientIds::writer_call);
+        self.forward_as(client, call, request)
     }
 
     fn forward_as(
@@ -226,8 +256,12 @@ impl<'a, E: Sockets> RpcCall<'a, E> {
     ) -> impl Future<Output = Result<Response, Fault>> {
         // As in HDFS, a state ID lets an observer serve the read, but not a standby.
         let state = self.call.header.state_id;
+        // A Router sends a negative one for clients that do not read from observers.
+        let state = state.filter(|it| *it >= 0 || !self.session.is_router);
         let seen = if !request.is_mutation() {
             TxId(state.and_then(|state| state.try_into().ok()).unwrap_or(0))
+        } else if self.routed_ids().is_some() {
+            ClientCall::ROUTED_ATTEMPT
         } else if self.call.header.retry_count > Some(0) {
             // The state ID advances between attempts, so it does not date the first one.
             ClientCall::LATER_ATTEMPT
@@ -241,14 +275,14 @@ impl<'a, E: Sockets> RpcCall<'a, E> {
             seen,
             from_standby: state.is_some(),
             supports_encryption: self.supports_encryption.get(),
-            proxied: Some(self.session.user.clone()),
+            proxied: Some(self.user().clone()),
             request,
             trace: None,
             context: self.call.caller_context(),
         });
         async move {
             let reply = self.send(&call).await.inspect_err(|fault| {
-                if fault.is_forgotten_call() && call.seen != ClientCall::LATER_ATTEMPT {
+                if fault.is_forgotten_call() && ClientCall::as_first_attempt(call.seen).is_some() {
                     self.session.must_reconnect.set(true);
                 }
             })?;
@@ -285,6 +319,10 @@ impl<'a, E: Sockets> RpcCall<'a, E> {
                 .log_refusal(*host, Some(&user.name), &message);
             return Err(Failure::new(exception::AUTHORIZATION, message));
         }
+        if self.session.is_router {
+            let client = RoutedClient::new(self.front_end.options(), user, self.call)?;
+            self.routed.get_or_init(|| Box::new(client));
+        }
         let acls = &self.front_end.options().service_acls;
         let is_restricted = || self.service.is_some_and(|it| acls.restricts(it));
         // The other protocols are rarely called, and do some work before their first request.
@@ -303,6 +341,11 @@ impl<'a, E: Sockets> RpcCall<'a, E> {
             );
         }
         let body = body?;
+        // If a response has no state ID, a Router can discard the one that all its clients share.
+        if self.session.is_router && self.call.header.state_id.is_some() && self.state().is_none() {
+            let reply = Box::pin(self.probe()).await?;
+            self.txid.set(reply.txid.0);
+        }
         // The NameNode checks the token, the proxy user rules and the service ACL with every
         // request, but the front end answers some queries without making one.
         if !self.was_checked.get() {
@@ -322,7 +365,7 @@ impl<'a, E: Sockets> RpcCall<'a, E> {
 
     /// Has the NameNode check the user, with a request that it answers in any role.
     async fn probe(&self) -> Result<Reply, Fault> {
-        let call = unnumbered_call(self.session.user.clone(), Request::GetServiceState);
+        let call = unnumbered_call(self.user().clone(), Request::GetServiceState);
         self.send(&call).await
     }
 
@@ -369,7 +412,7 @@ impl<'a, E: Sockets> RpcCall<'a, E> {
         let check = Box::new(ClientCall {
             client: ClientId(self.client),
             context: self.call.caller_context(),
-            ..unnumbered_call(self.session.user.clone(), check)
+            ..unnumbered_call(self.user().clone(), check)
         });
         self.send(&check).await?;
         Ok(())

@@ -6,6 +6,7 @@
 //! ordinary one, which the NameNode's retry cache handles.
 
 use crate::answer::CallResult;
+use crate::router::{ClientIds, lacks_client_ids};
 use hadal_hadoop::rpc::Call;
 use hadal_namenode::Charge;
 use hadal_types::Tick;
@@ -63,8 +64,13 @@ struct OpenCall {
 impl OpenCall {
     fn is_retried_by(&self, retry: &Call) -> bool {
         let call = &self.call;
+        // This needs no trust in the Router, because all calls on a connection have the same user.
+        let is_same_routed_call =
+            || ClientIds::of(call).is_some_and(|it| Some(it) == ClientIds::of(retry));
         !matches!(self.stage, Stage::Awaited(_))
-            && (call.header.call_id == retry.header.call_id || self.is_renumbered)
+            && (call.header.call_id == retry.header.call_id
+                || self.is_renumbered
+                || is_same_routed_call())
             && call.header.client_id == retry.header.client_id
             && (&call.method, &call.body) == (&retry.method, &retry.body)
     }
@@ -123,6 +129,9 @@ impl OpenCalls {
             let Stage::Awaited(attempt) = &open.stage else {
                 return None;
             };
+            if lacks_client_ids(attempt) {
+                return None;
+            }
             let attempt = Rc::clone(attempt);
             open.stage = Stage::Deferred;
             Some(attempt)
@@ -165,6 +174,7 @@ impl OpenCalls {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::router::tests::forwarded;
 
     fn call(method: &str, call_id: i32, retry: i32) -> Call {
         let mut call = Call {
@@ -210,6 +220,25 @@ mod tests {
         ));
         let response = open.handle_completed(|| Tick(0), result).unwrap();
         assert_eq!(response.call.header.retry_count, Some(1));
+    }
+
+    #[test]
+    fn routed_call_is_deferred_only_if_its_retry_can_be_recognized() {
+        let routed = |call_id, ids: &str| {
+            forwarded(
+                call_id,
+                format!("clientIp:10.0.0.2,clientPort:{call_id},{ids}").as_bytes(),
+            )
+        };
+        let mut open = OpenCalls::default();
+        open.handle_call(routed(1, "clientCallId:-2"));
+        open.handle_call(routed(2, "clientId:ab,clientCallId:7"));
+        open.handle_ping(Tick(0));
+        assert_eq!(open.handle_ping(Tick(0)).unwrap().header.call_id, 2);
+        let other = open.handle_call(routed(3, "clientId:cd,clientCallId:7"));
+        assert!(matches!(other, Arrival::Run(_)));
+        let retry = open.handle_call(routed(4, "clientId:ab,clientCallId:7"));
+        assert!(matches!(retry, Arrival::Wait));
     }
 
     /// A second response to one attempt would crash the client's connection.

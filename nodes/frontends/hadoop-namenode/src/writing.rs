@@ -151,7 +151,7 @@ impl<E: Sockets> RpcCall<'_, E> {
 
     /// Returns the writer's host, or `None` if the writer does not want a local replica.
     fn writer_host(&self, no_local_write: bool) -> Option<IpAddr> {
-        (!no_local_write).then_some(self.session.host)
+        (!no_local_write).then_some(self.client_host())
     }
 
     pub(crate) async fn create(&self) -> CallResult {

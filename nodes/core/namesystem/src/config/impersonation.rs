@@ -105,7 +105,7 @@ fn check_impersonation(
             && (rule.users.allows(|user| *user == caller.user)
                 || rule.groups.allows(|group| caller.is_in(group)))
     });
-    let (address, mut message) = (client.address, None);
+    let (address, mut message) = (client.login_address(), None);
     for rule in rules {
         // The service's host was checked when it asked for the redirect.
         if client.is_redirected || rule.hosts.allows(|network| network.contains(&address)) {

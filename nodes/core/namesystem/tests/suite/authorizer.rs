@@ -259,6 +259,7 @@ fn walk_sees_the_address_of_a_relayed_client() {
         real_user: None,
         login: Login::Simple,
         is_redirected: false,
+        router: None,
     });
     let mut call = standby_call(1, 1, delete("/a", true));
     call.proxied = Some(ProxiedUser {

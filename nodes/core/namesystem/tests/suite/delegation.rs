@@ -73,6 +73,7 @@ fn proxied(login: Login, request: Request) -> ClientCall {
         real_user: Some("hive".into()),
         login,
         is_redirected: false,
+        router: None,
     };
     ClientCall {
         proxied: Some(ProxiedUser {

@@ -610,11 +610,18 @@ fn proxy_user_is_limited_to_the_configured_users_and_hosts() {
                 real_user: Some(service.into()),
                 login: Login::Simple,
                 is_redirected: false,
+                router: None,
             }),
         };
         let fault = config()
             .effective_caller(&rules, user, Some(&proxied))
             .err();
+        assert_eq!(fault.as_ref().map(|fault| &*fault.message), expected_error);
+        // The rule applies to a Router's host, not to that of its client.
+        let mut routed = proxied.clone();
+        let client = routed.client.as_mut().unwrap();
+        (client.router, client.address) = (Some(client.address), [192, 0, 2, 1].into());
+        let fault = config().effective_caller(&rules, user, Some(&routed)).err();
         assert_eq!(fault.as_ref().map(|fault| &*fault.message), expected_error);
         // After a redirect, only the host no longer matters.
         let mut redirected = proxied;

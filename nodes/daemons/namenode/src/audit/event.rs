@@ -462,6 +462,7 @@ mod tests {
             real_user: real_user.map(str::to_owned),
             login: Login::Simple,
             is_redirected: false,
+            router: None,
         }
     }
 

@@ -1,7 +1,7 @@
 //! Counts recent calls by user, host and caller context, and joins them with open files and the
 //! DataNodes' reports for `hadal top`.
 
-use hadal_proto::client::{ClientCall, Request};
+use hadal_proto::client::{ClientCall, Request, RouterFields};
 use hadal_proto::sharing::{
     StreamUsage, TopReport, USAGE_STEP_MS, USAGE_WINDOW_MS, Usage, UsageRow, shortened,
 };
@@ -186,7 +186,11 @@ impl CallUsage {
     /// Counts a call that is about to be evaluated. `peer` may be a node that relays it.
     pub(crate) fn begin(&mut self, now: Tick, user: &str, peer: Option<IpAddr>, call: &ClientCall) {
         let client = call.proxied.as_ref().and_then(|it| it.client.as_ref());
-        let context = call.context.as_ref().map_or("", |it| it.text());
+        let mut context = call.context.as_ref().map_or("", |it| it.text());
+        if client.is_some_and(|it| it.router.is_some()) {
+            // The Router's fields would give every call a row of its own.
+            context = RouterFields::split(context).rest;
+        }
         let slot = self.count(now, user, client.map(|it| it.address).or(peer), context);
         slot.has_work |= !matches!(
             call.request,

@@ -64,6 +64,7 @@ const DEFAULTS: &[HdfsDefault] = &[
 ];
 
 const ACLS: &str = "dfs.namenode.acls.enabled";
+const ROUTER: &str = "dfs.federation.router.*";
 const REPLICATOR: &str = "dfs.block.replicator.classname";
 const PLACEMENT: &str = "Hadal will not keep to this policy. It spreads a block's replicas over availability zones and at least two racks. See namenode.placement";
 const QUEUE: &str = "Hadal always shares its time fairly among users, without priority levels. Service users are carried over, and `hadal share` sets other weights";
@@ -81,7 +82,6 @@ const DIFFERENCES: &[(&str, &[&str], Impact, &str)] = &[
     ("dfs.namenode.inode.attributes.provider.bypass.users", &[], Security, "these users are no longer exempt from the authorizer"),
     ("dfs.namenode.audit.loggers", &["default"], Security, "Hadal runs no audit plug-ins. Feed their consumers from its own log in audit.dir"),
     ("dfs.namenode.audit.log.token.tracking.id", &["false"], Security, "the audit log will not identify delegation tokens"),
-    ("dfs.namenode.ip-proxy-users", &[], Security, "Hadal uses the address of the proxy, not that of its client"),
     ("dfs.namenode.datanode.registration.ip-hostname-check", &["false"], Security, "DataNodes are admitted by their certificates, without a reverse lookup"),
     ("dfs.encrypt.data.transfer.cipher.suites", &[], Security, "clients that ask for AES get it. To reject the others, set security.require_aes"),
     ("dfs.encrypt.data.transfer.algorithm", &[], Security, "Hadal offers both 3DES and RC4. To offer only one, set security.weak_ciphers"),
@@ -166,7 +166,7 @@ const FAMILIES: &[&str] = &["dfs.*", "hadoop.*", "ipc.*", "net.*", "security.*"]
 #[rustfmt::skip]
 const HARMLESS: &[&str] = &[
     // Only clients and other services read these.
-    "dfs.adls.*", "dfs.balancer.*", "dfs.client*", "dfs.disk.balancer.*", "dfs.federation.router.*",
+    "dfs.adls.*", "dfs.balancer.*", "dfs.client*", "dfs.disk.balancer.*",
     "dfs.http.client.*", "dfs.mover.*", "dfs.nfs*", "hadoop.job.*", "hadoop.registry.*", "hadoop.zk.*",
     "hadoop.rpc.socket.factory.*", "hadoop.security.kms.client.*", "hadoop.security.token.service.use_ip",
     "ipc.client.*", "ipc.ping.interval", "*.principal.pattern",
@@ -288,6 +288,11 @@ pub(super) fn report(site: &Properties, release: Release, reported: &Values, out
                 output,
             );
         }
+    }
+    let (routers, unused): (Vec<&str>, Vec<&str>) =
+        unused.into_iter().partition(|it| matches(ROUTER, it));
+    if !routers.is_empty() {
+        output.differ(Clients, ROUTER, "Hadal does not replace Hadoop's Routers, so keep them running. Their user must be in hadoop.ip_proxy_users, or a retried call can run twice. WebHDFS clients cannot read or write files through them");
     }
     for key in unused {
         let is_in = |patterns: &[&str]| patterns.iter().any(|it| matches(it, key));

@@ -202,6 +202,25 @@ fn security_is_kept_or_warned_about() {
 }
 
 #[test]
+fn router_users_are_kept_and_routers_get_one_warning() {
+    let site = "fs.defaultFS=hdfs://192.0.2.1
+        dfs.namenode.ip-proxy-users=router,rbf
+        dfs.federation.router.handler.count=64
+        dfs.federation.router.store.sql.password=hunter2";
+    let Translation {
+        config, warnings, ..
+    } = run(-67, site, "").unwrap();
+    assert_eq!(config.hadoop.ip_proxy_users, ["router", "rbf"]);
+    let count = |part: &str| {
+        warnings
+            .iter()
+            .filter(|it| it.message.contains(part))
+            .count()
+    };
+    assert_eq!((count("Routers"), count("hunter2")), (1, 0));
+}
+
+#[test]
 fn directory_users_and_gateways_are_kept() {
     let site = "fs.defaultFS=hdfs://192.0.2.1
         hadoop.security.authentication=kerberos

@@ -153,6 +153,7 @@ impl Workload {
                 real_user: None,
                 login: Login::Kerberos,
                 is_redirected: false,
+                router: None,
             })),
             front_end: connect(None),
             rng: world.rng(Stream::Workload, 0),
