@@ -108,6 +108,7 @@ impl Protocol {
 fn fingerprint(class: &str, method: &str, controller: &str) -> u32 {
     let capitalized = method[..1].to_ascii_uppercase() + &method[1..];
     let (request, response) = match method {
+        "versionRequest" => ("Version", "Version"),
         "getFsStats" => ("GetFsStatus", "GetFsStats"),
         "getHAServiceState" => ("HAServiceState", "HAServiceState"),
         _ => (&*capitalized, &*capitalized),

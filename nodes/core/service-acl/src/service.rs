@@ -14,7 +14,7 @@ pub enum Service {
     GetUserMappings,
     /// `haadmin`.
     Ha,
-    /// `getBlocks`, with which the balancer lists the blocks of a DataNode.
+    /// The balancer's `getBlocks`, and the `versionRequest` of Hadoop's Router.
     Namenode,
     /// `dfsadmin -reconfig`.
     Reconfiguration,

@@ -180,6 +180,18 @@ protocols! {
         "restoreFailedStorage",
     ]
 
+    "org.apache.hadoop.hdfs.server.protocol.NamenodeProtocol"
+    as "org.apache.hadoop.hdfs.protocolPB.NamenodeProtocolPB" {
+        "org.apache.hadoop.hdfs.protocol.proto.HdfsServerProtos" {
+            "versionRequest" => call.version_request().await,
+        }
+    }
+    unsupported [
+        "endCheckpoint", "errorReport", "getBlockKeys", "getBlocks", "getEditLogManifest",
+        "getMostRecentCheckpointTxId", "getNextSPSPath", "getTransactionId", "isRollingUpgrade",
+        "isUpgradeFinalized", "registerSubordinateNamenode", "rollEditLog", "startCheckpoint",
+    ]
+
     "org.apache.hadoop.ha.HAServiceProtocol"
     as "org.apache.hadoop.ha.protocolPB.HAServiceProtocolPB" {
         "org.apache.hadoop.ha.proto.HAServiceProtocolProtos" {

@@ -1,4 +1,5 @@
-//! Calls made by `hdfs haadmin` and `hdfs groups`, which use separate protocols on the same port.
+//! Calls made by `hdfs haadmin`, `hdfs groups` and the monitor in Hadoop's Router, which use
+//! separate protocols on the same port.
 
 use crate::answer::{CallResult, Failure, parts, response};
 use crate::cluster::ha_state;
@@ -6,7 +7,7 @@ use crate::rpc_call::RpcCall;
 use hadal_env::Sockets;
 use hadal_hadoop::client::{
     EmptyProto, GetGroupsForUserResponseProto, GetServiceStatusResponseProto, TextProto,
-    TransitionRequestProto,
+    TransitionRequestProto, VersionResponseProto,
 };
 use hadal_hadoop::exception;
 use hadal_proto::admin;
@@ -35,6 +36,13 @@ impl<E: Sockets> RpcCall<'_, E> {
             ready_to_become_active: Some(obstacle.is_empty()),
             not_ready_reason: Some(obstacle).filter(|it| !it.is_empty()),
         })
+    }
+
+    pub(crate) async fn version_request(&self) -> CallResult {
+        // As in HDFS, any user may ask.
+        let status = self.front_end.namenode.admin(admin::Request::GetStatus);
+        let status = parts!(status.await?, admin::Response::Status { status } => status);
+        response(&VersionResponseProto::new(&status))
     }
 
     pub(crate) async fn monitor_health(&self) -> CallResult {

@@ -33,6 +33,8 @@ const TRUE_BY_CONSTRUCTION: &[&str] = &[
     "NonHeapMemoryUsage.used",
     // The namespace is limited by memory, not by a count.
     "MaxObjects",
+    // Blocks move to their storage policy without a request, so no path is ever queued.
+    "PendingSPSPaths",
     // The status is null, or describes an upgrade that has not been finalized.
     "RollingUpgradeStatus",
     "RollingUpgradeStatus.finalizeTime",

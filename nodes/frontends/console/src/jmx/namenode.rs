@@ -130,6 +130,8 @@ fn namesystem(snapshot: &Snapshot, stats: &NamenodeStats, host: &str) -> Value {
         "CapacityUsedNonDFS": non_dfs_used(snapshot),
         "NumFilesUnderConstruction": stats.open_files,
         "TotalFiles": stats.inodes,
+        // Hadoop's Router requires this. No path ever waits, because blocks move without a request.
+        "PendingSPSPaths": 0,
         "SnapshottableDirectories": stats.inventory.map(|it| it.snapshottable_directories),
         "Snapshots": stats.inventory.map(|it| it.snapshots),
     });

@@ -522,6 +522,23 @@ fn alerts_and_dashboard_use_metrics_that_exist() {
     }
 }
 
+/// Hadoop's Router discards a bean that lacks one of these.
+#[tokio::test]
+async fn beans_have_the_attributes_that_a_router_requires() {
+    let reply = fetch_json("/jmx?qry=Hadoop:service=NameNode,name=FSNamesystem*").await;
+    let required = [
+        "CapacityRemaining CapacityTotal FilesTotal BlocksTotal MissingBlocks PendingSPSPaths \
+         PendingReplicationBlocks UnderReplicatedBlocks PendingDeletionBlocks",
+        "NumLiveDataNodes NumDeadDataNodes NumStaleDataNodes NumDecommissioningDataNodes \
+         NumDecomLiveDataNodes NumDecomDeadDataNodes",
+    ];
+    for (index, names) in required.into_iter().enumerate() {
+        for name in names.split(' ') {
+            assert!(reply["beans"][index][name].is_u64(), "{name}");
+        }
+    }
+}
+
 #[tokio::test]
 async fn beans_use_hadoop_names() {
     let query = "/jmx?qry=Hadoop:service=NameNode,name=FSNamesystemState";
