@@ -11,7 +11,7 @@ use axum::http::request::Parts;
 use axum::response::Response;
 use axum::routing::any;
 use hadal_client_core::ClientError;
-use hadal_http::exception::{ILLEGAL_ARGUMENT, RemoteException};
+use hadal_http::exception::{ILLEGAL_ARGUMENT, RemoteException, UNSUPPORTED};
 use hadal_http::parameters::{NAMESERVICE, PREFIX, Parameters, select_nameservice};
 use hadal_http::upload::{Upload, finish, split_request};
 use std::sync::Arc;
@@ -56,7 +56,17 @@ async fn reply(nameservice: &Nameservice, parts: &Parts, upload: &mut Option<Upl
     let admitted = nameservice.admit(parts)?;
     let parameters = &admitted.parameters;
     // HDFS requires the parameter even if the DataNode serves only one nameservice.
-    parameters.required(NAMESERVICE)?;
+    let named = parameters.required(NAMESERVICE)?;
+    // Hadoop's Router sends its own address, and a path that only its mount table can resolve. In
+    // this namespace, the same path can be another file.
+    if named.contains(':') && !named.eq_ignore_ascii_case(&nameservice.authority) {
+        let message = format!(
+            "{NAMESERVICE} is `{named}' instead of `{}'. Redirects from Hadoop's Router are not \
+             supported by Hadal; send the request to a NameNode",
+            nameservice.authority
+        );
+        return Err(RemoteException::new(UNSUPPORTED, message));
+    }
     let dfs = nameservice.client(&admitted.user);
     match admitted.operation {
         Operation::Open => transfer::open(&dfs, &admitted).await,

@@ -108,6 +108,9 @@ fn removed_user_is_refused_everywhere(cluster: &TestCluster, policy: &PolicyFile
     };
     list().ok();
     drop(pages().map(Result::unwrap));
+    let from_router = "/webhdfs/v1/file?op=OPEN&namenoderpcaddress=router:8888&user.name=ann";
+    let refusal = get(cluster, "dn1", from_router).unwrap_err();
+    assert!(refusal.contains("Hadoop's Router"), "{refusal}");
     let [mut namenode, mut datanode] = connect(cluster, "ann");
     namenode.mkdirs("/before").unwrap();
     datanode.call_in(DATANODE, "getDatanodeInfo").unwrap();
