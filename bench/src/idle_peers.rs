@@ -162,6 +162,7 @@ fn header(info: &DatanodeInfo, peer: u32, shard: u16, port: u16) -> Result<Write
         },
         stage: WriteStage::Copy,
         storage: StorageUuid::default(),
+        storage_type: StorageType::default(),
         targets: vec![ReplicaTarget {
             datanode: DatanodeUuid(peer.into()),
             storage: StorageUuid::default(),

@@ -1,6 +1,7 @@
 //! Tests the front ends for Hadoop's protocols, using real daemons in a simulated world.
 
 mod careless_calls;
+mod fields;
 mod hedged_calls;
 mod routers;
 mod rpc;

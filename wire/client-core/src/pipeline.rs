@@ -359,6 +359,7 @@ impl<R: Runtime> Pipeline<R> {
             block,
             stage,
             storage: first.storage,
+            storage_type: first.storage_type,
             targets: self.state.nodes()[1..].to_vec(),
             bytes_per_checksum: self.file.bytes_per_checksum,
             writer_crc: None,

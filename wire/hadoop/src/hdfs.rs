@@ -9,7 +9,7 @@ mod listing;
 pub use block_token::{CarriesBlocks, block_token_credential};
 pub use conversions::{
     BYTES_PER_CHECKSUM, HOT_POLICY_ID, bytes_per_checksum, erasure_coding_label, host_of,
-    parse_storage,
+    parse_storage, requested_storage_type,
 };
 pub use erasure::{
     EcPolicyProto, EcPolicyStateProto, EcSchemaProto, coder_name, striping_required,

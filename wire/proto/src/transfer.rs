@@ -5,6 +5,7 @@ use crate::datanode::{Impairment, StorageReport};
 use crate::erasure::LocatedGroup;
 use crate::frame::STREAM_HEADER_CAP;
 use crate::protocol::{Protocol, ProtocolId};
+use crate::storage::StorageType;
 use crate::{wire_enum, wire_struct};
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -70,6 +71,8 @@ wire_struct! {
         pub stage: WriteStage,
         /// A storage on the receiving DataNode, which uses any of its volumes of the same type.
         pub storage: StorageUuid,
+        /// The type to use if the DataNode does not know `storage`. Some Hadoop clients name none.
+        @since(8, StorageType::Disk) pub storage_type: StorageType,
         /// The downstream nodes, in pipeline order.
         pub targets: Vec<ReplicaTarget>,
         /// Data bytes per checksum.

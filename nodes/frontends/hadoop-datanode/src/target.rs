@@ -6,7 +6,7 @@ use crate::status::Failure;
 use futures_util::future::try_join_all;
 use hadal_datanode::{Access, LocalShard};
 use hadal_env::{Sockets, within};
-use hadal_hadoop::hdfs::{DatanodeInfoProto, parse_storage};
+use hadal_hadoop::hdfs::{DatanodeInfoProto, parse_storage, requested_storage_type};
 use hadal_hadoop::transfer::BaseHeaderProto;
 use hadal_proto::client::ReplicaTarget;
 use hadal_proto::{Fault, FaultClass};
@@ -29,6 +29,7 @@ pub(crate) async fn targets_of<E: Sockets>(
     base: &BaseHeaderProto,
     nodes: &[DatanodeInfoProto],
     storages: &[String],
+    types: &[i32],
 ) -> Result<Vec<ReplicaTarget>, Failure> {
     if nodes.is_empty() {
         return Ok(Vec::new());
@@ -51,6 +52,10 @@ pub(crate) async fn targets_of<E: Sockets>(
             .get(index)
             .and_then(|storage| parse_storage(storage));
         let target = node.target(storage.unwrap_or_default());
+        let target = target.map(|target| ReplicaTarget {
+            storage_type: requested_storage_type(types.get(index).copied()),
+            ..target
+        });
         let address = target.as_ref().and_then(|target| target.address_for(block));
         target.zip(address).ok_or_else(|| {
             let message = format!("{} is not a Hadal DataNode", link(node));

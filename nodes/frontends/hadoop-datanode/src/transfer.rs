@@ -32,6 +32,7 @@ async fn copy<E: Sockets>(
         base,
         &request.targets,
         &request.target_storage_ids,
+        &request.target_storage_types,
     )
     .await?;
     let request = Request::TransferReplica {

@@ -10,7 +10,7 @@ use crate::target::{forget, link, targets_of};
 use bytes::{Bytes, BytesMut};
 use hadal_datanode::{AckSink, Arrival, FrameSource, PipelineError};
 use hadal_env::{Sockets, TcpStream, pause, when_woken, within};
-use hadal_hadoop::hdfs::parse_storage;
+use hadal_hadoop::hdfs::{parse_storage, requested_storage_type};
 use hadal_hadoop::transfer::{
     BlockConstructionStage, BlockOpResponseProto, DataChecksum, HEARTBEAT, OpWriteBlockProto,
     PipelineAckProto, Status, TransferError, UNKNOWN_SEQNO,
@@ -456,8 +456,8 @@ async fn translate<E: Sockets>(
         }
     };
     let is_new = stage == WriteStage::Create;
-    let storages = &request.target_storage_ids;
-    let targets = targets_of(front_end, base, &request.targets, storages).await?;
+    let (storages, types) = (&request.target_storage_ids, &request.target_storage_types);
+    let targets = targets_of(front_end, base, &request.targets, storages, types).await?;
     let mut header = WriteBlock {
         pool: base.block.pool(),
         block: if is_new {
@@ -471,6 +471,7 @@ async fn translate<E: Sockets>(
         },
         stage,
         storage: parse_storage(request.storage_id()).unwrap_or_default(),
+        storage_type: requested_storage_type(request.storage_type),
         targets,
         bytes_per_checksum: stored_chunk(checksum),
         writer_crc: Some(checksum.writer_crc()),

@@ -378,6 +378,7 @@ impl Writer<'_> {
             let operation = Operation::TransferBlock(Box::new(OpTransferBlockProto {
                 header: header_of(&added),
                 targets: vec![added.locs[new].clone()],
+                target_storage_types: vec![added.storage_types[new]],
                 target_storage_ids: vec![added.storage_ids[new].clone()],
             }));
             let source = &block.locs[tried % block.locs.len()];

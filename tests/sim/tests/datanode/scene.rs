@@ -334,6 +334,7 @@ impl Scene {
                 block,
                 stage,
                 storage: first.storage,
+                storage_type: first.storage_type,
                 targets,
                 bytes_per_checksum: CHUNK as u32,
                 writer_crc,

@@ -498,7 +498,7 @@ fn transfer(block: &LocatedBlockProto, to: &DatanodeInfoProto) -> Operation {
     let request = OpTransferBlockProto {
         header: header_of(block),
         targets: vec![to.clone()],
-        target_storage_ids: Vec::new(),
+        ..OpTransferBlockProto::default()
     };
     Operation::TransferBlock(Box::new(request))
 }

@@ -324,6 +324,17 @@ impl From<StorageType> for StorageTypeProto {
     }
 }
 
+/// Converts the storage type that a writer passes on from the NameNode to a DataNode. The
+/// protocol's default is DISK, which also stands in for the types that no Hadal volume can have.
+#[must_use]
+pub fn requested_storage_type(number: Option<i32>) -> StorageType {
+    let is_requested = |it: &StorageType| number == Some(StorageTypeProto::from(*it) as i32);
+    StorageType::ALL
+        .into_iter()
+        .find(is_requested)
+        .unwrap_or(StorageType::Disk)
+}
+
 impl From<StoragePolicy> for BlockStoragePolicyProto {
     fn from(policy: StoragePolicy) -> Self {
         let types = |types: &[StorageType]| StorageTypesProto {

@@ -2,8 +2,8 @@
 //! Hadal does not need are omitted, and protobuf skips them when decoding.
 
 use crate::hdfs::{
-    ChecksumTypeProto, DatanodeInfoProto, EcPolicyProto, ExtendedBlockProto, TokenProto,
-    striping_required,
+    ChecksumTypeProto, DatanodeInfoProto, EcPolicyProto, ExtendedBlockProto, StorageTypeProto,
+    TokenProto, striping_required,
 };
 use hadal_proto::client::BlockToken;
 use hadal_proto::{Fault, FaultClass};
@@ -88,7 +88,11 @@ protobuf! {
         required uint64 latest_generation_stamp = 8;
         /// The algorithm and chunk size of the checksums that accompany the data.
         required ChecksumProto requested_checksum = 9;
-        /// The storage to use on this DataNode.
+        /// The storage type to use on this DataNode.
+        optional enum<StorageTypeProto> storage_type = 11;
+        /// Storage types, in the same order as `targets`.
+        repeated enum<StorageTypeProto> target_storage_types = 12 [packed = false];
+        /// The storage to use on this DataNode. Hadoop 2 and HBase's log writer send only types.
         optional string storage_id = 16;
         /// Storage IDs, in the same order as `targets`.
         repeated string target_storage_ids = 17;
@@ -101,6 +105,8 @@ protobuf! {
         required ClientOperationHeaderProto header = 1;
         /// The nodes that receive the replica.
         repeated DatanodeInfoProto targets = 2;
+        /// Storage types, in the same order as `targets`.
+        repeated enum<StorageTypeProto> target_storage_types = 3 [packed = false];
         /// Storage IDs, in the same order as `targets`.
         repeated string target_storage_ids = 4;
     }

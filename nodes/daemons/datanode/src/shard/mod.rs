@@ -410,9 +410,18 @@ impl<E: Env> Shard<E> {
             .unwrap_or_default()
     }
 
-    /// Chooses a storage with room for `bytes` and the same type as `requested`.
-    pub(crate) fn storage_like(&self, requested: StorageUuid, bytes: u64) -> Option<StorageUuid> {
-        let (store, wanted) = (self.store().ok()?, self.type_of(requested));
+    /// Chooses a storage with room for `bytes` and the same type as `requested`, or of
+    /// `default_type` if `requested` is unknown.
+    pub(crate) fn storage_like(
+        &self,
+        requested: StorageUuid,
+        default_type: StorageType,
+        bytes: u64,
+    ) -> Option<StorageUuid> {
+        let store = self.store().ok()?;
+        let wanted = self
+            .volume(requested)
+            .map_or(default_type, |it| *it.device.storage_type());
         let latency = |storage| {
             self.common
                 .syncs()

@@ -19,8 +19,7 @@ use hadal_proto::transfer::{TransferProtocol, WriteBlock, WriteStage};
 use hadal_proto::{Fault, FaultClass, Protocol};
 use hadal_quic::{AckReceiver, AppendSender, open_append};
 use hadal_types::{
-    Block, BlockId, ClientId, DatanodeUuid, GenerationStamp, ReplicaState, Role, StorageUuid,
-    WriterCrc,
+    Block, BlockId, ClientId, DatanodeUuid, GenerationStamp, ReplicaState, Role, WriterCrc,
 };
 use std::pin::pin;
 use std::rc::Rc;
@@ -238,7 +237,7 @@ async fn send<E: Env>(
 pub(crate) fn copy_header<E: Env>(
     shard: &Shard<E>,
     block: Block,
-    storage: StorageUuid,
+    target: &ReplicaTarget,
     bytes_per_checksum: u32,
     writer_crc: Option<WriterCrc>,
 ) -> Result<WriteBlock, Fault> {
@@ -246,7 +245,8 @@ pub(crate) fn copy_header<E: Env>(
         pool: shard.identity()?.pool,
         block: Block { length: 0, ..block },
         stage: WriteStage::Copy,
-        storage,
+        storage: target.storage,
+        storage_type: target.storage_type,
         targets: Vec::new(),
         bytes_per_checksum,
         writer_crc,
@@ -276,7 +276,7 @@ async fn open_targets<E: Env>(
     let header = WriteBlock {
         stage,
         targets: others.to_vec(),
-        ..copy_header(shard, block, first.storage, chunk, writer_crc).map_err(CopyFailure::Local)?
+        ..copy_header(shard, block, first, chunk, writer_crc).map_err(CopyFailure::Local)?
     };
     let expect = Expect::node(Role::Datanode, first.name.clone());
     let dial = async {

@@ -74,6 +74,7 @@ pub(crate) async fn open_downstream<E: Env>(
     })?;
     let forwarded = WriteBlock {
         storage: next.storage,
+        storage_type: next.storage_type,
         targets: rest.to_vec(),
         ..header.clone()
     };

@@ -59,7 +59,7 @@ async fn open_writer<E: Env>(
         writer_crc: header.writer_crc,
         expected_length: header.expected_length,
         // If that type has no room left, any volume will do. The NameNode moves the replica later.
-        storage: shard.storage_like(header.storage, header.expected_length),
+        storage: shard.storage_like(header.storage, header.storage_type, header.expected_length),
     };
     let Block {
         id,

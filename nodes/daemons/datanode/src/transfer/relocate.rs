@@ -48,13 +48,14 @@ async fn move_replica<E: Env>(
     let from = info
         .ok_or_else(|| fault_of(&StoreError::NotFound { id }))?
         .storage;
-    if shard.type_of(from) == shard.type_of(target) {
+    let target_type = shard.type_of(target);
+    if shard.type_of(from) == target_type {
         // The command was repeated, for example after a failover.
         shard.report_change(from, block, ChangeKind::Received).await;
         return Ok(());
     }
     let wanted = block.length;
-    let to = shard.storage_like(target, wanted);
+    let to = shard.storage_like(target, target_type, wanted);
     let to = to.ok_or_else(|| fault_of(&StoreError::OutOfSpace { wanted }))?;
     let (source_hang, target_hang) = (pin!(shard.writes_hang(from)), pin!(shard.writes_hang(to)));
     match select(

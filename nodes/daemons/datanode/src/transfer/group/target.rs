@@ -38,7 +38,7 @@ impl<'a, E: Env> Target<'a, E> {
         model: Fingerprint,
     ) -> Result<Self, Fault> {
         let (target, chunk) = (&member.target, model.bytes_per_checksum);
-        let mut header = copy_header(shard, block, target.storage, chunk, model.writer_crc)?;
+        let mut header = copy_header(shard, block, target, chunk, model.writer_crc)?;
         let is_own = target.datanode == shard.identity()?.datanode
             && shard.check_block(&header.pool, block.id).is_ok();
         if !is_own {

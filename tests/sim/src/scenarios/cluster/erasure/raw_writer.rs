@@ -153,6 +153,7 @@ impl Owner {
                 },
                 stage: WriteStage::Create,
                 storage: target.storage,
+                storage_type: target.storage_type,
                 targets: Vec::new(),
                 bytes_per_checksum: BYTES_PER_CHECKSUM as u32,
                 writer_crc: None,
