@@ -106,6 +106,18 @@ fn foreign_error(kind: &str, text: &str) -> Failure {
     Failure::new(exception::ILLEGAL_ARGUMENT, message)
 }
 
+/// Rejects a pipeline that lacks storage IDs, as HDFS does. Pairing the lists would drop nodes.
+fn check_storage_ids(ids: &[String], nodes: usize) -> Result<(), Failure> {
+    if ids.len() == nodes {
+        return Ok(());
+    }
+    let message = format!(
+        "the pipeline has {nodes} DataNodes but {} storage IDs; send one for each",
+        ids.len()
+    );
+    Err(Failure::new(exception::HADOOP_ILLEGAL_ARGUMENT, message))
+}
+
 /// Builds a located block with no DataNodes, for responses where only the block itself matters.
 fn unlocated(pool: &str, block: &Block) -> LocatedBlockProto {
     LocatedBlockProto {
@@ -375,6 +387,7 @@ impl<E: Sockets> RpcCall<'_, E> {
 
     pub(crate) async fn update_pipeline(&self) -> CallResult {
         let args: UpdatePipelineRequestProto = self.request()?;
+        check_storage_ids(&args.storage_ids, args.new_nodes.len())?;
         let targets = args.new_nodes.iter().zip(&args.storage_ids);
         let targets = targets.map(|(node, storage)| {
             let target = parse_storage(storage).and_then(|storage| node.target(storage));
@@ -405,6 +418,7 @@ impl<E: Sockets> RpcCall<'_, E> {
 
     pub(crate) async fn get_additional_datanode(&self) -> CallResult {
         let args: GetAdditionalDatanodeRequestProto = self.request()?;
+        check_storage_ids(&args.existing_storage_uuids, args.existings.len())?;
         let existing = args.existings.iter().zip(&args.existing_storage_uuids);
         let existing = existing.map(|(node, storage)| {
             let target = parse_storage(storage).and_then(|storage| node.target(storage));

@@ -1,8 +1,11 @@
 //! Tests for request fields that only some clients send, or that some leave out.
 
-use super::{cluster, run_on};
-use hadal_hadoop::client::EmptyProto;
+use super::{cluster, exception_class, run, run_on};
+use hadal_hadoop::client::{
+    EmptyProto, GetAdditionalDatanodeRequestProto, UpdatePipelineRequestProto,
+};
 use hadal_hadoop::client_datanode::{GetVolumeReportResponseProto, PROTOCOL};
+use hadal_hadoop::exception;
 use hadal_hadoop::hdfs::StorageTypeProto::{Archive, Disk, Ssd};
 use hadal_hadoop::transfer::{
     OpTransferBlockProto, OpWriteBlockProto, Operation, PacketHeaderProto, PipelineAckProto,
@@ -60,6 +63,27 @@ fn storage_types_without_ids_reach_every_node_of_a_pipeline() {
             // The file that the setup wrote is on DISK.
             used.retain(|it| *it != i32::from(Disk));
             assert_eq!(used, [expected]);
+        }
+    });
+}
+
+#[test]
+fn namenode_rejects_a_pipeline_without_storage_ids() {
+    run(0, async |scene| {
+        let mut java = scene.java("ann");
+        let update = UpdatePipelineRequestProto {
+            new_nodes: vec![Default::default()],
+            ..Default::default()
+        };
+        let extend = GetAdditionalDatanodeRequestProto {
+            existings: vec![Default::default()],
+            ..Default::default()
+        };
+        for outcome in [
+            java.call::<EmptyProto>("updatePipeline", &update).await,
+            java.call("getAdditionalDatanode", &extend).await,
+        ] {
+            assert_eq!(exception_class(outcome), exception::HADOOP_ILLEGAL_ARGUMENT);
         }
     });
 }
