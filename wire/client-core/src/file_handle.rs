@@ -62,6 +62,7 @@ impl FileHandle {
                 exclude: exclude.clone(),
                 favored: Vec::new(),
                 writer_host: dfs.shared.namenodes.host(),
+                avoids_writer: false,
             };
             match dfs.call(request).await {
                 Ok(Response::LocatedBlock {

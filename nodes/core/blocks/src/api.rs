@@ -31,6 +31,9 @@ pub struct PlacementRequest<'a> {
     pub block_size: u64,
     /// The writer's host, if known. A DataNode on that host is chosen first.
     pub writer_host: Option<IpAddr>,
+    /// A host whose DataNodes join a new pipeline only if they are favored, or if it would
+    /// otherwise lack a node, a rack or an availability zone.
+    pub avoided_host: Option<IpAddr>,
     /// DataNodes that already have the block. They count when replicas are spread across racks, and
     /// they are never chosen again.
     pub existing: &'a [DatanodeUuid],

@@ -122,7 +122,21 @@ impl Placement {
         let mut storages = self.favored(nodes, request, &mut demand, &mut taken, &excluded);
         let favored = storages.len();
         let count = request.count - favored;
-        storages.extend(self.place(nodes, count, demand, writer, &taken, &excluded));
+        let avoided = nodes.on_host(request.avoided_host);
+        if !avoided.is_empty() {
+            let mut stricter = excluded.clone();
+            stricter.add(avoided.iter().copied());
+            storages.extend(self.place(nodes, count, demand, writer, &taken, &stricter));
+            let goal = nodes.live_goal(request.count);
+            let spread = nodes.attained(goal, storages.iter().copied());
+            // A hint is not worth any redundancy.
+            if storages.len() < request.count || spread != goal {
+                storages.truncate(favored);
+            }
+        }
+        if storages.len() == favored {
+            storages.extend(self.place(nodes, count, demand, writer, &taken, &excluded));
+        }
         // Hadoop's client cannot follow the only node of a pipeline to a new address.
         let safe_count = request.count.min(2);
         let enough = if Planted::FillWithSilentNodes.is_on() {

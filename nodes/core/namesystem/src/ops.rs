@@ -269,11 +269,13 @@ fn dispatch(
             exclude,
             favored,
             writer_host,
+            avoids_writer,
         } => {
             let preferences = write::Preferences {
                 exclude: &exclude,
                 favored: &favored,
                 writer_host,
+                avoids_writer,
             };
             write::add_block(tx, context, &path, inode, previous, preferences)
                 .map_err(|fault| fault_for_writer(tx.reader(), context, &path, inode, fault))

@@ -6,11 +6,12 @@ use crate::options::Options;
 use crate::rpc_call::RpcCall;
 use hadal_env::{Address, Lookup, Sockets, until};
 use hadal_hadoop::client::{
-    AbandonBlockRequestProto, AddBlockRequestProto, AppendRequestProto, AppendResponseProto,
-    CompleteRequestProto, CreateFlag, CreateRequestProto, EmptyProto, FileResponseProto, FlagProto,
-    FsyncRequestProto, GetAdditionalDatanodeRequestProto, LocatedBlockResponseProto,
-    RecoverLeaseRequestProto, RenewLeaseRequestProto, ReportBadBlocksRequestProto,
-    TruncateRequestProto, UpdateBlockForPipelineRequestProto, UpdatePipelineRequestProto,
+    AbandonBlockRequestProto, AddBlockFlag, AddBlockRequestProto, AppendRequestProto,
+    AppendResponseProto, CompleteRequestProto, CreateFlag, CreateRequestProto, EmptyProto,
+    FileResponseProto, FlagProto, FsyncRequestProto, GetAdditionalDatanodeRequestProto,
+    LocatedBlockResponseProto, RecoverLeaseRequestProto, RenewLeaseRequestProto,
+    ReportBadBlocksRequestProto, TruncateRequestProto, UpdateBlockForPipelineRequestProto,
+    UpdatePipelineRequestProto,
 };
 use hadal_hadoop::exception;
 use hadal_hadoop::hdfs::{
@@ -161,9 +162,9 @@ impl<E: Sockets> RpcCall<'_, E> {
         Ok(self.with_security(LocatedBlockProto::new(&self.pool().await?, located)))
     }
 
-    /// Returns the writer's host, or `None` if the writer does not want a local replica.
-    fn writer_host(&self, no_local_write: bool) -> Option<IpAddr> {
-        (!no_local_write).then_some(self.client_host())
+    /// Returns the writer's host, or `None` if its location should not affect placement.
+    fn writer_host(&self, ignores_locality: bool) -> Option<IpAddr> {
+        (!ignores_locality).then_some(self.client_host())
     }
 
     pub(crate) async fn create(&self) -> CallResult {
@@ -248,13 +249,15 @@ impl<E: Sockets> RpcCall<'_, E> {
         let favored = favored_addresses(env, options, &requester, &args.favored_nodes).await;
         let previous = block(args.previous.as_ref());
         let inode = inode(args.file_id);
+        let has_flag = |flag: AddBlockFlag| args.flags.contains(&i32::from(flag));
         let add = || Request::AddBlock {
             path: args.src.clone(),
             inode,
             previous,
             exclude: uuids(&args.exclude_nodes),
             favored: favored.clone(),
-            writer_host: self.writer_host(!args.flags.is_empty()),
+            writer_host: self.writer_host(has_flag(AddBlockFlag::IgnoreClientLocality)),
+            avoids_writer: has_flag(AddBlockFlag::NoLocalWrite),
         };
         let client = &args.client_name;
         let deadline = env.now() + PLACEMENT_WINDOW;

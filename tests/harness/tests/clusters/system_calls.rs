@@ -227,6 +227,7 @@ fn check_hflush(volumes: usize, calls_max: f64) {
             exclude: Vec::new(),
             favored: Vec::new(),
             writer_host: None,
+            avoids_writer: false,
         };
         let block = match client.block_on(dfs.call(request)) {
             Ok(Response::LocatedBlock { block: Some(block) }) => {

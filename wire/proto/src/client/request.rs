@@ -255,8 +255,7 @@ calls! {
     /// Reopens a closed file for appending and acquires its lease.
     25 => Append {
         path: String,
-        /// Whether to start a new block even if the last one is not full (HDFS's
-        /// `CreateFlag.NEW_BLOCK`).
+        /// Whether to start a new block even if the last one is not full (HDFS's `NEW_BLOCK`).
         new_block: bool,
         /// See `AddBlock`.
         writer_host: Option<IpAddr>,
@@ -272,11 +271,12 @@ calls! {
         previous: Option<Block>,
         /// DataNodes to avoid because this client recently saw them fail.
         exclude: Vec<DatanodeUuid>,
-        /// Preferred DataNodes, which get the replicas if they can accept them. HBase uses this for
-        /// its regions.
+        /// Preferred DataNodes, which get the replicas if they can accept them. HBase sends these.
         favored: Vec<SocketAddr>,
         /// The writer's host, if known. A DataNode on that host gets the first replica.
         writer_host: Option<IpAddr>,
+        /// Whether to avoid that host instead (HDFS's `NO_LOCAL_WRITE`).
+        @since(8, false) avoids_writer: bool,
     }
     where kind = mutation("Cannot add block to ", Retry::NewBlock), paths = [path],
         audit = Audit::denials("addBlock"), cost = Small;

@@ -44,6 +44,28 @@ fn first_replica_is_local_and_next_two_share_a_remote_rack() {
 }
 
 #[test]
+fn avoided_host_is_used_only_for_redundancy() {
+    let layouts: [(&[&str], bool); 4] = [
+        (&["/a"; 4], false),
+        (&["/a", "/a", "/b", "/b"], false),
+        (&["/a"; 3], true),
+        (&["/b", "/a", "/b", "/b"], true),
+    ];
+    let request = PlacementRequest {
+        avoided_host: host(1),
+        ..request(3, None)
+    };
+    for (layout, is_needed) in layouts {
+        let mut w = World::active(config(), layout);
+        for _ in 0..20 {
+            let targets = w.m.choose_targets(&request).unwrap();
+            let is_used = targets.iter().any(|it| it.name == "dn1");
+            assert_eq!((targets.len(), is_used), (3, is_needed), "{layout:?}");
+        }
+    }
+}
+
+#[test]
 fn placement_properties_hold_for_every_topology() {
     let layouts: [&[&str]; 5] = [
         &["/a"; 6],

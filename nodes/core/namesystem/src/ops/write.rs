@@ -50,6 +50,7 @@ pub(super) struct Preferences<'a> {
     pub(super) exclude: &'a [DatanodeUuid],
     pub(super) favored: &'a [SocketAddr],
     pub(super) writer_host: Option<IpAddr>,
+    pub(super) avoids_writer: bool,
 }
 
 impl Preferences<'_> {
@@ -434,6 +435,7 @@ pub(super) fn respond_to_add_block_retry(
         exclude,
         favored,
         writer_host,
+        avoids_writer,
         ..
     } = request
     else {
@@ -452,6 +454,7 @@ pub(super) fn respond_to_add_block_retry(
         exclude,
         favored,
         writer_host: *writer_host,
+        avoids_writer: *avoids_writer,
     };
     let block = locate_last(tx, context, open, last, preferences)?;
     Ok(Response::LocatedBlock { block: Some(block) })

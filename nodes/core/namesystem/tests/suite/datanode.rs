@@ -234,6 +234,7 @@ pub(crate) fn add(path: &str, inode: InodeId, previous: Option<Block>) -> Reques
         exclude: Vec::new(),
         favored: Vec::new(),
         writer_host: None,
+        avoids_writer: false,
     }
 }
 

@@ -213,6 +213,7 @@ pub(crate) fn get_additional_datanode(
         count: usize::from(count),
         block_size: open.block_size,
         writer_host: None,
+        avoided_host: None,
         existing: &existing_ids,
         existing_types: &existing_types,
         policy: tx.tree().storage_policy(open.inode).unwrap_or_default(),

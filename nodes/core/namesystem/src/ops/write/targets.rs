@@ -63,10 +63,15 @@ pub(super) fn choose_targets(
     preferences: Preferences<'_>,
 ) -> Result<Targets, Fault> {
     let storage_policy = tx.tree().storage_policy(open.inode);
+    let (writer_host, avoided_host) = match preferences.avoids_writer {
+        true => (None, preferences.writer_host),
+        false => (preferences.writer_host, None),
+    };
     let request = PlacementRequest {
         count: usize::from(open.replication),
         block_size: open.block_size,
-        writer_host: preferences.writer_host,
+        writer_host,
+        avoided_host,
         existing: &[],
         exclude: preferences.exclude,
         favored: preferences.favored,

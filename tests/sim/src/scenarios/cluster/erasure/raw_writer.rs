@@ -116,6 +116,7 @@ impl Owner {
             exclude: Vec::new(),
             favored: Vec::new(),
             writer_host: None,
+            avoids_writer: false,
         };
         let located = match dfs.call(add_block).await? {
             Response::LocatedBlock { block: Some(block) } => block,
