@@ -4,6 +4,10 @@ use crate::codec::{DecodeError, Input, NotInVersion, Output, Wire, exists_in};
 use crate::wire_enum;
 use alloc::string::{String, ToString};
 use core::fmt;
+use hadal_types::HaState;
+
+/// The start of the message with which an HDFS standby refuses a call.
+const NOT_ACTIVE: &str = "Operation category";
 
 wire_enum! {
     /// The class of a remote error. Each class corresponds to a familiar Hadoop exception
@@ -240,6 +244,32 @@ impl Fault {
     #[must_use]
     pub fn is_forgotten_call(&self) -> bool {
         self.class == FaultClass::BadRequest && self.hint == FORGOTTEN
+    }
+
+    /// Creates the refusal of a NameNode that is not active. It starts with HDFS's sentence, which
+    /// programs look for to find the active NameNode. They know only two inactive states.
+    #[must_use]
+    pub fn not_active(state: HaState, is_write: bool, detail: &str) -> Self {
+        let category = if is_write { "WRITE" } else { "READ" };
+        let state = match state {
+            HaState::Observer => state,
+            _ => HaState::Standby,
+        };
+        let message =
+            alloc::format!("{NOT_ACTIVE} {category} is not supported in state {state}. {detail}");
+        Self::new(FaultClass::Standby, message)
+    }
+
+    /// Gives any other `StandbyException` the first sentence of [`Self::not_active`].
+    #[must_use]
+    pub fn with_standby_wording(mut self, is_write: bool) -> Self {
+        if self.class == FaultClass::Standby
+            && self.exception.is_none()
+            && !self.message.starts_with(NOT_ACTIVE)
+        {
+            self.message = Self::not_active(HaState::Standby, is_write, &self.message).message;
+        }
+        self
     }
 
     /// Creates the fault for a bucket that does not exist, or whose directory is gone.

@@ -20,6 +20,7 @@ use hadal_hadoop::hdfs::{
     AdminStateProto, DatanodeInfoProto, DatanodeStorageProto, FsServerDefaultsProto,
     StorageReportProto, StorageTypeProto,
 };
+use hadal_proto::Fault;
 use hadal_proto::admin::{self, DatanodeState, DatanodeStatus};
 use hadal_proto::client::{FsStats, ReplicaTarget, Request, Response};
 use hadal_proto::datanode::StorageReport;
@@ -258,9 +259,12 @@ impl<E: Sockets> RpcCall<'_, E> {
 
     pub(crate) async fn set_safe_mode(&self) -> CallResult {
         let args: SetSafeModeRequestProto = self.request()?;
-        if args.checked.unwrap_or(false) && self.service_state().await? != HaState::Active {
-            let message = "this safe mode request requires the active NameNode, but this NameNode is not active";
-            return Err(Failure::new(exception::STANDBY, message));
+        if args.checked.unwrap_or(false) {
+            let state = self.service_state().await?;
+            if state != HaState::Active {
+                let is_write = args.action != i32::from(SafeModeAction::Get);
+                return Err(Fault::not_active(state, is_write, "Use the active NameNode").into());
+            }
         }
         let action = match SafeModeAction::try_from(args.action) {
             Ok(SafeModeAction::Get) => admin::SafeModeAction::Get,

@@ -139,6 +139,9 @@ impl<E: Sockets> FrontEnd<E> {
                     env.sleep_until(now.after_ms(fault.value.clamp(PAUSE_MS, PAUSE_MAX_MS)))
                         .await;
                 }
+                Err(fault) if fault.class == FaultClass::Standby => {
+                    return Err(fault.with_standby_wording(call.request.is_mutation()));
+                }
                 outcome => return outcome,
             }
         }

@@ -31,7 +31,7 @@ use hadal_http::url_token::DELEGATION;
 use hadal_http::{Credential, GRANT, ReverseDns, STATIC_USER};
 use hadal_proto::encryption::FileEncryption;
 use hadal_proto::topology::ClientRacks;
-use hadal_proto::{check_new_path, client};
+use hadal_proto::{Fault, check_new_path, client};
 use hadal_types::{HaState, InodeId};
 use prost::Message;
 use std::sync::Arc;
@@ -108,7 +108,7 @@ async fn handle(State(node): State<Arc<Namenode>>, request: Request) -> Response
 
 async fn fsck(State(node): State<Arc<Namenode>>, request: Parts) -> Reply {
     node.fsck
-        .reply(&node.nameservice, &request, node.check_active())
+        .reply(&node.nameservice, &request, node.check_active(&request))
         .await
 }
 
@@ -124,7 +124,7 @@ impl Namenode {
         let data = if admitted.parameters.flag(DATA, false)? {
             DataPath::Namenode
         } else {
-            self.check_active().await?;
+            self.check_active(parts).await?;
             self.data
         };
         let dfs = self.nameservice.client(&admitted.user);
@@ -222,17 +222,20 @@ impl Namenode {
     /// Fails if the local NameNode is not active. The client library could find the active NameNode
     /// on its own, but Hadoop clients expect this error and use it to remember which NameNode is
     /// active.
-    async fn check_active(&self) -> Result<(), RemoteException> {
-        let standby = |reason: String| {
-            let message = format!("Operation category READ is not supported in state {reason}");
-            Err(RemoteException::new(STANDBY, message))
+    async fn check_active(&self, request: &Parts) -> Result<(), RemoteException> {
+        let (state, detail) = match self.local_namenode.service_state().await {
+            Ok((HaState::Active, _)) => return Ok(()),
+            Ok((state, active)) if active.is_empty() => {
+                (state, "No active NameNode is known".into())
+            }
+            Ok((state, active)) => (state, format!("{active} is active")),
+            Err(error) => (
+                HaState::Initializing,
+                format!("The state is unknown: {error}"),
+            ),
         };
-        match self.local_namenode.service_state().await {
-            Ok((HaState::Active, _)) => Ok(()),
-            Ok((state, active)) if active.is_empty() => standby(state.to_string()),
-            Ok((state, active)) => standby(format!("{state}; {active} is active")),
-            Err(error) => standby(format!("unknown: {error}")),
-        }
+        let fault = Fault::not_active(state, !request.method.is_safe(), &detail);
+        Err(RemoteException::new(STANDBY, fault.message))
     }
 
     /// Returns the DataNode to redirect the client to. Prefers a node that holds the requested

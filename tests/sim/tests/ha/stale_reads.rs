@@ -21,7 +21,14 @@ fn finds(cluster: &Cluster, nn: usize, path: &str) -> Option<bool> {
         sent.await.unwrap();
         match connection.response::<FileResponseProto>().await {
             Ok(found) => Some(found.fs.is_some()),
-            Err(Error::Remote { class, .. }) if class == exception::STANDBY => None,
+            Err(Error::Remote { class, message }) if class == exception::STANDBY => {
+                // Programs look for these words, whatever the reason for the refusal.
+                let state =
+                    message.strip_prefix("Operation category READ is not supported in state ");
+                let state = state.and_then(|rest| rest.split('.').next());
+                assert!(matches!(state, Some("standby" | "observer")), "{message}");
+                None
+            }
             Err(error) => panic!("{error}"),
         }
     })

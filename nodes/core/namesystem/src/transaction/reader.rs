@@ -89,11 +89,11 @@ impl<'a> Reader<'a> {
     }
 
     pub(crate) fn require_active(self) -> Result<(), Fault> {
-        self.check_operation("WRITE")
+        self.check_operation(true)
     }
 
     pub(crate) fn require_active_to_read(self) -> Result<(), Fault> {
-        self.check_operation("READ")
+        self.check_operation(false)
     }
 
     pub(crate) fn require_active_for(self, call: &ClientCall) -> Result<(), Fault> {
@@ -115,26 +115,33 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// `category` is HDFS's name for the kind of operation, which applications match on.
-    fn check_operation(self, category: &str) -> Result<(), Fault> {
+    fn check_operation(self, is_write: bool) -> Result<(), Fault> {
         match self.role.ha {
-            HaState::Active if self.blocks.is_replaying_reports() && !Planted::ServeDuringPromotion.is_on() => Err(Fault::new(
-                FaultClass::Retry,
-                format!("{} is becoming active; try again", self.config.name),
-            )),
+            HaState::Active
+                if self.blocks.is_replaying_reports() && !Planted::ServeDuringPromotion.is_on() =>
+            {
+                Err(Fault::new(
+                    FaultClass::Retry,
+                    format!("{} is becoming active; try again", self.config.name),
+                ))
+            }
             HaState::Active => Ok(()),
             HaState::Initializing => Err(Fault::new(
                 FaultClass::Retry,
                 format!("{} is starting; try again", self.config.name),
             )
             .with_hint(self.role.active_hint.clone())),
-            HaState::Standby | HaState::Observer => Err(Fault::new(
-                FaultClass::Standby,
-                format!(
-                    "Operation category {category} is not supported in state {} of {}; use the active NameNode{}{}{}",
-                    self.role.ha,
+            HaState::Standby | HaState::Observer => Err(Fault::not_active(
+                self.role.ha,
+                is_write,
+                &format!(
+                    "This is {}; use the active NameNode{}{}{}",
                     self.config.name,
-                    if self.role.active_hint.is_empty() { "" } else { ", " },
+                    if self.role.active_hint.is_empty() {
+                        ""
+                    } else {
+                        ", "
+                    },
                     self.role.active_hint,
                     self.no_active_explanation()
                 ),
