@@ -31,6 +31,8 @@ pub const IO: &str = "java.io.IOException";
 pub const ACCESS_CONTROL: &str = "org.apache.hadoop.security.AccessControlException";
 /// An argument is invalid. A subclass of [`ILLEGAL_ARGUMENT`].
 pub const HADOOP_ILLEGAL_ARGUMENT: &str = "org.apache.hadoop.HadoopIllegalArgumentException";
+/// A cache directive does not exist.
+pub const INVALID_REQUEST: &str = "org.apache.hadoop.fs.InvalidRequestException";
 /// A path is malformed. A subclass of [`HADOOP_ILLEGAL_ARGUMENT`].
 pub const INVALID_PATH: &str = "org.apache.hadoop.fs.InvalidPathException";
 /// The NameNode is in safe mode, and a retry will not help.

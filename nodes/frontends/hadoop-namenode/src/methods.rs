@@ -92,7 +92,10 @@ protocols! {
             "setStoragePolicy" => call.set_storage_policy().await,
             "unsetStoragePolicy" => call.on_path(|path| Request::UnsetStoragePolicy { path }).await,
             "satisfyStoragePolicy" => call.on_path(|path| Request::SatisfyStoragePolicy { path }).await,
-            "listCacheDirectives" | "listCachePools" => default_state::empty_batch(),
+            "listCachePools" => default_state::empty_batch(),
+            "listCacheDirectives" => default_state::list_directives(call.request()?),
+            "modifyCacheDirective" => default_state::modify_directive(call.request()?),
+            "removeCacheDirective" => default_state::unknown_directive(call.request()?),
             "getDataEncryptionKey" => call.get_data_encryption_key().await,
 
             "allowSnapshot" => call.on_path(|path| Request::AllowSnapshot { path }).await,
@@ -175,8 +178,8 @@ protocols! {
     unsupported [
         "addCacheDirective", "addCachePool",
         "createSymlink",
-        "modifyCacheDirective", "modifyCachePool", "reencryptEncryptionZone",
-        "removeCacheDirective", "removeCachePool",
+        "modifyCachePool", "reencryptEncryptionZone",
+        "removeCachePool",
         "restoreFailedStorage",
     ]
 

@@ -2,7 +2,8 @@
 
 use super::{cluster, exception_class, run, run_on};
 use hadal_hadoop::client::{
-    EmptyProto, GetAdditionalDatanodeRequestProto, UpdatePipelineRequestProto,
+    CacheDirectiveInfoProto, EmptyProto, GetAdditionalDatanodeRequestProto,
+    ListCacheDirectivesRequestProto, ModifyCacheDirectiveRequestProto, UpdatePipelineRequestProto,
 };
 use hadal_hadoop::client_datanode::{GetVolumeReportResponseProto, PROTOCOL};
 use hadal_hadoop::exception;
@@ -85,5 +86,32 @@ fn namenode_rejects_a_pipeline_without_storage_ids() {
         ] {
             assert_eq!(exception_class(outcome), exception::HADOOP_ILLEGAL_ARGUMENT);
         }
+    });
+}
+
+#[test]
+fn unknown_cache_directive_gets_the_errors_of_hdfs() {
+    run(0, async |scene| {
+        let mut java = scene.java("impala");
+        let mut list = ListCacheDirectivesRequestProto::default();
+        java.call::<EmptyProto>("listCacheDirectives", &list)
+            .await
+            .unwrap();
+        let info = CacheDirectiveInfoProto { id: Some(7) };
+        list.filter = info;
+        let modify = ModifyCacheDirectiveRequestProto { info };
+        let outcomes = [
+            java.call::<EmptyProto>("listCacheDirectives", &list).await,
+            java.call("modifyCacheDirective", &modify).await,
+            java.call("removeCacheDirective", &info).await,
+        ];
+        assert_eq!(
+            outcomes.map(|it| it.unwrap_err().to_string()),
+            [
+                "org.apache.hadoop.fs.InvalidRequestException: Did not find requested id 7",
+                "org.apache.hadoop.fs.InvalidRequestException: No directive with ID 7 found.",
+                "org.apache.hadoop.fs.InvalidRequestException: No directive with ID 7 found.",
+            ]
+        );
     });
 }

@@ -1,4 +1,4 @@
-//! Messages for quotas and policies.
+//! Messages for policies and cache directives.
 
 use crate::hdfs::BlockStoragePolicyProto;
 use hadal_protobuf::protobuf;
@@ -16,6 +16,27 @@ protobuf! {
     pub message GetStoragePolicyResponseProto {
         /// The path's own policy, or the one that it inherits.
         required BlockStoragePolicyProto storage_policy = 1;
+    }
+
+    /// A cache directive, or a filter for them. Also the request for `removeCacheDirective`.
+    #[derive(Copy)]
+    pub message CacheDirectiveInfoProto {
+        /// The ID that HDFS assigned, starting at 1.
+        optional int64 id = 1;
+    }
+
+    /// The request for `listCacheDirectives`.
+    #[derive(Copy)]
+    pub message ListCacheDirectivesRequestProto {
+        /// The values that a directive must have to be listed.
+        required CacheDirectiveInfoProto filter = 2;
+    }
+
+    /// The request for `modifyCacheDirective`.
+    #[derive(Copy)]
+    pub message ModifyCacheDirectiveRequestProto {
+        /// The directive to change.
+        required CacheDirectiveInfoProto info = 1;
     }
 
     /// An empty response to `listCachePools`, `listCacheDirectives` or `listReencryptionStatus`.
