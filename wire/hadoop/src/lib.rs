@@ -13,7 +13,8 @@
 //!
 //! The message types are written by hand. They use the field numbers from Hadoop's `.proto` files
 //! but include only the fields that Hadal reads or writes; protobuf skips the rest. Fields that
-//! Hadoop marks as `required` are always sent, because its decoders need them.
+//! Hadoop marks as `required` are always sent, because its decoders need them. `FIELDS.md` lists
+//! the other fields, and what their absence means for clients.
 #![forbid(unsafe_code)]
 
 pub mod access;

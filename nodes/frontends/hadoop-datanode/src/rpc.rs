@@ -330,6 +330,7 @@ impl<'a, E: Sockets> Session<'a, E> {
                 })
             }
             "getBlockLocalPathInfo"
+            | "getHdfsBlockLocations"
             | "submitDiskBalancerPlan"
             | "cancelDiskBalancerPlan"
             | "queryDiskBalancerPlan"

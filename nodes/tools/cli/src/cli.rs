@@ -164,7 +164,7 @@ pub(crate) enum Command {
     Ec(EcArgs),
     /// Create and list encryption zones
     Crypto(CryptoArgs),
-    /// Manage centralized caching (not supported in this version)
+    /// Manage centralized caching (not supported)
     #[command(hide = true)]
     Cacheadmin(unsupported::AnyArguments),
 }
