@@ -138,6 +138,8 @@ faults! {
     TrustFirstAttempts,
     /// A call from Hadoop's Router is assumed to be new if it has no cached outcome.
     TrustRoutedCalls,
+    /// A Router's user may report a client's address from any host.
+    TrustAnyRouterHost,
     /// Replaying a file creation does not add a lease.
     ForgetLeasesOnReplay,
     /// Replay skips edits that set permissions, owners, times and replication.

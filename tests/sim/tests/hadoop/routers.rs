@@ -2,20 +2,37 @@
 //! caller context.
 
 use super::rpc::path;
-use super::{Scene, run_with};
+use super::{Scene, cluster, run_on};
+use hadal_admission::Reloadable;
 use hadal_env::Random;
 use hadal_hadoop::client::FlagProto;
 use hadal_hadoop::rpc::{CallerContextProto, RpcResponseHeaderProto, request};
 use hadal_hadoop_namenode::Options;
+use hadal_namesystem::{Allowed, ProxyUser};
 use prost::Message;
+use sim::ClusterBuilder;
 use sim::daemons::namenode_address;
 use sim::hadoop::{CLIENT_PROTOCOL, Connection};
+use std::sync::Arc;
 
-fn options() -> Options {
-    Options {
-        ip_proxy_users: vec!["ann".into(), "bob".into()],
+/// Lists `ann` and `bob` as the users of Routers.
+fn with_routers(datanodes: usize) -> ClusterBuilder {
+    const USERS: [&str; 2] = ["ann", "bob"];
+    let options = Options {
+        ip_proxy_users: USERS.map(String::from).into(),
         ..Options::default()
-    }
+    };
+    let cluster = cluster(options, Default::default()).datanodes(datanodes);
+    cluster.tune_namenode(|config| {
+        let rules = USERS.map(|name| ProxyUser {
+            name: name.into(),
+            hosts: Allowed::Any,
+            users: Allowed::Any,
+            groups: Allowed::Any,
+        });
+        let rules = Reloadable::new("rules", rules.to_vec(), move || Ok(rules.to_vec()));
+        config.proxy_users = Arc::new(rules);
+    })
 }
 
 /// Forwards the same client's call 7 from a new Router.
@@ -42,7 +59,7 @@ async fn delete(scene: &Scene, user: &str, src: &str) -> bool {
 
 #[test]
 fn retry_needs_a_listed_router_the_same_user_and_the_same_request() {
-    run_with(0, options(), async |scene| {
+    run_on(&with_routers(0), async |scene| {
         for directory in ["/a", "/b", "/c"] {
             scene.dfs.mkdirs(directory, 0o777, false).await.unwrap();
         }
@@ -59,7 +76,7 @@ fn retry_needs_a_listed_router_the_same_user_and_the_same_request() {
 
 #[test]
 fn response_that_needs_no_namespace_still_has_a_state_id() {
-    run_with(0, options(), async |scene| {
+    run_on(&with_routers(0), async |scene| {
         let mut connection = forward(&scene, "ann", "getStoragePolicies", "").await;
         let frame = connection.response_frame().await.unwrap();
         let header = RpcResponseHeaderProto::decode_length_delimited(frame).unwrap();

@@ -8,6 +8,7 @@ use alloc::vec::Vec;
 use hadal_namespace::access::caller::Caller;
 use hadal_proto::client::{Login, ProxiedClient, ProxiedUser};
 use hadal_proto::{Fault, FaultClass};
+use hadal_types::Planted;
 use ipnet::IpNet;
 
 /// An allowlist, or the wildcard `*` from the configuration.
@@ -63,6 +64,7 @@ impl NamesystemConfig {
                         "SIMPLE authentication is not enabled; set security.kerberos on every node";
                     return Err(Fault::new(FaultClass::AccessDenied, message));
                 }
+                (_, None) if client.router.is_some() => check_router(rules, client, caller)?,
                 // Impersonation was checked when the token was issued. The tasks that use the
                 // token do not run on the service's hosts.
                 (Login::Token { .. }, _) | (_, None) => {}
@@ -90,6 +92,24 @@ impl NamesystemConfig {
             superuser: false,
         }))
     }
+}
+
+/// Checks the host of a Router whose client has the Router's own user. Such a call impersonates no
+/// one, but without Kerberos anyone could send it to hide their address.
+#[cold]
+fn check_router(rules: &[ProxyUser], client: &ProxiedClient, caller: &Caller) -> Result<(), Fault> {
+    let (user, address) = (&caller.user, client.login_address());
+    let mut rules = rules.iter().filter(|rule| rule.name == *user);
+    if rules.any(|rule| rule.hosts.allows(|network| network.contains(&address)))
+        || Planted::TrustAnyRouterHost.is_on()
+    {
+        return Ok(());
+    }
+    let message = format!(
+        "{user} may not report a client's address from IP {address}; \
+         add the Router's host to the user's entry in hadoop.proxy_users"
+    );
+    Err(Fault::new(FaultClass::Forbidden, message))
 }
 
 /// Checks that `service` may impersonate `caller`. The rules and messages match Hadoop's

@@ -635,6 +635,45 @@ fn proxy_user_is_limited_to_the_configured_users_and_hosts() {
 }
 
 #[test]
+fn router_that_impersonates_no_one_is_still_limited_to_its_hosts() {
+    let rules = [ProxyUser {
+        name: "router".into(),
+        hosts: Allowed::Only(vec!["10.1.0.0/16".parse().unwrap()]),
+        users: Allowed::Only(Vec::new()),
+        groups: Allowed::Only(Vec::new()),
+    }];
+    let admits = |user: &str, router: [u8; 4]| {
+        let proxied = ProxiedUser {
+            name: user.into(),
+            may_be_superuser: true,
+            client: Some(ProxiedClient {
+                address: [10, 1, 0, 9].into(),
+                protocol: HadoopProtocol::Rpc,
+                real_user: None,
+                login: Login::Simple,
+                is_redirected: false,
+                router: Some(router.into()),
+            }),
+        };
+        let caller = Caller::user(user, &[]);
+        config()
+            .effective_caller(&rules, &caller, Some(&proxied))
+            .is_ok()
+    };
+    assert!(admits("router", [10, 1, 0, 1]));
+    assert!(!admits("router", [10, 2, 0, 1]), "an address was forged");
+    assert!(!admits("ann", [10, 1, 0, 1]));
+}
+
+#[cfg(planted_faults)]
+#[test]
+#[should_panic(expected = "an address was forged")]
+fn planted_trust_in_any_router_host_is_detected() {
+    let _planted = hadal_types::plant(&[hadal_types::Planted::TrustAnyRouterHost]);
+    router_that_impersonates_no_one_is_still_limited_to_its_hosts();
+}
+
+#[test]
 fn relayed_admin_request_is_audited_under_the_admin_command_name() {
     let request = Some(Box::new(admin::Request::RefreshNodes));
     let audit = Request::CheckSuperuser { request }.audit();

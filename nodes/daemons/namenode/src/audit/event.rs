@@ -35,6 +35,7 @@ pub(crate) struct AuditUser {
     text: String,
     line_at: usize,
     is_node: bool,
+    router: Option<IpAddr>,
     has_ticket: bool,
     protocol: &'static str,
 }
@@ -84,6 +85,10 @@ impl AuditUser {
             text,
             line_at: user.len(),
             is_node: origin == Origin::Node,
+            router: match origin {
+                Origin::Proxied(client) => client.router,
+                _ => None,
+            },
             has_ticket: matches!(origin, Origin::Proxied(it) if it.login == Login::Kerberos),
             protocol,
         }
@@ -105,6 +110,8 @@ pub(crate) struct AuditEvent {
     pub(crate) is_refused: bool,
     command: Audit,
     is_from_node: bool,
+    /// The Hadoop Router that reported the address in the line.
+    router: Option<IpAddr>,
     /// Whether the client logged in with Kerberos.
     has_ticket: bool,
     protocol: &'static str,
@@ -212,6 +219,7 @@ impl AuditEvent {
             allowed: true,
             command,
             is_from_node: audit_user.is_node,
+            router: audit_user.router,
             has_ticket: audit_user.has_ticket,
             is_refused: false,
             protocol: audit_user.protocol,
@@ -278,6 +286,18 @@ impl AuditEvent {
         put_symbols(&mut self.text, permission);
     }
 
+    #[cold]
+    fn replace_address(&mut self, address: IpAddr) {
+        // The text before the line is not escaped, so it could imitate a field.
+        let line = &self.text[self.line_at..];
+        let [start, end] = ["\tip=", "\tcmd="]
+            .map(|it| self.line_at + line.find(it).expect("every line has this field"));
+        let mut field = String::from("\tip=");
+        put_address(&mut field, address);
+        self.text.replace_range(start..end, &field);
+        self.ownership_at = self.ownership_at - (end - start) + field.len();
+    }
+
     /// Records the operation's outcome and returns whether it should be logged.
     pub(crate) fn end(&mut self, outcome: &Result<Reply, Fault>) -> bool {
         let mut allowed = self.command.allowed(outcome);
@@ -304,6 +324,13 @@ impl AuditEvent {
                 allowed = Some(false)
             }
             _ => {}
+        }
+        // A Router that was refused cannot vouch for its client's address.
+        if let Err(fault) = outcome
+            && (self.is_refused || fault.class == FaultClass::Forbidden)
+            && let Some(router) = self.router
+        {
+            self.replace_address(router);
         }
         self.allowed = allowed != Some(false);
         let policy = match self.allowed {
@@ -578,6 +605,27 @@ mod tests {
         let mut forbidden = event(Login::Kerberos, Request::Msync);
         assert!(forbidden.end(&Err(Fault::new(FaultClass::Forbidden, "no"))));
         assert!(forbidden.to_string().starts_with("allowed=false"));
+    }
+
+    #[test]
+    fn refused_router_is_logged_with_its_own_address() {
+        let client = ProxiedClient {
+            login: Login::Kerberos,
+            router: Some([10, 0, 0, 1].into()),
+            ..client("192.0.2.100", HadoopProtocol::Rpc, None)
+        };
+        let user = AuditUser::new("a\tip=", Origin::Proxied(&client));
+        for (class, address) in [
+            (FaultClass::Forbidden, "10.0.0.1"),
+            (FaultClass::AccessDenied, "192.0.2.100"),
+        ] {
+            let mut event = AuditEvent::new(&user, &Request::Msync);
+            assert!(event.end(&Err(Fault::new(class, "no"))));
+            let expected = format!(
+                "allowed=false\tugi=a\\tip= (auth:KERBEROS)\tip=/{address}\tcmd=msync\tsrc=null\tdst=null\tperm=null\tproto=rpc"
+            );
+            assert_eq!(event.to_string(), expected);
+        }
     }
 
     #[test]
