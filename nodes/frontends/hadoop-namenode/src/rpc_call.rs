@@ -258,11 +258,14 @@ impl<'a, E: Sockets> RpcCall<'a, E> {
         request: Request,
     ) -> impl Future<Output = Result<Response, Fault>> {
         // As in HDFS, a state ID lets an observer serve the read, but not a standby.
-        let state = self.call.header.state_id;
-        // A Router sends a negative one for clients that do not read from observers.
-        let state = state.filter(|it| *it >= 0 || !self.session.is_router);
+        // A Router, listed or not, sends a negative one for clients that are unaware of observers.
+        let state = self
+            .call
+            .header
+            .state_id
+            .and_then(|it| u64::try_from(it).ok());
         let seen = if !request.is_mutation() {
-            TxId(state.and_then(|state| state.try_into().ok()).unwrap_or(0))
+            TxId(state.unwrap_or(0))
         } else if self.routed_ids().is_some() {
             ClientCall::ROUTED_ATTEMPT
         } else if self.call.header.retry_count > Some(0) {

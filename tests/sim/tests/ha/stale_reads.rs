@@ -11,11 +11,15 @@ use std::time::Duration;
 
 /// Returns whether `path` exists according to a NameNode, or `None` if it redirects the client.
 fn finds(cluster: &Cluster, nn: usize, path: &str) -> Option<bool> {
+    finds_after(cluster, nn, path, 0)
+}
+
+fn finds_after(cluster: &Cluster, nn: usize, path: &str, state_id: i64) -> Option<bool> {
     let env = cluster.world.env_of(cluster.admin);
     let request = TextProto { value: path.into() };
     cluster.world.block_on(cluster.admin, async move {
         let mut connection = Connection::open(&env, namenode_address(nn)).await.unwrap();
-        connection.state_id = Some(0);
+        connection.state_id = Some(state_id);
         connection.greet("ann").await.unwrap();
         let sent = connection.send_call((1, 0), CLIENT_PROTOCOL, "getFileInfo", &request);
         sent.await.unwrap();
@@ -81,6 +85,14 @@ fn observer_serves_reads_without_one_journalnode_until_it_is_demoted() {
     }
     transition(&cluster, HaState::Standby);
     assert_eq!(finds(&cluster, 1, "/"), None);
+}
+
+/// Hadoop's Router tries the observers too if it cannot reach the active NameNode.
+#[test]
+fn observer_refuses_a_read_with_an_unset_state_id() {
+    let cluster = with_observer();
+    assert_eq!(finds_after(&cluster, 1, "/", i64::MIN), None);
+    assert_eq!(finds_after(&cluster, 0, "/", i64::MIN), Some(true));
 }
 
 #[test]
