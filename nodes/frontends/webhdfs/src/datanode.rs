@@ -59,7 +59,11 @@ async fn reply(nameservice: &Nameservice, parts: &Parts, upload: &mut Option<Upl
     let named = parameters.required(NAMESERVICE)?;
     // Hadoop's Router sends its own address, and a path that only its mount table can resolve. In
     // this namespace, the same path can be another file.
-    if named.contains(':') && !named.eq_ignore_ascii_case(&nameservice.authority) {
+    let is_named = |address: &String| named.eq_ignore_ascii_case(address);
+    if named.contains(':')
+        && !is_named(&nameservice.authority)
+        && !nameservice.namenodes.iter().any(is_named)
+    {
         let message = format!(
             "{NAMESERVICE} is `{named}' instead of `{}'. Redirects from Hadoop's Router are not \
              supported by Hadal; send the request to a NameNode",

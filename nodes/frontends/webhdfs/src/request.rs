@@ -51,6 +51,8 @@ pub(crate) struct Nameservice {
     refusal_limit: LogLimit,
     /// The cluster's name in URIs.
     pub(crate) authority: String,
+    /// The NameNodes' RPC addresses, as `host:port`.
+    pub(crate) namenodes: Vec<String>,
     pub(crate) https: bool,
     pub(crate) encrypt_data_transfer: bool,
     /// `None` if Kerberos is off.
@@ -71,6 +73,11 @@ impl Nameservice {
         client.use_datanode_hostname = false;
         client.packet_bytes = client.packet_bytes.min(options.limits.packet_max);
         Ok(Self {
+            namenodes: client
+                .namenodes
+                .iter()
+                .map(|it| it.address.to_string())
+                .collect(),
             client: connect(client, &options.identity)?.into(),
             limits: options.limits,
             access: options.access,
