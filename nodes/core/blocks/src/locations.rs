@@ -46,6 +46,12 @@ pub(crate) fn locate_entry(
         && let Some(open) = reader.map.open(block)
     {
         storages = usable(open.expected(reader.nodes).collect());
+        // A DataNode uses another storage type if the writer names none, or if that type is full.
+        for storage in &mut storages {
+            *storage = open
+                .actual_storage(reader.nodes, *storage)
+                .unwrap_or(*storage);
+        }
         if reader
             .status
             .may_have_diverged(entry.block().generation_stamp)

@@ -109,6 +109,14 @@ impl Open {
         members.filter_map(|member| nodes.storage_of_member(member))
     }
 
+    /// Returns the storage on which the DataNode of `expected` has reported its replica, if any.
+    pub(crate) fn actual_storage(&self, nodes: &Registry, expected: u32) -> Option<u32> {
+        let replicas = self.reported.iter().chain(&self.outdated);
+        replicas
+            .map(|it| it.storage)
+            .find(|it| nodes.node_of(*it) == nodes.node_of(expected) && nodes.is_usable(*it))
+    }
+
     /// Returns the replicas reported with at least the given generation stamp, including
     /// unavailable ones. For a storage that has returned, only its newest report is used.
     pub(crate) fn replicas(&self, stamp: u64) -> impl Iterator<Item = &OpenReported> {

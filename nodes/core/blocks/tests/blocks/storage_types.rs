@@ -1,9 +1,9 @@
 //! Tests for placing and moving replicas according to storage policies.
 
-use crate::world::{World, config};
+use crate::world::{World, config, with_length};
 use hadal_blocks::PlacementRequest;
 use hadal_proto::client::ReplicaTarget;
-use hadal_proto::datanode::{Action, Request};
+use hadal_proto::datanode::{Action, ChangeKind, Request};
 use hadal_proto::storage::StoragePolicy::{self, AllSsd, Cold, Hot, OneSsd, Warm};
 use hadal_proto::storage::StorageType::{self, Archive, Disk, Ssd};
 use hadal_types::{Block, StorageUuid};
@@ -75,6 +75,36 @@ fn new_blocks_use_the_policy_or_its_fallbacks() {
     assert_eq!(place(&mut w, Warm).unwrap(), [Disk, Archive, Archive]);
     assert_eq!(place(&mut w, OneSsd).unwrap(), [Ssd, Disk, Disk]);
     assert_eq!(place(&mut w, AllSsd).unwrap(), [Ssd, Ssd, Disk]);
+}
+
+#[test]
+fn replica_on_an_unplanned_type_is_shown_there_and_moves_once_complete() {
+    let mut w = World::active(config(), &["/a"; 2]);
+    add_volumes(&mut w, &[0, 1], Ssd);
+    let mut open = w.allocate(2);
+    w.m.set_storage_policy(open.id, Some(AllSsd));
+    let planned: Vec<_> = w.dns.iter().map(|dn| (dn.uuid, dn.storages[1])).collect();
+    let pipeline = w.m.pipeline_members(&w.m.targets_of(&planned));
+    w.m.set_pipeline(open.id, pipeline.into());
+    w.change_now(0, ChangeKind::Receiving, open);
+    assert_eq!(
+        types(&w.m.locate(open.id, None).unwrap().locations),
+        [Ssd, Disk]
+    );
+
+    // A pipeline recovery makes the report outdated, but does not move the replica.
+    open.generation_stamp.0 = w.new_stamp();
+    w.update(open);
+    assert_eq!(
+        types(&w.m.locate(open.id, None).unwrap().locations),
+        [Ssd, Disk]
+    );
+
+    let done = with_length(open, 9);
+    w.received(0, done);
+    w.received_on(1, planned[1].1, done);
+    w.complete(done);
+    assert_eq!(settle(&mut w, done), [Ssd; 2]);
 }
 
 #[test]
