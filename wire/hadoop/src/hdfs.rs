@@ -97,6 +97,8 @@ protobuf! {
         optional uint64 non_dfs_used = 9;
         /// The decommissioning or maintenance state.
         optional enum<AdminStateProto> admin_state = 10;
+        /// The time of the last block report, in milliseconds since the Unix epoch.
+        optional uint64 last_block_report_time = 15;
         /// The number of blocks stored on the DataNode.
         optional uint32 num_blocks = 17;
     }

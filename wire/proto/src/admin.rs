@@ -415,6 +415,9 @@ wire_struct! {
         pub impairments: Vec<Impairment>,
         /// `None` if the DataNode was refused, or if the NameNode is too old to say.
         @since(8, None) pub health: Option<crate::nodes::Health>,
+        /// Milliseconds since a storage last completed a block report. `None` if none has, or if
+        /// the NameNode is too old to say.
+        @since(8, None) pub last_report_ms: Option<u64>,
     }
 }
 

@@ -177,6 +177,8 @@ pub(crate) struct Storage {
     pub(crate) report: StorageReport,
     /// Whether a full report has been processed since the DataNode registered.
     pub(crate) reported: bool,
+    /// When the last full or digest report was completed, under any registration.
+    pub(crate) reported_at: Option<Tick>,
     /// Whether the DataNode may have executed deletion commands from a previous active. If so, the
     /// replicas on this storage may no longer exist and must not be relied on when deciding to
     /// delete other replicas.

@@ -349,7 +349,8 @@ impl Reports {
         if !editor.nodes.storage(storage).reported && summary.tally.added > 0 {
             editor.note_first_report();
         }
-        if editor.nodes.note_reported(storage, is_current_epoch) {
+        let now = editor.now();
+        if editor.nodes.note_reported(now, storage, is_current_epoch) {
             editor.schedule.request_recheck(storage, 0);
         }
         let storages = &editor.nodes.node(node).storages;

@@ -360,6 +360,7 @@ fn datanode_info(node: &DatanodeStatus, now_ms: u64, https: bool) -> DatanodeInf
     info.block_pool_used = Some(sum(|storage| storage.pool_used));
     info.non_dfs_used = Some(capacity.saturating_sub(used).saturating_sub(remaining));
     info.last_update = Some(now_ms.saturating_sub(node.last_contact_ms));
+    info.last_block_report_time = node.last_report_ms.map(|it| now_ms.saturating_sub(it));
     info.xceiver_count = Some(node.streams);
     info.admin_state = Some(admin_state(node.state).into());
     info.num_blocks = Some(u32::try_from(node.replicas).unwrap_or(u32::MAX));

@@ -32,6 +32,10 @@ pub(crate) struct Datanode {
     is_healthy: bool,
     pub(crate) space: Space,
     pub(crate) streams: u32,
+    /// The time of the last heartbeat, in milliseconds since the Unix epoch.
+    pub(crate) contact_at_ms: u64,
+    /// The time of the last block report, if there was one.
+    pub(crate) reported_at_ms: Option<u64>,
 }
 
 impl Datanode {
@@ -45,6 +49,7 @@ impl Datanode {
         if http.ip().is_unspecified() {
             http.set_ip(data.ip());
         }
+        let now_ms = hadal_http::wall_ms();
         (http.port() != 0).then_some(Self {
             uuid: status.uuid,
             host: status.host(),
@@ -54,6 +59,8 @@ impl Datanode {
             is_healthy: !status.is_avoided(),
             space: status.space(),
             streams: status.streams,
+            contact_at_ms: now_ms.saturating_sub(status.last_contact_ms),
+            reported_at_ms: status.last_report_ms.map(|it| now_ms.saturating_sub(it)),
         })
     }
 }
@@ -191,6 +198,7 @@ pub(crate) mod tests {
             shards: 1,
             slow: Vec::new(),
             health: None,
+            last_report_ms: None,
             impairments: Vec::new(),
             replicas: 0,
         }

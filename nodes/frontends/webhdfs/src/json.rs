@@ -258,7 +258,7 @@ fn datanode_info(target: &ReplicaTarget, known: Option<&Datanode>, https: bool) 
     let port = known.map_or(0, |node| node.http.port());
     let (http_port, https_port) = if https { (0, port) } else { (port, 0) };
     let space = known.map(|node| node.space).unwrap_or_default();
-    json!({
+    let mut info = json!({
         "adminState": "NORMAL",
         "blockPoolUsed": space.pool_used,
         "cacheCapacity": 0,
@@ -271,8 +271,6 @@ fn datanode_info(target: &ReplicaTarget, known: Option<&Datanode>, https: bool) 
         "ipAddr": host_of(target.address.ip()),
         "ipcPort": 0,
         "lastBlockReportMonotonic": 0,
-        "lastBlockReportTime": 0,
-        "lastUpdate": 0,
         "lastUpdateMonotonic": 0,
         "name": target.address,
         "networkLocation": target.rack,
@@ -280,7 +278,14 @@ fn datanode_info(target: &ReplicaTarget, known: Option<&Datanode>, https: bool) 
         "storageID": target.datanode.to_string(),
         "xceiverCount": known.map_or(0, |node| node.streams),
         "xferPort": target.address.port(),
-    })
+    });
+    if let Some(node) = known {
+        info["lastUpdate"] = json!(node.contact_at_ms);
+        if let Some(at_ms) = node.reported_at_ms {
+            info["lastBlockReportTime"] = json!(at_ms);
+        }
+    }
+    info
 }
 
 #[cfg(test)]
@@ -504,6 +509,20 @@ mod tests {
         assert_eq!(location["hosts"][0], "worker7");
         assert_eq!(location["names"][0], "10.0.0.7:9866");
         assert_eq!(location["topologyPaths"][0], "/r1/10.0.0.7:9866");
+    }
+
+    #[test]
+    fn datanode_times_are_real_or_absent() {
+        let target = &located().blocks[0].locations[0];
+        let mut status = datanodes::tests::status("live", "10.0.0.7:9864");
+        for known in [None, Datanode::of(&status)] {
+            let info = datanode_info(target, known.as_ref(), false);
+            assert_eq!(info.get("lastBlockReportTime"), None);
+        }
+        status.last_report_ms = Some(status.last_contact_ms + 5_000);
+        let info = datanode_info(target, Datanode::of(&status).as_ref(), false);
+        let time = |name: &str| info[name].as_u64().unwrap();
+        assert_eq!(time("lastUpdate") - time("lastBlockReportTime"), 5_000);
     }
 
     #[test]

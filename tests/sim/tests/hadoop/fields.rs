@@ -1,9 +1,11 @@
 //! Tests for request fields that only some clients send, or that some leave out.
 
-use super::{cluster, exception_class, run, run_on};
+use super::{cluster, exception_class, run, run_on, run_with};
+use hadal_env::Clock;
 use hadal_hadoop::client::{
-    CacheDirectiveInfoProto, EmptyProto, GetAdditionalDatanodeRequestProto,
-    ListCacheDirectivesRequestProto, ModifyCacheDirectiveRequestProto, UpdatePipelineRequestProto,
+    CacheDirectiveInfoProto, DatanodeReportType, EmptyProto, GetAdditionalDatanodeRequestProto,
+    GetDatanodeReportRequestProto, GetDatanodeReportResponseProto, ListCacheDirectivesRequestProto,
+    ModifyCacheDirectiveRequestProto, UpdatePipelineRequestProto,
 };
 use hadal_hadoop::client_datanode::{GetVolumeReportResponseProto, PROTOCOL};
 use hadal_hadoop::exception;
@@ -113,5 +115,23 @@ fn unknown_cache_directive_gets_the_errors_of_hdfs() {
                 "org.apache.hadoop.fs.InvalidRequestException: No directive with ID 7 found.",
             ]
         );
+    });
+}
+
+#[test]
+fn datanode_report_has_the_time_of_the_last_block_report() {
+    let mut options = hadal_hadoop_namenode::Options::default();
+    options.access.remote_superuser = true;
+    run_with(1, options, async |scene| {
+        let (env, mut java) = (&scene.env, scene.java(SUPERUSER));
+        let started_ms = env.wall_ms();
+        env.sleep_until(env.now().after_ms(20_000)).await;
+        let request = GetDatanodeReportRequestProto {
+            r#type: DatanodeReportType::Live.into(),
+        };
+        let report: GetDatanodeReportResponseProto =
+            java.call("getDatanodeReport", &request).await.unwrap();
+        let reported_ms = report.di[0].last_block_report_time.unwrap();
+        assert!(reported_ms.abs_diff(started_ms) < 10_000, "{report:?}");
     });
 }

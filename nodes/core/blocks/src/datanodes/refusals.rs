@@ -67,6 +67,7 @@ impl Refusals {
             shards: registration.shards,
             slow: Vec::new(),
             health: None,
+            last_report_ms: None,
             impairments: Vec::new(),
             replicas: 0,
         };

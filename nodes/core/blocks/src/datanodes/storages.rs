@@ -5,7 +5,7 @@ use super::{NODE_STORAGES_MAX, Registry, STORAGES_MAX, Storage, Total};
 use alloc::format;
 use hadal_proto::datanode::StorageReport;
 use hadal_proto::{Fault, FaultClass};
-use hadal_types::StorageUuid;
+use hadal_types::{StorageUuid, Tick};
 
 /// The bytes transferred to a DataNode that its reported free space may not reflect yet.
 #[derive(Debug, Default)]
@@ -68,6 +68,7 @@ impl Registry {
             node,
             report: report.clone(),
             reported: false,
+            reported_at: None,
             content_stale: true,
             has_unknown: false,
             departures: 0,
@@ -127,9 +128,15 @@ impl Registry {
     }
 
     /// Records a complete report. Returns whether the storage has stopped being content stale.
-    pub(crate) fn note_reported(&mut self, storage: u32, is_current_epoch: bool) -> bool {
+    pub(crate) fn note_reported(
+        &mut self,
+        now: Tick,
+        storage: u32,
+        is_current_epoch: bool,
+    ) -> bool {
         let entry = self.storage_mut(storage);
         entry.reported = true;
+        entry.reported_at = Some(now);
         // If the entire report was generated after the DataNode acknowledged this epoch, its
         // replicas can be relied on: the node has ignored previous actives' deletions since then.
         let is_cleared = is_current_epoch && core::mem::take(&mut entry.content_stale);

@@ -308,6 +308,9 @@ impl BlockManager {
             _ => DatanodeState::Live,
         };
         let storages = node.storages.iter();
+        let reports = storages
+            .clone()
+            .filter_map(|it| self.nodes.storage(*it).reported_at);
         Some(DatanodeStatus {
             uuid: node.uuid,
             name: node.name.clone(),
@@ -317,6 +320,7 @@ impl BlockManager {
             rack: self.nodes.racks()[node.rack as usize].clone(),
             state,
             last_contact_ms: now.ms_since(node.last_heartbeat),
+            last_report_ms: reports.map(|it| now.ms_since(it)).min(),
             streams: node.streams,
             failed_volumes: node.failed_volumes,
             // Omit volumes that were removed from a live DataNode, but show failed ones.

@@ -49,6 +49,7 @@ pub(crate) fn datanode(name: &str, state: &str) -> DatanodeStatus {
         shards: 1,
         slow: Vec::new(),
         health: None,
+        last_report_ms: None,
         impairments: Vec::new(),
         replicas: 0,
     }

@@ -54,6 +54,7 @@ fn datanode(number: usize, state: DatanodeState) -> DatanodeStatus {
         shards: 1,
         slow: Vec::new(),
         health: None,
+        last_report_ms: None,
         replicas: 0,
         impairments: Vec::new(),
     }

@@ -332,6 +332,7 @@ pub(crate) mod tests {
             shards: 1,
             slow: Vec::new(),
             health: None,
+            last_report_ms: None,
             impairments: Vec::new(),
             replicas: 0,
         }
