@@ -13,7 +13,7 @@ use hadal_proto::staging::{
     Completion, Condition, PartPage, PartTag, Receipt, UploadId, UploadMetadata,
 };
 use hadal_proto::{Fault, FaultClass, inode_path};
-use hadal_types::Planted;
+use hadal_types::{InodeId, Planted};
 use md5::{Digest, Md5};
 
 /// The number of blocks to locate when opening an object. Each needs a signed token, and many
@@ -182,15 +182,16 @@ impl<R: Runtime> Objects<R> {
     }
 
     /// Starts a part of an upload. See [`CreateOptions`](crate::CreateOptions) for `first_block`,
-    /// and [`StageOptions`] for `expected_length`.
+    /// [`StageOptions`] for `expected_length`, and [`Request::StagePart`] for `source`.
     pub async fn stage_part(
         &self,
         path: &str,
         upload: UploadId,
         first_block: bool,
         expected_length: Option<u64>,
+        source: Option<InodeId>,
     ) -> Result<StagedFile<R>, ClientError> {
-        StagedFile::for_upload(&self.0, path, upload, first_block, expected_length).await
+        StagedFile::for_upload(&self.0, path, upload, first_block, expected_length, source).await
     }
 
     /// Returns an upload's first `limit` parts with numbers above `after`, in as many calls as that
@@ -243,7 +244,7 @@ impl<R: Runtime> Objects<R> {
                 .as_ref()
                 .ok()
                 .map(|it| it.parts.iter().map(|part| part.length).sum());
-            let mut copy = self.stage_part(path, upload, false, length).await?;
+            let mut copy = self.stage_part(path, upload, false, length, None).await?;
             let copied =
                 async { self.copy_parts(path, parts?, &completion, &mut copy).await }.await;
             outcome = match copied {

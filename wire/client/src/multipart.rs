@@ -1,7 +1,7 @@
 //! Files that are uploaded in parts, possibly by several processes.
 
 use crate::error::{Error, Result};
-use crate::metadata::time;
+use crate::metadata::{Metadata, time};
 use crate::object::{Checksum, ChecksumKind, Condition};
 use crate::staged::Published;
 use bytes::Bytes;
@@ -142,12 +142,26 @@ pub struct Upload {
     dfs: Dfs,
     path: String,
     id: UploadId,
+    source: Option<u64>,
 }
 
 impl Upload {
     pub(crate) fn new(dfs: Dfs, path: &str, id: UploadId) -> Self {
         let path = path.into();
-        Self { dfs, path, id }
+        Self {
+            dfs,
+            path,
+            id,
+            source: None,
+        }
+    }
+
+    /// Says that this handle's parts are copied from `source`. If the upload would replace that file
+    /// with one that grants more access, staging a part then fails with `PermissionDenied`.
+    #[must_use]
+    pub fn copying(mut self, source: &Metadata) -> Self {
+        self.source = Some(source.ino());
+        self
     }
 
     /// The ID to pass to [`Client::upload`](crate::Client::upload).
@@ -166,7 +180,7 @@ impl Upload {
         let upload = self.id.0;
         let file = self
             .dfs
-            .stage_part(&self.path, upload, preallocate, expected_len)
+            .stage_part(&self.path, upload, preallocate, expected_len, self.source)
             .await?;
         Ok(PartWriter {
             file,

@@ -369,11 +369,41 @@ impl Client {
         version: Option<Version>,
         attributes: &Attributes,
     ) -> Result<bool> {
+        self.set_object_metadata(path, version, attributes, None)
+            .await
+    }
+
+    /// Like [`set_attributes`](Self::set_attributes), and also replaces a file's MD5 and checksum,
+    /// which the caller has computed from that version. The list of parts is dropped.
+    pub async fn set_digests(
+        &self,
+        path: &str,
+        version: Version,
+        attributes: &Attributes,
+        md5: [u8; 16],
+        checksum: Checksum,
+    ) -> Result<bool> {
+        let digests = wire::Digests {
+            etag: ETag::from_md5(md5).0,
+            checksum: Some(checksum.into_wire()),
+            parts: Vec::new(),
+        };
+        self.set_object_metadata(path, Some(version), attributes, Some(digests))
+            .await
+    }
+
+    async fn set_object_metadata(
+        &self,
+        path: &str,
+        version: Option<Version>,
+        attributes: &Attributes,
+        digests: Option<wire::Digests>,
+    ) -> Result<bool> {
         let request = Request::SetObjectMetadata {
             path: path.into(),
             version: version.map(|it| it.0),
             metadata: Box::new(ObjectMetadata {
-                digests: None,
+                digests,
                 headers: attributes.to_wire(),
             }),
         };

@@ -801,9 +801,21 @@ fn copy_to_itself_keeps_an_object_private() {
     let gateway = Gateway::start(&cluster, &[]);
     let s3 = Bucket::new(&gateway);
     s3.put("f", DIGITS).send().ok();
-    let script = "hadal dfs -setfacl -m user:eve:--- /buckets/data/f
-                  hadal dfs -chmod 600 /buckets/data/f";
-    cluster.script(script).ok();
+    let id = value(s3.create_upload("f"), "UploadId");
+    let part = || {
+        s3.copy("f", "f")
+            .query("uploadId", &id)
+            .query("partNumber", "1")
+    };
+    assert_eq!(value(part(), "ETag"), DIGITS_ETAG);
+    for change in [
+        "-chmod 600",
+        "-setfacl -m user:eve:---,other::r--,mask::r--",
+    ] {
+        cluster.hadal(&format!("dfs {change} /buckets/data/f")).ok();
+        assert_reports(part(), "AccessDenied");
+    }
+    cluster.hadal("dfs -chgrp audit /buckets/data/f").ok();
     let acl = || cluster.hadal("dfs -getfacl /buckets/data/f").ok().stdout;
     let before = acl();
     let copy = |name, text| {
@@ -817,6 +829,19 @@ fn copy_to_itself_keeps_an_object_private() {
 
     let rewrite = copy("x-amz-checksum-algorithm", "CRC32");
     assert_eq!(value(rewrite, "ChecksumCRC32"), DIGITS_CRC32);
-    let mode = cluster.hadal("dfs -stat %a /buckets/data/f").ok().stdout;
-    assert_eq!(mode, "600\n");
+    assert_eq!(
+        s3.head("f").header("x-amz-checksum-crc32"),
+        Some(DIGITS_CRC32)
+    );
+    assert_eq!(acl(), before);
+
+    cluster.hadal("bucket add alias /buckets/data").ok();
+    let aliased = || s3.put("f", "").header("x-amz-copy-source", "/alias/f");
+    assert_fails(aliased(), 400, "InvalidRequest");
+    value(
+        aliased().header("x-amz-metadata-directive", "REPLACE"),
+        "ETag",
+    );
+    assert_eq!(acl(), before);
+    assert_eq!(s3.text("f"), DIGITS);
 }

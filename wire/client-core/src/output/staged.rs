@@ -18,6 +18,7 @@ use hadal_proto::staging::{
     Condition, Destination, Overrides, Parents, PartTag, Receipt, UploadId, Written,
 };
 use hadal_proto::{Fault, FaultClass, inode_path};
+use hadal_types::InodeId;
 
 /// Writes of fewer bytes are copied together until there are this many. Otherwise, each could keep
 /// a much larger buffer alive until its packet is full.
@@ -114,6 +115,7 @@ impl<R: Runtime> StagedFile<R> {
         upload: UploadId,
         first_block: bool,
         expected_length: Option<u64>,
+        source: Option<InodeId>,
     ) -> Result<Self, ClientError> {
         let request = Request::StagePart {
             path: path.into(),
@@ -121,6 +123,7 @@ impl<R: Runtime> StagedFile<R> {
             expected_length,
             first_block,
             writer_host: dfs.shared.namenodes.host(),
+            source,
         };
         Self::open(dfs, path, request, Target::Upload, true).await
     }

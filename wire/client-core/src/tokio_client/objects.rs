@@ -13,6 +13,7 @@ use hadal_proto::object::{Checksum, ChecksumKind, Digests};
 use hadal_proto::staging::{
     Completion, Condition, Overrides, PartPage, PartTag, Receipt, UploadId,
 };
+use hadal_types::InodeId;
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, ready};
 use tokio::runtime::Handle;
@@ -102,12 +103,19 @@ impl Dfs {
         upload: UploadId,
         first_block: bool,
         expected_length: Option<u64>,
+        source_inode: Option<u64>,
     ) -> Operation<'static, Staged> {
         let (dfs, path) = (self.clone(), path.to_owned());
         self.uncancelable(Box::pin(async move {
             let file = dfs
                 .objects()
-                .stage_part(&path, upload, first_block, expected_length)
+                .stage_part(
+                    &path,
+                    upload,
+                    first_block,
+                    expected_length,
+                    source_inode.map(InodeId),
+                )
                 .await?;
             Ok(Staged::new(&dfs, file))
         }))

@@ -403,11 +403,10 @@ calls! {
 
     /// Like `Stage`, for a part of an upload or for a copy of its parts.
     @since(7) 217 => StagePart {
-        path: String,
-        upload: UploadId,
-        expected_length: Option<u64>,
-        first_block: bool,
-        writer_host: Option<IpAddr>,
+        path: String, upload: UploadId, expected_length: Option<u64>,
+        first_block: bool, writer_host: Option<IpAddr>,
+        /// The file being copied. The upload may not replace it with one that grants more access.
+        @since(8, None) source: Option<InodeId>,
     }
     where kind = mutation("Cannot upload a part of ", Retry::Created), paths = [path],
         audit = Audit::denials("uploadPart"), cost = Small;

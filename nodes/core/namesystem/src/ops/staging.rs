@@ -71,10 +71,19 @@ pub(super) fn stage(
             path,
             upload,
             expected_length,
+            source,
             ..
         } => {
             let spec = &uploads::own_upload(ns, context, path, *upload)?.spec;
             let (slot, _) = Slot::check(ns, context, path, spec.destination)?;
+            if let Some(old) = slot.replaced.filter(|it| Some(*it) == *source) {
+                destination::check_self_copy(
+                    ns,
+                    path,
+                    old,
+                    &slot.ownership(ns, context, spec.file),
+                )?;
+            }
             (
                 path,
                 slot,

@@ -147,6 +147,7 @@ impl Upload {
             expected_length: None,
             first_block: false,
             writer_host: None,
+            source: None,
         }
     }
 
@@ -457,6 +458,7 @@ fn announced_length_reserves_less_than_a_block() {
         expected_length: Some(length),
         first_block: false,
         writer_host: None,
+        source: None,
     };
     let huge = write(&mut world, &mut nodes, announce(u64::MAX), &[]);
     assert_eq!(world.fails(add("", huge.inode, None)).0, QuotaExceeded);

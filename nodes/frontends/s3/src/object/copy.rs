@@ -2,7 +2,7 @@
 
 use super::conditions::{self, Verdict};
 use super::multipart::NewPart;
-use super::payload::Payload;
+use super::payload::{Payload, Sink, Verified};
 use super::put::Put;
 use super::request::{Request, decode_parameter};
 use super::response::{Element, Response, keep_alive, quoted, xml_date};
@@ -11,7 +11,9 @@ use super::{attributes, checksum};
 use crate::bucket;
 use crate::error::from_client;
 use hadal_client::{Checksum, Condition, ETag, File, Object, ObjectOptions};
+use hadal_proto::snapshot::SNAPSHOT_DIR;
 use s3s::{S3Error, S3Result, dto, s3_error};
+use std::io::ErrorKind;
 use std::ops::Range;
 use std::time::SystemTime;
 
@@ -25,7 +27,7 @@ pub(super) async fn copy_object(request: Request) -> S3Result<Response> {
     let condition = conditions::for_write(headers)?;
     let (object, file) = open(&request, &source, 0).await?;
 
-    let is_in_place = source.path == target.path && source.key == target.key;
+    let is_in_place = is_same_object(&source, &object, &target).await?;
     let sets_class = headers.get("x-amz-storage-class").is_some();
     if is_in_place && !replaces_attributes && !sets_class && algorithm.is_none() {
         return Err(s3_error!(
@@ -37,23 +39,29 @@ pub(super) async fn copy_object(request: Request) -> S3Result<Response> {
         return Err(concurrent_write(&source));
     }
     let old_algorithm = object.checksum().map(|it| it.algorithm);
-    let mut put = Put {
+    let put = Put {
         target,
         attributes: attributes::of_copy(&object, &requested, replaces_attributes, replaces_tags),
         condition,
         algorithm: algorithm.or(old_algorithm),
-        mode: is_in_place.then(|| object.metadata().permissions().mode()),
     };
-    let holds = matches!(condition, Condition::Any | Condition::Exists)
-        || condition == Condition::Matches(object.metadata().etag());
-    if is_in_place && file.is_some() && holds {
-        if put.algorithm == old_algorithm {
-            return Ok(update_in_place(&put, &object).await?.into_response());
-        }
-        // The copy must not undo a write that finishes in the meantime.
-        put.condition = Condition::Version(object.metadata().version());
-    }
     let payload = Payload::from_file(file.as_ref(), 0..object.metadata().len());
+    // A new file would lose the owner, group, mode and ACL.
+    if is_in_place && file.is_some() {
+        let holds = matches!(condition, Condition::Any | Condition::Exists)
+            || condition == Condition::Matches(object.metadata().etag());
+        if !holds {
+            return Err(conditions::failed());
+        }
+        let Some(algorithm) = algorithm.filter(|it| Some(*it) != old_algorithm) else {
+            return Ok(update_in_place(&put, &object, None).await?.into_response());
+        };
+        return keep_alive(&request.context.progress, async move {
+            let data = payload.write_to(Sink::Discard, algorithm).await?;
+            update_in_place(&put, &object, Some(&data)).await
+        })
+        .await;
+    }
     keep_alive(&request.context.progress, async move {
         let (data, modified) = put.store(payload).await?;
         Ok(copy_result(
@@ -65,6 +73,30 @@ pub(super) async fn copy_object(request: Request) -> S3Result<Response> {
     .await
 }
 
+/// Returns whether `target` names `object`, possibly through a bucket that overlaps the source's.
+async fn is_same_object(source: &Target, object: &Object, target: &Target) -> S3Result<bool> {
+    if source.bucket == target.bucket || source.key.is_directory() || target.key.is_directory() {
+        return Ok(source.bucket == target.bucket && source.key == target.key);
+    }
+    match target.client.metadata(&target.path).await {
+        Ok(found) if found.ino() == object.metadata().ino() => {}
+        Err(error) if !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
+            return Err(from_client(error));
+        }
+        _ => return Ok(false),
+    }
+    // A file has the same inode in a snapshot, but copying it back is a restore.
+    let name = source.bucket.to_string();
+    let buckets = source
+        .client
+        .buckets(&name, "", 1)
+        .await
+        .map_err(from_client)?;
+    Ok(!buckets
+        .iter()
+        .any(|it| it.name == name && it.path.split('/').any(|it| it == SNAPSHOT_DIR)))
+}
+
 fn concurrent_write(target: &Target) -> S3Error {
     let key = &target.key;
     s3_error!(
@@ -73,12 +105,20 @@ fn concurrent_write(target: &Target) -> S3Error {
     )
 }
 
-/// Replaces only the attributes. Fails if the file is no longer `object`.
-async fn update_in_place(put: &Put, object: &Object) -> S3Result<Element> {
+/// Replaces the attributes, and the digests if `data` is set. Fails if the file is no longer `object`.
+async fn update_in_place(put: &Put, object: &Object, data: Option<&Verified>) -> S3Result<Element> {
     let Target { client, path, .. } = &put.target;
     let old = object.metadata();
-    let updated = client.set_attributes(path, Some(old.version()), &put.attributes);
-    if !updated.await.map_err(from_client)? {
+    let (version, attributes) = (old.version(), &put.attributes);
+    let updated = match data {
+        Some(it) => {
+            client
+                .set_digests(path, version, attributes, it.md5, it.checksum.clone())
+                .await
+        }
+        None => client.set_attributes(path, Some(version), attributes).await,
+    };
+    if !updated.map_err(from_client)? {
         return Err(match put.condition {
             Condition::Matches(_) => conditions::failed(),
             _ => concurrent_write(&put.target),
@@ -90,9 +130,9 @@ async fn update_in_place(put: &Put, object: &Object) -> S3Result<Element> {
     let is_same = (new.ino(), new.len()) == (old.ino(), old.len());
     let shown = if is_same { new } else { old };
     Ok(copy_result(
-        shown.etag(),
+        data.map_or(shown.etag(), |it| ETag::from_md5(it.md5)),
         shown.modified(),
-        object.checksum(),
+        data.map(|it| &it.checksum).or(object.checksum()),
     ))
 }
 
@@ -123,6 +163,7 @@ pub(super) async fn copy_part(request: Request) -> S3Result<Response> {
             "x-amz-copy-source-range exceeds the source, which has {len} bytes."
         ));
     }
+    let part = part.copying(object.metadata());
     let payload = Payload::from_file(file.as_ref(), range);
     keep_alive(&request.context.progress, async move {
         let (etag, checksum) = part.store(payload).await?;

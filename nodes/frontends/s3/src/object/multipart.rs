@@ -9,7 +9,8 @@ use crate::bucket;
 use crate::encoding::Encoding;
 use crate::error::from_client;
 use hadal_client::{
-    Checksum, ChecksumKind, ETag, PartInfo, Upload, UploadId, UploadInfo, shown_name, stored_name,
+    Checksum, ChecksumKind, ETag, Metadata, PartInfo, Upload, UploadId, UploadInfo, shown_name,
+    stored_name,
 };
 use hyper::StatusCode;
 use s3s::{S3Result, s3_error};
@@ -79,6 +80,11 @@ impl NewPart {
             number,
             kind: listed.upload.checksum,
         })
+    }
+
+    pub(super) fn copying(mut self, source: &Metadata) -> Self {
+        self.upload = self.upload.copying(source);
+        self
     }
 
     /// Returns the part's tag, and its checksum if the client has asked for one.

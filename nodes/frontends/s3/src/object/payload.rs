@@ -252,6 +252,8 @@ pub(super) enum Sink<'a> {
     File(&'a mut StagedWriter),
     Part(&'a mut PartWriter),
     Directory,
+    /// Only the digests are wanted.
+    Discard,
 }
 
 impl Sink<'_> {
@@ -261,6 +263,7 @@ impl Sink<'_> {
             Self::File(writer) => writer.write_bytes(data).await.map_err(from_client),
             Self::Part(writer) => writer.write_bytes(data).await.map_err(from_client),
             Self::Directory => Err(data_in_directory()),
+            Self::Discard => Ok(()),
         }
     }
 
@@ -268,7 +271,7 @@ impl Sink<'_> {
         match self {
             Self::File(writer) => writer.wait_for(source).await.map_err(from_client),
             Self::Part(writer) => writer.wait_for(source).await.map_err(from_client),
-            Self::Directory => Ok(source.await),
+            Self::Directory | Self::Discard => Ok(source.await),
         }
     }
 }

@@ -22,7 +22,6 @@ pub(super) async fn put_object(mut request: Request) -> S3Result<Response> {
         attributes: attributes::parse(&request.headers)?,
         condition: conditions::for_write(&request.headers)?,
         algorithm: payload.claimed_algorithm().or(requested),
-        mode: None,
     };
     let (data, _) = put.store(payload).await?;
 
@@ -46,8 +45,6 @@ pub(super) struct Put {
     pub(super) attributes: Attributes,
     pub(super) condition: Condition,
     pub(super) algorithm: Option<ChecksumAlgorithm>,
-    /// The widest mode that a file may get. The umask or a default ACL still applies.
-    pub(super) mode: Option<u16>,
 }
 
 impl Put {
@@ -68,8 +65,8 @@ impl Put {
                 .map_err(from_client)?;
             return Ok((data, SystemTime::now()));
         }
-        let file = CreateOptions::new().mode(self.mode);
-        let options = options.file(file.preallocate(payload.prefetch().await?));
+        let file = CreateOptions::new().preallocate(payload.prefetch().await?);
+        let options = options.file(file);
         let options = options.expected_len(payload.expected_len);
         let mut writer = client.stage(path, &options).await.map_err(from_client)?;
         let data = payload.write_to(Sink::File(&mut writer), algorithm).await?;

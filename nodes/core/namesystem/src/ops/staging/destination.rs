@@ -12,7 +12,7 @@ use alloc::format;
 use alloc::string::String;
 use hadal_namespace::access::acl::inherit;
 use hadal_namespace::access::authorizer::WRITE;
-use hadal_namespace::access::{Access, Intent};
+use hadal_namespace::access::{Access, Intent, denied};
 use hadal_namespace::path::Resolved;
 use hadal_namespace::tree::Entry;
 use hadal_proto::client::AclEntry;
@@ -110,6 +110,33 @@ impl Slot {
             false,
         )
     }
+}
+
+/// Tools change a large object's metadata by copying it to itself in parts. That makes a new file,
+/// which must not be open to users whom the old one kept out.
+pub(super) fn check_self_copy(
+    ns: Reader<'_>,
+    path: &str,
+    old: InodeId,
+    new: &Ownership,
+) -> Result<(), Fault> {
+    let old = ns.tree().expect_inode(old);
+    let (mode, acl) = (old.permission(), &old.extras().acl);
+    let allowed = if ns.tree().owner(old).1 == new.group && *acl == new.acl {
+        mode
+    } else if acl.is_empty() {
+        // The bits will apply to different users, so only what everyone had is safe.
+        (mode & (mode >> 3) & 0o7) * 0o11
+    } else {
+        0
+    };
+    if new.permission & !allowed & 0o77 == 0 {
+        return Ok(());
+    }
+    Err(denied(format!(
+        "Copying {path} to itself in parts would reset its group, mode and ACL, and could expose it. \
+         Use one CopyObject request, as `aws s3api copy-object` does"
+    )))
 }
 
 fn ownership(

@@ -301,7 +301,7 @@ impl Client {
             (2, draft.bytes.slice(middle..)),
             (1, draft.bytes.slice(..middle)),
         ] {
-            let mut part = objects.stage_part(&path, upload, true, None).await?;
+            let mut part = objects.stage_part(&path, upload, true, None, None).await?;
             part.write_bytes(bytes).await?;
             part.commit_part(upload, tag(number), None).await?;
         }
