@@ -67,7 +67,8 @@ impl Metadata {
         ETag(version_and_etag(&self.0).1)
     }
 
-    /// The digest that the file was published with, unless its contents have changed since.
+    /// The digest that the file was published with, unless its contents have changed since or the
+    /// user may not read it.
     pub fn digest(&self) -> Option<ETag> {
         self.0.digest.map(ETag)
     }

@@ -466,6 +466,7 @@ wire_struct! {
         /// The file's version. `None` for a directory.
         @since(7, None) pub version: Option<FileVersion>,
         /// The digest that the file was published with, unless its contents have changed since.
+        /// Only a caller who may read the file gets it.
         @since(7, None) pub digest: Option<ETag>,
         /// The kind of checksum that is stored with the digest, if any.
         @since(7, None) pub checksum_kind: Option<ChecksumKind>,

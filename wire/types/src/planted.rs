@@ -112,6 +112,8 @@ faults! {
     ForgetRetries,
     /// Replies treat every directory as one that the caller may list.
     RevealNames,
+    /// A user who may not read a file learns its MD5.
+    RevealDigests,
     /// A publish or a delete succeeds even though its condition does not hold.
     IgnoreConditions,
     /// A publish replaces a file that the caller may not write.

@@ -16,7 +16,7 @@ use alloc::string::String;
 use authorizer::{Action, Actor, Authorizer, Lookup, Privilege, READ, SubtreeRules, Target};
 use hadal_proto::client::PATH_DEPTH_MAX;
 use hadal_proto::{Fault, FaultClass, JavaException, check_new_path, inode_path};
-use hadal_types::InodeId;
+use hadal_types::{InodeId, Planted};
 
 /// Matching this much of a path against rules counts as one visited inode.
 const BYTES_PER_VISIT: usize = 128;
@@ -273,6 +273,19 @@ impl<'a> Checker<'a> {
         self.unrecorded()
             .resolve_for(&path, Intent::Read, Access::target(READ))
             .is_ok_and(|it| it.target().is_some_and(|it| it.id == id))
+    }
+
+    /// Returns whether an entry has a digest that the caller may learn. That takes read permission,
+    /// because a digest confirms a guess at the contents.
+    #[inline]
+    pub fn sees_digest(&self, entry: Entry<'_>, snapshot: Option<&Snapshot>) -> bool {
+        entry.inode.digest().is_some() && {
+            let target = Target::new(self.tree, entry, snapshot);
+            self.unrecorded()
+                .authorize(&target, Action::Access(READ))
+                .is_ok()
+                || Planted::RevealDigests.is_on()
+        }
     }
 
     /// Returns whether the authorizer allows the caller everything, on every inode.

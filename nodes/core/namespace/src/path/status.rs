@@ -51,7 +51,6 @@ pub fn status_in(
     let as_top = snapshot.filter(|snapshot| snapshot.directory == entry.id);
     let (owner, group) = tree.owner(inode);
     let file = inode.file();
-    let (digest, checksum_kind) = inode.digest().unzip();
     FileStatus {
         name: String::from(entry.name()),
         inode: entry.id,
@@ -81,10 +80,18 @@ pub fn status_in(
         is_encrypted: inherited.zone.is_some(),
         encryption: inherited.encryption(tree, inode),
         version: entry.version(),
-        digest,
-        checksum_kind: checksum_kind.flatten(),
+        // These need read permission. See `add_digest`.
+        digest: None,
+        checksum_kind: None,
         has_lost_bytes: extras.has_xattr(LOST_BYTES_XATTR),
         locations: None,
+    }
+}
+
+/// Completes a status for a caller who may read the file.
+pub fn add_digest(status: &mut FileStatus, inode: InodeRef<'_>) {
+    if let Some((digest, kind)) = inode.digest() {
+        (status.digest, status.checksum_kind) = (Some(digest), kind);
     }
 }
 
@@ -120,8 +127,8 @@ impl<'a> ListingBuilder<'a> {
         heads.last_mut().expect("an entry was just added")
     }
 
-    /// Adds an entry, to the last run if possible.
-    pub fn push(&mut self, entry: Entry<'a>) {
+    /// Adds an entry, to the last run if possible. Returns its status if no other entry can share it.
+    pub fn push(&mut self, entry: Entry<'a>) -> Option<&mut FileStatus> {
         let inode = entry.inode;
         // These are the parts of a status that neither `is_like` nor `OwnFields` covers.
         let may_share = self.snapshot.is_none()
@@ -132,7 +139,7 @@ impl<'a> ListingBuilder<'a> {
         if !(may_share && self.head.is_some_and(|head| head.is_like(inode))) {
             self.push_alone(entry);
             self.head = may_share.then_some(inode);
-            return;
+            return self.page.heads.entries.last_mut().filter(|_| !may_share);
         }
         let own = OwnFields {
             inode: entry.id,
@@ -152,6 +159,7 @@ impl<'a> ListingBuilder<'a> {
             );
         }
         self.page.extend_run(entry.name_bytes(), own);
+        None
     }
 
     /// Returns the entries as the last page of a directory.

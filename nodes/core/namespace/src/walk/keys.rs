@@ -10,7 +10,7 @@ mod tests;
 use crate::access::Checker;
 use crate::access::authorizer::{EXECUTE, READ};
 use crate::path::inherited::Inherited;
-use crate::path::status::status_in;
+use crate::path::status::{add_digest, status_in};
 use crate::path::{LOOKUP_LEN_MAX, Resolved, too_long};
 use crate::tree::snapshot::Snapshot;
 use crate::tree::{Entry, Tree};
@@ -286,7 +286,14 @@ impl<'a> Lister<'a> {
         if let Some(entry) = entry.filter(|_| key > self.query.start_after) {
             let blocks = entry.inode.file().map_or(0, |it| it.blocks.len());
             self.cost += (blocks / BLOCKS_PER_VISIT) as u64;
-            let status = Some(status_in(self.checker.tree, entry, self.snapshot, above));
+            let mut status = status_in(self.checker.tree, entry, self.snapshot, above);
+            if entry.inode.digest().is_some() {
+                self.cost += self.checker.path_cost(entry.id);
+            }
+            if self.checker.sees_digest(entry, self.snapshot) {
+                add_digest(&mut status, entry.inode);
+            }
+            let status = Some(status);
             self.entries.push(ListedKey { key, status });
         }
     }

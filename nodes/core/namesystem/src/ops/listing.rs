@@ -10,9 +10,9 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use alloc::{format, vec};
 use hadal_namespace::access::authorizer::{EXECUTE, READ};
-use hadal_namespace::access::{Access, Intent};
+use hadal_namespace::access::{Access, Checker, Intent};
 use hadal_namespace::path::inherited::Inherited;
-use hadal_namespace::path::status::{ListingBuilder, reserved_status, status_in};
+use hadal_namespace::path::status::{ListingBuilder, add_digest, reserved_status, status_in};
 use hadal_namespace::path::{INODES, RAW, Resolved, has_reserved_prefix};
 use hadal_namespace::tree::Entry;
 use hadal_namespace::walk::{Gap, Task};
@@ -31,6 +31,8 @@ const PAGE_BLOCKS_FACTOR: usize = 25;
 const PAGE_BLOCKS_MAX: usize = 250_000;
 /// A longer name counts as several entries, which keeps pages short if names have no limit.
 const NAME_BYTES_PER_ENTRY: usize = 1_024;
+/// So does an entry in a deeper directory, because a permission check may have to build its path.
+const LEVELS_PER_ENTRY: usize = 100;
 
 /// The highest number of remaining entries that a listing in a snapshot reports.
 const SNAPSHOT_REMAINING_MAX: usize = 1_000;
@@ -196,7 +198,7 @@ fn list(
         return Ok(None);
     };
     if !entry.inode.is_dir() {
-        let mut page = list_entries(ns, &resolved, [entry].into_iter(), 1, budget);
+        let mut page = list_entries(ns, &checker, &resolved, [entry].into_iter(), 1, budget);
         page.heads.is_file = true;
         return Ok(Some(page));
     }
@@ -213,6 +215,7 @@ fn list(
         let mut children = names.filter_map(|(_, child)| child);
         page = list_entries(
             ns,
+            &checker,
             &resolved,
             &mut children,
             entry.inode.child_count(),
@@ -231,7 +234,7 @@ fn list(
         });
     } else {
         let (available, children) = tree.children_after(entry.inode, start_after);
-        page = list_entries(ns, &resolved, children, available, budget);
+        page = list_entries(ns, &checker, &resolved, children, available, budget);
         remaining = available - page.count();
     }
     page.heads.remaining = remaining as u64;
@@ -267,27 +270,35 @@ fn resolve_start_after<'a>(
 /// gets no tokens to read the blocks.
 fn list_entries<'a>(
     ns: Reader<'_>,
+    checker: &Checker<'_>,
     path: &Resolved<'_>,
     entries: impl Iterator<Item = Entry<'a>>,
     available: usize,
     budget: &mut PageBudget,
 ) -> PackedListing {
     let mut page = ListingBuilder::new(path, budget.entries.min(available));
+    let base_cost = 1 + path.components.len() / LEVELS_PER_ENTRY;
     for entry in entries {
-        let cost = 1 + entry.name_bytes().len() / NAME_BYTES_PER_ENTRY;
+        let cost = base_cost + entry.name_bytes().len() / NAME_BYTES_PER_ENTRY;
         budget.entries = budget.entries.saturating_sub(cost);
         let file = entry.inode.file();
         let blocks = file.map_or(0, |file| file.blocks.len());
         budget.blocks = budget.blocks.saturating_sub(blocks);
-        if let (Some(file), Some(replicas)) = (file, &mut budget.replicas) {
+        let alone = if let (Some(file), Some(replicas)) = (file, &mut budget.replicas) {
             let status = page.push_alone(entry);
             let per_block = status
                 .ec_policy
                 .map_or(file.replication, |it| it.width().into());
             *replicas = replicas.saturating_sub(blocks * usize::from(per_block));
             status.locations = Some(Box::new(locate_file(ns, path, status, file, None)));
+            Some(status)
         } else {
-            page.push(entry);
+            page.push(entry)
+        };
+        if let Some(status) = alone
+            && checker.sees_digest(entry, path.snapshot())
+        {
+            add_digest(status, entry.inode);
         }
         if budget.is_exhausted() {
             break;

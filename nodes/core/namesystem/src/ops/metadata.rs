@@ -12,7 +12,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use hadal_namespace::access::authorizer::READ;
 use hadal_namespace::access::{Access, Intent};
-use hadal_namespace::path::status::target_status;
+use hadal_namespace::path::status::{add_digest, target_status};
 use hadal_namespace::tree::Entry;
 use hadal_proto::client::Response;
 use hadal_proto::edit::EditOp;
@@ -47,6 +47,7 @@ pub(super) fn get_object(
         let locations = locate_for_reader(ns, context, path, &resolved, query)?;
         status.locations = Some(Box::new(locations));
     }
+    add_digest(&mut status, inode);
     let metadata = Box::new(ObjectMetadata {
         digests: inode.digests(with_parts),
         headers: inode.headers(),

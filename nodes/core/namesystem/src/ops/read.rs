@@ -14,12 +14,12 @@ use core::net::IpAddr;
 use hadal_namespace::access::authorizer::{ALL, Action, Privilege, READ, Target};
 use hadal_namespace::access::{Access, Intent};
 use hadal_namespace::path::Resolved;
-use hadal_namespace::path::status::{reserved_status, target_status};
+use hadal_namespace::path::status::{add_digest, reserved_status, target_status};
 use hadal_namespace::tree::ancestors::Ancestry;
 use hadal_namespace::walk::Task;
 use hadal_namespace::walk::space::SpaceWalk;
 use hadal_namespace::walk::summary::{SummaryKind, SummaryWalk};
-use hadal_proto::client::{BadReplica, OpenFile, Response, ServerDefaults};
+use hadal_proto::client::{BadReplica, FileStatus, OpenFile, Response, ServerDefaults};
 use hadal_proto::feed::EventPage;
 use hadal_proto::usage::SpaceOrder;
 use hadal_proto::{Fault, FaultClass};
@@ -59,7 +59,7 @@ pub(super) fn get_file_info(
         if resolved.is_snapshot_dir() {
             return Some(reserved_status(resolved.name(), 0o777, ""));
         }
-        target_status(&resolved)
+        visible_status(ns, context, &resolved)
     });
     Ok(Response::FileInfo { status })
 }
@@ -73,7 +73,11 @@ pub(super) fn get_located_file_info(
 ) -> Result<Response, Fault> {
     let found = look_up(ns, context, path)?.and_then(|resolved| {
         let entry = resolved.target()?;
-        Some((target_status(&resolved)?, entry.inode.file()?, resolved))
+        Some((
+            visible_status(ns, context, &resolved)?,
+            entry.inode.file()?,
+            resolved,
+        ))
     });
     let Some((mut status, file, resolved)) = found else {
         return get_file_info(ns, context, path);
@@ -91,6 +95,15 @@ pub(super) fn get_located_file_info(
     Ok(Response::FileInfo {
         status: Some(status),
     })
+}
+
+#[inline]
+fn visible_status(ns: Reader<'_>, context: Context<'_>, path: &Resolved<'_>) -> Option<FileStatus> {
+    let (mut status, entry) = (target_status(path)?, path.target()?);
+    if ns.checker(context).sees_digest(entry, path.snapshot()) {
+        add_digest(&mut status, entry.inode);
+    }
+    Some(status)
 }
 
 /// Resolves a path for a status request. If the path goes through a file, HDFS reports "not

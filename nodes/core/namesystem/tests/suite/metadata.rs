@@ -4,8 +4,9 @@ use crate::datanode::{
     BLOCK, NO, YES, add, append, assert_replays, cluster, complete, expect_block, report_received,
     truncate, with_length, written,
 };
-use crate::hidden_names::bob;
+use crate::hidden_names::{bob, calls};
 use crate::snapshots::take_snapshot;
+use crate::staging::delete_object;
 use crate::support::{World, chmod, concat, delete, reload, rename};
 use hadal_proto::FaultClass;
 use hadal_proto::client::{FileStatus, Request, Response};
@@ -14,6 +15,7 @@ use hadal_proto::object::{
     Checksum, ChecksumKind, Digests, ETag, FileVersion, HEADERS_MAX, Header, ObjectMetadata,
     ObjectPart, TAGS_BYTES_MAX, TAGS_HEADER,
 };
+use hadal_proto::staging::Condition;
 
 pub(crate) fn digests(seed: u8, algorithm: ChecksumAlgorithm, parts: &[u64]) -> Digests {
     let value = vec![seed; algorithm.width()];
@@ -281,4 +283,49 @@ fn tags_have_their_own_limit_however_they_are_set() {
             }
         }
     }
+}
+
+#[test]
+fn only_readers_learn_a_digest() {
+    for (mode, may_read) in [(0o644, true), (0o622, false)] {
+        let (mut world, mut nodes) = cluster();
+        let (inode, blocks) = written(&mut world, &mut nodes, "/d/f", &[BLOCK]);
+        let stored = digests(77, Crc32, &[]);
+        let etag = stored.etag;
+        world.ok(set("/d/f", None, &metadata(Some(stored), &[])));
+        world.ok(chmod("/d/f", mode));
+        world.ok(chmod("/d", 0o777));
+        take_snapshot(&mut world, "/d", "s");
+        for path in ["/d", "/d/f", "/d/.snapshot/s", "/d/.snapshot/s/f"] {
+            let mut reads = calls(path, inode, blocks[0]);
+            reads.retain(|it| !it.is_mutation());
+            let mut revealing = Vec::new();
+            for request in reads {
+                let name = request.name();
+                let outcome = world.call_as(&bob(), 2, request);
+                if format!("{outcome:?}").contains(&format!("{etag:?}")) {
+                    revealing.push(name);
+                }
+            }
+            assert!(may_read || revealing.is_empty(), "leaked by {revealing:?}");
+            let other = if path.ends_with('f') {
+                "GetFileInfo"
+            } else {
+                "ListKeys"
+            };
+            for name in ["GetListing", other] {
+                assert_eq!(revealing.contains(&name), may_read, "{name} {path}");
+            }
+        }
+        let guess = delete_object("/d/f", Condition::ETag { etag });
+        assert_eq!(world.call_as(&bob(), 2, guess).is_ok(), may_read);
+    }
+}
+
+#[cfg(planted_faults)]
+#[test]
+#[should_panic(expected = "leaked by")]
+fn planted_leak_of_digests_is_detected() {
+    let _planted = hadal_types::plant(&[hadal_types::Planted::RevealDigests]);
+    only_readers_learn_a_digest();
 }

@@ -12,7 +12,7 @@ use alloc::format;
 use alloc::string::String;
 use hadal_namespace::access::acl::inherit;
 use hadal_namespace::access::authorizer::WRITE;
-use hadal_namespace::access::{Access, Intent, denied};
+use hadal_namespace::access::{Access, Checker, Intent, denied};
 use hadal_namespace::path::Resolved;
 use hadal_namespace::tree::Entry;
 use hadal_proto::client::AclEntry;
@@ -56,7 +56,7 @@ impl Slot {
             return Err(Fault::new(FaultClass::IsDirectory, message));
         }
         // This comes first, so that a user who loses a race to another user learns just that.
-        check_condition(path, destination.condition, target)?;
+        check_condition(&checker, path, destination.condition, target)?;
         if target.is_some() {
             checker.check(&resolved, Access::REMOVE)?;
             if !destination.force && !Planted::ReplaceReadOnlyFiles.is_on() {
@@ -208,6 +208,7 @@ pub(super) fn new_directories(
 }
 
 pub(super) fn check_condition(
+    checker: &Checker<'_>,
     path: &str,
     condition: Condition,
     found: Option<Entry<'_>>,
@@ -228,7 +229,9 @@ pub(super) fn check_condition(
         {
             "is open for writing"
         }
-        (Condition::ETag { etag }, Some(it)) if etag_of(it) != Some(etag) => "has another ETag",
+        (Condition::ETag { etag }, Some(it)) if etag_of(checker, it) != Some(etag) => {
+            "has another ETag"
+        }
         (Condition::Version { version }, Some(it)) if it.version() != Some(version) => {
             "has changed"
         }
@@ -242,9 +245,11 @@ pub(super) fn check_condition(
     ))
 }
 
-fn etag_of(entry: Entry<'_>) -> Option<ETag> {
+/// Returns the tag in the caller's listings, so that a condition cannot test a hidden digest.
+fn etag_of(checker: &Checker<'_>, entry: Entry<'_>) -> Option<ETag> {
     match entry.inode.is_dir() {
         true => Some(DIRECTORY_ETAG),
-        false => entry.etag(),
+        false if checker.sees_digest(entry, None) => entry.etag(),
+        false => Some(ETag::of_version(entry.id, entry.version()?)),
     }
 }

@@ -63,6 +63,7 @@ pub(super) fn put_directory(
             check_replacement(path, target, &headers)?;
         }
         check_condition(
+            &checker,
             path,
             destination.condition,
             resolved
@@ -105,7 +106,7 @@ pub(super) fn delete_object(
         can_retain,
     };
     let Some(Plan { op, retained }) = planner.plan(path, condition)? else {
-        check_condition(path, condition, None)?;
+        check_condition(&tx.checker(context), path, condition, None)?;
         return Ok(Response::Flag { value: false });
     };
     if let EditOp::DeleteObject { inode, .. } = op {
@@ -168,7 +169,7 @@ impl Planner<'_> {
         let Some(target) = target.filter(|it| is_object(tree, *it, None)) else {
             return Ok(None);
         };
-        check_condition(path, condition, Some(target))?;
+        check_condition(&checker, path, condition, Some(target))?;
         if !target.inode.is_dir() {
             return Ok(Some(self.remove(&resolved)));
         }
