@@ -179,7 +179,9 @@ fn interpret<T>(
     let Response { status, body, .. } = response.map_err(|error| {
         let message = format!("cannot use the KMS at {host}: {error}");
         match error {
-            Error::Url | Error::CaFile { .. } => Final(Config(message)),
+            Error::Url | Error::CaFile { .. } | Error::PasswordFile { .. } => {
+                Final(Config(message))
+            }
             Error::Login { .. } => TryNext(Denied(message)),
             Error::TooLarge(_) => TryNext(Rejected(message)),
             Error::Connection(_) | Error::Timeout(_) => TryNext(Unavailable(message)),

@@ -2,7 +2,7 @@
 
 use crate::background::{BlockingLane, lock, runtime};
 use crate::error::Error;
-use crate::login::{Cookies, Login};
+use crate::login::{Cookies, Login, basic};
 use crate::server::{Origin, Request, Server};
 use http_body_util::Full;
 use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, COOKIE, HOST, LOCATION, USER_AGENT};
@@ -138,6 +138,12 @@ impl Session {
 
     async fn send(&self, origin: Origin, mut request: Request) -> Result<Response, Error> {
         let (server, options) = (self.server(origin), &self.options);
+        if let Login::Password { user, file } = &options.login {
+            // Ranger Admin may redirect to its login page instead of sending a challenge.
+            let (user, file) = (user.clone(), file.clone());
+            let header = self.logins.run(move || basic(&user, &file)).await?;
+            request.headers_mut().insert(AUTHORIZATION, header);
+        }
         let mut with_cookies = request.clone();
         if let Some(cookies) = lock(&server.cookies).header() {
             with_cookies.headers_mut().insert(COOKIE, cookies);

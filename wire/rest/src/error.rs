@@ -11,6 +11,8 @@ pub enum Error {
     Url,
     #[error("cannot load CA certificates in PEM format from {path}: {reason}")]
     CaFile { path: PathBuf, reason: String },
+    #[error("cannot read the password from {path}: {reason}")]
+    PasswordFile { path: PathBuf, reason: String },
     #[error("cannot log in with {credentials}: {cause}")]
     Login {
         credentials: String,

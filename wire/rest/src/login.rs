@@ -6,7 +6,9 @@ use hadal_gssapi::{Initiator, host_realm};
 use hyper::HeaderMap;
 use hyper::header::{HeaderValue, SET_COOKIE, WWW_AUTHENTICATE};
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::fs;
+use std::path::{Path, PathBuf};
+use zeroize::Zeroizing;
 
 const COOKIES_MAX: usize = 8;
 const COOKIE_LEN_MAX: usize = 4_096;
@@ -18,6 +20,13 @@ pub enum Login {
     Anonymous,
     /// By claiming this name in `user.name`, which is Hadoop's simple authentication.
     User(String),
+    /// With HTTP's Basic authentication, on every request.
+    Password {
+        /// The name, which cannot contain a colon.
+        user: String,
+        /// The file whose first line is the password. It is read for each request.
+        file: PathBuf,
+    },
     /// With SPNEGO and the ticket in the default credential cache.
     Ticket,
     /// With SPNEGO and a keytab.
@@ -66,6 +75,22 @@ impl Login {
         }?;
         Ok(token)
     }
+}
+
+/// Returns the `Authorization` header for [`Login::Password`]. May block on the file.
+pub(crate) fn basic(user: &str, file: &Path) -> Result<HeaderValue, Error> {
+    let error = |reason: String| Error::PasswordFile {
+        path: file.into(),
+        reason,
+    };
+    let text = Zeroizing::new(fs::read_to_string(file).map_err(|it| error(it.to_string()))?);
+    let password = text.lines().next().filter(|it| !it.is_empty());
+    let password = password.ok_or_else(|| error("its first line is empty".into()))?;
+    let pair = Zeroizing::new([user, password].join(":"));
+    let header = format!("Basic {}", BASE64.encode(pair.as_bytes()));
+    let mut header = HeaderValue::try_from(header).expect("base64 is valid in a header");
+    header.set_sensitive(true);
+    Ok(header)
 }
 
 /// One server's cookies. Their lifetimes are ignored, because a refused request discards them.
