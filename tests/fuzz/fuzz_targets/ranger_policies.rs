@@ -20,9 +20,10 @@ fuzz_target!(|bytes: &[u8]| {
             path,
             owner: Some("ann"),
             access,
+            time_ms: 1_800_000_000_000,
         };
         let is_denied = matches!(set.decide(&request), Verdict::Deny(_));
         assert_eq!(set.denial(&request).is_some(), is_denied);
-        assert!(!is_denied || set.may_deny_below(user, groups, "/home"));
+        assert!(!is_denied || set.may_deny_below(user, groups, "/home", request.time_ms));
     }
 });

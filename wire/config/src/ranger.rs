@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
 section! {
-    /// Apache Ranger's path policies. To enforce them, set `admin_urls` or `policy_file`. This
+    /// Apache Ranger's policies. To enforce them, set `admin_urls` or `policy_file`. This
     /// section must be the same on all NameNodes of a nameservice.
     pub struct Ranger {
         /// The URLs of Ranger Admin, such as `https://ranger.example.com:6182`.
@@ -15,6 +15,10 @@ section! {
         /// The name of the HDFS service in Ranger. Required with `admin_urls`.
         #[hadoop("ranger.plugin.hdfs.service.name")]
         pub service: String = String::new(),
+        /// The user for a password login to Ranger Admin, which takes the place of Kerberos.
+        pub user: String = String::new(),
+        /// A file whose first line is the password of `user`. It is read for each request.
+        pub password_file: PathBuf = PathBuf::new(),
         /// A JSON file with policies that were exported or downloaded from Ranger Admin. It is
         /// reloaded when it changes.
         pub policy_file: PathBuf = PathBuf::new(),
@@ -28,8 +32,7 @@ section! {
         /// Let modes and ACLs decide whatever no policy decides. If `false`, such access is denied.
         #[hadoop("xasecure.add-hadoop-authorization")]
         pub fall_back_to_modes: bool = true,
-        /// The names of tag policies to leave unenforced, such as `EXPIRES_ON`. Hadal does not see
-        /// tags, so it refuses a policy set with any other tag policy that covers HDFS.
+        /// The names of tag policies to leave unenforced.
         pub ignored_tag_policies: Vec<String> = Vec::new(),
     }
 }
@@ -52,6 +55,10 @@ impl Ranger {
             "set either ranger.admin_urls or ranger.policy_file, not both"
         } else if has_admin && self.service.is_empty() {
             "ranger.admin_urls needs ranger.service, the name of the HDFS service in Ranger"
+        } else if self.user.is_empty() != self.password_file.as_os_str().is_empty() {
+            "set both ranger.user and ranger.password_file, or neither"
+        } else if !self.user.is_empty() && (!has_admin || self.user.contains(':')) {
+            "ranger.user needs ranger.admin_urls, and cannot contain a colon"
         } else if !self.admin_urls.iter().all(is_url) {
             "each of ranger.admin_urls must start with https:// or http://"
         } else if self.is_enabled() && !permissions_enabled {

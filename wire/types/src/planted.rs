@@ -130,6 +130,8 @@ faults! {
     IgnoreDenialsInSnapshots,
     /// A rename may move an inode out from under a policy that denies it.
     RenameOutOfDenials,
+    /// A rename may trade a deny for one that ends sooner.
+    RenameIntoExpiringDenials,
     /// Replayed edits are not added to the retry cache.
     ForgetRetriesOnReplay,
     /// The retry cache keeps no trace of the outcomes that it evicts.

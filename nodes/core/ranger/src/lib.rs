@@ -1,16 +1,17 @@
-//! Evaluates Apache Ranger's path policies for HDFS, with the verdicts of Ranger 2.9's engine.
+//! Evaluates Apache Ranger's policies for HDFS, with the verdicts of Ranger 2.9's engine.
 //!
 //! [`PolicySet::parse`] compiles JSON into an immutable set, and [`PolicySet::decide`] answers one
 //! question. The namespace's authorizer knows which questions a file system call raises.
 //!
 //! # Modules
 //!
-//! * `parse`: reads Ranger's JSON, and refuses whatever could change a verdict unnoticed.
+//! * `parse`: reads Ranger's JSON, resolves tags to paths, and makes the unsupported fail closed.
 //! * `set`: ranks the policies' rules, and finds the first that applies.
 //! * `candidates`: indexes the rules that share a pattern by user and group.
 //! * `trie`: matches a path against all patterns at once.
 //! * `pattern`: the syntax of a policy's paths.
 //! * `policy`: whom one policy allows and denies.
+//! * `time`: validity periods and expiry dates.
 #![no_std]
 #![forbid(unsafe_code)]
 
@@ -21,6 +22,7 @@ mod parse;
 mod pattern;
 mod policy;
 mod set;
+mod time;
 mod trie;
 
 pub use parse::{PolicyError, Reason};

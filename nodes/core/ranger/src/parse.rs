@@ -1,46 +1,53 @@
 //! Reads Ranger's JSON. Ranger ignores the fields that it does not know, but any of them could
-//! narrow an allow or add a denial, so this parser refuses them unless they are empty.
+//! narrow an allow or add a denial, so here they fail closed unless they are empty. The whole set
+//! is refused only if it is malformed, or if nothing tells which paths are affected.
 
+mod dates;
 mod error;
 mod object;
+mod policies;
 mod roles;
 mod service;
+mod tags;
 
 pub use error::{PolicyError, Reason};
 
 use crate::pattern;
-use crate::policy::{Access, Clause, Item, Members, Policy};
-use crate::set::{Header, PolicySet, Resource};
+use crate::set::{Header, PolicySet};
 use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
-use alloc::{format, vec};
 use object::{Object, missing};
+use policies::{Parsed, PolicyReader};
 use roles::Roles;
 use serde_json::value::RawValue;
 use serde_json::{Deserializer, Value};
+use tags::{Tags, UnparsedTags};
 
 #[rustfmt::skip]
 const IRRELEVANT_FOR_SETS: &[&str] = &[
     "serviceId", "policyUpdateTime", "roleUpdateTime", "auditMode", "metaDataInfo", "startIndex",
-    "pageSize", "resultSize", "listSize", "sortType", "sortBy", "queryTimeMS",
+    "pageSize", "resultSize", "listSize", "sortType", "sortBy", "queryTimeMS", "tagUpdateTime",
+    "tagDefinitions", "tagsChangeExtent", "isTagsDeduped",
 ];
 
-#[rustfmt::skip]
-const IRRELEVANT_FOR_POLICIES: &[&str] = &[
-    "guid", "version", "description", "policyLabels", "resourceSignature", "isAuditEnabled",
-    "createdBy", "updatedBy", "createTime", "updateTime",
-];
+/// The size of the JSON does not bound the patterns, because each tag policy repeats its tag's.
+const PATTERNS_MAX: usize = 4_000_000;
+
+const EXPORT_WARNING: &str = "an export lacks the tag policies, which Ranger exports separately, so \
+    none are enforced; if the service has any, use ranger.admin_urls or the plug-in's cache";
 
 impl PolicySet {
     /// The maximum size of the JSON, in bytes.
     pub const JSON_MAX: usize = 256 << 20;
 
-    /// Compiles a policy download or an export from Ranger Admin. If the policies use roles, the
-    /// download of the roles must follow as a second JSON document, or be merged into the first.
+    /// Compiles a policy download or an export from Ranger Admin. If the policies use roles or
+    /// tags, those downloads must follow as further JSON documents, or be merged into the first.
     ///
     /// # Errors
-    /// Fails unless Hadal understands everything that could affect a verdict.
+    /// Fails if the JSON is malformed or incomplete, or if an unsupported feature could affect any
+    /// path. Other features fail closed, and are listed by [`Self::unsupported`].
     pub fn parse(json: &[u8]) -> Result<Self, PolicyError> {
         Self::parse_ignoring(json, &[])
     }
@@ -51,46 +58,127 @@ impl PolicySet {
     /// Fails like [`Self::parse`].
     pub fn parse_ignoring(json: &[u8], tag_policies: &[String]) -> Result<Self, PolicyError> {
         let in_set = |reason: Reason| reason.at("the policy set");
-        let (mut top, unparsed) = split(json).map_err(in_set)?;
-        let mut header = header(&mut top, unparsed.as_ref().map(Vec::len)).map_err(in_set)?;
+        let (mut top, unparsed, tags) = split(json).map_err(in_set)?;
+        let header = header(&mut top, unparsed.as_ref().map(Vec::len)).map_err(in_set)?;
         service::check_definition(&mut top).map_err(|it| it.at("serviceDef"))?;
-        header.warnings =
-            service::check_tags(&mut top, tag_policies).map_err(|it| it.at("tagPolicies"))?;
+        let (by_tag, tag_definition) =
+            service::tag_service(&mut top).map_err(|it| it.at("tagPolicies"))?;
         let superusers = service::superusers(&mut top).map_err(|it| it.at("serviceConfig"))?;
-        let roles = Roles::parse(&mut top).map_err(|it| it.at("rangerRoles"))?;
+        let zones = service::zones(&mut top).map_err(|it| it.at("securityZones"))?;
+        let mut builder = SetBuilder {
+            roles: Roles::parse(&mut top, header.role_version)
+                .map_err(|it| it.at("rangerRoles"))?,
+            tags: tags::parse(&mut top, tags).map_err(|it| it.at("the tags"))?,
+            header,
+            policies: Vec::new(),
+            ids: BTreeSet::new(),
+            patterns: 0,
+        };
         top.finish(IRRELEVANT_FOR_SETS).map_err(in_set)?;
 
-        let (mut policies, mut ids) = (Vec::from_iter(superusers), BTreeSet::new());
-        for text in unparsed.into_iter().flatten() {
-            let fields =
-                serde_json::from_str(text.get()).map_err(|it| Reason::from(it).at("policies"))?;
-            let fields = Object(fields);
-            let show = |key: &str| fields.0.get(key).unwrap_or(&Value::Null);
-            let subject = format!("policy {} ({})", show("id"), show("name"));
-            let parsed =
-                policy(fields, &mut header.service, &roles).map_err(|it| it.at(&subject))?;
-            // Ranger would apply only one of them, and which one is unpredictable.
-            if parsed
-                .as_ref()
-                .is_some_and(|(policy, _)| !ids.insert(policy.id))
-            {
-                return Err(Reason::Invalid("another policy has the same id".into()).at(&subject));
+        for fields in by_tag {
+            let name = fields.0.get("name").and_then(Value::as_str);
+            match tag_policies.iter().find(|it| Some(it.as_str()) == name) {
+                Some(name) => builder.header.warnings.push(format!(
+                    "the tag policy {name:?} is not enforced (ranger.ignored_tag_policies)"
+                )),
+                None => builder.add(fields, true)?,
             }
-            let resources = parsed.iter().flat_map(|(_, resources)| resources);
-            let mut patterns = resources.flat_map(|it| &it.patterns);
-            if let Some(flaw) = patterns.find_map(|it| pattern::flaw(it)) {
-                let warning = format!("{subject} has a path that never matches, because it {flaw}");
-                header.warnings.push(warning);
-            }
-            policies.extend(parsed);
         }
-        Ok(Self::new(header, policies))
+        if !builder.policies.is_empty() {
+            service::check_tag_definition(tag_definition).map_err(|it| it.at("tagPolicies"))?;
+        }
+        for text in unparsed.into_iter().flatten() {
+            builder.add(Object::parse(text).map_err(|it| it.at("policies"))?, false)?;
+        }
+        for (zone, _) in &zones {
+            let reason = Reason::Unsupported("securityZones".into());
+            builder.header.unsupported.push(reason.at(&zone.name));
+        }
+        builder.policies.extend(zones.into_iter().chain(superusers));
+        Ok(Self::new(builder.header, builder.policies))
     }
 }
 
-/// Merges the documents, and sets their policies aside. A parsed policy takes ten times the space
-/// of its text, so only one is parsed at a time.
-fn split(json: &[u8]) -> Result<(Object, Option<Vec<&RawValue>>), Reason> {
+struct SetBuilder {
+    header: Header,
+    roles: Roles,
+    tags: Option<Tags>,
+    policies: Vec<Parsed>,
+    /// Each ID, and whether it is that of a tag policy.
+    ids: BTreeSet<(i64, bool)>,
+    patterns: usize,
+}
+
+impl SetBuilder {
+    fn add(&mut self, fields: Object, is_tag_policy: bool) -> Result<(), PolicyError> {
+        let show = |key: &str| fields.0.get(key).unwrap_or(&Value::Null);
+        let kind = if is_tag_policy { "tag " } else { "" };
+        let subject = format!("{kind}policy {} ({})", show("id"), show("name"));
+        self.add_as(&subject, fields, is_tag_policy)
+            .map_err(|it| it.at(&subject))
+    }
+
+    fn add_as(
+        &mut self,
+        subject: &str,
+        mut fields: Object,
+        is_tag_policy: bool,
+    ) -> Result<(), Reason> {
+        if !fields.flag("isEnabled", true)? {
+            return Ok(());
+        }
+        if let Some(own) = fields.text("service")?.filter(|_| !is_tag_policy) {
+            let expected = self.header.service.get_or_insert_with(|| own.clone());
+            if own != *expected {
+                return Err(Reason::Invalid(format!(
+                    "it belongs to the service {own:?}, not {expected:?}; export only one service"
+                )));
+            }
+        }
+        let mut reader = PolicyReader {
+            roles: &self.roles,
+            tags: self.tags.as_ref(),
+            is_tag_policy,
+            doubts: Vec::new(),
+        };
+        let Some((policy, resources)) = reader.policy(fields)? else {
+            return Ok(());
+        };
+        // Ranger would apply only one of them, and which one is unpredictable.
+        if !self.ids.insert((policy.id, is_tag_policy)) {
+            return Err(Reason::Invalid("another policy has the same id".into()));
+        }
+        // A tag policy is harmless while no path has its tag.
+        if let Some(doubt) = reader.doubts.first().filter(|_| !resources.is_empty()) {
+            self.header
+                .unsupported
+                .push(Reason::Unsupported(doubt.clone()).at(subject));
+        }
+        let mut patterns = resources.iter().flat_map(|it| it.patterns.iter());
+        self.patterns += patterns.clone().count().max(resources.len());
+        check_coverage(self.patterns)?;
+        if let Some(flaw) = patterns.find_map(|it| pattern::flaw(it)) {
+            let warning = format!("{subject} has a path that never matches, because it {flaw}");
+            self.header.warnings.push(warning);
+        }
+        self.policies.push((policy, resources));
+        Ok(())
+    }
+}
+
+fn check_coverage(patterns: usize) -> Result<(), Reason> {
+    if patterns <= PATTERNS_MAX {
+        return Ok(());
+    }
+    Err(Reason::Invalid(format!(
+        "the policies cover more than {PATTERNS_MAX} paths; tag directories instead of files"
+    )))
+}
+
+/// Merges the documents, and sets their policies and tags aside. A parsed policy takes ten times
+/// the space of its text, so only one is parsed at a time.
+fn split(json: &[u8]) -> Result<(Object, Option<Vec<&RawValue>>, UnparsedTags<'_>), Reason> {
     if json.len() > PolicySet::JSON_MAX {
         return Err(Reason::Invalid(format!(
             "it is larger than {} bytes",
@@ -108,22 +196,33 @@ fn split(json: &[u8]) -> Result<(Object, Option<Vec<&RawValue>>), Reason> {
             merged.insert(key, value);
         }
     }
-    let policies = serde_json::from_str(merged.remove("policies").map_or("null", RawValue::get))?;
+    let mut take = |key: &str| merged.remove(key).map_or("null", RawValue::get);
+    let policies = serde_json::from_str(take("policies"))?;
+    let tags = UnparsedTags {
+        tags: serde_json::from_str(take("tags"))?,
+        resources: serde_json::from_str(take("serviceResources"))?,
+        tags_by_resource: serde_json::from_str(take("resourceToTagIds"))?,
+    };
     let mut top = Object::default();
     for (key, value) in merged {
         top.0.insert(key, serde_json::from_str(value.get())?);
     }
-    Ok((top, policies))
+    Ok((top, policies, tags))
 }
 
 /// Reads the header, and checks that the `count` policies are all that the service has.
 fn header(top: &mut Object, count: Option<usize>) -> Result<Header, Reason> {
-    let header = Header {
+    let mut header = Header {
         service: top.text("serviceName")?,
         version: top.number("policyVersion")?,
         role_version: top.number("roleVersion")?,
+        tag_version: top.number("tagVersion")?,
         warnings: Vec::new(),
+        unsupported: Vec::new(),
     };
+    if header.version.is_none() && !top.0.contains_key("tagPolicies") {
+        header.warnings.push(EXPORT_WARNING.into());
+    }
     if count.is_none() {
         // Without policies, even an empty list of deltas means that the previous ones still apply.
         if top.0.get("policyDeltas").is_some_and(Value::is_array) {
@@ -144,99 +243,4 @@ fn header(top: &mut Object, count: Option<usize>) -> Result<Header, Reason> {
         ))),
         None => Ok(header),
     }
-}
-
-/// Returns `None` for a disabled policy. `service` is that of the policies so far.
-fn policy(
-    mut fields: Object,
-    service: &mut Option<String>,
-    roles: &Roles,
-) -> Result<Option<(Policy, Vec<Resource>)>, Reason> {
-    if !fields.flag("isEnabled", true)? {
-        return Ok(None);
-    }
-    fields.only("serviceType", "hdfs")?;
-    if let Some(own) = fields.text("service")? {
-        let expected = service.get_or_insert_with(|| own.clone());
-        if own != *expected {
-            return Err(Reason::Invalid(format!(
-                "it belongs to the service {own:?}, not {expected:?}; export only one service"
-            )));
-        }
-    }
-    if let Some(other) = fields.number("policyType")?.filter(|it| *it != 0) {
-        return Err(Reason::Unsupported(format!("policyType = {other}")));
-    }
-    let mut resources = vec![resource(fields.object("resources")?)?];
-    for additional in fields.objects("additionalResources")? {
-        resources.push(resource(additional)?);
-    }
-    let mut items = |key: &str| -> Result<Vec<Item>, Reason> {
-        fields
-            .objects(key)?
-            .into_iter()
-            .map(|it| item(it, roles))
-            .collect()
-    };
-    let policy = Policy {
-        allow: Clause {
-            items: items("policyItems")?,
-            exceptions: items("allowExceptions")?,
-        },
-        deny: Clause {
-            items: items("denyPolicyItems")?,
-            exceptions: items("denyExceptions")?,
-        },
-        id: fields.number("id")?.ok_or_else(|| missing("id"))?,
-        name: fields.text("name")?.unwrap_or_default(),
-        priority: fields.number("policyPriority")?.unwrap_or(0),
-        denies_all_else: fields.flag("isDenyAllElse", false)?,
-    };
-    fields.finish(IRRELEVANT_FOR_POLICIES)?;
-    Ok(Some((policy, resources)))
-}
-
-fn resource(mut resources: Object) -> Result<Resource, Reason> {
-    let mut path = resources.object("path")?;
-    resources.finish(&[])?;
-    let is_recursive = path.flag("isRecursive", false)?;
-    let is_excludes = path.flag("isExcludes", false)?;
-    let mut patterns = Vec::new();
-    for text in path.texts("values")?.iter().filter(|it| !it.is_empty()) {
-        let unsupported = |feature| Reason::Unsupported(format!("{feature} in the path {text:?}"));
-        patterns.push(pattern::compile(text, is_recursive).map_err(unsupported)?);
-    }
-    path.finish(&[])?;
-    // Ranger Admin rejects such a policy, and Ranger's engine would apply it to every path.
-    if patterns.is_empty() {
-        return Err(missing("resources.path.values"));
-    }
-    Ok(Resource {
-        patterns,
-        is_recursive,
-        is_excludes,
-    })
-}
-
-fn item(mut fields: Object, roles: &Roles) -> Result<Item, Reason> {
-    let mut accesses = [false; 3];
-    for mut entry in fields.objects("accesses")? {
-        let name = entry.required_text("type")?;
-        let access = Access::ALL.into_iter().find(|it| it.name() == name);
-        let access =
-            access.ok_or_else(|| Reason::Unsupported(format!("the access type {name:?}")))?;
-        // In every list, `isAllowed` only says whether the entry counts.
-        accesses[access as usize] |= entry.flag("isAllowed", true)?;
-        entry.finish(&[])?;
-    }
-    let mut members = Members::new(fields.texts("users")?, fields.texts("groups")?);
-    members.has_everyone |= members.lists_user("{USER}");
-    let item = Item {
-        accesses,
-        has_owner: members.lists_user("{OWNER}"),
-        members,
-        roles: roles.resolve(&fields.texts("roles")?)?,
-    };
-    fields.finish(&["delegateAdmin"])?;
-    Ok(item)
 }

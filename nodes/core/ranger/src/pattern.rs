@@ -55,6 +55,12 @@ pub(crate) fn compile(text: &str, is_recursive: bool) -> Result<Vec<u8>, &'stati
     Ok(pattern)
 }
 
+/// Returns a pattern that covers all that an unsupported path could: its literal start, and `*`.
+pub(crate) fn widen(text: &str) -> Vec<u8> {
+    let end = text.find(['$', '{', '\\', '*', '?']).unwrap_or(text.len());
+    shown_name(&text[..end]).bytes().chain([ANY]).collect()
+}
+
 /// Returns why a pattern cannot match any normalized path, for the common mistakes.
 pub(crate) fn flaw(pattern: &[u8]) -> Option<&'static str> {
     if !matches!(pattern, [b'/' | ANY | ONE, ..]) {

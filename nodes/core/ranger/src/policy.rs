@@ -1,5 +1,6 @@
 //! Whom one policy allows and denies on the paths that it covers.
 
+use crate::time::{ExpiryCondition, Validity};
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -46,6 +47,8 @@ pub struct Request<'a> {
     pub owner: Option<&'a str>,
     /// What the user wants to do.
     pub access: Access,
+    /// The time of the access, in milliseconds since the Unix epoch.
+    pub time_ms: i64,
 }
 
 /// A set of users, given by their names and groups.
@@ -88,11 +91,13 @@ pub(crate) struct Item {
     pub(crate) members: Members,
     pub(crate) has_owner: bool,
     pub(crate) roles: Vec<Arc<Members>>,
+    pub(crate) condition: ExpiryCondition,
 }
 
 impl Item {
-    fn matches(&self, request: &Request<'_>) -> bool {
+    fn matches(&self, request: &Request<'_>, is_expired: bool) -> bool {
         self.accesses[request.access as usize]
+            && self.condition.holds(is_expired)
             && (self.members.include(request)
                 || self.has_owner && request.owner == Some(request.user)
                 || self.roles.iter().any(|role| role.include(request)))
@@ -107,8 +112,8 @@ pub(crate) struct Clause {
 }
 
 impl Clause {
-    fn matches(&self, request: &Request<'_>) -> bool {
-        let any = |items: &[Item]| items.iter().any(|item| item.matches(request));
+    fn matches(&self, request: &Request<'_>, is_expired: bool) -> bool {
+        let any = |items: &[Item]| items.iter().any(|item| item.matches(request, is_expired));
         any(&self.items) && !any(&self.exceptions)
     }
 }
@@ -121,7 +126,7 @@ pub(crate) enum Effect {
 }
 
 /// An enabled policy. `Display` prints `policy 7 ("name")`.
-#[derive(Debug)]
+#[derive(Default, Debug)]
 pub struct Policy {
     pub(crate) id: i64,
     pub(crate) name: String,
@@ -129,10 +134,26 @@ pub struct Policy {
     pub(crate) allow: Clause,
     pub(crate) deny: Clause,
     pub(crate) denies_all_else: bool,
+    pub(crate) validity: Validity,
+    pub(crate) condition: ExpiryCondition,
+    /// Whether an unsupported feature may make it deny more than it does in Ranger.
+    pub(crate) is_doubtful: bool,
 }
 
 impl Policy {
-    /// Returns the ID that Ranger Admin shows, or -1 for the service's list of superusers.
+    /// Returns a policy that denies everything, in place of rules that are not understood.
+    pub(crate) fn closed(id: i64, name: String, priority: i64) -> Self {
+        Self {
+            id,
+            name,
+            priority,
+            denies_all_else: true,
+            is_doubtful: true,
+            ..Self::default()
+        }
+    }
+
+    /// Returns the ID that Ranger Admin shows, or -1 for the service's superusers and zones.
     #[must_use]
     pub fn id(&self) -> i64 {
         self.id
@@ -144,11 +165,13 @@ impl Policy {
         &self.name
     }
 
-    /// Decides a request for a path that the policy covers.
-    pub(crate) fn effect(&self, request: &Request<'_>) -> Option<Effect> {
-        if self.deny.matches(request) {
+    /// Decides a request for a path that the policy covers. `is_expired` is about its tag.
+    pub(crate) fn effect(&self, request: &Request<'_>, is_expired: bool) -> Option<Effect> {
+        if !self.validity.includes(request.time_ms) || !self.condition.holds(is_expired) {
+            None
+        } else if self.deny.matches(request, is_expired) {
             Some(Effect::Deny)
-        } else if self.allow.matches(request) {
+        } else if self.allow.matches(request, is_expired) {
             Some(Effect::Allow)
         } else {
             self.denies_all_else.then_some(Effect::Deny)

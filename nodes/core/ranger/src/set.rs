@@ -1,11 +1,16 @@
 //! Splits policies into rules that either allow or deny, and ranks them: by priority, then denials
-//! first, then by ID. The first rule that applies decides.
+//! first, then by ID. The first rule that applies decides. A tag policy has rules for each tagged
+//! resource, and is ranked like any other.
 
 use crate::candidates::Candidates;
+use crate::parse::PolicyError;
 use crate::pattern::{ANY, OWNER};
 use crate::policy::{Access, Effect, Policy, Request};
+use crate::time::TagTimes;
 use crate::trie::Trie;
+use alloc::collections::BTreeSet;
 use alloc::string::String;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 use hadal_proto::key::shown_name;
@@ -25,11 +30,15 @@ pub enum Verdict<'a> {
 }
 
 /// The paths that a policy covers.
+#[derive(Clone, Default)]
 pub(crate) struct Resource {
-    pub(crate) patterns: Vec<Vec<u8>>,
+    pub(crate) patterns: Arc<[Vec<u8>]>,
     pub(crate) is_recursive: bool,
     /// Whether the policy covers the paths that match none of the patterns.
     pub(crate) is_excludes: bool,
+    pub(crate) tag: Option<Arc<TagTimes>>,
+    /// Whether the policy might not apply to all these paths, and so must not allow anything there.
+    pub(crate) is_doubtful: bool,
 }
 
 #[derive(Debug)]
@@ -39,9 +48,30 @@ struct Rule {
     effect: Effect,
     /// The patterns to exclude, and whether each also excludes everything below a match.
     excluded: Option<Trie<bool>>,
+    tag: Option<Arc<TagTimes>>,
+    /// Whether it may deny more than it does in Ranger.
+    is_doubtful: bool,
 }
 
 impl Rule {
+    /// Returns whether the rule applies to a request for a path that it covers.
+    fn applies(&self, policies: &[Policy], request: &Request<'_>) -> bool {
+        let tag = self.tag.as_deref();
+        let is_expired = tag.is_some_and(|it| request.time_ms >= it.expiry_ms);
+        tag.is_none_or(|it| it.validity.includes(request.time_ms))
+            && policies[self.policy].effect(request, is_expired) == Some(self.effect)
+    }
+
+    /// Iterates over the times at which [`Self::applies`] can change.
+    fn changes(&self, policies: &[Policy]) -> impl Iterator<Item = i64> {
+        let of_tag = self
+            .tag
+            .iter()
+            .flat_map(|it| it.validity.changes().chain([it.expiry_ms]));
+        let all = policies[self.policy].validity.changes().chain(of_tag);
+        all.filter(|it| *it != i64::MAX)
+    }
+
     fn excludes(&self, request: &Request<'_>, whole_subtree: bool) -> bool {
         let mut is_excluded = false;
         if let Some(excluded) = &self.excluded {
@@ -57,7 +87,9 @@ pub(crate) struct Header {
     pub(crate) service: Option<String>,
     pub(crate) version: Option<i64>,
     pub(crate) role_version: Option<i64>,
+    pub(crate) tag_version: Option<i64>,
     pub(crate) warnings: Vec<String>,
+    pub(crate) unsupported: Vec<PolicyError>,
 }
 
 /// The compiled policies of one Ranger service.
@@ -70,6 +102,8 @@ pub struct PolicySet {
     /// Kept apart from `allows`, because traversal asks only about denials.
     denials: Trie<Candidates>,
     allows: Trie<Candidates>,
+    /// The times at which a verdict can change.
+    changes: BTreeSet<i64>,
 }
 
 impl PolicySet {
@@ -96,23 +130,29 @@ impl PolicySet {
                 Effect::Allow => &mut allows,
             };
             for resource in &resources[policy] {
+                if resource.is_doubtful && effect == Effect::Allow {
+                    continue;
+                }
                 let is_recursive = resource.is_recursive;
                 let mut excluded = resource.is_excludes.then(Trie::new);
-                for pattern in &resource.patterns {
-                    let candidates = if let Some(excluded) = &mut excluded {
+                for pattern in resource.patterns.iter() {
+                    if let Some(excluded) = &mut excluded {
                         *excluded.entry(pattern, is_recursive) = (is_recursive
                             || pattern.ends_with(&[ANY]))
                             && !pattern.contains(&OWNER);
-                        trie.entry(&[ANY], false)
                     } else {
-                        trie.entry(pattern, is_recursive)
-                    };
-                    candidates.ranks.push(rules.len());
+                        trie.entry(pattern, is_recursive).ranks.push(rules.len());
+                    }
+                }
+                if resource.is_excludes {
+                    trie.entry(&[ANY], false).ranks.push(rules.len());
                 }
                 rules.push(Rule {
                     policy,
                     effect,
                     excluded,
+                    tag: resource.tag.clone(),
+                    is_doubtful: resource.is_doubtful || policies[policy].is_doubtful,
                 });
             }
         }
@@ -121,6 +161,7 @@ impl PolicySet {
                 .index(|rank| policies[rules[rank].policy].required_items(rules[rank].effect));
         }
         Self {
+            changes: rules.iter().flat_map(|it| it.changes(&policies)).collect(),
             header,
             policies,
             rules,
@@ -147,7 +188,26 @@ impl PolicySet {
         self.header.role_version
     }
 
-    /// Describes the parts that have no effect: ignored tag policies, and paths that never match.
+    /// Returns `tagVersion`, if the JSON includes a download of the tags.
+    #[must_use]
+    pub fn tag_version(&self) -> Option<i64> {
+        self.header.tag_version
+    }
+
+    /// Returns the policies and zones that fail closed, each with its first unsupported feature.
+    #[must_use]
+    pub fn unsupported(&self) -> &[PolicyError] {
+        &self.header.unsupported
+    }
+
+    /// Returns whether any verdict can differ between two times, which may be in either order.
+    #[must_use]
+    pub fn changes_between(&self, a_ms: i64, b_ms: i64) -> bool {
+        let last_change = |time_ms| self.changes.range(..=time_ms).next_back();
+        last_change(a_ms) != last_change(b_ms)
+    }
+
+    /// Describes what has no effect: ignored or absent tag policies, and paths that never match.
     #[must_use]
     pub fn warnings(&self) -> &[String] {
         &self.header.warnings
@@ -181,31 +241,67 @@ impl PolicySet {
     /// Returns the policy of [`Verdict::Deny`]. This is cheaper than [`Self::decide`].
     #[must_use]
     pub fn denial(&self, request: &Request<'_>) -> Option<&Policy> {
+        self.denying_rank(request).map(|rank| self.policy(rank))
+    }
+
+    /// Returns whether the request is certainly denied at the path `to` whenever it is denied at
+    /// its own, from its time on.
+    #[must_use]
+    pub fn keeps_denial(&self, request: &Request<'_>, to: &str) -> bool {
+        let mut times = BTreeSet::from([request.time_ms]);
+        if self.changes_between(request.time_ms, i64::MAX) {
+            for path in &[request.path, to].map(shown_name) {
+                let request = &Request { path, ..*request };
+                let mut add = |ranks: &[usize]| {
+                    for &rank in ranks {
+                        times.extend(self.rules[rank].changes(&self.policies));
+                    }
+                };
+                for trie in [&self.denials, &self.allows] {
+                    trie.for_each_match(request, |it| it.for_each_list(request, &mut add));
+                }
+            }
+        }
+        times.range(request.time_ms..).all(|&time_ms| {
+            let rank = |path| {
+                self.denying_rank(&Request {
+                    path,
+                    time_ms,
+                    ..*request
+                })
+            };
+            rank(to).is_some_and(|it| !self.rules[it].is_doubtful) || rank(request.path).is_none()
+        })
+    }
+
+    fn denying_rank(&self, request: &Request<'_>) -> Option<usize> {
         let path = &*shown_name(request.path);
         let request = &Request { path, ..*request };
         let rank = self.first(&self.denials, request, None)?;
         let is_overridden = self.first(&self.allows, request, Some(rank)).is_some();
-        (!is_overridden).then(|| self.policy(rank))
+        (!is_overridden).then_some(rank)
     }
 
     /// Returns `false` only if no policy can deny the user any access to a path below `path`,
     /// regardless of its owner. If that would take long to establish, returns `true`.
     #[must_use]
-    pub fn may_deny_below(&self, user: &str, groups: &[String], path: &str) -> bool {
+    pub fn may_deny_below(&self, user: &str, groups: &[String], path: &str, time_ms: i64) -> bool {
         let request = Request {
             user,
             groups,
             path: &shown_name(path),
             owner: None,
             access: Access::Read,
+            time_ms,
         };
         let may_apply = |&rank: &usize| {
             let denies = |access, owner| {
-                self.policy(rank).effect(&Request {
+                let request = Request {
                     access,
                     owner,
                     ..request
-                }) == Some(Effect::Deny)
+                };
+                self.rules[rank].applies(&self.policies, &request)
             };
             let applies = Access::ALL
                 .into_iter()
@@ -230,7 +326,7 @@ impl PolicySet {
     ) -> Option<usize> {
         let applies = |&rank: &usize| {
             let rule = &self.rules[rank];
-            self.policy(rank).effect(request) == Some(rule.effect) && !rule.excludes(request, false)
+            rule.applies(&self.policies, request) && !rule.excludes(request, false)
         };
         let mut first: Option<usize> = None;
         trie.for_each_match(request, |candidates| {

@@ -5,6 +5,7 @@ mod admin;
 use crate::security::namenode_login;
 use admin::Admin;
 use anyhow::{Context, Result, bail};
+use chrono::Utc;
 use hadal_config::config::{Config, Member};
 use hadal_import::durable;
 use hadal_namenode::{PolicySource, PolicyState};
@@ -29,10 +30,10 @@ pub(crate) fn start(config: &Config, member: &Member) -> Result<Option<PolicySou
     if !config.ranger.is_enabled() {
         return Ok(None);
     }
-    let state = Arc::<Mutex<PolicyState>>::default();
+    let published = Arc::<Mutex<Published>>::default();
     let mut loader = Loader {
         settings: config.ranger.clone(),
-        state: Arc::clone(&state),
+        published: Arc::clone(&published),
         sets: Vec::new(),
     };
     let thread = thread::Builder::new().name("ranger".into());
@@ -42,17 +43,21 @@ pub(crate) fn start(config: &Config, member: &Member) -> Result<Option<PolicySou
         loader.reload_file();
         thread.spawn(move || loader.follow_file(&changes))
     } else {
-        let admin = Admin::new(config, &member.id, namenode_login(config, member)?);
+        let mut admin = Admin::new(config, &member.id, namenode_login(config, member)?);
         let dir = config.namenode.dir.clone();
-        if let Err(error) = loader.load(&dir.join(CACHE_FILE)) {
-            loader.report(Err(
+        match loader.load(&dir.join(CACHE_FILE)) {
+            Ok(json) => admin.resume(&json),
+            Err(error) => loader.report(Err(
                 error.context("waiting for Ranger Admin, without a usable cache")
-            ));
+            )),
         }
         thread.spawn(move || loader.follow_admin(admin, &dir))
     };
     spawned.context("cannot start the thread for Ranger's policies")?;
-    Ok(Some(Arc::new(move || lock(&state).clone())))
+    let falls_back = config.ranger.fall_back_to_modes;
+    Ok(Some(Arc::new(move || {
+        lock(&published).at(Utc::now().timestamp_millis(), falls_back)
+    })))
 }
 
 /// Loads the policies once, without the cache, if Ranger is configured.
@@ -62,23 +67,51 @@ pub(crate) fn check(config: &Config, member: &Member) -> Result<()> {
     }
     let mut loader = Loader {
         settings: config.ranger.clone(),
-        state: Arc::default(),
+        published: Arc::default(),
         sets: Vec::new(),
     };
     if config.ranger.admin_urls.is_empty() {
-        return loader.load(&config.ranger.policy_file);
+        loader.load(&config.ranger.policy_file)?;
+    } else {
+        Admin::new(config, &member.id, namenode_login(config, member)?)
+            .poll(|set, _| loader.publish(set))?;
     }
-    Admin::new(config, &member.id, namenode_login(config, member)?)
-        .poll(|set, _| loader.publish(set))
+    if let Some(unsupported) = lock(&loader.published).state.unsupported.take() {
+        bail!("{unsupported}");
+    }
+    Ok(())
 }
 
-fn lock(state: &Mutex<PolicyState>) -> MutexGuard<'_, PolicyState> {
-    state.lock().unwrap_or_else(PoisonError::into_inner)
+/// What the loader hands to the NameNode.
+#[derive(Default)]
+struct Published {
+    state: PolicyState,
+    set: Option<Arc<PolicySet>>,
+    /// The time as of which the state's authorizer decides.
+    time_ms: i64,
+}
+
+impl Published {
+    /// The NameNode calls this, so that a hung download cannot keep a policy from expiring.
+    fn at(&mut self, now_ms: i64, falls_back: bool) -> PolicyState {
+        if let Some(set) = &self.set
+            && (self.state.authorizer.is_none() || set.changes_between(self.time_ms, now_ms))
+        {
+            let authorizer = Ranger::new(Arc::clone(set), falls_back, now_ms);
+            self.state.authorizer = Some(Arc::new(authorizer));
+            self.time_ms = now_ms;
+        }
+        self.state.clone()
+    }
+}
+
+fn lock(published: &Mutex<Published>) -> MutexGuard<'_, Published> {
+    published.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 struct Loader {
     settings: hadal_config::ranger::Ranger,
-    state: Arc<Mutex<PolicyState>>,
+    published: Arc<Mutex<Published>>,
     /// The sets that may still be in use. Holding the last reference to each keeps the namespace
     /// thread from having to free one.
     sets: Vec<Arc<PolicySet>>,
@@ -93,7 +126,7 @@ impl Loader {
                 return self.report(Err(anyhow::anyhow!("cannot watch ranger.policy_file")));
             }
             // A read can also fail for reasons that go away without a change to the file.
-            let has_failed = lock(&self.state).problem.is_some();
+            let has_failed = lock(&self.published).state.problem.is_some();
             if change.is_ok() || has_failed {
                 self.reload_file();
             }
@@ -102,7 +135,7 @@ impl Loader {
 
     fn reload_file(&mut self) {
         let path = self.settings.policy_file.clone();
-        let outcome = self.load(&path);
+        let outcome = self.load(&path).map(drop);
         self.report(outcome.context("ranger.policy_file"));
     }
 
@@ -139,7 +172,8 @@ impl Loader {
         self.sets.retain(|set| Arc::strong_count(set) > 1);
     }
 
-    fn load(&mut self, path: &Path) -> Result<()> {
+    /// Publishes the policies in a file, and returns its contents.
+    fn load(&mut self, path: &Path) -> Result<Vec<u8>> {
         let mut json = Vec::new();
         File::open(path)
             .and_then(|file| {
@@ -149,7 +183,8 @@ impl Loader {
             .with_context(|| format!("cannot read {}", path.display()))?;
         let set = PolicySet::parse_ignoring(&json, &self.settings.ignored_tag_policies)
             .with_context(|| format!("refused {}", path.display()))?;
-        self.publish(set)
+        self.publish(set)?;
+        Ok(json)
     }
 
     fn publish(&mut self, set: PolicySet) -> Result<()> {
@@ -165,20 +200,29 @@ impl Loader {
         for warning in set.warnings() {
             tracing::warn!("Ranger: {warning}");
         }
+        for error in set.unsupported() {
+            tracing::warn!("Ranger: failing closed for {error}");
+        }
+        let count = set.unsupported().len();
+        let describe = |first| format!("{count} of Ranger's policies fail closed, such as {first}");
+        let state = PolicyState {
+            version,
+            unsupported: set.unsupported().first().map(describe),
+            ..PolicyState::default()
+        };
         let set = Arc::new(set);
         self.sets.push(Arc::clone(&set));
-        let authorizer = Arc::new(Ranger::new(set, self.settings.fall_back_to_modes));
-        *lock(&self.state) = PolicyState {
-            authorizer: Some(authorizer),
-            version,
-            problem: None,
+        *lock(&self.published) = Published {
+            state,
+            set: Some(set),
+            time_ms: 0,
         };
         Ok(())
     }
 
     fn report(&self, outcome: Result<()>) {
         let problem = outcome.err().map(|error| format!("{error:#}"));
-        let previous = std::mem::replace(&mut lock(&self.state).problem, problem.clone());
+        let previous = std::mem::replace(&mut lock(&self.published).state.problem, problem.clone());
         // The health check logs only the first of several problems in a row.
         if let Some((old, new)) = previous.zip(problem)
             && old != new

@@ -72,6 +72,8 @@ pub struct PolicyState {
     pub authorizer: Option<Arc<dyn Authorizer>>,
     /// The version that Ranger Admin gave those policies, if it is known.
     pub version: Option<u64>,
+    /// Describes those of them that fail closed.
+    pub unsupported: Option<String>,
     /// Why the last attempt to update them failed.
     pub problem: Option<String>,
 }

@@ -310,7 +310,7 @@ impl Source {
         identity::translate(site, output)?;
         settings::translate(site, output)?;
         kms::translate(site, output)?;
-        ranger::translate(site, conf, &options.dropped_restrictions, output);
+        ranger::translate(site, conf, output);
         hosts::lists(site, conf, files_dir, output)?;
         service_acls::translate(site, conf, files_dir, output);
         hosts::racks(site, conf, self.racks, options, output)?;

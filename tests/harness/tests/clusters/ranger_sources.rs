@@ -1,11 +1,13 @@
 //! Tests how real NameNodes obtain Ranger's policies, and what they do without good ones.
 
 use crate::console::expect;
+use chrono::{DateTime, TimeDelta, Utc};
 use harness::{Output, Roles, TestClient, TestCluster, await_success, eventually, take_turn};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
 use std::sync::{Arc, Mutex};
+use std::time::SystemTime;
 
 /// Returns policies that keep the role `interns` out of `/`.
 fn policies(version: u64) -> Value {
@@ -35,21 +37,46 @@ fn list(cluster: &TestCluster) -> Output {
     cluster.hadal("-D tls.name=bob dfs -ls /")
 }
 
+fn await_denial(cluster: &TestCluster, what: &str) {
+    eventually(what, || {
+        let output = list(cluster);
+        output
+            .stderr
+            .contains("Permission denied")
+            .then_some(())
+            .ok_or(output.stderr)
+    });
+}
+
 /// What a fake Ranger Admin serves. It answers 503 in place of `null`.
 struct Downloads {
     policies: Value,
     roles: Value,
+    tags: Value,
+    /// The `Authorization` header that it requires.
+    login: Option<&'static str>,
     not_modified: usize,
 }
 
 impl Downloads {
     fn respond(&mut self, request: &str) -> (u16, String) {
+        let is_secure = request.contains("/secure/");
+        if !self
+            .login
+            .map_or(!is_secure, |it| is_secure && request.contains(it))
+        {
+            return (401, String::new());
+        }
+        let request = request.replace("/secure/", "/");
         let (json, parameter, field) = match request.split('?').next() {
             Some("GET /service/plugins/policies/download/lake") => {
                 (&self.policies, "lastKnownVersion", "policyVersion")
             }
             Some("GET /service/roles/download/lake") => {
                 (&self.roles, "lastKnownRoleVersion", "roleVersion")
+            }
+            Some("GET /service/tags/download/lake") => {
+                (&self.tags, "lastKnownVersion", "tagVersion")
             }
             _ => return (404, String::new()),
         };
@@ -84,6 +111,8 @@ fn policies_are_polled_cached_and_required() {
     let downloads = Arc::new(Mutex::new(Downloads {
         policies: policies(1),
         roles: roles(1, "eve"),
+        tags: Value::Null,
+        login: None,
         not_modified: 0,
     }));
     let url = serve(Arc::clone(&downloads));
@@ -108,21 +137,14 @@ fn policies_are_polled_cached_and_required() {
     });
 
     admin().roles = roles(2, "bob");
-    eventually("a change of roles alone takes effect", || {
-        let output = list(&cluster);
-        output
-            .stderr
-            .contains("Permission denied")
-            .then_some(())
-            .ok_or(output.stderr)
-    });
+    await_denial(&cluster, "a change of roles alone takes effect");
 
-    admin().policies = json!({"policyVersion": 2, "policies": [], "securityZones": {"a": {}}});
-    expect(&cluster, "nn1", "/healthz", 503, "securityZones");
+    admin().policies = json!({"policyVersion": 2, "policies": [], "policyDeltas": [{}]});
+    expect(&cluster, "nn1", "/healthz", 503, "policyDeltas");
     expect(&cluster, "nn1", "/readyz", 200, "ready");
     let metrics = expect(&cluster, "nn1", "/metrics", 200, "{cause=\"ranger\"} 1");
     assert!(metrics.contains("hadal_namenode_ranger_policy_version 1"));
-    assert!(cluster.hadal("status").stdout.contains("securityZones"));
+    assert!(cluster.hadal("status").stdout.contains("policyDeltas"));
     list(&cluster).fails(1, &["Permission denied"]);
 
     admin().policies = Value::Null;
@@ -139,6 +161,72 @@ fn policies_are_polled_cached_and_required() {
 
     admin().policies = json!({"policyVersion": 3, "policies": []});
     await_success("the NameNode serves users", || list(&cluster));
+}
+
+/// Returns tags with which `/` expires in `seconds`.
+fn tags(version: u64, seconds: i64) -> Value {
+    let expiry = DateTime::<Utc>::from(SystemTime::now()) + TimeDelta::seconds(seconds);
+    let date = expiry.format("%Y-%m-%dT%H:%M:%S%.3fZ").to_string();
+    json!({
+        "tagVersion": version,
+        "tags": {"1": {"type": "EXPIRES_ON", "attributes": {"expiry_date": date}}},
+        "serviceResources": [{"id": 1, "resourceElements": {"path": {"values": ["/"]}}}],
+        "resourceToTagIds": {"1": [1]},
+    })
+}
+
+#[test]
+fn tags_expire_and_problems_do_not_delay_revocations() {
+    let _turn = take_turn();
+    let by_tag = json!({"policies": [{
+        "id": 1,
+        "resources": {"tag": {"values": ["EXPIRES_ON"]}},
+        "denyPolicyItems": [{
+            "groups": ["public"],
+            "accesses": [{"type": "hdfs:read"}],
+            "conditions": [{"type": "accessed-after-expiry", "values": ["yes"]}],
+        }],
+    }]});
+    let downloads = Arc::new(Mutex::new(Downloads {
+        policies: json!({"policyVersion": 1, "policies": [], "tagPolicies": by_tag}),
+        roles: roles(1, "bob"),
+        tags: json!({"op": "add_or_update", "tagVersion": 1}),
+        login: Some("Basic bm46c2VjcmV0"),
+        not_modified: 0,
+    }));
+    let urls = format!("['{}']", serve(Arc::clone(&downloads)));
+    let admin = || downloads.lock().unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let password = dir.path().join("password");
+    std::fs::write(&password, "secret\n").unwrap();
+    let variables = [
+        ("HADAL_RANGER__ADMIN_URLS", urls.as_str()),
+        ("HADAL_RANGER__SERVICE", "lake"),
+        ("HADAL_RANGER__POLL_INTERVAL", "50ms"),
+        ("HADAL_RANGER__USER", "nn"),
+        ("HADAL_RANGER__PASSWORD_FILE", password.to_str().unwrap()),
+    ];
+    let cluster = TestCluster::start_with_environment(1, &variables);
+    add_bob(&cluster);
+    list(&cluster).ok();
+
+    admin().tags = tags(2, 1);
+    await_denial(&cluster, "the tag expires");
+    admin().tags = tags(3, 86_400);
+    await_success("the tag is renewed", || list(&cluster));
+
+    admin().tags = Value::Null;
+    // This is reported only after the previous download has been cached.
+    expect(&cluster, "nn1", "/healthz", 503, "download the tags");
+    cluster.kill_node("nn1");
+    cluster.start_node("nn1");
+    list(&cluster).ok();
+    let mut revoking = policies(2);
+    revoking["tagPolicies"] = by_tag;
+    revoking["securityZones"] = json!({"a": {"resources": [{"path": ["/a"]}]}});
+    admin().policies = revoking;
+    await_denial(&cluster, "the revocation takes effect");
+    expect(&cluster, "nn1", "/healthz", 503, "securityZones");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Authorizes by Apache Ranger's path policies. It asks the policies the same questions as Ranger's
+//! Authorizes by Apache Ranger's policies. It asks the policies the same questions as Ranger's
 //! HDFS plug-in, and a few more that keep users from getting around a deny. The handbook's page on
 //! Ranger lists them.
 
@@ -27,16 +27,21 @@ const MODES: Modes = Modes { enabled: true };
 pub struct Ranger {
     policies: Arc<PolicySet>,
     falls_back_to_modes: bool,
+    time_ms: i64,
 }
 
 impl Ranger {
     /// Creates an authorizer. If `fall_back_to_modes` is set, modes and ACLs decide what the
     /// policies leave open (`xasecure.add-hadoop-authorization`). Otherwise, it is denied.
+    ///
+    /// It decides as of `time_ms` since the Unix epoch, so that a long check sees one set of rules.
+    /// Replace it when [`PolicySet::changes_between`] says so.
     #[must_use]
-    pub fn new(policies: Arc<PolicySet>, fall_back_to_modes: bool) -> Self {
+    pub fn new(policies: Arc<PolicySet>, fall_back_to_modes: bool, time_ms: i64) -> Self {
         Self {
             policies,
             falls_back_to_modes: fall_back_to_modes,
+            time_ms,
         }
     }
 
@@ -231,7 +236,7 @@ impl<'a> Inquiry<'a> {
             if let Some(policy) = self.denial(&self.path, access)
                 && moved
                     .as_ref()
-                    .is_none_or(|it| self.denial(it, access).is_none())
+                    .is_none_or(|it| !self.keeps_denial(it, access))
                 && !Planted::RenameOutOfDenials.is_on()
             {
                 self.note(false, &[policy], ALL);
@@ -243,6 +248,14 @@ impl<'a> Inquiry<'a> {
             }
         }
         Ok(())
+    }
+
+    fn keeps_denial(&self, to: &str, access: Access) -> bool {
+        if Planted::RenameIntoExpiringDenials.is_on() {
+            return self.denial(to, access).is_some();
+        }
+        let request = self.request(&self.path, access);
+        self.rules.policies.keeps_denial(&request, to)
     }
 
     fn require_not_denied(&self, bits: u16) -> Result<(), Fault> {
@@ -297,7 +310,7 @@ impl<'a> Inquiry<'a> {
     fn may_deny_below(&self) -> bool {
         let (caller, policies) = (self.actor.caller, &self.rules.policies);
         self.route.is_in_snapshot()
-            || policies.may_deny_below(&caller.user, &caller.groups, &self.path)
+            || policies.may_deny_below(&caller.user, &caller.groups, &self.path, self.rules.time_ms)
     }
 
     fn denial(&self, path: &str, access: Access) -> Option<&'a Policy> {
@@ -311,6 +324,7 @@ impl<'a> Inquiry<'a> {
             path,
             owner: Some(self.owner),
             access,
+            time_ms: self.rules.time_ms,
         }
     }
 

@@ -1,7 +1,7 @@
 //! Tests buckets, and how listings in key order treat permissions and snapshots.
 
 use crate::hidden_names::bob;
-use crate::ranger::{Rule, enforce};
+use crate::ranger::{deny, enforce};
 use crate::snapshots::take_snapshot;
 use crate::support::{World, chmod, chown, create, delete, info, mkdirs, reload, rename};
 use hadal_namesystem::Caller;
@@ -154,13 +154,7 @@ fn unreadable_directory_fails_a_listing_that_reaches_into_it() {
         world.touch("/d/closed/f");
         world.touch("/d/open/f");
         if uses_ranger {
-            let rule = Rule {
-                path: "/d/closed".into(),
-                is_recursive: true,
-                allows: false,
-                bits: 4,
-            };
-            enforce(world, &[rule], true);
+            enforce(world, &[deny("/d/closed", 4)], true);
         } else {
             world.ok(chmod("/d/closed", 0o711));
         }

@@ -15,7 +15,11 @@ use hadal_proto::staging::Condition;
 use hadal_proto::usage::SpaceOrder;
 use hadal_proto::{FaultClass, inode_path};
 use hadal_ranger::PolicySet;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
+
+/// The seconds since the epoch in which these tests take place.
+pub(crate) const ALWAYS: RangeInclusive<i64> = 0..=3;
 
 /// A policy for bob. Its ID is its position in the list, counting from 1.
 #[derive(Clone, Debug)]
@@ -24,6 +28,10 @@ pub(crate) struct Rule {
     pub(crate) is_recursive: bool,
     pub(crate) allows: bool,
     pub(crate) bits: u16,
+    /// Whether the policy names a tag that the path has.
+    pub(crate) is_by_tag: bool,
+    /// When the rule applies. For a tag, the start is its expiry date.
+    pub(crate) seconds: RangeInclusive<i64>,
 }
 
 fn allow(path: &str, bits: u16) -> Rule {
@@ -32,10 +40,12 @@ fn allow(path: &str, bits: u16) -> Rule {
         is_recursive: true,
         allows: true,
         bits,
+        is_by_tag: false,
+        seconds: ALWAYS,
     }
 }
 
-fn deny(path: &str, bits: u16) -> Rule {
+pub(crate) fn deny(path: &str, bits: u16) -> Rule {
     Rule {
         allows: false,
         ..allow(path, bits)
@@ -43,7 +53,13 @@ fn deny(path: &str, bits: u16) -> Rule {
 }
 
 pub(crate) fn enforce(world: &mut World, rules: &[Rule], falls_back: bool) {
-    let policy = |(rule, id): (&Rule, u32)| {
+    enforce_at(world, rules, falls_back, 0);
+}
+
+pub(crate) fn enforce_at(world: &mut World, rules: &[Rule], falls_back: bool, time_ms: i64) {
+    let mut lists: [Vec<String>; 5] = Default::default();
+    let [by_path, by_tag, tags, tagged, links] = &mut lists;
+    for (rule, id) in rules.iter().zip(1..) {
         let accesses: Vec<_> = [(4, "read"), (2, "write"), (1, "execute")]
             .into_iter()
             .filter(|(bit, _)| rule.bits & bit != 0)
@@ -54,21 +70,41 @@ pub(crate) fn enforce(world: &mut World, rules: &[Rule], falls_back: bool) {
         } else {
             "denyPolicyItems"
         };
-        format!(
-            r#"{{"id": {id}, "name": "secret",
-                "resources": {{"path": {{"values": ["{}"], "isRecursive": {}}}}},
-                "{items}": [{{"users": ["bob"], "accesses": [{}]}}]}}"#,
-            rule.path,
-            rule.is_recursive,
-            accesses.join(",")
-        )
-    };
-    let policies: Vec<_> = rules.iter().zip(1..).map(policy).collect();
-    let json = format!(r#"{{"policies": [{}]}}"#, policies.join(","));
+        let item = format!(r#""users": ["bob"], "accesses": [{}]"#, accesses.join(","));
+        let path = format!(
+            r#"{{"path": {{"values": ["{}"], "isRecursive": {}}}}}"#,
+            rule.path, rule.is_recursive
+        );
+        let (first, last) = (rule.seconds.start(), rule.seconds.end());
+        let end = format!(r#""endTime": "1970/01/01 09:00:0{last}", "timeZone": "Asia/Tokyo""#);
+        if rule.is_by_tag {
+            by_tag.push(format!(
+                r#"{{"id": {id}, "resources": {{"tag": {{"values": ["t{id}"]}}}},
+                    "conditions": [{{"type": "accessed-after-expiry", "values": ["yes"]}}],
+                    "{items}": [{{{item}}}]}}"#
+            ));
+            tags.push(format!(
+                r#""{id}": {{"type": "t{id}", "validityPeriods": [{{{end}}}],
+                    "attributes": {{"expiry_date": "1970-01-01T00:00:0{first}.000Z"}}}}"#
+            ));
+            tagged.push(format!(r#"{{"id": {id}, "resourceElements": {path}}}"#));
+            links.push(format!(r#""{id}": [{id}]"#));
+        } else {
+            by_path.push(format!(
+                r#"{{"id": {id}, "name": "secret", "resources": {path}, "{items}": [{{{item}}}],
+                    "validitySchedules": [{{"startTime": "1970/01/01 09:00:0{first}", {end}}}]}}"#
+            ));
+        }
+    }
+    let [by_path, by_tag, tags, tagged, links] = lists.map(|it| it.join(","));
+    let json = format!(
+        r#"{{"policies": [{by_path}], "tagPolicies": {{"policies": [{by_tag}]}},
+            "tags": {{{tags}}}, "serviceResources": [{tagged}], "resourceToTagIds": {{{links}}}}}"#
+    );
     let set = Arc::new(PolicySet::parse(json.as_bytes()).unwrap());
     world
         .ns
-        .set_authorizer(Arc::new(Ranger::new(set, falls_back)));
+        .set_authorizer(Arc::new(Ranger::new(set, falls_back, time_ms)));
 }
 
 /// Returns whether bob's call succeeds. It must not fail for any reason but permissions.
@@ -335,4 +371,27 @@ fn deny_matches_either_spelling_of_a_colon() {
             assert!(!may(&mut world, request.clone()), "{path}: {request:?}");
         }
     }
+}
+
+fn may_move_into_expiring_deny() -> bool {
+    let world = &mut World::new();
+    world.touch("/d/f");
+    let expiring = Rule {
+        seconds: 0..=1,
+        ..deny("/d/g", 4)
+    };
+    enforce(world, &[allow("/d", 7), deny("/d/f", 4), expiring], true);
+    may(world, rename("/d/f", "/d/g", false))
+}
+
+#[test]
+fn rename_cannot_shorten_a_deny() {
+    assert!(!may_move_into_expiring_deny());
+}
+
+#[cfg(planted_faults)]
+#[test]
+fn planted_shortening_of_a_deny_is_detected() {
+    let _planted = hadal_types::plant(&[hadal_types::Planted::RenameIntoExpiringDenials]);
+    assert!(may_move_into_expiring_deny());
 }

@@ -1,6 +1,6 @@
 //! Compares random calls under random policies with a model that keeps its paths in a map.
 
-use crate::ranger::{Rule, enforce, explain, may};
+use crate::ranger::{ALWAYS, Rule, enforce_at, explain, may};
 use crate::snapshots::take_snapshot;
 use crate::support::{
     World, chmod, content_summary, delete, info, list, locations, mkdirs, move_to, rename, root,
@@ -19,6 +19,7 @@ struct Model {
     modes: BTreeMap<String, u16>,
     rules: Vec<Rule>,
     falls_back: bool,
+    time_ms: i64,
 }
 
 fn is_file(path: &str) -> bool {
@@ -61,21 +62,31 @@ impl Model {
             is_recursive: rng.chance(2, 3),
             allows: at < 4,
             bits: *rng.one_of(&[1, 2, 4, 5, 7, 7, 7]),
+            is_by_tag: rng.chance(1, 3),
+            seconds: rng
+                .one_of(&[ALWAYS, ALWAYS, ALWAYS, 0..=1, 1..=2, 2..=3])
+                .clone(),
         };
         Self {
             modes,
             rules: (0..7).map(rule).collect(),
             falls_back: rng.chance(2, 3),
+            time_ms: 0,
         }
     }
 
     /// Returns the bits that the allowing or the denying rules name for a path.
     fn ruled(&self, path: &str, allows: bool) -> u16 {
+        self.ruled_at(path, allows, self.time_ms)
+    }
+
+    fn ruled_at(&self, path: &str, allows: bool, time_ms: i64) -> u16 {
         let covers = |it: &&Rule| it.path == path || it.is_recursive && is_within(path, &it.path);
         let rules = self
             .rules
             .iter()
             .filter(covers)
+            .filter(|it| (it.seconds.start() * 1_000..=it.seconds.end() * 1_000).contains(&time_ms))
             .filter(|it| it.allows == allows);
         rules.fold(0, |bits, it| bits | it.bits)
     }
@@ -147,8 +158,13 @@ impl Model {
     }
 
     fn may_move(&self, from: &str, to: &str) -> bool {
-        let lifts_denial =
-            |it: &String| self.is_denied(it, !self.ruled(&it.replacen(from, to, 1), false));
+        let lifts_denial = |path: &String| {
+            let moved = path.replacen(from, to, 1);
+            let lost =
+                |time| self.ruled_at(path, false, time) & !self.ruled_at(&moved, false, time);
+            let mut future = (self.time_ms..=ALWAYS.end() * 1_000).step_by(500);
+            future.any(|time| self.is_denied(path, lost(time)))
+        };
         self.may_unlink(from)
             && self.may_add_to(parent(to))
             && !self.subtree(from).iter().any(lifts_denial)
@@ -169,9 +185,13 @@ fn run(rng: &mut Rng) -> Result<(), String> {
     let mut world = World::new();
     let mut model = Model::random(rng, &mut world);
     take_snapshot(&mut world, "/", "s");
-    let original = model.clone();
-    enforce(&mut world, &model.rules, model.falls_back);
+    let mut original = model.clone();
     for step in 0..60 {
+        if step % 10 == 0 {
+            model.time_ms = step * 50;
+            original.time_ms = model.time_ms;
+            enforce_at(&mut world, &model.rules, model.falls_back, model.time_ms);
+        }
         let kind = rng.below(10);
         let is_read = kind < 6;
         let (view, state) = match is_read && rng.chance(1, 3) {

@@ -3,7 +3,7 @@
 use alloc::string::{String, ToString};
 use thiserror::Error;
 
-/// The first part of a policy set that Hadal does not understand.
+/// A part of a policy set that Hadal does not understand.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 #[error("{subject}: {reason}")]
 pub struct PolicyError {
@@ -22,14 +22,14 @@ pub enum Reason {
     /// The named feature or field could affect verdicts.
     #[error("Hadal does not support {0}; remove or disable it in Ranger")]
     Unsupported(String),
-    /// The named tag policy covers HDFS.
+    /// A tag policy covers HDFS, but the JSON does not say which paths have tags.
     #[error(
-        "Hadal cannot enforce the tag policy {0:?}; if no HDFS path depends on it, add its name to ranger.ignored_tag_policies"
+        "it needs the service's tags; supply them too, or add its name to ranger.ignored_tag_policies"
     )]
-    TagPolicy(String),
-    /// The JSON does not say who has the named role.
-    #[error("the role {0:?} is not defined; supply the service's roles (rangerRoles) too")]
-    UnknownRole(String),
+    MissingTags,
+    /// A policy uses roles, but the JSON does not say who has them.
+    #[error("it needs the service's roles (rangerRoles); supply them too")]
+    MissingRoles,
 }
 
 impl Reason {

@@ -4,6 +4,7 @@ use super::error::Reason;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
+use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 
 /// As in Ranger, a field that is `null` counts as missing.
@@ -43,6 +44,10 @@ pub(super) fn missing(key: &str) -> Reason {
 }
 
 impl Object {
+    pub(super) fn parse(text: &RawValue) -> Result<Self, Reason> {
+        Ok(Self(serde_json::from_str(text.get())?))
+    }
+
     fn take<T>(
         &mut self,
         key: &str,
@@ -96,12 +101,16 @@ impl Object {
         }
     }
 
-    /// Refuses any unread field that is neither empty nor `irrelevant` to verdicts.
-    pub(super) fn finish(self, irrelevant: &[&str]) -> Result<(), Reason> {
+    /// Returns the quoted name of an unread field that is neither empty nor `irrelevant`.
+    pub(super) fn unread(&self, irrelevant: &[&str]) -> Option<String> {
         let mut unread = self.0.iter().filter(|(_, value)| !is_empty(value));
-        match unread.find(|(key, _)| !irrelevant.contains(&key.as_str())) {
-            Some((key, _)) => Err(Reason::Unsupported(format!("{key:?}"))),
-            None => Ok(()),
-        }
+        let (key, _) = unread.find(|(key, _)| !irrelevant.contains(&key.as_str()))?;
+        Some(format!("{key:?}"))
+    }
+
+    /// Refuses any field that is [unread](Self::unread).
+    pub(super) fn finish(self, irrelevant: &[&str]) -> Result<(), Reason> {
+        self.unread(irrelevant)
+            .map_or(Ok(()), |it| Err(Reason::Unsupported(it)))
     }
 }

@@ -17,8 +17,11 @@ const IRRELEVANT: &[&str] = &[
     "isEnabled",
 ];
 
-/// Each role's direct members, and the roles that it contains.
-pub(super) struct Roles(BTreeMap<String, (Arc<Members>, Vec<String>)>);
+/// A role's direct members, and the roles that it contains.
+type Role = (Arc<Members>, Vec<String>);
+
+/// `None` if the JSON has no download of roles.
+pub(super) struct Roles(Option<BTreeMap<String, Role>>);
 
 fn names(role: &mut Object, key: &str) -> Result<Vec<String>, Reason> {
     let name = |mut member: Object| {
@@ -29,7 +32,10 @@ fn names(role: &mut Object, key: &str) -> Result<Vec<String>, Reason> {
 }
 
 impl Roles {
-    pub(super) fn parse(top: &mut Object) -> Result<Self, Reason> {
+    pub(super) fn parse(top: &mut Object, version: Option<i64>) -> Result<Self, Reason> {
+        if version.is_none() && !top.0.contains_key("rangerRoles") {
+            return Ok(Self(None));
+        }
         let mut roles = BTreeMap::new();
         for mut role in top.objects("rangerRoles")? {
             let name = role.required_text("name")?;
@@ -40,16 +46,23 @@ impl Roles {
             roles.insert(name, (Arc::new(members), names(&mut role, "roles")?));
             role.finish(IRRELEVANT)?;
         }
-        Ok(Self(roles))
+        Ok(Self(Some(roles)))
     }
 
     /// Returns the members of the named roles, and of all roles that they contain.
-    pub(super) fn resolve(&self, names: &[String]) -> Result<Vec<Arc<Members>>, Reason> {
+    pub(super) fn resolve(
+        &self,
+        names: &[String],
+        doubts: &mut Vec<String>,
+    ) -> Result<Vec<Arc<Members>>, Reason> {
         let (mut pending, mut seen, mut resolved) = (vec![names], BTreeSet::new(), Vec::new());
         while let Some(names) = pending.pop() {
             for name in names.iter().filter(|name| seen.insert(*name)) {
-                let unknown = || Reason::UnknownRole(name.clone());
-                let (members, contained) = self.0.get(name).ok_or_else(unknown)?;
+                let roles = self.0.as_ref().ok_or(Reason::MissingRoles)?;
+                let Some((members, contained)) = roles.get(name) else {
+                    doubts.push(format!("the undefined role {name:?}"));
+                    continue;
+                };
                 resolved.push(Arc::clone(members));
                 pending.push(contained);
             }

@@ -2,6 +2,7 @@
 
 use super::error::Reason;
 use super::object::{Object, missing};
+use super::policies::{EXPIRY_CONDITION, Parsed, paths};
 use crate::pattern::ANY;
 use crate::policy::{Clause, Item, Members, Policy};
 use crate::set::Resource;
@@ -11,11 +12,13 @@ use alloc::{format, vec};
 
 #[rustfmt::skip]
 const IRRELEVANT_FOR_TAGS: &[&str] = &[
-    "serviceName", "serviceId", "serviceDef", "serviceConfig", "policyVersion", "policyUpdateTime",
+    "serviceName", "serviceId", "serviceConfig", "policyVersion", "policyUpdateTime",
     "auditMode",
 ];
 
 const PATH_MATCHER: &str = "org.apache.ranger.plugin.resourcematcher.RangerPathResourceMatcher";
+const TAG_MATCHER: &str = "org.apache.ranger.plugin.resourcematcher.RangerDefaultResourceMatcher";
+const TAG_RETRIEVER: &str = "org.apache.ranger.plugin.contextenricher.RangerAdminTagRetriever";
 
 /// Checks an option that is on by default.
 fn require(options: &mut Object, key: &str, supported: bool) -> Result<(), Reason> {
@@ -28,7 +31,7 @@ fn require(options: &mut Object, key: &str, supported: bool) -> Result<(), Reaso
 }
 
 /// Checks that the service definition gives policies their usual meaning. The rest of it describes
-/// Ranger Admin's forms, or features that are refused when a policy uses them.
+/// Ranger Admin's forms, or features that fail closed when a policy uses them.
 pub(super) fn check_definition(top: &mut Object) -> Result<(), Reason> {
     let mut definition = top.object("serviceDef")?;
     definition.only("name", "hdfs")?;
@@ -59,51 +62,63 @@ pub(super) fn check_definition(top: &mut Object) -> Result<(), Reason> {
     Ok(())
 }
 
-/// Refuses the tag policies that could apply to HDFS. A tag service is usually shared with others.
-/// Returns a warning for each one that is `ignored` instead.
-pub(super) fn check_tags(top: &mut Object, ignored: &[String]) -> Result<Vec<String>, Reason> {
-    let mut warnings = Vec::new();
-    let mut tags = top.object("tagPolicies")?;
-    for mut policy in tags.objects("policies")? {
-        if policy.flag("isEnabled", true)? && !is_for_other_services(&mut policy)? {
-            let name = policy.text("name")?.unwrap_or_default();
-            if !ignored.contains(&name) {
-                return Err(Reason::TagPolicy(name));
-            }
-            warnings.push(format!(
-                "the tag policy {name:?} is not enforced (ranger.ignored_tag_policies)"
-            ));
-        }
-    }
-    tags.finish(IRRELEVANT_FOR_TAGS)?;
-    Ok(warnings)
+/// Returns the tag service's policies and its definition.
+pub(super) fn tag_service(top: &mut Object) -> Result<(Vec<Object>, Object), Reason> {
+    let mut service = top.object("tagPolicies")?;
+    let parts = (service.objects("policies")?, service.object("serviceDef")?);
+    service.finish(IRRELEVANT_FOR_TAGS)?;
+    Ok(parts)
 }
 
-fn is_for_other_services(policy: &mut Object) -> Result<bool, Reason> {
-    let mut types = Vec::new();
-    for list in [
-        "policyItems",
-        "denyPolicyItems",
-        "dataMaskPolicyItems",
-        "rowFilterPolicyItems",
-    ] {
-        for mut item in policy.objects(list)? {
-            for mut access in item.objects("accesses")? {
-                types.push(access.required_text("type")?.to_ascii_lowercase());
-            }
+/// Like [`check_definition`], for the tag service.
+pub(super) fn check_tag_definition(mut definition: Object) -> Result<(), Reason> {
+    require(
+        &mut definition.object("options")?,
+        "enableDenyAndExceptionsInPolicies",
+        true,
+    )?;
+    for mut resource in definition.objects("resources")? {
+        resource.only("matcher", TAG_MATCHER)?;
+        require(&mut resource.object("matcherOptions")?, "ignoreCase", false)?;
+    }
+    for mut enricher in definition.objects("contextEnrichers")? {
+        enricher
+            .object("enricherOptions")?
+            .only("tagRetrieverClassName", TAG_RETRIEVER)?;
+    }
+    for mut condition in definition.objects("policyConditions")? {
+        if condition.required_text("name")? == EXPIRY_CONDITION {
+            let mut options = condition.object("evaluatorOptions")?;
+            options.only("scriptTemplate", "ctx.isAccessedAfter('expiry_date');")?;
         }
     }
-    let is_foreign = |it: &String| it.contains(':') && !it.starts_with("hdfs:");
-    Ok(
-        !types.is_empty()
-            && types.iter().all(is_foreign)
-            && !policy.flag("isDenyAllElse", false)?,
-    )
+    Ok(())
+}
+
+/// Turns each security zone into a policy that closes its paths to all but superusers.
+pub(super) fn zones(top: &mut Object) -> Result<Vec<Parsed>, Reason> {
+    let (mut zones, mut closed) = (top.object("securityZones")?, Vec::new());
+    for name in Vec::from_iter(zones.0.keys().cloned()) {
+        let mut resources = Vec::new();
+        for mut elements in zones.object(&name)?.objects("resources")? {
+            resources.push(paths(
+                &elements.texts("path")?,
+                true,
+                false,
+                &mut Vec::new(),
+            )?);
+        }
+        if !resources.is_empty() {
+            let name = format!("the security zone {name}");
+            closed.push((Policy::closed(-1, name, i64::MAX - 1), resources));
+        }
+    }
+    Ok(closed)
 }
 
 /// Turns the service's superusers into a policy that outranks all others. The engine's other
 /// settings, such as audit filters, do not affect verdicts.
-pub(super) fn superusers(top: &mut Object) -> Result<Option<(Policy, Vec<Resource>)>, Reason> {
+pub(super) fn superusers(top: &mut Object) -> Result<Option<Parsed>, Reason> {
     let mut config = top.object("serviceConfig")?;
     let mut names = |key: &str| -> Result<Vec<String>, Reason> {
         let list = config.text(key)?.unwrap_or_default();
@@ -134,13 +149,11 @@ pub(super) fn superusers(top: &mut Object) -> Result<Option<(Policy, Vec<Resourc
             items: vec![item],
             exceptions: Vec::new(),
         },
-        deny: Clause::default(),
-        denies_all_else: false,
+        ..Policy::default()
     };
     let everything = Resource {
-        patterns: vec![vec![ANY]],
-        is_recursive: false,
-        is_excludes: false,
+        patterns: [vec![ANY]].into(),
+        ..Resource::default()
     };
     Ok(Some((policy, vec![everything])))
 }

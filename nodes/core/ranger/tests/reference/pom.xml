@@ -9,5 +9,11 @@
       <artifactId>ranger-plugins-common</artifactId>
       <version>2.9.0</version>
     </dependency>
+    <!-- Without a script engine, Ranger takes every condition to be true. -->
+    <dependency>
+      <groupId>org.openjdk.nashorn</groupId>
+      <artifactId>nashorn-core</artifactId>
+      <version>15.4</version>
+    </dependency>
   </dependencies>
 </project>

@@ -1,7 +1,8 @@
 //! One example for each rule.
 
 use crate::{compile, outcome};
-use hadal_ranger::{Access, PolicySet, Request};
+use chrono::DateTime;
+use hadal_ranger::{Access, PolicyError, PolicySet, Request};
 use serde_json::json;
 
 const DOWNLOAD: &str = include_str!("../samples/download.json");
@@ -13,6 +14,7 @@ fn read<'a>(user: &'a str, path: &'a str) -> Request<'a> {
         path,
         owner: Some("olga"),
         access: Access::Read,
+        time_ms: 0,
     }
 }
 
@@ -47,14 +49,14 @@ fn priorities_exceptions_and_roles_decide() {
             "{user} {path}"
         );
     }
-    assert!(set.may_deny_below("bob", &[], "/home"));
+    assert!(set.may_deny_below("bob", &[], "/home", 0));
     for (user, path) in [
         ("ann", "/home"),
         ("bob", "/pi"),
         ("eve", "/vault"),
         ("guest", "/tmp"),
     ] {
-        assert!(!set.may_deny_below(user, &[], path), "{user} {path}");
+        assert!(!set.may_deny_below(user, &[], path, 0), "{user} {path}");
     }
 }
 
@@ -90,24 +92,123 @@ fn many_wildcards_take_polynomial_time() {
     assert!(covers(&pattern, true, &read("bob", &(path + "b"))));
 }
 
+/// Edits the first occurrence of some text in the sample. Single quotes stand for double quotes.
+fn edited(old: &str, new: &str) -> Result<PolicySet, PolicyError> {
+    let [old, new] = [old, new].map(|it| it.replace('\'', "\""));
+    PolicySet::parse(DOWNLOAD.replacen(&old, &new, 1).as_bytes())
+}
+
 #[test]
-fn what_is_not_understood_is_refused_by_name() {
-    // Each case edits the first occurrence of some text. Single quotes stand for double quotes.
+fn unsupported_feature_fails_closed_only_on_its_own_paths() {
+    let (own, vault) = ("'id': 3,", "'id': 4,");
+    #[rustfmt::skip]
+    let cases = [
+        ("Zones': {}", "Zones': {'z': {'resources': [{'path': ['/z']}]}}", "zone z", "olga", "/z/f"),
+        (own, "'id': 3, 'conditions': [{'type': 'ip-range'}],", "ip-range", "bob", "/pii/bob"),
+        (own, "'id': 3, 'validitySchedules': [{'recurrences': [{}]}],", "recurrences", "bob", "/pii/bob"),
+        (vault, "'id': 4, 'policyType': 9,", "policyType", "bob", "/vault"),
+        (vault, "'id': 4, 'options': {'new': 1},", "new", "bob", "/vault"),
+        ("denyExceptions", "denyExemptions", "denyExemptions", "ann", "/pii"),
+        ("read'}], 'users': ['bob']", "_ALL'}], 'users': ['bob']", "_ALL", "bob", "/vault"),
+        ("/vault", "/v/{FILENAME}", "{FILENAME}", "olga", "/v/f"),
+        ("/vault", "/v/${{USER.team}}", "expression", "olga", "/v/f"),
+        ("['auditors']", "['nobody']", "nobody", "ann", "/pii"),
+        ("1970/01/02", "tomorrow", "tomorrow", "olga", "/old"),
+    ];
+    let original = edited("", "").unwrap();
+    for (old, new, name, user, path) in cases {
+        let set = edited(old, new).expect(new);
+        assert!(set.unsupported()[0].to_string().contains(name), "{new}");
+        assert!(original.denial(&read(user, path)).is_none(), "{new}");
+        assert!(set.denial(&read(user, path)).is_some(), "{new}");
+        let elsewhere = ["olga", "guest"].map(|it| outcome(set.decide(&read(it, "/a"))).0);
+        assert_eq!(elsewhere, ["allow", "deny"], "{new}");
+    }
+}
+
+#[test]
+fn tagged_path_expires() {
+    let set = edited("", "").unwrap();
+    assert!(set.unsupported().is_empty() && set.warnings().is_empty());
+    let verdicts = [86_399_999, 86_400_000].map(|time_ms| {
+        outcome(set.decide(&Request {
+            time_ms,
+            ..read("olga", "/old/f")
+        }))
+    });
+    assert_eq!(verdicts, [("allow", Some(1)), ("deny", Some(7))]);
+}
+
+#[test]
+fn periods_follow_clock_changes() {
+    for (zone, local, utc) in [
+        (
+            "Europe/Berlin",
+            "2040/03/25 01:59:59",
+            "2040-03-25T00:59:59Z",
+        ),
+        (
+            "Europe/Berlin",
+            "2040/03/25 02:30:00",
+            "2040-03-25T01:30:00Z",
+        ),
+        (
+            "Europe/Berlin",
+            "2040/10/28 02:30:00",
+            "2040-10-28T01:30:00Z",
+        ),
+        ("PST", "2026/03/08 03:00:00", "2026-03-08T10:00:00Z"),
+    ] {
+        let period = json!({"startTime": local, "timeZone": zone});
+        let set = edited(
+            "'id': 4,",
+            &format!("'id': 4, 'validitySchedules': [{period}],"),
+        )
+        .unwrap();
+        let start = DateTime::parse_from_rfc3339(utc)
+            .unwrap()
+            .timestamp_millis();
+        let denies = |time_ms| {
+            set.denial(&Request {
+                time_ms,
+                ..read("olga", "/vault")
+            })
+            .is_some()
+        };
+        assert_eq!([start - 1, start].map(denies), [false, true], "{local}");
+    }
+}
+
+#[test]
+fn temporary_or_doubtful_denial_does_not_replace_a_permanent_one() {
+    for (field, is_kept) in [
+        ("'conditions': []", true),
+        ("'conditions': [{'type': 'ip-range'}]", false),
+        (
+            "'validitySchedules': [{'endTime': '2030/01/01 00:00:00'}]",
+            false,
+        ),
+    ] {
+        let set = edited("'id': 4,", &format!("'id': 4, {field},")).unwrap();
+        assert_eq!(set.keeps_denial(&read("eve", "/pii"), "/vault"), is_kept);
+        assert!(set.keeps_denial(&read("eve", "/vault"), "/pii"));
+    }
+}
+
+#[test]
+fn export_causes_a_warning_about_tag_policies() {
+    let set = compile(&json!({"metaDataInfo": {}, "policies": []}));
+    assert!(set.warnings()[0].contains("tag policies"));
+}
+
+#[test]
+fn what_could_affect_any_path_is_refused_by_name() {
     for (old, new, name) in [
-        ("hive:select", "hdfs:read", "tag policy 'PII'"),
-        ("Zones': {}", "Zones': {'a': {}}", "securityZones"),
         ("Deltas': null", "Deltas': [{}]", "policyDeltas"),
+        ("'isDelta': false", "'isDelta': true", "isDelta"),
+        ("add_or_update", "delete", "delete"),
         ("'zoneName': ''", "'zoneName': 'a'", "zoneName"),
-        ("Schedules': []", "Schedules': [{}]", "validitySchedules"),
-        ("'conditions': []", "'conditions': [{}]", "conditions"),
-        ("'isEnabled': false", "'isEnabled': true", "6 ('retired')"),
-        ("'policyType': 0", "'policyType': 1", "policyType"),
-        ("denyExceptions", "denyExemptions", "denyExemptions"),
-        ("'type': 'read'", "'type': '_ALL'", "_ALL"),
-        ("/vault", "/{FILENAME}", "{FILENAME}"),
-        ("/vault", "/${{USER.team}}", "expression"),
         ("/vault", "", "values"),
-        ("['auditors']", "['nobody']", "nobody"),
         ("['eve']", "'eve'", "users"),
         ("Case': 'false'", "Case': 'true'", "ignoreCase"),
         ("Grants': []", "Grants': ['write']", "impliedGrants"),
@@ -115,9 +216,8 @@ fn what_is_not_understood_is_refused_by_name() {
         ("'id': 3", "'id': 2", "same id"),
         ("'serviceId': 1", "'totalCount': 7", "totalCount"),
     ] {
-        let [old, new, name] = [old, new, name].map(|it| it.replace('\'', "\""));
-        let error = PolicySet::parse(DOWNLOAD.replacen(&old, &new, 1).as_bytes()).expect_err(&new);
-        assert!(error.to_string().contains(&name), "{error}");
+        let error = edited(old, new).expect_err(new);
+        assert!(error.to_string().contains(name), "{error}");
     }
 }
 
@@ -134,18 +234,18 @@ fn incomplete_json_is_not_an_empty_set() {
 
 #[test]
 fn tag_policy_is_ignored_only_by_name() {
-    let json = DOWNLOAD.replace("hive:select", "hdfs:read");
+    let json = DOWNLOAD.split(r#"{"op""#).next().unwrap();
     let ignoring = |name: &str| PolicySet::parse_ignoring(json.as_bytes(), &[name.into()]);
-    let error = ignoring("EXPIRES_ON").unwrap_err().to_string();
+    let error = ignoring("PII").unwrap_err().to_string();
     assert!(error.contains("ranger.ignored_tag_policies"), "{error}");
-    assert!(ignoring("PII").unwrap().warnings()[0].contains("PII"));
+    assert!(ignoring("EXPIRES_ON").unwrap().warnings()[0].contains("EXPIRES_ON"));
 }
 
 #[test]
 fn path_that_never_matches_causes_a_warning() {
     let warns = |path: &str| {
         let policy = json!({"id": 1, "resources": {"path": {"values": [path]}}});
-        !compile(&json!({"policies": [policy]}))
+        !compile(&json!({"policyVersion": 1, "policies": [policy]}))
             .warnings()
             .is_empty()
     };

@@ -1,6 +1,7 @@
 //! Random requests under random policies. `HADAL_SEED` repeats a run.
 
 use crate::{compile, outcome};
+use chrono::DateTime;
 use hadal_ranger::{Access, PolicySet, Request};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -16,6 +17,17 @@ const NAMES: &[&str] = &[
     "a", "a", "b", "ab", "aa", "A", "bob", "é", "語", "🐟", "\\", "$}",
 ];
 const PLACEHOLDERS: &[&str] = &["*", "*", "*", "?", "?", "{USER}", "{OWNER}"];
+const TAGS: &[&str] = &["PII", "pii", "EXPIRES_ON"];
+const ZONES: &[&str] = &[
+    "",
+    "UTC",
+    "Europe/Berlin",
+    "America/St_Johns",
+    "Australia/Sydney",
+    "Etc/GMT+5",
+    "IST",
+    "PST",
+];
 
 fn rng() -> Rng {
     env::var("HADAL_SEED").map_or_else(|_| Rng::fresh(), |it| Rng::new(it.parse().unwrap()))
@@ -68,35 +80,101 @@ fn resource(rng: &mut Rng) -> Value {
     }})
 }
 
-fn item(rng: &mut Rng) -> Value {
-    let access = |rng: &mut Rng| json!({"type": rng.one_of(&Access::ALL).to_string(), "isAllowed": rng.chance(9, 10)});
+/// Returns a half hour in January or July. Ranger is an hour off near a clock change.
+fn time_ms(rng: &mut Rng) -> i64 {
+    let day = *rng.one_of(&[20_100, 20_280]);
+    (day * 48 + rng.below(72) as i64) * 1_800_000
+}
+
+fn date(rng: &mut Rng, format: &str) -> Option<String> {
+    let time = DateTime::from_timestamp_millis(time_ms(rng)).unwrap();
+    rng.chance(4, 5).then(|| time.format(format).to_string())
+}
+
+fn periods(rng: &mut Rng) -> Vec<Value> {
+    let most = *rng.one_of(&[0, 2]);
+    several(rng, 0, most, |rng| {
+        let [start, end] = [(); 2].map(|()| date(rng, "%Y/%m/%d %H:%M:%S"));
+        json!({"startTime": start, "endTime": end, "timeZone": rng.one_of(ZONES)})
+    })
+}
+
+fn conditions(rng: &mut Rng, by_tag: bool) -> Vec<Value> {
+    let count = usize::from(by_tag && rng.chance(1, 4));
+    several(rng, count, count, |rng| {
+        let value = rng.one_of(&["yes", "True", "NO", "false"]);
+        json!({"type": "accessed-after-expiry", "values": [value]})
+    })
+}
+
+fn tag(rng: &mut Rng) -> Value {
+    let format = *rng.one_of(&["%Y/%m/%d", "%Y/%-m/%-d %H:%M", "%Y-%m-%dT%H:%M:%S.001Z"]);
+    json!({
+        "type": rng.one_of(TAGS),
+        "isEnabled": rng.chance(9, 10),
+        "attributes": Value::from_iter(date(rng, format).map(|it| ("expiry_date", it))),
+        "validityPeriods": periods(rng),
+        "options": {"TAG_VALIDITY_PERIODS": json!(periods(rng)).to_string()},
+    })
+}
+
+fn item(rng: &mut Rng, by_tag: bool) -> Value {
+    let access = |rng: &mut Rng| {
+        let service = if by_tag {
+            *rng.one_of(&["hdfs:", "hdfs:", "hbase:", ""])
+        } else {
+            ""
+        };
+        let name = format!("{service}{}", rng.one_of(&Access::ALL));
+        json!({"type": name, "isAllowed": rng.chance(9, 10)})
+    };
     json!({
         "accesses": several(rng, 0, 4, access),
         "users": subset(rng, USERS, &["{USER}", "{OWNER}"]),
         "groups": subset(rng, GROUPS, &["public"]),
         "roles": subset(rng, &[], ROLES),
+        "conditions": conditions(rng, by_tag),
     })
 }
 
+fn policy(rng: &mut Rng, id: usize, by_tag: bool) -> Value {
+    let item = |rng: &mut Rng| item(rng, by_tag);
+    let resource = |rng: &mut Rng| match by_tag {
+        true => json!({"tag": {"values": [rng.one_of(TAGS)]}}),
+        false => resource(rng),
+    };
+    let denies_all_else = rng.chance(1, 10);
+    json!({
+        "id": id,
+        "name": format!("p{id}"),
+        "isEnabled": rng.chance(9, 10),
+        // Ranger drops an unaudited tag policy without items for HDFS, even if it denies all else.
+        "isAuditEnabled": rng.chance(1, 2) || by_tag && denies_all_else,
+        "isDenyAllElse": denies_all_else,
+        "policyPriority": u8::from(rng.chance(1, 4)),
+        "validitySchedules": periods(rng),
+        "conditions": conditions(rng, by_tag),
+        "resources": resource(rng),
+        "additionalResources": several(rng, 0, 1, resource),
+        "policyItems": several(rng, 0, 3, item),
+        "allowExceptions": several(rng, 0, 1, item),
+        "denyPolicyItems": several(rng, 0, 1, item),
+        "denyExceptions": several(rng, 0, 1, item),
+    })
+}
+
+/// IDs count from 1, and those of the tag policies come last.
 fn policy_set(rng: &mut Rng) -> Value {
-    let (mut id, most) = (0, *rng.one_of(&[3, 10, 30, 100]));
-    let policies = several(rng, 1, most, |rng| {
-        id += 1;
-        json!({
-            "id": id,
-            "name": format!("p{id}"),
-            "isEnabled": rng.chance(9, 10),
-            "isAuditEnabled": rng.chance(1, 2),
-            "isDenyAllElse": rng.chance(1, 10),
-            "policyPriority": u8::from(rng.chance(1, 4)),
-            "resources": resource(rng),
-            "additionalResources": several(rng, 0, 1, resource),
-            "policyItems": several(rng, 0, 3, item),
-            "allowExceptions": several(rng, 0, 1, item),
-            "denyPolicyItems": several(rng, 0, 1, item),
-            "denyExceptions": several(rng, 0, 1, item),
-        })
-    });
+    let most = *rng.one_of(&[3, 10, 30, 100]);
+    let count = 1 + rng.index(most);
+    let policies = Vec::from_iter((1..=count).map(|id| policy(rng, id, false)));
+    let by_tag = Vec::from_iter((1..rng.index(10)).map(|it| policy(rng, count + it, true)));
+    let tags = Value::from_iter((0..6).map(|id| (id.to_string(), tag(rng))));
+    let tagged =
+        Value::from_iter((0..12).map(|id| json!({"id": id, "resourceElements": resource(rng)})));
+    let links = Value::from_iter(
+        (0..12).map(|id| (id.to_string(), several(rng, 0, 3, |rng| rng.below(7)))),
+    );
     let members = |names: Vec<String>| Value::from_iter(names.iter().map(|it| json!({"name": it})));
     let roles = Value::from_iter(ROLES.iter().map(|name| {
         json!({
@@ -112,6 +190,11 @@ fn policy_set(rng: &mut Rng) -> Value {
         "policyVersion": 1,
         "roleVersion": 1,
         "policies": policies,
+        "tagPolicies": {"serviceName": "tags", "policyVersion": 1, "policies": by_tag},
+        "tagVersion": 1,
+        "tags": tags,
+        "serviceResources": tagged,
+        "resourceToTagIds": links,
         "rangerRoles": roles,
         "serviceConfig": {
             "ranger.plugin.super.users": subset(rng, &[], &["nobody", "bob"]).join(", "),
@@ -127,6 +210,7 @@ struct Question {
     path: String,
     owner: Option<&'static str>,
     access: Access,
+    time_ms: i64,
 }
 
 impl Question {
@@ -139,6 +223,7 @@ impl Question {
             path: format!("/{}", several(rng, depth_min, 4, name).join("/")),
             owner: USERS.get(rng.index(USERS.len() + 1)).copied(),
             access: *rng.one_of(&Access::ALL),
+            time_ms: time_ms(rng) + rng.one_of(&[-1, 0, 1]),
         }
     }
 
@@ -149,6 +234,7 @@ impl Question {
             path: &self.path,
             owner: self.owner,
             access: self.access,
+            time_ms: self.time_ms,
         }
     }
 }
@@ -156,10 +242,14 @@ impl Question {
 impl fmt::Display for Question {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {
-            user, path, access, ..
+            user,
+            path,
+            access,
+            time_ms,
+            ..
         } = self;
         let (groups, owner) = (self.groups.join(","), self.owner.unwrap_or(""));
-        write!(f, "{user} {groups} {access} {path} {owner}")
+        write!(f, "{user} {groups} {access} {path} {time_ms} {owner}")
     }
 }
 
@@ -169,11 +259,16 @@ fn indexes_and_shortcuts_miss_no_policy() {
     for _ in 0..100 {
         let mut json = policy_set(rng);
         json["serviceConfig"].take();
-        let (set, policies) = (compile(&json), json["policies"].take());
-        let singles = Vec::from_iter(policies.as_array().unwrap().iter().map(|policy| {
-            json["policies"] = json!([policy]);
-            (policy["policyPriority"].as_u64(), compile(&json))
-        }));
+        let (set, policies) = (compile(&json), json.clone());
+        let mut singles = Vec::new();
+        json["tagPolicies"]["policies"].take();
+        for list in ["/policies", "/tagPolicies/policies"] {
+            json["policies"] = json!([]);
+            for policy in policies.pointer(list).unwrap().as_array().unwrap() {
+                *json.pointer_mut(list).unwrap() = json!([policy]);
+                singles.push((policy["policyPriority"].as_u64(), compile(&json)));
+            }
+        }
         for question in several(rng, 200, 200, Question::new) {
             let request = question.request();
             let (verdict, id) = outcome(set.decide(&request));
@@ -186,6 +281,10 @@ fn indexes_and_shortcuts_miss_no_policy() {
             });
             assert_eq!((verdict, id), strongest.unwrap().1, "{question} {policies}");
 
+            let time_ms = time_ms(rng);
+            let is_same = outcome(set.decide(&Request { time_ms, ..request })) == (verdict, id);
+            assert!(is_same || set.changes_between(request.time_ms, time_ms));
+
             let denial = set.denial(&request).map(|it| it.id());
             assert_eq!(denial, id.filter(|_| verdict == "deny"));
             let Some(id) = denial.filter(|_| request.path != "/") else {
@@ -194,9 +293,57 @@ fn indexes_and_shortcuts_miss_no_policy() {
             for (end, _) in request.path.match_indices('/') {
                 let above = &request.path[..end.max(1)];
                 for set in [&set, &singles[id as usize - 1].1] {
-                    let is_found = set.may_deny_below(request.user, request.groups, above);
+                    let is_found =
+                        set.may_deny_below(request.user, request.groups, above, request.time_ms);
                     assert!(is_found, "{above} {question} {policies}");
                 }
+            }
+        }
+    }
+}
+
+/// Replaces random parts with unsupported ones that could mean the same.
+fn obscure(rng: &mut Rng, json: &mut Value) {
+    let fields = match json {
+        Value::Array(values) => return values.iter_mut().for_each(|it| obscure(rng, it)),
+        Value::Object(fields) => fields,
+        _ => return,
+    };
+    let is_item = fields.contains_key("accesses");
+    for (key, value) in fields {
+        if rng.chance(19, 20) {
+            obscure(rng, value);
+            continue;
+        }
+        match key.as_str() {
+            "conditions" => *value = json!([{"type": "expression"}]),
+            "validitySchedules" | "validityPeriods" => *value = json!([{"recurrences": [{}]}]),
+            "timeZone" | "startTime" | "endTime" | "expiry_date" => *value = json!("unknown"),
+            "accesses" => *value = json!([{"type": "unknown"}]),
+            "roles" if is_item => *value = json!(["unknown"]),
+            "values" => {
+                let start = String::from_iter(value[0].as_str().unwrap().chars().take(2));
+                value[0] = json!(start + "${{rest}}");
+            }
+            _ => {}
+        }
+    }
+}
+
+#[test]
+fn unsupported_features_never_widen_access() {
+    let rng = &mut rng();
+    for _ in 0..100 {
+        let mut json = policy_set(rng);
+        let exact = compile(&json);
+        assert_eq!(exact.unsupported(), []);
+        obscure(rng, &mut json);
+        let cautious = compile(&json);
+        for question in several(rng, 200, 200, Question::new) {
+            match [&exact, &cautious].map(|it| outcome(it.decide(&question.request())).0) {
+                [before, after] if before == after => {}
+                ["allow", _] | [_, "deny"] => assert_ne!(cautious.unsupported(), []),
+                verdicts => panic!("{verdicts:?} for {question} under {json}"),
             }
         }
     }
@@ -219,7 +366,7 @@ fn ask_ranger(input: &str) -> String {
         ),
         (
             "java",
-            "-XX:TieredStopAtLevel=1 -cp jars/* Verdicts.java input output",
+            "-XX:TieredStopAtLevel=1 -Duser.timezone=GMT -cp jars/* Verdicts.java input output",
         ),
     ] {
         let status = Command::new(program)
@@ -231,11 +378,33 @@ fn ask_ranger(input: &str) -> String {
     fs::read_to_string(dir.path().join("output")).unwrap()
 }
 
+/// Returns a set in which Ranger's verdicts do not depend on unrelated policies. Once a tag policy
+/// has a verdict, Ranger can stop at any override path policy, even one that does not apply.
+fn comparable_set(rng: &mut Rng) -> Value {
+    let mut json = policy_set(rng);
+    let policies = json["policies"].as_array_mut().unwrap();
+    match rng.below(5) {
+        0 | 1 => json["tagPolicies"]["policies"] = json!([]),
+        2 | 3 => policies.retain(|it| it["policyPriority"] == 0),
+        _ => {
+            let everything = json!({"path": {"values": ["/*"], "isRecursive": true}});
+            policies.truncate(1);
+            policies[0]["policyPriority"] = json!(1);
+            policies[0]["resources"] = everything.clone();
+            // Unless a policy such as this default one follows, Ranger forgets that an override
+            // with deny items has beaten a tag policy's deny.
+            let items = json!([{"users": ["hdfs"], "accesses": [{"type": "read"}]}]);
+            policies.push(json!({"id": 0, "resources": everything, "policyItems": items}));
+        }
+    }
+    json
+}
+
 #[test]
 #[ignore = "needs Java and Maven; run `.ci/full ranger_engine`"]
 fn verdicts_are_those_of_rangers_engine() {
     let rounds = several(&mut rng(), 400, 400, |rng| {
-        (policy_set(rng), several(rng, 250, 250, Question::new))
+        (comparable_set(rng), several(rng, 250, 250, Question::new))
     });
     let mut input = Vec::new();
     for (json, questions) in &rounds {
@@ -247,6 +416,7 @@ fn verdicts_are_those_of_rangers_engine() {
     for (json, questions) in &rounds {
         let reserialized = PolicySet::parse(answers.next().unwrap().as_bytes()).unwrap();
         let sets = [compile(json), reserialized];
+        assert!(sets.iter().all(|it| it.unsupported().is_empty()));
         for question in questions {
             let expected = answers.next().unwrap();
             for set in &sets {

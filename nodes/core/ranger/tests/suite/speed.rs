@@ -35,6 +35,7 @@ fn time_per_decision() {
                     path,
                     owner: None,
                     access: Access::Read,
+                    time_ms: 0,
                 }));
             }
             start.elapsed() / paths.len() as u32

@@ -1,38 +1,66 @@
-//! Downloads policies and roles from Ranger Admin, as Ranger's plug-in does.
+//! Downloads policies, roles and tags from Ranger Admin, as Ranger's plug-in does.
 
 use anyhow::{Context, Result, bail};
 use hadal_config::Config;
 use hadal_ranger::{PolicySet, Reason};
 use hadal_rest::{Client, Login, Options, escape};
+use serde_json::Deserializer;
+use serde_json::value::RawValue;
+use std::sync::Arc;
 use std::time::Duration;
 
-/// What the last accepted download contained.
-#[derive(Default)]
-struct Known {
+/// Holds the place of a download that the policies do not need.
+const UNUSED: &[u8] = b"{}";
+/// With this, the policies that use roles fail closed.
+const NO_ROLES: &[u8] = br#"{"rangerRoles": []}"#;
+const NO_POLICIES: &[u8] = br#"{"policies": []}"#;
+
+/// The downloads, in the order in which they are cached.
+#[derive(Clone, Copy)]
+enum Part {
+    Policies,
+    Roles,
+    Tags,
+}
+
+#[derive(Clone, PartialEq, Eq)]
+struct Download {
+    json: Arc<[u8]>,
     version: Option<i64>,
-    role_version: Option<i64>,
-    /// The policies, if they use roles, and so must be compiled again when those change.
-    policies: Option<Vec<u8>>,
+}
+
+impl Download {
+    fn unversioned(json: &[u8]) -> Self {
+        Self {
+            json: json.into(),
+            version: None,
+        }
+    }
 }
 
 pub(super) struct Admin {
     client: Client,
     /// The URL that worked last is first.
     urls: Vec<String>,
-    /// The path component that selects the endpoints for Kerberos, or empty.
+    /// The path component that selects the endpoints that need a login, or empty.
     secure: &'static str,
     /// The end of every download's path, and the start of its query.
     suffix: String,
     ignored_tag_policies: Vec<String>,
-    known: Known,
+    /// What the last accepted set was compiled from, indexed by [`Part`].
+    known: [Option<Download>; 3],
 }
 
 impl Admin {
     pub(super) fn new(config: &Config, namenode: &str, login: Login) -> Self {
         let settings = &config.ranger;
-        let (secure, login) = match config.security.kerberos {
-            true => ("secure/", login),
-            false => ("", Login::Anonymous),
+        let (secure, login) = if !settings.user.is_empty() {
+            let (user, file) = (settings.user.clone(), settings.password_file.clone());
+            ("secure/", Login::Password { user, file })
+        } else if config.security.kerberos {
+            ("secure/", login)
+        } else {
+            ("", Login::Anonymous)
         };
         let service = escape(&settings.service);
         Self {
@@ -49,8 +77,19 @@ impl Admin {
                 escape(namenode)
             ),
             ignored_tag_policies: settings.ignored_tag_policies.clone(),
-            known: Known::default(),
+            known: [None, None, None],
         }
+    }
+
+    /// Remembers the cached roles and tags, in case Ranger Admin serves only the policies.
+    pub(super) fn resume(&mut self, cache: &[u8]) {
+        let documents = Deserializer::from_slice(cache).into_iter::<&RawValue>();
+        for (known, document) in self.known.iter_mut().zip(documents.map_while(Result::ok)) {
+            let json = document.get().as_bytes();
+            *known = (json != UNUSED).then(|| Download::unversioned(json));
+        }
+        // Their version is unknown until they are compiled again.
+        self.known[Part::Policies as usize] = None;
     }
 
     /// Calls `accept` with the policies and their JSON, if they have changed since it last
@@ -71,66 +110,104 @@ impl Admin {
     }
 
     fn poll_first(&mut self, accept: impl FnOnce(PolicySet, Vec<u8>) -> Result<()>) -> Result<()> {
-        let endpoint = format!("plugins/{}policies/", self.secure);
-        let (policies, role_version) =
-            match self.download(&endpoint, "lastKnownVersion", self.known.version)? {
-                Some(json) => match PolicySet::parse_ignoring(&json, &self.ignored_tag_policies) {
-                    // Roles are requested only when needed, because Ranger 1 has none.
-                    Err(error) if matches!(error.reason, Reason::UnknownRole(_)) => (json, None),
-                    parsed => return self.adopt(parsed?, json, None, accept),
-                },
-                None => match &self.known.policies {
-                    Some(json) => (json.clone(), self.known.role_version),
-                    None => return Ok(()),
-                },
+        let mut next = [Some(self.download(Part::Policies)?), None, None];
+        let mut failure = None;
+        if next[0] == self.known[0] {
+            for part in [Part::Roles, Part::Tags] {
+                if self.known[part as usize].is_some() {
+                    next[part as usize] = Some(self.supplement(part, &mut failure)?);
+                }
+            }
+        }
+        while next != self.known {
+            let documents = next
+                .each_ref()
+                .map(|it| it.as_ref().map_or(UNUSED, |it| &it.json[..]));
+            let json = documents.join(&b'\n');
+            let error = match PolicySet::parse_ignoring(&json, &self.ignored_tag_policies) {
+                Ok(set) => {
+                    if let Some(policies) = &mut next[0] {
+                        policies.version = set.version();
+                    }
+                    accept(set, json)?;
+                    self.known = next;
+                    break;
+                }
+                Err(error) => error,
             };
-        let endpoint = format!("roles/{}", self.secure);
-        let roles = self.download(&endpoint, "lastKnownRoleVersion", role_version);
-        let Some(roles) = roles.context("cannot download the roles that the policies use")? else {
-            return Ok(());
-        };
-        let json = [policies.as_slice(), roles.as_slice()].join(&b'\n');
-        let set = PolicySet::parse_ignoring(&json, &self.ignored_tag_policies)?;
-        self.adopt(set, json, Some(policies), accept)
+            // These are requested only when needed, because not every Ranger Admin serves them.
+            let part = match error.reason {
+                Reason::MissingRoles if next[Part::Roles as usize].is_none() => Part::Roles,
+                Reason::MissingTags if next[Part::Tags as usize].is_none() => Part::Tags,
+                _ => return Err(error.into()),
+            };
+            next[part as usize] = Some(self.supplement(part, &mut failure)?);
+        }
+        failure.map_or(Ok(()), Err)
     }
 
-    fn adopt(
-        &mut self,
-        set: PolicySet,
-        json: Vec<u8>,
-        policies: Option<Vec<u8>>,
-        accept: impl FnOnce(PolicySet, Vec<u8>) -> Result<()>,
-    ) -> Result<()> {
-        let known = Known {
-            version: set.version(),
-            role_version: set.role_version(),
-            policies,
+    /// Downloads the roles or the tags. If that fails, it sets `failure` and returns the previous
+    /// ones, so that changes to the policies still take effect.
+    fn supplement(&self, part: Part, failure: &mut Option<anyhow::Error>) -> Result<Download> {
+        let (name, last_resort) = match part {
+            Part::Roles => ("roles", Some(Download::unversioned(NO_ROLES))),
+            // Any path could have any tag.
+            _ => ("tags", None),
         };
-        accept(set, json)?;
-        self.known = known;
-        Ok(())
+        let downloaded = self
+            .download(part)
+            .with_context(|| format!("cannot download the {name} that the policies use"));
+        match (
+            downloaded,
+            self.known[part as usize].clone().or(last_resort),
+        ) {
+            (Err(error), Some(previous)) => {
+                *failure = Some(error);
+                Ok(previous)
+            }
+            (downloaded, _) => downloaded,
+        }
     }
 
-    /// Returns `None` if the `known` version is still current.
-    fn download(
-        &self,
-        endpoint: &str,
-        parameter: &str,
-        known: Option<i64>,
-    ) -> Result<Option<Vec<u8>>> {
-        let (base, version) = (self.urls[0].trim_end_matches('/'), known.unwrap_or(-1));
-        let url = format!(
-            "{base}/service/{endpoint}{}&{parameter}={version}",
-            self.suffix
-        );
-        let mut response = self.client.get_blocking(&url)?;
-        let remedy = match response.status {
-            200 => return Ok(Some(std::mem::take(&mut *response.body))),
-            204 | 304 if known.is_some() => return Ok(None),
-            401 | 403 => "add the NameNode's user to the service's policy.download.auth.users",
-            404 => "check ranger.service and ranger.admin_urls",
-            _ => "see Ranger Admin's log",
+    /// Returns the known download if it is still current.
+    fn download(&self, part: Part) -> Result<Download> {
+        let secure = self.secure;
+        let (endpoint, parameter, permission) = match part {
+            Part::Policies => (format!("plugins/{secure}policies/"), "Version", "policy"),
+            Part::Roles => (format!("roles/{secure}"), "RoleVersion", "policy"),
+            Part::Tags => (format!("tags/{secure}"), "Version", "tag"),
+        };
+        let known = self.known[part as usize].as_ref();
+        let version = known.and_then(|it| it.version).unwrap_or(-1);
+        let (base, suffix) = (self.urls[0].trim_end_matches('/'), &self.suffix);
+        let url = format!("{base}/service/{endpoint}{suffix}&lastKnown{parameter}={version}");
+        let response = self.client.get_blocking(&url)?;
+        let remedy = match (response.status, known) {
+            (200, _) => return checked(part, &response.body),
+            (204 | 304, Some(known)) if known.version.is_some() => return Ok(known.clone()),
+            (302 | 400 | 401 | 403, _) if secure.is_empty() => {
+                "set ranger.user and ranger.password_file".into()
+            }
+            (302 | 401 | 403, _) => format!(
+                "check the login, and add its user to the service's {permission}.download.auth.users"
+            ),
+            (404, _) => "check ranger.service and ranger.admin_urls".into(),
+            _ => "see Ranger Admin's log".into(),
         };
         bail!("HTTP status {}; {remedy}", response.status)
     }
+}
+
+/// Parses roles and tags on their own, so that bad ones cannot get the policies refused.
+fn checked(part: Part, json: &[u8]) -> Result<Download> {
+    let alone = || PolicySet::parse(&[NO_POLICIES, json].concat());
+    let version = match part {
+        Part::Policies => None,
+        Part::Roles => alone()?.role_version(),
+        Part::Tags => alone()?.tag_version(),
+    };
+    Ok(Download {
+        json: json.into(),
+        version,
+    })
 }

@@ -148,12 +148,10 @@ impl<E: Env> Node<E> {
         } else {
             (Reported, "the last good Ranger policies stay in force")
         };
-        let detail = self
-            .policies
-            .state()
-            .problem
-            .as_ref()
-            .map(|it| format!("{effect}: {it}"));
+        let policies = self.policies.state().clone();
+        let stale = policies.problem.map(|it| format!("{effect}: {it}"));
+        let details = stale.into_iter().chain(policies.unsupported);
+        let detail = details.reduce(|a, b| format!("{a}; {b}"));
         check(severity, "ranger", detail);
 
         // QUIC keeps working, but Hadoop's clients cannot connect. One failure could be a spike.

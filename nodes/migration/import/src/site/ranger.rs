@@ -10,8 +10,6 @@ use std::path::Path;
 /// The property that loads an authorizer plug-in. It is a restriction unless `[ranger]` is set.
 pub(crate) const PROVIDER: &str = "dfs.namenode.inode.attributes.provider.class";
 const PLUGIN: &str = "org.apache.ranger.authorization.hadoop.RangerHdfsAuthorizer";
-/// With a tag policy's name appended, this is the key of its restriction.
-const TAG_POLICY: &str = "tag-policy:";
 
 /// Options that change whom a policy applies to, and so could lift a denial if they were ignored.
 const UNSUPPORTED: &[&str] = &[
@@ -26,20 +24,11 @@ fn key(name: &str) -> String {
 }
 
 /// Replaces the restriction for [`PROVIDER`] with settings, or adds the reason why it remains.
-pub(super) fn translate(
-    site: &Properties,
-    conf_dir: &ConfDir,
-    dropped: &[String],
-    output: &mut Output,
-) {
+pub(super) fn translate(site: &Properties, conf_dir: &ConfDir, output: &mut Output) {
     if !matches!(site.get(PROVIDER), Ok(Some(class)) if class.trim() == PLUGIN) {
         return;
     }
     output.restrictions.retain(|it| it.key != PROVIDER);
-    let ignored = Vec::from_iter(dropped.iter().filter_map(|it| it.strip_prefix(TAG_POLICY)));
-    if !ignored.is_empty() {
-        output.set("ranger.ignored_tag_policies", ignored);
-    }
     if let Err(error) = translate_plugin(site, conf_dir, output) {
         output.restrictions.push(Restriction {
             key: PROVIDER.into(),
@@ -122,6 +111,20 @@ fn report_differences(plugin: &Properties, output: &mut Output) {
         let message = "Hadal matches policies against its own user and group names, so a denial could stop applying. Make these names the same as in Ranger".into();
         output.restrictions.push(Restriction { key, message });
     }
+    let user = key("policy.rest.client.username");
+    if is_set(&user) {
+        output.warn(
+            &user,
+            "passwords are not copied. Set ranger.user and ranger.password_file",
+        );
+    }
+    let formats = "ranger.plugin.tag.attr.additional.date.formats".to_owned();
+    if is_set(&formats) {
+        output.warn(
+            &formats,
+            "an expiry_date in one of these formats will fail closed",
+        );
+    }
     let chained = key("chained.services");
     if is_set(&chained) {
         output.restrictions.push(Restriction {
@@ -148,21 +151,24 @@ fn check_cached_policies(plugin: &Properties, service: &str, output: &mut Output
     let read = |suffix: &str| {
         fs::read(Path::new(dir.as_deref()?).join(format!("hdfs_{service}{suffix}.json"))).ok()
     };
-    let json = read("").map(|policies| [policies, read("_roles").unwrap_or_default()].concat());
+    let [roles, tags] = ["_roles", "_tag"].map(|it| read(it).unwrap_or_default());
+    let json = read("").map(|policies| [policies, roles, tags].concat());
     let effect = "NameNodes serve no users until they have accepted Ranger's policies";
     let Some(json) = json else {
         let message = format!("cannot read the cached policies to check them. {effect}");
         return output.warn(&key, message);
     };
-    let mut tag_policies = Vec::new();
-    while let Err(error) = PolicySet::parse_ignoring(&json, &tag_policies) {
-        let Reason::TagPolicy(name) = &error.reason else {
-            let message = format!("{error}. {effect}, even if you drop this restriction");
-            return output.restrictions.push(Restriction { key, message });
-        };
-        let key = format!("{TAG_POLICY}{name}");
-        let message = "Hadal does not see tags. If any HDFS paths have this policy's tag, cover them with path policies first. Dropping this restriction adds the policy to ranger.ignored_tag_policies".into();
-        output.restrictions.push(Restriction { key, message });
-        tag_policies.push(name.clone());
-    }
+    let message = match PolicySet::parse(&json) {
+        Ok(set) if set.unsupported().is_empty() => return,
+        Ok(set) => {
+            let errors = Vec::from_iter(set.unsupported().iter().map(ToString::to_string));
+            format!("{}. Until then, these fail closed", errors.join(". "))
+        }
+        Err(error) if error.reason == Reason::MissingTags => {
+            let message = format!("cannot read the cached tags to check the policies. {effect}");
+            return output.warn(&key, message);
+        }
+        Err(error) => format!("{error}. {effect}, even if you drop this restriction"),
+    };
+    output.restrictions.push(Restriction { key, message });
 }

@@ -287,16 +287,21 @@ fn ranger_is_translated_or_stops_the_import() {
         );
     }
     let cache = tempfile::tempdir().unwrap();
-    let zones = r#"{"policies": [], "securityZones": {"a": {}}}"#;
+    let zones = r#"{"policies": [], "securityZones": {"a": {"resources": [{"path": ["/a"]}]}}}"#;
     std::fs::write(cache.path().join("hdfs_lake.json"), zones).unwrap();
     let refused = with("policy.cache.dir", cache.path().to_str().unwrap());
     assert!(refused.restrictions[0].message.contains("securityZones"));
-    let tags = r#"{"policies": [], "tagPolicies": {"policies": [{"name": "A"}, {"name": "B"}]}}"#;
-    std::fs::write(cache.path().join("hdfs_lake.json"), tags).unwrap();
+    let policies = r#"{"policies": [], "tagPolicies": {"policies": [
+        {"id": 1, "isDenyAllElse": true, "resources": {"tag": {"values": ["PII"]}}}]}}"#;
+    std::fs::write(cache.path().join("hdfs_lake.json"), policies).unwrap();
+    std::fs::write(
+        cache.path().join("hdfs_lake_tag.json"),
+        r#"{"op": "replace"}"#,
+    )
+    .unwrap();
     let tagged = with("policy.cache.dir", cache.path().to_str().unwrap());
-    let keys = Vec::from_iter(tagged.restrictions.iter().map(|it| it.key.as_str()));
-    assert_eq!(keys, ["tag-policy:A", "tag-policy:B"]);
-    assert!(tagged.config.ranger.ignored_tag_policies.is_empty());
+    assert!(tagged.restrictions.is_empty());
+    assert!(!format!("{:?}", tagged.warnings).contains("cached tags"));
     let unreadable = run(-67, site, "").unwrap();
     assert!(
         unreadable.restrictions[0]
