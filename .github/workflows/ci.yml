@@ -63,7 +63,7 @@ jobs:
           - seed_loops combinations combinations_hdfs
           - events events_hdfs
           - ansible hosts round_trips migration
-          - s3 s3_control s3_comparison s3_memory mixed_protocols
+          - s3 s3_control s3_comparison s3_memory ecosystem router mixed_protocols
     steps:
       - uses: actions/checkout@v4
         with:
