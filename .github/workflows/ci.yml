@@ -81,6 +81,7 @@ jobs:
           path: |
             tests/RUNS.md
             tests/FIGURES.md
+            nodes/docs/handbook/programs.md
             tests/faults/RESULTS.md
             tests/faults/events.svg
             bench/results
