@@ -1,4 +1,5 @@
-//! Evaluates Apache Ranger's policies for HDFS, with the verdicts of Ranger 2.9's engine.
+//! Evaluates Apache Ranger's policies for HDFS, with the verdicts of Ranger 2.9's engine. Where
+//! that engine is erratic, because tag policies meet overrides, the verdict is to deny.
 //!
 //! [`PolicySet::parse`] compiles JSON into an immutable set, and [`PolicySet::decide`] answers one
 //! question. The namespace's authorizer knows which questions a file system call raises.

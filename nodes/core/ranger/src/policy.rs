@@ -134,6 +134,8 @@ pub struct Policy {
     pub(crate) allow: Clause,
     pub(crate) deny: Clause,
     pub(crate) denies_all_else: bool,
+    /// Unlike `deny`, this also counts the items that can never match.
+    pub(crate) has_deny_items: bool,
     pub(crate) validity: Validity,
     pub(crate) condition: ExpiryCondition,
     /// Whether an unsupported feature may make it deny more than it does in Ranger.
@@ -141,6 +143,8 @@ pub struct Policy {
 }
 
 impl Policy {
+    pub(crate) const SUPERUSER_PRIORITY: i64 = i64::MAX;
+
     /// Returns a policy that denies everything, in place of rules that are not understood.
     pub(crate) fn closed(id: i64, name: String, priority: i64) -> Self {
         Self {

@@ -1,6 +1,6 @@
 //! Splits policies into rules that either allow or deny, and ranks them: by priority, then denials
 //! first, then by ID. The first rule that applies decides. A tag policy has rules for each tagged
-//! resource, and is ranked like any other.
+//! resource, and is ranked like any other, but its denials are harder to override.
 
 use crate::candidates::Candidates;
 use crate::parse::PolicyError;
@@ -23,7 +23,7 @@ const RULES_BELOW_MAX: usize = 256;
 pub enum Verdict<'a> {
     /// This policy allows the access, and none of the same or a higher priority denies it.
     Allow(&'a Policy),
-    /// This policy denies the access, and none of a higher priority allows it.
+    /// This policy denies the access, and none of a higher priority overrides it.
     Deny(&'a Policy),
     /// No policy applies.
     Undecided,
@@ -102,6 +102,9 @@ pub struct PolicySet {
     /// Kept apart from `allows`, because traversal asks only about denials.
     denials: Trie<Candidates>,
     allows: Trie<Candidates>,
+    /// An unranked allow rule for every path policy, whomever it names. `None` unless one of them
+    /// could override a tag policy.
+    path_policies: Option<Trie<Candidates>>,
     /// The times at which a verdict can change.
     changes: BTreeSet<i64>,
 }
@@ -123,39 +126,54 @@ impl PolicySet {
         ranked.sort_unstable();
 
         let mut rules = Vec::new();
-        let (mut denials, mut allows) = (Trie::<Candidates>::new(), Trie::new());
+        let mut add = |trie: &mut Trie<Candidates>, policy: usize, effect, resource: &Resource| {
+            let is_recursive = resource.is_recursive;
+            let mut excluded = resource.is_excludes.then(Trie::new);
+            for pattern in resource.patterns.iter() {
+                if let Some(excluded) = &mut excluded {
+                    *excluded.entry(pattern, is_recursive) =
+                        (is_recursive || pattern.ends_with(&[ANY])) && !pattern.contains(&OWNER);
+                } else {
+                    trie.entry(pattern, is_recursive).ranks.push(rules.len());
+                }
+            }
+            if resource.is_excludes {
+                trie.entry(&[ANY], false).ranks.push(rules.len());
+            }
+            rules.push(Rule {
+                policy,
+                effect,
+                excluded,
+                tag: resource.tag.clone(),
+                is_doubtful: resource.is_doubtful || policies[policy].is_doubtful,
+            });
+        };
+        let is_path_policy = |index: usize| {
+            policies[index].priority != Policy::SUPERUSER_PRIORITY
+                && resources[index].first().is_some_and(|it| it.tag.is_none())
+        };
+        let (mut denials, mut allows) = (Trie::new(), Trie::new());
+        let (mut has_path_allow, mut may_override_tags) = (false, false);
         for (_, effect, _, policy) in ranked {
-            let trie = match effect {
-                Effect::Deny => &mut denials,
-                Effect::Allow => &mut allows,
-            };
             for resource in &resources[policy] {
-                if resource.is_doubtful && effect == Effect::Allow {
-                    continue;
+                if effect == Effect::Deny {
+                    may_override_tags |= has_path_allow && resource.tag.is_some();
+                    add(&mut denials, policy, effect, resource);
+                } else if !resource.is_doubtful {
+                    has_path_allow |= is_path_policy(policy);
+                    add(&mut allows, policy, effect, resource);
                 }
-                let is_recursive = resource.is_recursive;
-                let mut excluded = resource.is_excludes.then(Trie::new);
-                for pattern in resource.patterns.iter() {
-                    if let Some(excluded) = &mut excluded {
-                        *excluded.entry(pattern, is_recursive) = (is_recursive
-                            || pattern.ends_with(&[ANY]))
-                            && !pattern.contains(&OWNER);
-                    } else {
-                        trie.entry(pattern, is_recursive).ranks.push(rules.len());
-                    }
-                }
-                if resource.is_excludes {
-                    trie.entry(&[ANY], false).ranks.push(rules.len());
-                }
-                rules.push(Rule {
-                    policy,
-                    effect,
-                    excluded,
-                    tag: resource.tag.clone(),
-                    is_doubtful: resource.is_doubtful || policies[policy].is_doubtful,
-                });
             }
         }
+        let path_policies = may_override_tags.then(|| {
+            let mut trie = Trie::new();
+            for policy in (0..policies.len()).filter(|it| is_path_policy(*it)) {
+                for resource in &resources[policy] {
+                    add(&mut trie, policy, Effect::Allow, resource);
+                }
+            }
+            trie
+        });
         for candidates in denials.values_mut().chain(allows.values_mut()) {
             candidates
                 .index(|rank| policies[rules[rank].policy].required_items(rules[rank].effect));
@@ -167,6 +185,7 @@ impl PolicySet {
             rules,
             denials,
             allows,
+            path_policies,
         }
     }
 
@@ -230,9 +249,12 @@ impl PolicySet {
     pub fn decide(&self, request: &Request<'_>) -> Verdict<'_> {
         let path = &*shown_name(request.path);
         let request = &Request { path, ..*request };
-        let denial = self.first(&self.denials, request, None);
-        match (self.first(&self.allows, request, denial), denial) {
-            (Some(rank), _) => Verdict::Allow(self.policy(rank)),
+        let denial = self.first(&self.denials, request, None, |_| true);
+        match (self.first(&self.allows, request, denial, |_| true), denial) {
+            (Some(rank), _) => match denial.and_then(|_| self.tag_denial_despite(rank, request)) {
+                Some(denial) => Verdict::Deny(self.policy(denial)),
+                None => Verdict::Allow(self.policy(rank)),
+            },
             (None, Some(rank)) => Verdict::Deny(self.policy(rank)),
             (None, None) => Verdict::Undecided,
         }
@@ -260,6 +282,9 @@ impl PolicySet {
                 for trie in [&self.denials, &self.allows] {
                     trie.for_each_match(request, |it| it.for_each_list(request, &mut add));
                 }
+                if let Some(trie) = &self.path_policies {
+                    trie.for_each_match(request, |it| add(&it.ranks));
+                }
             }
         }
         times.range(request.time_ms..).all(|&time_ms| {
@@ -277,9 +302,43 @@ impl PolicySet {
     fn denying_rank(&self, request: &Request<'_>) -> Option<usize> {
         let path = &*shown_name(request.path);
         let request = &Request { path, ..*request };
-        let rank = self.first(&self.denials, request, None)?;
-        let is_overridden = self.first(&self.allows, request, Some(rank)).is_some();
-        (!is_overridden).then_some(rank)
+        let rank = self.first(&self.denials, request, None, |_| true)?;
+        match self.first(&self.allows, request, Some(rank), |_| true) {
+            Some(allow) => self.tag_denial_despite(allow, request),
+            None => Some(rank),
+        }
+    }
+
+    /// Returns the rank of a tag policy's denial that Ranger might uphold, although the rule
+    /// `allow` outranks all denials. Whether Ranger does can depend on the requests that it has
+    /// served before, so there is no exact verdict to match.
+    fn tag_denial_despite(&self, allow: usize, request: &Request<'_>) -> Option<usize> {
+        let path_policies = self.path_policies.as_ref()?;
+        let is_by_tag = |rule: &Rule| rule.tag.is_some();
+        let denial = self.first(&self.denials, request, None, is_by_tag)?;
+        let tag_allow = self.first(&self.allows, request, Some(denial), is_by_tag);
+        let priority = self.policy(allow).priority;
+        if tag_allow.is_some() || priority == Policy::SUPERUSER_PRIORITY {
+            return None;
+        }
+        let (mut is_unanimous, mut is_final) = (true, false);
+        path_policies.for_each_match(request, |candidates| {
+            for &rank in &candidates.ranks {
+                let (rule, policy) = (&self.rules[rank], self.policy(rank));
+                if !policy.validity.includes(request.time_ms) || rule.excludes(request, false) {
+                    continue;
+                }
+                // Ranger can settle on the denial at the first override that has no verdict.
+                let is_lower = policy.priority < priority;
+                is_unanimous &=
+                    is_lower || !rule.is_doubtful && rule.applies(&self.policies, request);
+                // It also returns to the denial if it runs out of policies after one that can deny.
+                let can_deny = policy.has_deny_items || policy.denies_all_else;
+                is_final |= !rule.is_doubtful && (is_lower || !can_deny);
+            }
+        });
+        let is_overridden = is_unanimous && is_final;
+        (!is_overridden).then_some(denial)
     }
 
     /// Returns `false` only if no policy can deny the user any access to a path below `path`,
@@ -317,16 +376,19 @@ impl PolicySet {
         &self.policies[self.rules[rank].policy]
     }
 
-    /// Returns the rank of the first rule in `trie` that applies and outranks `rival`.
+    /// Returns the rank of the first eligible rule in `trie` that applies and outranks `rival`.
     fn first(
         &self,
         trie: &Trie<Candidates>,
         request: &Request<'_>,
         rival: Option<usize>,
+        is_eligible: impl Fn(&Rule) -> bool,
     ) -> Option<usize> {
         let applies = |&rank: &usize| {
             let rule = &self.rules[rank];
-            rule.applies(&self.policies, request) && !rule.excludes(request, false)
+            is_eligible(rule)
+                && rule.applies(&self.policies, request)
+                && !rule.excludes(request, false)
         };
         let mut first: Option<usize> = None;
         trie.for_each_match(request, |candidates| {

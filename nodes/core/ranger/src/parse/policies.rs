@@ -98,13 +98,15 @@ impl PolicyReader<'_> {
         let condition = self.condition(&mut fields)?;
         let may_not_apply = !self.doubts.is_empty();
         let id = fields.number("id")?;
+        let deny_items = fields.objects("denyPolicyItems")?;
         let mut policy = Policy {
+            has_deny_items: !deny_items.is_empty(),
             allow: Clause {
                 items: self.items(fields.objects("policyItems")?, false)?,
                 exceptions: self.items(fields.objects("allowExceptions")?, true)?,
             },
             deny: Clause {
-                items: self.items(fields.objects("denyPolicyItems")?, true)?,
+                items: self.items(deny_items, true)?,
                 exceptions: self.items(fields.objects("denyExceptions")?, false)?,
             },
             id: id.unwrap_or_default(),

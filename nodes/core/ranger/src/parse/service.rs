@@ -110,7 +110,8 @@ pub(super) fn zones(top: &mut Object) -> Result<Vec<Parsed>, Reason> {
         }
         if !resources.is_empty() {
             let name = format!("the security zone {name}");
-            closed.push((Policy::closed(-1, name, i64::MAX - 1), resources));
+            let policy = Policy::closed(-1, name, Policy::SUPERUSER_PRIORITY - 1);
+            closed.push((policy, resources));
         }
     }
     Ok(closed)
@@ -144,7 +145,7 @@ pub(super) fn superusers(top: &mut Object) -> Result<Option<Parsed>, Reason> {
     let policy = Policy {
         id: -1,
         name: "the service's superusers".into(),
-        priority: i64::MAX,
+        priority: Policy::SUPERUSER_PRIORITY,
         allow: Clause {
             items: vec![item],
             exceptions: Vec::new(),

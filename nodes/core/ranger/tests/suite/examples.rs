@@ -3,7 +3,7 @@
 use crate::{compile, outcome};
 use chrono::DateTime;
 use hadal_ranger::{Access, PolicyError, PolicySet, Request};
-use serde_json::json;
+use serde_json::{Deserializer, Value, json};
 
 const DOWNLOAD: &str = include_str!("../samples/download.json");
 
@@ -137,6 +137,48 @@ fn tagged_path_expires() {
         }))
     });
     assert_eq!(verdicts, [("allow", Some(1)), ("deny", Some(7))]);
+}
+
+/// Returns whether bob may read an expired file, given an override for him and `others`.
+fn overrides_expiry(has_deny: bool, others: &[(u8, &str, &str)]) -> bool {
+    let all = [(1, "/old/*", "bob")]
+        .into_iter()
+        .chain(others.iter().copied());
+    let policies = Vec::from_iter(all.zip(1..).map(|((priority, path, user), id)| {
+        json!({
+            "id": id,
+            "policyPriority": priority,
+            "resources": {"path": {"values": [path]}},
+            "policyItems": [{"users": [user], "accesses": [{"type": "read"}]}],
+            "denyPolicyItems": Vec::from_iter(has_deny.then(|| json!({"users": ["eve"]}))),
+        })
+    }));
+    let mut documents = Deserializer::from_str(DOWNLOAD).into_iter::<Value>();
+    let mut first = documents.next().unwrap().unwrap();
+    first["policies"] = json!(policies);
+    let json = format!("{first}{}", &DOWNLOAD[documents.byte_offset()..]);
+    let set = PolicySet::parse(json.as_bytes()).unwrap();
+    let may_read = |user| {
+        let request = Request {
+            time_ms: 86_400_000,
+            ..read(user, "/old/f")
+        };
+        set.denial(&request).is_none()
+    };
+    assert!(may_read("root"));
+    may_read("bob")
+}
+
+#[test]
+fn override_beats_a_tag_policy_only_if_it_always_does_in_ranger() {
+    assert!(overrides_expiry(false, &[]));
+    assert!(overrides_expiry(
+        false,
+        &[(1, "/*", "bob"), (1, "/old/g", "ann")]
+    ));
+    assert!(!overrides_expiry(false, &[(1, "/*", "ann")]));
+    assert!(!overrides_expiry(true, &[]));
+    assert!(overrides_expiry(true, &[(0, "/*", "ann")]));
 }
 
 #[test]

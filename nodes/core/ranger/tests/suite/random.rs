@@ -143,14 +143,12 @@ fn policy(rng: &mut Rng, id: usize, by_tag: bool) -> Value {
         true => json!({"tag": {"values": [rng.one_of(TAGS)]}}),
         false => resource(rng),
     };
-    let denies_all_else = rng.chance(1, 10);
     json!({
         "id": id,
         "name": format!("p{id}"),
         "isEnabled": rng.chance(9, 10),
-        // Ranger drops an unaudited tag policy without items for HDFS, even if it denies all else.
-        "isAuditEnabled": rng.chance(1, 2) || by_tag && denies_all_else,
-        "isDenyAllElse": denies_all_else,
+        "isAuditEnabled": rng.chance(1, 2),
+        "isDenyAllElse": rng.chance(1, 10),
         "policyPriority": u8::from(rng.chance(1, 4)),
         "validitySchedules": periods(rng),
         "conditions": conditions(rng, by_tag),
@@ -272,14 +270,24 @@ fn indexes_and_shortcuts_miss_no_policy() {
         for question in several(rng, 200, 200, Question::new) {
             let request = question.request();
             let (verdict, id) = outcome(set.decide(&request));
-            let separate = singles
-                .iter()
-                .map(|(priority, it)| (priority, outcome(it.decide(&request))));
-            // The last maximum wins, which is the one with the lowest ID.
-            let strongest = separate.rev().max_by_key(|&(priority, (verdict, id))| {
-                (id.is_some(), priority, verdict == "deny")
-            });
-            assert_eq!((verdict, id), strongest.unwrap().1, "{question} {policies}");
+            let strongest = |singles: &[(Option<u64>, PolicySet)]| {
+                let separate = singles
+                    .iter()
+                    .map(|(priority, it)| (*priority, outcome(it.decide(&request))));
+                // The last maximum wins, which is the one with the lowest ID.
+                let found = separate.rev().max_by_key(|&(priority, (verdict, id))| {
+                    (id.is_some(), priority, verdict == "deny")
+                });
+                found.map(|it| it.1)
+            };
+            let expected = match (strongest(&singles), verdict) {
+                // Only a tag policy's deny can withstand an override.
+                (Some(("allow", _)), "deny") => {
+                    strongest(&singles[policies["policies"].as_array().unwrap().len()..])
+                }
+                (overall, _) => overall,
+            };
+            assert_eq!(Some((verdict, id)), expected, "{question} {policies}");
 
             let time_ms = time_ms(rng);
             let is_same = outcome(set.decide(&Request { time_ms, ..request })) == (verdict, id);
@@ -378,33 +386,55 @@ fn ask_ranger(input: &str) -> String {
     fs::read_to_string(dir.path().join("output")).unwrap()
 }
 
-/// Returns a set in which Ranger's verdicts do not depend on unrelated policies. Once a tag policy
-/// has a verdict, Ranger can stop at any override path policy, even one that does not apply.
-fn comparable_set(rng: &mut Rng) -> Value {
-    let mut json = policy_set(rng);
-    let policies = json["policies"].as_array_mut().unwrap();
-    match rng.below(5) {
-        0 | 1 => json["tagPolicies"]["policies"] = json!([]),
-        2 | 3 => policies.retain(|it| it["policyPriority"] == 0),
-        _ => {
-            let everything = json!({"path": {"values": ["/*"], "isRecursive": true}});
-            policies.truncate(1);
-            policies[0]["policyPriority"] = json!(1);
-            policies[0]["resources"] = everything.clone();
-            // Unless a policy such as this default one follows, Ranger forgets that an override
-            // with deny items has beaten a tag policy's deny.
-            let items = json!([{"users": ["hdfs"], "accesses": [{"type": "read"}]}]);
-            policies.push(json!({"id": 0, "resources": everything, "policyItems": items}));
-        }
+/// Returns the documented reason why policy `id` denies a request that Ranger does not.
+fn reason_to_deny(
+    json: &Value,
+    id: i64,
+    request: &Request<'_>,
+    expected: &str,
+) -> Option<&'static str> {
+    let by_tag = json["tagPolicies"]["policies"].as_array().unwrap();
+    let denier = by_tag.iter().find(|it| it["id"] == id);
+    if denier.is_some_and(|it| {
+        it["isDenyAllElse"] == true
+            && it["isAuditEnabled"] == false
+            && !it.to_string().contains("hdfs:")
+    }) {
+        return Some("stricter: Ranger drops the tag policy");
     }
-    json
+    let mut tags_only = json.clone();
+    let by_path = std::mem::replace(&mut tags_only["policies"], json!([]));
+    let has_override = by_path
+        .as_array()?
+        .iter()
+        .any(|it| it["policyPriority"] == 1);
+    let (_, tag_policy) = outcome(compile(&tags_only).decide(request));
+    (expected == "allow" && has_override && tag_policy.is_some()).then_some(match denier {
+        Some(_) => "stricter: the override is uncertain",
+        None => "stricter: Ranger misses a deny",
+    })
+}
+
+fn check_default_installation(json: &str) {
+    assert!(json.contains("EXPIRES_ON") && json.contains("hdfs:read"));
+    let set = PolicySet::parse(json.as_bytes()).unwrap();
+    assert_eq!(set.unsupported(), []);
+    assert!(set.len() == 2 && set.warnings().is_empty());
+    for question in several(&mut rng(), 100, 100, Question::new) {
+        let expected = if question.user == "bob" {
+            "allow"
+        } else {
+            "undecided"
+        };
+        assert_eq!(outcome(set.decide(&question.request())).0, expected);
+    }
 }
 
 #[test]
 #[ignore = "needs Java and Maven; run `.ci/full ranger_engine`"]
 fn verdicts_are_those_of_rangers_engine() {
     let rounds = several(&mut rng(), 400, 400, |rng| {
-        (comparable_set(rng), several(rng, 250, 250, Question::new))
+        (policy_set(rng), several(rng, 250, 250, Question::new))
     });
     let mut input = Vec::new();
     for (json, questions) in &rounds {
@@ -413,19 +443,30 @@ fn verdicts_are_those_of_rangers_engine() {
     }
     let output = ask_ranger(&input.join("\n"));
     let (mut answers, mut counts) = (output.lines(), BTreeMap::new());
+    answers
+        .by_ref()
+        .take(2)
+        .for_each(check_default_installation);
     for (json, questions) in &rounds {
         let reserialized = PolicySet::parse(answers.next().unwrap().as_bytes()).unwrap();
         let sets = [compile(json), reserialized];
         assert!(sets.iter().all(|it| it.unsupported().is_empty()));
         for question in questions {
-            let expected = answers.next().unwrap();
-            for set in &sets {
-                let (verdict, id) = outcome(set.decide(&question.request()));
-                assert_eq!(verdict, expected, "{question}, policy {id:?} of {json}");
-            }
-            *counts.entry(expected).or_insert(0) += 1;
+            let (request, expected) = (question.request(), answers.next().unwrap());
+            let [found, again] = sets.each_ref().map(|it| outcome(it.decide(&request)));
+            assert_eq!(found, again, "{question} under {json}");
+            let kind = match found {
+                (verdict, _) if verdict == expected => Some(verdict),
+                ("deny", Some(id)) => reason_to_deny(json, id, &request, expected),
+                _ => None,
+            };
+            let Some(kind) = kind else {
+                panic!("{found:?} instead of {expected} for {question} under {json}");
+            };
+            *counts.entry(kind).or_insert(0) += 1;
         }
     }
     println!("{counts:?}");
-    assert!(counts.len() == 3 && counts.values().all(|it| *it > 10_000));
+    let equal = ["allow", "deny", "undecided"].map(|it| counts[it]);
+    assert!(equal.iter().all(|it| *it > 10_000) && equal.iter().sum::<u32>() > 96_000);
 }
