@@ -42,6 +42,10 @@ impl PolicySet {
     /// The maximum size of the JSON, in bytes.
     pub const JSON_MAX: usize = 256 << 20;
 
+    /// Stands in for the download of the tags. Any path might then have any tag, so tag policies
+    /// grant nothing, and their denials apply everywhere.
+    pub const UNKNOWN_TAGS: &[u8] = br#"{"op": "unknown"}"#;
+
     /// Compiles a policy download or an export from Ranger Admin. If the policies use roles or
     /// tags, those downloads must follow as further JSON documents, or be merged into the first.
     ///
@@ -151,9 +155,11 @@ impl SetBuilder {
         }
         // A tag policy is harmless while no path has its tag.
         if let Some(doubt) = reader.doubts.first().filter(|_| !resources.is_empty()) {
-            self.header
-                .unsupported
-                .push(Reason::Unsupported(doubt.clone()).at(subject));
+            let reason = match self.tags {
+                Some(Tags::Unknown) if is_tag_policy => Reason::UnknownTags,
+                _ => Reason::Unsupported(doubt.clone()),
+            };
+            self.header.unsupported.push(reason.at(subject));
         }
         let mut patterns = resources.iter().flat_map(|it| it.patterns.iter());
         self.patterns += patterns.clone().count().max(resources.len());

@@ -161,6 +161,29 @@ fn policies_are_polled_cached_and_required() {
 
     admin().policies = json!({"policyVersion": 3, "policies": []});
     await_success("the NameNode serves users", || list(&cluster));
+
+    // No tags have ever been downloaded.
+    let useless = [
+        Value::Null,
+        json!({}),
+        json!({"op": "replace", "serviceName": "pond"}),
+    ];
+    for (tags, version) in useless.into_iter().zip([4, 6, 8]) {
+        let mut revoking = policies(version);
+        revoking["tagPolicies"] = json!({"policies": [{
+            "id": 1,
+            "resources": {"tag": {"values": ["PII"]}},
+            "denyPolicyItems": [{"users": ["eve"], "accesses": [{"type": "hdfs:read"}]}],
+        }]});
+        admin().tags = tags;
+        admin().policies = revoking.clone();
+        await_denial(&cluster, "a revocation takes effect without tags");
+        expect(&cluster, "nn1", "/healthz", 503, "apply to all paths");
+        revoking["policyVersion"] = json!(version + 1);
+        revoking["policies"] = json!([]);
+        admin().policies = revoking;
+        await_success("the revocation is lifted", || list(&cluster));
+    }
 }
 
 /// Returns tags with which `/` expires in `seconds`.

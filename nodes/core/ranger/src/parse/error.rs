@@ -27,6 +27,11 @@ pub enum Reason {
         "it needs the service's tags; supply them too, or add its name to ranger.ignored_tag_policies"
     )]
     MissingTags,
+    /// A tag policy covers HDFS, but the tags could not be downloaded.
+    #[error(
+        "its denies apply to all paths until the tags are downloaded; fix that download, or disable the policy in Ranger"
+    )]
+    UnknownTags,
     /// A policy uses roles, but the JSON does not say who has them.
     #[error("it needs the service's roles (rangerRoles); supply them too")]
     MissingRoles,

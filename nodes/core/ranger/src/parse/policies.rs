@@ -5,7 +5,7 @@ use super::dates;
 use super::error::Reason;
 use super::object::{Object, missing};
 use super::roles::Roles;
-use super::tags::Tags;
+use super::tags::{Tags, anywhere};
 use crate::pattern;
 use crate::policy::{Access, Clause, Item, Members, Policy};
 use crate::set::Resource;
@@ -159,7 +159,11 @@ impl PolicyReader<'_> {
         mut elements: Object,
         resources: &mut Vec<Resource>,
     ) -> Result<(), Reason> {
-        let tags = self.tags.ok_or(Reason::MissingTags)?;
+        let Tags::ByName(tags) = self.tags.ok_or(Reason::MissingTags)? else {
+            self.doubts.push("unknown tags".into());
+            resources.extend(anywhere());
+            return Ok(());
+        };
         let mut selector = elements.object("tag")?;
         let names = selector.texts("values")?;
         let is_literal = |it: &String| !it.is_empty() && !it.contains(['*', '?', '{', '\\']);

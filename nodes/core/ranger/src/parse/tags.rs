@@ -4,8 +4,9 @@ use super::dates;
 use super::error::Reason;
 use super::object::{Object, missing};
 use super::policies::resource;
+use crate::pattern::ANY;
 use crate::set::Resource;
-use crate::time::TagTimes;
+use crate::time::{TagTimes, Validity};
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -36,7 +37,23 @@ pub(super) struct Tagged {
     pub(super) doubt: Option<String>,
 }
 
-pub(super) type Tags = BTreeMap<String, Tagged>;
+pub(super) enum Tags {
+    ByName(BTreeMap<String, Tagged>),
+    Unknown,
+}
+
+/// Returns resources that cover whatever a tag could: all paths, both expired and not.
+pub(super) fn anywhere() -> [Resource; 2] {
+    [i64::MIN, i64::MAX].map(|expiry_ms| Resource {
+        patterns: [vec![ANY]].into(),
+        tag: Some(Arc::new(TagTimes {
+            validity: Validity::default(),
+            expiry_ms,
+        })),
+        is_doubtful: true,
+        ..Resource::default()
+    })
+}
 
 struct Tag {
     name: String,
@@ -51,6 +68,7 @@ pub(super) fn parse(top: &mut Object, unparsed: UnparsedTags<'_>) -> Result<Opti
     match top.text("op")?.as_deref() {
         None if unparsed.resources.is_none() => return Ok(None),
         None | Some("add_or_update" | "replace") => {}
+        Some("unknown") => return Ok(Some(Tags::Unknown)),
         Some(other) => return Err(Reason::Unsupported(format!("op = {other:?}"))),
     }
     if top.flag("isDelta", false)? {
@@ -61,7 +79,7 @@ pub(super) fn parse(top: &mut Object, unparsed: UnparsedTags<'_>) -> Result<Opti
         tags.insert(id, tag(Object::parse(text)?)?);
     }
     let tags_by_resource = unparsed.tags_by_resource.unwrap_or_default();
-    let mut by_name = Tags::new();
+    let mut by_name = BTreeMap::<String, Tagged>::new();
     for text in unparsed.resources.unwrap_or_default() {
         let mut fields = Object::parse(text)?;
         let id = fields.number("id")?.ok_or_else(|| missing("id"))?;
@@ -88,7 +106,7 @@ pub(super) fn parse(top: &mut Object, unparsed: UnparsedTags<'_>) -> Result<Opti
                 }));
         }
     }
-    Ok(Some(by_name))
+    Ok(Some(Tags::ByName(by_name)))
 }
 
 fn tag(mut fields: Object) -> Result<Tag, Reason> {

@@ -284,6 +284,22 @@ fn tag_policy_is_ignored_only_by_name() {
 }
 
 #[test]
+fn unknown_tags_close_only_what_tag_policies_could_deny() {
+    let json = DOWNLOAD.split(r#"{"op""#).next().unwrap();
+    let json = json.replacen(
+        r#"["public"], "accesses": [{"type": "hdfs"#,
+        r#"[], "users": ["lookup"], "accesses": [{"type": "hdfs"#,
+        1,
+    );
+    let set = PolicySet::parse(&[json.as_bytes(), PolicySet::UNKNOWN_TAGS].concat()).unwrap();
+    assert!(set.unsupported()[0].to_string().contains("all paths"));
+    assert_eq!(
+        ["lookup", "guest", "olga"].map(|it| outcome(set.decide(&read(it, "/a")))),
+        [("deny", Some(7)), ("deny", Some(5)), ("allow", Some(1))]
+    );
+}
+
+#[test]
 fn path_that_never_matches_causes_a_warning() {
     let warns = |path: &str| {
         let policy = json!({"id": 1, "resources": {"path": {"values": [path]}}});

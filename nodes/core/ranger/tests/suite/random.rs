@@ -346,7 +346,11 @@ fn unsupported_features_never_widen_access() {
         let exact = compile(&json);
         assert_eq!(exact.unsupported(), []);
         obscure(rng, &mut json);
-        let cautious = compile(&json);
+        let mut text = json.to_string().into_bytes();
+        if rng.chance(1, 5) {
+            text.extend(PolicySet::UNKNOWN_TAGS);
+        }
+        let cautious = PolicySet::parse(&text).unwrap();
         for question in several(rng, 200, 200, Question::new) {
             match [&exact, &cautious].map(|it| outcome(it.decide(&question.request())).0) {
                 [before, after] if before == after => {}

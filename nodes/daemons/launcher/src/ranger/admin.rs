@@ -1,6 +1,6 @@
 //! Downloads policies, roles and tags from Ranger Admin, as Ranger's plug-in does.
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Result, bail};
 use hadal_config::Config;
 use hadal_ranger::{PolicySet, Reason};
 use hadal_rest::{Client, Login, Options, escape};
@@ -21,6 +21,16 @@ enum Part {
     Policies,
     Roles,
     Tags,
+}
+
+impl Part {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Policies => "policies",
+            Self::Roles => "roles",
+            Self::Tags => "tags",
+        }
+    }
 }
 
 #[derive(Clone, PartialEq, Eq)]
@@ -49,6 +59,8 @@ pub(super) struct Admin {
     ignored_tag_policies: Vec<String>,
     /// What the last accepted set was compiled from, indexed by [`Part`].
     known: [Option<Download>; 3],
+    /// Whether the NameNode serves users, with policies from a download or from the cache.
+    has_policies: bool,
 }
 
 impl Admin {
@@ -78,6 +90,7 @@ impl Admin {
             ),
             ignored_tag_policies: settings.ignored_tag_policies.clone(),
             known: [None, None, None],
+            has_policies: false,
         }
     }
 
@@ -90,26 +103,15 @@ impl Admin {
         }
         // Their version is unknown until they are compiled again.
         self.known[Part::Policies as usize] = None;
+        self.has_policies = true;
     }
 
     /// Calls `accept` with the policies and their JSON, if they have changed since it last
     /// succeeded. A refused set is thus downloaded and reported again on every poll.
     pub(super) fn poll(
         &mut self,
-        mut accept: impl FnMut(PolicySet, Vec<u8>) -> Result<()>,
+        accept: impl FnOnce(PolicySet, Vec<u8>) -> Result<()>,
     ) -> Result<()> {
-        let mut failures = Vec::new();
-        for _ in 0..self.urls.len() {
-            match self.poll_first(&mut accept) {
-                Ok(()) => return Ok(()),
-                Err(error) => failures.push(format!("Ranger Admin at {}: {error:#}", self.urls[0])),
-            }
-            self.urls.rotate_left(1);
-        }
-        bail!("{}", failures.join("; "))
-    }
-
-    fn poll_first(&mut self, accept: impl FnOnce(PolicySet, Vec<u8>) -> Result<()>) -> Result<()> {
         let mut next = [Some(self.download(Part::Policies)?), None, None];
         let mut failure = None;
         if next[0] == self.known[0] {
@@ -129,48 +131,85 @@ impl Admin {
                     if let Some(policies) = &mut next[0] {
                         policies.version = set.version();
                     }
-                    accept(set, json)?;
+                    accept(set, json).map_err(|it| self.fail_over(it))?;
+                    self.has_policies = true;
                     self.known = next;
                     break;
                 }
                 Err(error) => error,
             };
-            // These are requested only when needed, because not every Ranger Admin serves them.
-            let part = match error.reason {
-                Reason::MissingRoles if next[Part::Roles as usize].is_none() => Part::Roles,
-                Reason::MissingTags if next[Part::Tags as usize].is_none() => Part::Tags,
-                _ => return Err(error.into()),
+            let (missing, suspects): (_, &[Part]) = match error.reason {
+                Reason::MissingRoles => (Some(Part::Roles), &[Part::Roles]),
+                Reason::MissingTags => (Some(Part::Tags), &[Part::Tags]),
+                _ => (None, &[Part::Tags, Part::Roles]),
             };
-            next[part as usize] = Some(self.supplement(part, &mut failure)?);
+            // These are requested only when needed, because not every Ranger Admin serves them.
+            if let Some(part) = missing.filter(|it| next[*it as usize].is_none()) {
+                next[part as usize] = Some(self.supplement(part, &mut failure)?);
+                continue;
+            }
+            // A download that parses on its own can still be empty, too large or another service's.
+            let substitute = suspects.iter().find_map(|&part| {
+                let (current, fallback) = (next[part as usize].as_ref()?, self.fallback(part)?);
+                (*current != fallback).then_some((part, fallback))
+            });
+            let Some((part, fallback)) = substitute else {
+                return Err(self.fail_over(error.into()));
+            };
+            next[part as usize] = Some(fallback);
+            failure =
+                Some(anyhow::Error::new(error).context(format!("refused the {}", part.name())));
         }
         failure.map_or(Ok(()), Err)
     }
 
-    /// Downloads the roles or the tags. If that fails, it sets `failure` and returns the previous
-    /// ones, so that changes to the policies still take effect.
-    fn supplement(&self, part: Part, failure: &mut Option<anyhow::Error>) -> Result<Download> {
-        let (name, last_resort) = match part {
-            Part::Roles => ("roles", Some(Download::unversioned(NO_ROLES))),
-            // Any path could have any tag.
-            _ => ("tags", None),
-        };
-        let downloaded = self
-            .download(part)
-            .with_context(|| format!("cannot download the {name} that the policies use"));
-        match (
-            downloaded,
-            self.known[part as usize].clone().or(last_resort),
-        ) {
-            (Err(error), Some(previous)) => {
+    /// Downloads the roles or the tags. If that fails, it sets `failure` and returns the fallback.
+    fn supplement(&mut self, part: Part, failure: &mut Option<anyhow::Error>) -> Result<Download> {
+        match (self.download(part), self.fallback(part)) {
+            (Err(error), Some(fallback)) => {
                 *failure = Some(error);
-                Ok(previous)
+                Ok(fallback)
             }
             (downloaded, _) => downloaded,
         }
     }
 
-    /// Returns the known download if it is still current.
-    fn download(&self, part: Part) -> Result<Download> {
+    /// Returns what replaces unavailable roles or tags, so that revocations still take effect.
+    fn fallback(&self, part: Part) -> Option<Download> {
+        let unknown = match part {
+            Part::Roles => NO_ROLES,
+            _ => PolicySet::UNKNOWN_TAGS,
+        };
+        // A NameNode without policies has nothing to revoke. While it waits, clients retry instead
+        // of being denied, and another NameNode can be active.
+        let last_resort = || self.has_policies.then(|| Download::unversioned(unknown));
+        self.known[part as usize].clone().or_else(last_resort)
+    }
+
+    /// Attributes an error to the first URL, and moves on to the next.
+    fn fail_over(&mut self, error: anyhow::Error) -> anyhow::Error {
+        let error = error.context(format!("Ranger Admin at {}", self.urls[0]));
+        self.urls.rotate_left(1);
+        error
+    }
+
+    /// Tries each URL in turn. Returns the known download if it is still current.
+    fn download(&mut self, part: Part) -> Result<Download> {
+        let mut failures = Vec::new();
+        for _ in 0..self.urls.len() {
+            match self.download_from_first(part) {
+                Ok(download) => return Ok(download),
+                Err(error) => failures.push(format!("{:#}", self.fail_over(error))),
+            }
+        }
+        bail!(
+            "cannot download the {}: {}",
+            part.name(),
+            failures.join("; ")
+        )
+    }
+
+    fn download_from_first(&self, part: Part) -> Result<Download> {
         let secure = self.secure;
         let (endpoint, parameter, permission) = match part {
             Part::Policies => (format!("plugins/{secure}policies/"), "Version", "policy"),
@@ -202,7 +241,8 @@ impl Admin {
 fn checked(part: Part, json: &[u8]) -> Result<Download> {
     let alone = || PolicySet::parse(&[NO_POLICIES, json].concat());
     let version = match part {
-        Part::Policies => None,
+        // A proxy's error page should count as a failed download.
+        Part::Policies => serde_json::from_slice::<&RawValue>(json).map(|_| None)?,
         Part::Roles => alone()?.role_version(),
         Part::Tags => alone()?.tag_version(),
     };
