@@ -19,6 +19,8 @@ section! {
         pub user: String = String::new(),
         /// A file whose first line is the password of `user`. It is read for each request.
         pub password_file: PathBuf = PathBuf::new(),
+        /// Send the password to `http://` URLs too, where anyone on the network path can read it.
+        pub allow_password_over_http: bool = false,
         /// A JSON file with policies that were exported or downloaded from Ranger Admin. It is
         /// reloaded when it changes.
         pub policy_file: PathBuf = PathBuf::new(),
@@ -48,6 +50,8 @@ impl Ranger {
     pub(crate) fn check(&self, permissions_enabled: bool) -> Result<(), String> {
         let has_admin = !self.admin_urls.is_empty();
         let is_url = |url: &String| url.starts_with("http://") || url.starts_with("https://");
+        let exposes_password =
+            !self.user.is_empty() && self.admin_urls.iter().any(|it| it.starts_with("http://"));
         let has_options = !self.service.is_empty() || !self.fall_back_to_modes;
         let problem = if has_options && !self.is_enabled() {
             "ranger.service and ranger.fall_back_to_modes need ranger.admin_urls or ranger.policy_file"
@@ -61,6 +65,11 @@ impl Ranger {
             "ranger.user needs ranger.admin_urls, and cannot contain a colon"
         } else if !self.admin_urls.iter().all(is_url) {
             "each of ranger.admin_urls must start with https:// or http://"
+        } else if self.admin_urls.iter().any(|it| it.contains('@')) {
+            // The URLs appear in logs and in `/healthz`.
+            "ranger.admin_urls cannot contain a login; set ranger.user and ranger.password_file"
+        } else if exposes_password && !self.allow_password_over_http {
+            "ranger.user's password would be sent unencrypted; use https:// in ranger.admin_urls, or set ranger.allow_password_over_http"
         } else if self.is_enabled() && !permissions_enabled {
             "ranger.admin_urls and ranger.policy_file need namenode.permissions_enabled = true"
         } else if [self.poll_interval, self.download_timeout].contains(&Duration(0)) {
@@ -69,5 +78,34 @@ impl Ranger {
             return Ok(());
         };
         Err(problem.into())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn password_is_not_exposed_by_accident() {
+        let check = |url: &str, allow_password_over_http| {
+            let settings = Ranger {
+                admin_urls: vec!["https://a".into(), url.into()],
+                service: "lake".into(),
+                user: "nn".into(),
+                password_file: "password".into(),
+                allow_password_over_http,
+                ..Ranger::default()
+            };
+            settings.check(true)
+        };
+        assert_eq!(check("https://b", false), Ok(()));
+        assert_eq!(check("http://b", true), Ok(()));
+        assert!(
+            check("http://b", false)
+                .unwrap_err()
+                .contains("unencrypted")
+        );
+        let error = check("https://nn:secret@b", true).unwrap_err();
+        assert!(error.contains("login") && !error.contains("secret"));
     }
 }

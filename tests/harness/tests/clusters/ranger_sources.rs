@@ -227,6 +227,7 @@ fn tags_expire_and_problems_do_not_delay_revocations() {
         ("HADAL_RANGER__SERVICE", "lake"),
         ("HADAL_RANGER__POLL_INTERVAL", "50ms"),
         ("HADAL_RANGER__USER", "nn"),
+        ("HADAL_RANGER__ALLOW_PASSWORD_OVER_HTTP", "true"),
         ("HADAL_RANGER__PASSWORD_FILE", password.to_str().unwrap()),
     ];
     let cluster = TestCluster::start_with_environment(1, &variables);
