@@ -132,6 +132,8 @@ faults! {
     RenameOutOfDenials,
     /// A rename may trade a deny for one that ends sooner.
     RenameIntoExpiringDenials,
+    /// An override policy beats a tag policy's deny even where it does not in Ranger.
+    OverrideAllTagDenials,
     /// Replayed edits are not added to the retry cache.
     ForgetRetriesOnReplay,
     /// The retry cache keeps no trace of the outcomes that it evicts.

@@ -14,6 +14,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 use hadal_proto::key::shown_name;
+use hadal_types::Planted;
 
 /// Bounds [`PolicySet::may_deny_below`], which a tree walk calls for every directory.
 const RULES_BELOW_MAX: usize = 256;
@@ -337,7 +338,7 @@ impl PolicySet {
                 is_final |= !rule.is_doubtful && (is_lower || !can_deny);
             }
         });
-        let is_overridden = is_unanimous && is_final;
+        let is_overridden = is_unanimous && is_final || Planted::OverrideAllTagDenials.is_on();
         (!is_overridden).then_some(denial)
     }
 

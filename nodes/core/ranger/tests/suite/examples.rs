@@ -181,6 +181,13 @@ fn override_beats_a_tag_policy_only_if_it_always_does_in_ranger() {
     assert!(overrides_expiry(true, &[(0, "/*", "ann")]));
 }
 
+#[cfg(planted_faults)]
+#[test]
+fn planted_override_of_a_tag_policy_is_detected() {
+    let _planted = hadal_types::plant(&[hadal_types::Planted::OverrideAllTagDenials]);
+    assert!(overrides_expiry(false, &[(1, "/*", "ann")]));
+}
+
 #[test]
 fn periods_follow_clock_changes() {
     for (zone, local, utc) in [

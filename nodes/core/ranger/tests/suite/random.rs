@@ -424,7 +424,7 @@ fn check_default_installation(json: &str) {
     let set = PolicySet::parse(json.as_bytes()).unwrap();
     assert_eq!(set.unsupported(), []);
     assert!(set.len() == 2 && set.warnings().is_empty());
-    for question in several(&mut rng(), 100, 100, Question::new) {
+    for question in several(&mut Rng::new(0), 100, 100, Question::new) {
         let expected = if question.user == "bob" {
             "allow"
         } else {
