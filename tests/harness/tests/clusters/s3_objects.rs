@@ -835,13 +835,46 @@ fn copy_to_itself_keeps_an_object_private() {
     );
     assert_eq!(acl(), before);
 
-    cluster.hadal("bucket add alias /buckets/data").ok();
-    let aliased = || s3.put("f", "").header("x-amz-copy-source", "/alias/f");
-    assert_fails(aliased(), 400, "InvalidRequest");
-    value(
-        aliased().header("x-amz-metadata-directive", "REPLACE"),
-        "ETag",
+    copy_through_another_bucket_is_refused(&cluster, &s3);
+}
+
+/// A move deletes its source after any copy that succeeds.
+fn copy_through_another_bucket_is_refused(cluster: &TestCluster, s3: &Bucket) {
+    s3.put("sub/f", DIGITS).send().ok();
+    s3.put("sub/d/", "").send().ok();
+    let script = "hadal bucket add alias /buckets/data
+                  hadal bucket add inner /buckets/data/sub
+                  hadal dfsadmin -allowSnapshot /buckets/data
+                  hadal dfs -createSnapshot /buckets/data s
+                  hadal bucket add past /buckets/data/.snapshot/s/sub";
+    cluster.script(script).ok();
+    let id = value(s3.create_upload("sub/f"), "UploadId");
+    let copy = |from: &str, to: &str| s3.put(to, "").header("x-amz-copy-source", from);
+    let replacing = |it: Request| it.header("x-amz-metadata-directive", "REPLACE");
+    let part = |it: Request| it.query("uploadId", &id).query("partNumber", "1");
+    for from in ["/alias/sub/f", "/inner/f"] {
+        let file = || copy(from, "sub/f");
+        for request in [
+            file(),
+            replacing(file()),
+            file().header("x-amz-storage-class", "STANDARD"),
+            file().header("x-amz-checksum-algorithm", "CRC32"),
+            part(file()),
+        ] {
+            assert_fails(request, 400, "InvalidRequest");
+        }
+    }
+    assert_fails(
+        replacing(copy("/inner/d/", "sub/d/")),
+        400,
+        "InvalidRequest",
     );
-    assert_eq!(acl(), before);
-    assert_eq!(s3.text("f"), DIGITS);
+    for request in [
+        copy("/inner/f", "f"),
+        part(copy("/past/f", "sub/f")),
+        copy("/past/f", "sub/f"),
+    ] {
+        assert_eq!(value(request, "ETag"), DIGITS_ETAG);
+    }
+    assert_eq!(s3.text("sub/f"), DIGITS);
 }

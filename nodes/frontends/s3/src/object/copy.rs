@@ -27,7 +27,8 @@ pub(super) async fn copy_object(request: Request) -> S3Result<Response> {
     let condition = conditions::for_write(headers)?;
     let (object, file) = open(&request, &source, 0).await?;
 
-    let is_in_place = is_same_object(&source, &object, &target).await?;
+    refuse_alias(&source, &object, &target).await?;
+    let is_in_place = source.bucket == target.bucket && source.key == target.key;
     let sets_class = headers.get("x-amz-storage-class").is_some();
     if is_in_place && !replaces_attributes && !sets_class && algorithm.is_none() {
         return Err(s3_error!(
@@ -73,17 +74,18 @@ pub(super) async fn copy_object(request: Request) -> S3Result<Response> {
     .await
 }
 
-/// Returns whether `target` names `object`, possibly through a bucket that overlaps the source's.
-async fn is_same_object(source: &Target, object: &Object, target: &Target) -> S3Result<bool> {
-    if source.bucket == target.bucket || source.key.is_directory() || target.key.is_directory() {
-        return Ok(source.bucket == target.bucket && source.key == target.key);
+/// Fails if `target` is another name for `object`, in a bucket that overlaps the source's. A client
+/// that is moving the object would then delete its only copy.
+async fn refuse_alias(source: &Target, object: &Object, target: &Target) -> S3Result<()> {
+    if source.bucket == target.bucket {
+        return Ok(());
     }
     match target.client.metadata(&target.path).await {
         Ok(found) if found.ino() == object.metadata().ino() => {}
         Err(error) if !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
             return Err(from_client(error));
         }
-        _ => return Ok(false),
+        _ => return Ok(()),
     }
     // A file has the same inode in a snapshot, but copying it back is a restore.
     let name = source.bucket.to_string();
@@ -92,9 +94,18 @@ async fn is_same_object(source: &Target, object: &Object, target: &Target) -> S3
         .buckets(&name, "", 1)
         .await
         .map_err(from_client)?;
-    Ok(!buckets
+    if buckets
         .iter()
-        .any(|it| it.name == name && it.path.split('/').any(|it| it == SNAPSHOT_DIR)))
+        .any(|it| it.name == name && it.path.split('/').any(|it| it == SNAPSHOT_DIR))
+    {
+        return Ok(());
+    }
+    let (from, bucket, to) = (&source.key, &target.bucket, &target.key);
+    Err(s3_error!(
+        InvalidRequest,
+        "{name}/{from} and {bucket}/{to} are the same object, because the buckets overlap. \
+         To change its metadata, use the same bucket for the source and the destination."
+    ))
 }
 
 fn concurrent_write(target: &Target) -> S3Error {
@@ -155,6 +166,7 @@ pub(super) async fn copy_part(request: Request) -> S3Result<Response> {
     let part = NewPart::of(&request).await?;
     let offset = range.as_ref().map_or(0, |it| it.start);
     let (object, file) = open(&request, &source, offset).await?;
+    refuse_alias(&source, &object, &request.target()?).await?;
     let len = object.metadata().len();
     let range = range.unwrap_or(0..len);
     if range.end > len {
