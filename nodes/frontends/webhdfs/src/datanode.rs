@@ -1,9 +1,10 @@
 //! WebHDFS on a DataNode: handles the second step of reads and writes, which transfers the data.
 
+use crate::alias;
 use crate::json::Reply;
 use crate::operation::Operation;
 use crate::options::Options;
-use crate::request::Nameservice;
+use crate::request::{Admitted, Nameservice};
 use crate::transfer;
 use axum::Router;
 use axum::extract::{Request, State};
@@ -52,25 +53,39 @@ fn nameservice_of<'a>(
     select_nameservice(nameservices, |it| &it.authority, &parameters)
 }
 
+async fn refuse_router(
+    nameservice: &Nameservice,
+    admitted: &Admitted,
+) -> Result<(), RemoteException> {
+    // HDFS requires the parameter even if the DataNode serves only one nameservice.
+    let named = admitted.parameters.required(NAMESERVICE)?;
+    let authority = &nameservice.authority;
+    // A Router always sends a port.
+    if !named.contains(':') || named.eq_ignore_ascii_case(authority) {
+        return Ok(());
+    }
+    let caller = match (&admitted.credential, admitted.peer) {
+        (None, Some(peer)) => peer.to_string(),
+        _ => admitted
+            .real_user()
+            .unwrap_or(&admitted.user.name)
+            .to_owned(),
+    };
+    if Box::pin(alias::is_namenode(named, &nameservice.namenodes, &caller)).await {
+        return Ok(());
+    }
+    // The cause is left out, because it would make this a port scanner.
+    let message = format!(
+        "{NAMESERVICE} is `{named}', where this DataNode cannot reach a NameNode. Redirects from \
+         Hadoop's Router are not supported by Hadal; send the request to a NameNode of `{authority}'"
+    );
+    Err(RemoteException::new(UNSUPPORTED, message))
+}
+
 async fn reply(nameservice: &Nameservice, parts: &Parts, upload: &mut Option<Upload>) -> Reply {
     let admitted = nameservice.admit(parts)?;
     let parameters = &admitted.parameters;
-    // HDFS requires the parameter even if the DataNode serves only one nameservice.
-    let named = parameters.required(NAMESERVICE)?;
-    // Hadoop's Router sends its own address, and a path that only its mount table can resolve. In
-    // this namespace, the same path can be another file.
-    let is_named = |address: &String| named.eq_ignore_ascii_case(address);
-    if named.contains(':')
-        && !is_named(&nameservice.authority)
-        && !nameservice.namenodes.iter().any(is_named)
-    {
-        let message = format!(
-            "{NAMESERVICE} is `{named}' instead of `{}'. Redirects from Hadoop's Router are not \
-             supported by Hadal; send the request to a NameNode",
-            nameservice.authority
-        );
-        return Err(RemoteException::new(UNSUPPORTED, message));
-    }
+    refuse_router(nameservice, &admitted).await?;
     let dfs = nameservice.client(&admitted.user);
     match admitted.operation {
         Operation::Open => transfer::open(&dfs, &admitted).await,

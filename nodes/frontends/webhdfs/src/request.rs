@@ -8,7 +8,7 @@ use axum::http::request::Parts;
 use hadal_admission::{Service, ServiceAcls};
 use hadal_client::Client;
 use hadal_client_core::{ClientError, ProxiedUser, connect};
-use hadal_env::uptime;
+use hadal_env::{Address, uptime};
 use hadal_hadoop::access::{Access, Origin};
 use hadal_http::exception::{AUTHORIZATION, RemoteException};
 use hadal_http::parameters::{Parameters, file_path};
@@ -51,8 +51,8 @@ pub(crate) struct Nameservice {
     refusal_limit: LogLimit,
     /// The cluster's name in URIs.
     pub(crate) authority: String,
-    /// The NameNodes' RPC addresses, as `host:port`.
-    pub(crate) namenodes: Vec<String>,
+    /// The NameNodes' RPC addresses.
+    pub(crate) namenodes: Vec<Address>,
     pub(crate) https: bool,
     pub(crate) encrypt_data_transfer: bool,
     /// `None` if Kerberos is off.
@@ -76,7 +76,7 @@ impl Nameservice {
             namenodes: client
                 .namenodes
                 .iter()
-                .map(|it| it.address.to_string())
+                .map(|it| it.address.clone())
                 .collect(),
             client: connect(client, &options.identity)?.into(),
             limits: options.limits,

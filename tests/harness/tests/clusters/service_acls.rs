@@ -81,10 +81,25 @@ fn service_acls_guard_every_front_end_and_reload() {
     cluster.write_local("file", "content");
     cluster.hadal("dfs -put file /file").ok();
     cluster.hadal("dfs -chmod 777 /").ok();
+    datanode_accepts_only_addresses_of_a_namenode(&cluster);
     removed_user_is_refused_everywhere(&cluster, &policy);
     invalid_file_changes_nothing(&cluster, &policy);
     proxy_user_rules_reload(&cluster, &policy);
     only_nodes_are_exempt(&cluster, &policy);
+}
+
+fn datanode_accepts_only_addresses_of_a_namenode(cluster: &TestCluster) {
+    let loaded = hadal_config::load(Some(&cluster.config_file("dn1")), [], &[]).unwrap();
+    let port = loaded.config.cluster.namenodes[0].address.port();
+    let open = |address: &str| {
+        let path = format!("/webhdfs/v1/file?op=OPEN&namenoderpcaddress={address}&user.name=ann");
+        get(cluster, "dn1", &path)
+    };
+    // Only a connection shows that the second address leads to the NameNode.
+    for host in ["localhost", "0.0.0.0"] {
+        assert_contains(&open(&format!("{host}:{port}")).unwrap(), &["content"]);
+    }
+    assert_contains(&open("localhost:1").unwrap_err(), &["Hadoop's Router"]);
 }
 
 fn removed_user_is_refused_everywhere(cluster: &TestCluster, policy: &PolicyFile) {
@@ -108,9 +123,6 @@ fn removed_user_is_refused_everywhere(cluster: &TestCluster, policy: &PolicyFile
     };
     list().ok();
     drop(pages().map(Result::unwrap));
-    let from_router = "/webhdfs/v1/file?op=OPEN&namenoderpcaddress=router:8888&user.name=ann";
-    let refusal = get(cluster, "dn1", from_router).unwrap_err();
-    assert!(refusal.contains("Hadoop's Router"), "{refusal}");
     let [mut namenode, mut datanode] = connect(cluster, "ann");
     namenode.mkdirs("/before").unwrap();
     datanode.call_in(DATANODE, "getDatanodeInfo").unwrap();
