@@ -20,7 +20,9 @@ pub enum Reason {
     #[error("{0}")]
     Invalid(String),
     /// The named feature or field could affect verdicts.
-    #[error("Hadal does not support {0}; remove or disable it in Ranger")]
+    #[error(
+        "Hadal does not support {0}; change that in Ranger, because disabling the policy would also lift its denies"
+    )]
     Unsupported(String),
     /// A tag policy covers HDFS, but the JSON does not say which paths have tags.
     #[error(

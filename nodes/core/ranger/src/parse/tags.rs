@@ -131,7 +131,7 @@ fn tag(mut fields: Object) -> Result<Tag, Reason> {
         // For Ranger, a tag without a date has expired.
         None if date.trim().is_empty() => vec![i64::MIN],
         None => {
-            doubts.push(format!("the expiry_date {date:?}"));
+            doubts.push(format!("the expiry_date {date:?}, which must look like 2030/01/31 or 2030-01-31T12:00:00.000Z"));
             vec![i64::MIN, i64::MAX]
         }
     };
