@@ -281,6 +281,12 @@ pub enum StoreError {
         /// A description of the corruption.
         what: &'static str,
     },
+    /// An imported volume has neither copy of the list of the replicas that were adopted from HDFS.
+    #[error("{}: file and its copy are missing, but the volume was imported from HDFS; restore the file, or remove the volume from datanode.dirs and keep its data until `hadal fsck /` finds no missing blocks", .path.display())]
+    MissingIndex {
+        /// The path of the index.
+        path: PathBuf,
+    },
     /// The disk failed.
     #[error(transparent)]
     Disk(#[from] DiskError),

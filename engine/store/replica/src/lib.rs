@@ -67,3 +67,4 @@ pub use store::salvage::Damage;
 pub use store::upkeep::UPKEEP_INTERVAL_MS;
 pub use store::writer::{ReplicaWriter, Visibility};
 pub use volume::loans::{Borrower, BorrowerKind, Loan};
+pub use volume::{EXTENTS, REPLICAS};

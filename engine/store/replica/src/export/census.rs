@@ -11,7 +11,7 @@ use crate::replica::idle::IdleLocation;
 use crate::replica::listing::parse_name;
 use crate::replica::names::meta_path;
 use crate::volume::extent::parse_extent_name;
-use crate::volume::lower::FILE_BYTES_MAX;
+use crate::volume::lower::{FILE_BYTES_MAX, ensure_not_imported};
 use crate::volume::{EXTENTS, REPLICAS, index};
 use hadal_env::{Disk, DiskError, File, OpenOptions};
 use hadal_types::{Block, BlockId, StorageUuid};
@@ -224,6 +224,7 @@ impl<D: Disk> Scan<'_, D> {
             },
         };
         let Some(mut index) = found else {
+            ensure_not_imported(self.disk, self.dir).await?;
             return Ok(None);
         };
         let log = self.read_whole(&self.dir.join(TOMBSTONES_FILE)).await?;

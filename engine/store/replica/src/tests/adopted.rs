@@ -3,7 +3,8 @@
 use super::loans::{hold_checksums, lend};
 use super::*;
 use crate::adopted::{
-    FINALIZED_FILE, FileName, INDEX_FILE, Index, IndexEntry, Layout, Leftover, TOMBSTONES_FILE,
+    FINALIZED_FILE, FileName, INDEX_COPY_FILE, INDEX_FILE, Index, IndexEntry, Layout, Leftover,
+    TOMBSTONES_FILE,
 };
 use crate::{BorrowerKind, Loan, VerifyOutcome};
 use hadal_env::Disk;
@@ -149,6 +150,31 @@ fn each_copy_of_the_index_is_repaired_from_the_other() {
         }
         disk.break_sector(&paths[0], 0..512);
         restart().await;
+    });
+}
+
+#[test]
+fn volume_that_has_lost_both_copies_of_the_index_fails_until_one_is_restored() {
+    block_on(async {
+        let disk = MemDisk::reordering();
+        adopt(&disk, 1, LENGTH);
+        drop(open(&disk, small()).await);
+        let paths = [INDEX_FILE, INDEX_COPY_FILE].map(|name| volume(1).dir.join(name));
+        let index = disk.content(&paths[0]);
+        paths.iter().for_each(|it| disk.remove(it));
+
+        let volumes = vec![volume(1), volume(2)];
+        let opened = ReplicaStore::open(disk.clone(), volumes, identity(), small()).await;
+        let (store, report) = opened.unwrap();
+        assert!(matches!(
+            report.failed[..],
+            [(_, StoreError::MissingIndex { .. })]
+        ));
+        drop(store);
+
+        disk.put(&paths[1], index);
+        let (store, _) = open(&disk, small()).await;
+        assert!(read_all(&store, 1).await.unwrap() == data(1, LENGTH));
     });
 }
 

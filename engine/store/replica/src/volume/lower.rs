@@ -67,6 +67,16 @@ pub(crate) fn bytes_of(block: Block) -> u64 {
     block.length + MetaHeader::BYTES as u64 + 4 * block.length.div_ceil(512)
 }
 
+/// Fails if a store that has no index once had one. Otherwise, it would pass for healthy without
+/// HDFS's replicas, and their files would never be read or deleted.
+pub(crate) async fn ensure_not_imported(disk: &impl Disk, dir: &Path) -> Result<(), StoreError> {
+    if disk.exists(&dir.join(TOMBSTONES_FILE)).await? {
+        let path = dir.join(INDEX_FILE);
+        return Err(StoreError::MissingIndex { path });
+    }
+    Ok(())
+}
+
 impl LowerLayer {
     /// Rebuilds a replica's entry in the index.
     pub(crate) fn entry(&self, block: Block) -> IndexEntry {
@@ -197,7 +207,12 @@ impl<D: Disk> Volume<D> {
                 Err(error) => failure = failure.or(Some(error)),
             }
         }
-        failure.map_or(Ok(None), Err)
+        match failure {
+            Some(error) => Err(error),
+            None => ensure_not_imported(&self.disk, &self.dir)
+                .await
+                .map(|()| None),
+        }
     }
 
     async fn read_named(&self, name: &str) -> Result<Vec<u8>, StoreError> {

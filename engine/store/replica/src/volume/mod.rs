@@ -37,10 +37,10 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// Subdirectory for replicas that have their own files.
-pub(crate) const REPLICAS: &str = "replicas";
-/// Subdirectory for extents.
-pub(crate) const EXTENTS: &str = "extents";
+/// The subdirectory of a store for replicas that have their own files.
+pub const REPLICAS: &str = "replicas";
+/// The subdirectory of a store for extents.
+pub const EXTENTS: &str = "extents";
 /// Lock file, held while a process is using the volume.
 const LOCK: &str = "in_use.lock";
 /// The maximum number of extents that a shard opens on a volume before it closes the unused ones.

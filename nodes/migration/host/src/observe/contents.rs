@@ -13,10 +13,10 @@ use hadal_types::{FormatRange, NamespaceInfo};
 use std::path::{Path, PathBuf};
 use store_journal::SegmentView;
 use store_record::Contents;
-use store_replica::VolumeIdentity;
 use store_replica::adopted::{
     FINALIZED_FILE, INDEX_COPY_FILE, INDEX_FILE, TOMBSTONES_FILE, VERSION_FILE,
 };
+use store_replica::{EXTENTS, REPLICAS, VolumeIdentity};
 
 const SEGMENT_BYTES_MAX: u64 = 4 << 30;
 
@@ -48,7 +48,7 @@ pub(super) fn read(node: &Node, dir: &mut Dir, path: &Path, scope: Scope) -> Res
                     contents
                         .stores
                         .insert(nameservice, Store { storage, epoch });
-                    // The volume would look as if it had never been imported.
+                    // The DataNode would refuse this volume, so leaving it out is a risk to name.
                     if needs_stores && has_lost_index(&store)? {
                         let reason = "it is missing, but the volume was imported";
                         let error = damaged(&store.join(INDEX_FILE), reason);
@@ -126,8 +126,8 @@ fn volume_identity(store: &Path) -> Result<Option<VolumeIdentity>> {
 /// Returns whether a store has replicas of its own, or has served HDFS's.
 fn has_replicas(store: &Path) -> Result<bool> {
     Ok(files::exists(&store.join(TOMBSTONES_FILE))?
-        || !files::entries(&store.join("replicas"))?.is_empty()
-        || !files::entries(&store.join("extents"))?.is_empty())
+        || !files::entries(&store.join(REPLICAS))?.is_empty()
+        || !files::entries(&store.join(EXTENTS))?.is_empty())
 }
 
 /// Returns whether a store has served HDFS's replicas, but has neither copy of their index.
