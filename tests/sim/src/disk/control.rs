@@ -79,7 +79,15 @@ impl SimDisk {
 
     /// Sets the capacity in bytes. The capacity may be lower than the current usage.
     pub fn set_capacity(&self, capacity: u64) {
-        self.cell.state.borrow_mut().config.capacity = capacity;
+        let mut state = self.cell.state.borrow_mut();
+        state.has_shrunk |= capacity < state.config.capacity;
+        state.config.capacity = capacity;
+    }
+
+    /// Returns whether [`Self::set_capacity`] has ever taken space away.
+    #[must_use]
+    pub fn has_shrunk(&self) -> bool {
+        self.cell.state.borrow().has_shrunk
     }
 
     /// Leaves no space even to overwrite the file that was opened at `path`, as on a full

@@ -46,6 +46,8 @@ pub(super) struct DiskState {
     /// Whether the disk supports space reservations.
     pub(super) reserves: bool,
     pub(super) used: u64,
+    /// Whether the capacity has ever been lowered.
+    pub(super) has_shrunk: bool,
     pub(super) removals: u32,
     pools: BTreeMap<NodeId, (u32, Arc<Pool>)>,
     memories: BTreeMap<NodeId, WriteMemory>,
@@ -89,6 +91,7 @@ impl DiskState {
             stuck: Vec::new(),
             reserves: true,
             used: 0,
+            has_shrunk: false,
             removals: 0,
             pools: BTreeMap::new(),
             memories: BTreeMap::new(),

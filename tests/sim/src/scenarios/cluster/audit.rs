@@ -10,7 +10,8 @@
 //!
 //! There are two exceptions. A JournalNode whose disk was wiped, rolled back or corrupted is not
 //! bound by its earlier promises. Edits may be purged once a NameNode's image covers them and they
-//! are outside the retention window.
+//! are outside the retention window. That window no longer applies once a JournalNode's disk has
+//! been full.
 
 use super::nodes::NAMENODE_DIR;
 use super::{feed, images};
@@ -247,7 +248,7 @@ impl Audit {
     }
 
     /// Allows edits to be purged once they are covered by an image on one of `namenodes`. The last
-    /// `extra` edits before the image must be retained.
+    /// `extra` edits before the image must be retained, unless the journal has been short of space.
     pub(super) fn allow_purges(&mut self, namenodes: &[NodeId], extra: u64) {
         self.purgers = (namenodes.to_vec(), extra);
     }
@@ -281,8 +282,13 @@ impl Audit {
         let images = namenodes.iter().filter_map(|node| {
             images::newest(&self.handle.disk_of(*node), Path::new(NAMENODE_DIR))
         });
-        let newest = images.max().unwrap_or(0);
-        self.purgeable = self.purgeable.max((newest + 1).saturating_sub(*extra));
+        let Some(newest) = images.max() else {
+            return;
+        };
+        // One full disk is enough, because another JournalNode may have been down at the time.
+        let was_short = (0..self.nodes.len()).any(|index| self.disk(index).has_shrunk());
+        let extra = if was_short { 0 } else { *extra };
+        self.purgeable = self.purgeable.max((newest + 1).saturating_sub(extra));
     }
 
     fn disk(&self, index: usize) -> SimDisk {

@@ -39,7 +39,7 @@ const LEAVE_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// silent for longer than this is closed.
 const MAX_REQUEST_DELAY: Duration = Duration::from_secs(15);
 
-/// An edit count that no run reaches. Retaining this many edits disables purging.
+/// An edit count that no run reaches. If this many are retained, only a nearly full journal is purged.
 const ALL_EDITS: u64 = 1_000_000;
 
 /// The checkpoint settings for a run.
@@ -113,11 +113,6 @@ impl Images {
         }
     }
 
-    /// Returns whether edits are purged in this run.
-    pub(super) fn purges(&self) -> bool {
-        self.extra_edits < ALL_EDITS
-    }
-
     /// Returns whether a NameNode must copy a peer's image before it starts serving.
     pub(super) fn is_behind(&self, namenode: usize) -> bool {
         self.pending_bootstraps.borrow().contains(&namenode)
@@ -156,14 +151,13 @@ pub(super) fn start(
     rng: Rng,
     end: Duration,
 ) {
+    let namenodes = cluster.namenodes.clone();
+    // A nearly full journal causes checkpoints and purges with any settings.
+    audit
+        .borrow_mut()
+        .allow_purges(&namenodes, images.extra_edits);
     if images.checkpoint == CheckpointConfig::default() {
         return;
-    }
-    let namenodes = cluster.namenodes.clone();
-    if images.purges() {
-        audit
-            .borrow_mut()
-            .allow_purges(&namenodes, images.extra_edits);
     }
     world.spawn("count images", count(world.clone(), namenodes.clone(), end));
     if images.on_demand || namenodes.len() == 1 {
