@@ -74,25 +74,26 @@ fn single_namenode_checkpoints_purges_and_restarts() {
 #[test]
 fn nearly_full_journal_is_purged_regardless_of_the_extra_edits_to_retain() {
     for is_nearly_full in [false, true] {
-        let setup = automatic().namenodes(1).tune_namenode(|config| {
+        let setup = pair().namenodes(1).tune_namenode(|config| {
             config.namesystem.alone = true;
             config.extra_edits_retained = 1_000_000;
         });
         let cluster = Cluster::start(1, &setup);
         let world = &cluster.world;
-        (0..900).for_each(|number| cluster.mkdirs(&format!("/{number}")));
+        write_for(&cluster, 4);
+        (0..800).for_each(|number| cluster.mkdirs(&format!("/d{number}")));
         world.crash(cluster.journalnodes[2], Crash::Process);
         if is_nearly_full {
             let disk = world.disk_of(cluster.journalnodes[1]);
-            disk.set_capacity(disk.used() + (768 << 10));
+            disk.set_capacity(disk.used() + (256 << 10));
         }
         // The NameNode asks for the free space every 1,000 edits.
-        (900..1_100).for_each(|number| cluster.mkdirs(&format!("/{number}")));
+        (800..1_000).for_each(|number| cluster.mkdirs(&format!("/d{number}")));
         world.run_for(Duration::from_secs(10));
         assert_eq!(is_purged(&cluster), is_nearly_full);
         world.crash(cluster.namenodes[0], Crash::Power);
         world.restart(cluster.namenodes[0]);
-        assert!(cluster.exists("/0") && cluster.exists("/1099"));
+        assert!(cluster.exists("/d0") && cluster.exists("/d999"));
     }
 }
 
