@@ -39,6 +39,9 @@ pub struct Node {
     pub is_importable: bool,
     /// Whether a DataNode has run on this host, which shows even if all of its disks are missing.
     pub has_run: bool,
+    /// Whether the configuration gives a node of this role an address of this host. It lists no
+    /// DataNodes. Read only for an export.
+    pub is_member: bool,
 }
 
 /// One of Hadal's directories, which need not exist.

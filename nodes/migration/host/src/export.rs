@@ -44,7 +44,8 @@ impl Host<'_> {
     /// Returns the directories of all replica stores, and the reasons why other disks have none.
     pub fn replica_stores(&self) -> Result<(Vec<PathBuf>, Vec<String>)> {
         let (state, mut failed) = (self.export_state()?, Vec::new());
-        for node in &state.nodes {
+        let is_datanode = |it: &&hadal_custody::Node| it.role == hadal_custody::Role::DataNode;
+        for node in state.nodes.iter().filter(is_datanode) {
             failed.extend(node.failed_disks()?);
         }
         let stores = state.exported_dirs().flat_map(|(_, dir)| self.stores(dir));

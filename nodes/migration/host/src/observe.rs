@@ -8,7 +8,7 @@ use crate::error::{Error, Result, io_error};
 use crate::node::Node;
 use crate::{Role, files};
 use hadal_custody::{self as custody, Command, Dir, Fence, Original, paths};
-use hadal_site::import::uuid;
+use hadal_site::import::{is_local, uuid};
 use nix::errno::Errno;
 use nix::unistd::{AccessFlags, access};
 use std::path::{Path, PathBuf};
@@ -101,6 +101,7 @@ pub(crate) fn node(
         originals,
         is_importable: node.has_import_section(),
         has_run: scope != Scope::Start && has_run(node),
+        is_member: scope.is_export() && is_member(node),
     })
 }
 
@@ -214,6 +215,22 @@ fn overlap(node: &Node, roots: &[PathBuf], dir: &Path) -> Option<String> {
         .map(|it| resolve(it));
     let root = roots.find(|root| root.starts_with(&dir) || dir.starts_with(root.join("current")));
     root.map(|it| it.display().to_string())
+}
+
+fn is_member(node: &Node) -> bool {
+    let views = node.config.cluster.nameservice_views();
+    let mut members = views.iter().flat_map(|it| match node.role {
+        Role::NameNode => &it.namenodes[..],
+        Role::JournalNode => &it.journalnodes[..],
+        Role::DataNode => &[],
+    });
+    members.any(|member| {
+        let address = &member.address;
+        // The nodes of a cluster on a single host each have a configuration of their own.
+        let is_loopback =
+            address.ip().is_some_and(|it| it.is_loopback()) || address.name() == Some("localhost");
+        !is_loopback && is_local(address)
+    })
 }
 
 /// A DataNode lists its disks in `datanode.state_dir`, which is on none of them.

@@ -21,6 +21,7 @@ mod xml;
 pub use conf_dir::{Manager, role_dir};
 pub use differences::Impact;
 pub use hadal_rest::Login;
+pub use nodes::is_local;
 pub use ranger::PROVIDER as RANGER_PROVIDER;
 pub use restrictions::Restriction;
 pub use service_acls::read_service_acls;

@@ -209,7 +209,7 @@ impl Node {
     }
 
     /// Returns the directories that an export's command must skip, each with the reason. Fails
-    /// unless they are a DataNode's.
+    /// if a NameNode's or a JournalNode's is unreadable, or was imported and is missing.
     pub fn failed_disks(&self) -> Result<Vec<String>, Refusal> {
         let failure = |dir: &Dir| dir.failure.clone().or(dir.contents.damage.clone());
         if self.role != Role::DataNode {
@@ -218,9 +218,13 @@ impl Node {
             let shared = self.shared_edits.iter().filter(|_| has_node);
             let failure = self.dirs.iter().chain(shared).find_map(failure);
             let is_taken_over = self.originals.iter().any(Original::is_fenced);
-            let absent = self.dirs.iter().find(|it| is_taken_over && !it.exists());
-            let failure = failure.or(absent.map(|it| missing(&it.path)));
-            return failure.map_or(Ok(Vec::new()), |it| Err(Refusal::Unreadable(it)));
+            let absent = self.dirs.iter().find(|it| !it.exists());
+            let absent = absent.map(|it| missing(&it.path));
+            return match failure.or(absent.clone().filter(|_| is_taken_over)) {
+                Some(failure) => Err(Refusal::Unreadable(failure)),
+                // The node may never have started, so the operator can choose to do without it.
+                None => Ok(Vec::from_iter(absent.filter(|_| self.is_member))),
+            };
         }
         let exists = self.has_run || self.dirs.iter().any(Dir::is_used);
         let reason = |dir: &Dir| {

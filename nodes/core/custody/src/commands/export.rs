@@ -119,7 +119,7 @@ impl Planner {
         check_records(host)?;
         for node in &host.nodes {
             let failed = node.failed_disks()?;
-            let remedy = "Mount or repair the disk. Without it, HDFS may have missing blocks";
+            let remedy = "Mount or repair the disk. Without it, HDFS may lack blocks or a copy of its metadata";
             self.risk(Risk::FailedDisks, remedy, failed.clone());
             self.omit_disks(failed);
         }

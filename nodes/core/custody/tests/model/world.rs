@@ -48,6 +48,7 @@ impl World {
             is_importable: self.disks[0].fence.now.is_some(),
             originals,
             has_run: self.disks.iter().any(|it| !it.files.is_empty()),
+            is_member: self.role != Role::DataNode,
         };
         Host { nodes: vec![node] }
     }

@@ -228,7 +228,9 @@ pub(super) fn declared_suffixes(site: &Properties) -> Vec<String> {
     own.into_iter().chain([format!(".{name}")]).collect()
 }
 
-pub(super) fn is_local(address: &Address) -> bool {
+/// Returns whether `address` belongs to this host. Blocks while its name is resolved.
+#[must_use]
+pub fn is_local(address: &Address) -> bool {
     host::resolve(address)
         .iter()
         .any(|it| host::is_local(it.ip()))

@@ -7,6 +7,7 @@ use harness::{Output, TestClient, TestCluster, eventually, eventually_within, ru
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 use std::time::Duration;
@@ -46,6 +47,7 @@ pub(super) struct Hosts {
     /// The disks in the configuration, such as `dn1a`.
     pub(super) disks: Vec<String>,
     pub(super) namenodes: usize,
+    pub(super) journalnode_ip: IpAddr,
     /// Whether the configuration is that of a new import of the exported directories.
     pub(super) uses_export: bool,
     pub(super) environment: Vec<(&'static str, &'static str)>,
@@ -64,6 +66,7 @@ impl Hosts {
                 .map(|it| [format!("{it}a"), format!("{it}b")])
                 .concat(),
             namenodes: 1,
+            journalnode_ip: Ipv4Addr::LOCALHOST.into(),
             uses_export: false,
             environment: Vec::new(),
         };
@@ -129,10 +132,11 @@ impl Hosts {
             let all = ["jn1", "nn1", "nn2", "dn1", "dn2", "dn3"];
             let slot = all.iter().position(|it| *it == id).unwrap() as u16;
             let port = self.cluster.ports().base() + 10 * slot;
-            format!(
-                "address = '127.0.0.1:{port}', http = '127.0.0.1:{}'",
-                port + 5
-            )
+            let ip = match id {
+                "jn1" => self.journalnode_ip,
+                _ => Ipv4Addr::LOCALHOST.into(),
+            };
+            format!("address = '{ip}:{port}', http = '{ip}:{}'", port + 5)
         };
         let member = |id| format!("{{ id = '{id}', {} }},", addresses(id));
         let namenodes = ["nn1", "nn2"].map(member)[..self.namenodes].concat();

@@ -2,7 +2,7 @@
 
 use super::hashes;
 use super::hosts::{HOST, Hosts, PREPARE, UNDO};
-use harness::take_turn;
+use harness::{assert_contains, take_turn};
 use serde_json::Value;
 use std::fs;
 
@@ -118,6 +118,34 @@ fn export_succeeds_only_if_it_leaves_nothing_out() {
     hosts.stop_all();
     let refusal = expect(&hosts, "dn1", HOST, 1, "refused");
     assert_eq!(refusal["error"]["name"], "outdated-plan");
+}
+
+#[test]
+fn export_reports_an_unmounted_journalnode_that_was_never_imported() {
+    // Both addresses are reserved for documentation. Nothing is sent to them.
+    let (elsewhere, peer) = ([203, 0, 113, 1].into(), ([203, 0, 113, 2], 9).into());
+    let Some(here) = hadal_quic::host::source_ip(peer) else {
+        return harness::report_skipped("this host has no address besides loopback");
+    };
+    let _turn = take_turn();
+    let mut hosts = Hosts::new(|_| vec!["dn1a".into()]);
+    hosts.take_over(&["jn1", "nn1", "dn1"]);
+    assert!(hosts.is_admitted("dn1"));
+    hosts.stop("nn1");
+    hosts.stop("dn1");
+    expect(&hosts, "nn1", PREPARE, 0, "done");
+
+    // HDFS had no JournalNode on this host, so only the address shows that Hadal has one.
+    hosts.journalnode_ip = here;
+    let refusal = expect(&hosts, "dn1", HOST, 3, "unaccepted");
+    assert_eq!(names(&refusal["risks"]), ["failed-disks"]);
+    assert_contains(&refusal.to_string(), &["journal-dn1 is missing"]);
+    let command = format!("{HOST} --accept-risk failed-disks");
+    expect(&hosts, "dn1", &command, 4, "incomplete");
+    expect(&hosts, "dn1", UNDO, 4, "incomplete");
+
+    hosts.journalnode_ip = elsewhere;
+    expect(&hosts, "dn1", HOST, 0, "done");
 }
 
 #[test]
