@@ -71,7 +71,7 @@ final class RemoteNameNode {
   void disconnect() { RPC.stopProxy(admin); }
 
   ClientProtocol connect(UserGroupInformation user) throws IOException {
-    // Tests turn this on to inspect a standby. Hadal's standbys serve only the reads that carry a state ID.
+    // Tests turn this on to inspect a standby. It then becomes an observer, which needs a state ID.
     boolean sendsStateId = HAUtil.shouldAllowStandbyReads(conf) || conf.getBoolean("dfs.namenode.state.context.enabled", false);
     ClientGSIContext stateId = sendsStateId ? new ClientGSIContext(new LongAccumulator(Math::max, 0)) : null;
     return NameNodeProxiesClient.createProxyWithAlignmentContext(address(), ADMIN_CONF, user, false, null, stateId);

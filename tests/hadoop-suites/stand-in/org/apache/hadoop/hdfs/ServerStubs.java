@@ -24,6 +24,8 @@ import net.bytebuddy.implementation.InvocationHandlerAdapter;
 import org.apache.hadoop.crypto.CryptoProtocolVersion;
 import org.apache.hadoop.ha.HAServiceProtocol;
 import org.apache.hadoop.ha.HAServiceProtocol.HAServiceState;
+import org.apache.hadoop.ha.HAServiceProtocol.RequestSource;
+import org.apache.hadoop.ha.HAServiceProtocol.StateChangeRequestInfo;
 import org.apache.hadoop.hdfs.protocol.Block;
 import org.apache.hadoop.hdfs.protocol.ClientProtocol;
 import org.apache.hadoop.hdfs.protocol.DatanodeInfo;
@@ -43,6 +45,7 @@ import org.apache.hadoop.hdfs.server.namenode.INodeFile;
 import org.apache.hadoop.hdfs.server.namenode.LeaseManager;
 import org.apache.hadoop.hdfs.server.namenode.NameNode;
 import org.apache.hadoop.hdfs.server.namenode.ha.EditLogTailer;
+import org.apache.hadoop.hdfs.server.namenode.ha.ReadOnly;
 import org.apache.hadoop.hdfs.server.namenode.snapshot.SnapshotManager;
 import org.apache.hadoop.hdfs.server.protocol.NamenodeProtocols;
 import org.apache.hadoop.ipc.Client;
@@ -106,8 +109,23 @@ final class ServerStubs {
       if (Server.getCallId() >= 0) {
         Client.setCallIdAndRetryCountUnprotected(SIMULATED_CALL_IDS + Server.getCallId(), 1, null);
       }
+      boolean mayInspectStandby = HAUtil.shouldAllowStandbyReads(nameNode.conf) && method.isAnnotationPresent(ReadOnly.class);
+      if (mayInspectStandby && nameNode.state() == HAServiceState.STANDBY) {
+        return callAsObserver(remote, method, args);
+      }
       return callOnce(remote, method, args);
     });
+  }
+
+  /** Hadal has no dfs.ha.allow.stale.reads, so a standby must become an observer to serve a read. */
+  private Object callAsObserver(ClientProtocol remote, Method method, Object[] args) throws Throwable {
+    var request = new StateChangeRequestInfo(RequestSource.REQUEST_BY_USER_FORCED);
+    rpcServer().transitionToObserver(request);
+    try {
+      return callOnce(remote, method, args);
+    } finally {
+      rpcServer().transitionToStandby(request);
+    }
   }
 
   private static Object callOnce(Object proxy, Method method, Object[] args) throws Throwable {
