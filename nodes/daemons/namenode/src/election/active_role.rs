@@ -6,7 +6,7 @@ use hadal_failover::{CommandId, StepDownReason};
 use hadal_proto::admin::{AdminProtocol, Promotion};
 use hadal_proto::ha::HaProtocol;
 use hadal_quic::Responder;
-use hadal_types::{Epoch, HaState, Tick};
+use hadal_types::{Epoch, Tick};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 
@@ -141,6 +141,4 @@ pub(crate) enum RoleCommand {
     StepDown(StepDownReason),
     /// Finish the accepted edits, then hand the role over to the named NameNode.
     Handover { to: String, reason: String },
-    /// Become a standby or an observer.
-    Follow(HaState),
 }

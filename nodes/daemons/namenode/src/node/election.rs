@@ -46,7 +46,7 @@ pub(crate) fn turn<E: Env>(node: &Rc<Node<E>>) -> bool {
             },
             Output::StepDown { reason } => push(node, RoleCommand::StepDown(reason)),
             Output::Handover { to, reason } => push(node, RoleCommand::Handover { to, reason }),
-            Output::Follow { state } => push(node, RoleCommand::Follow(state)),
+            Output::Follow { state } => follow_as(node, state),
             Output::CommandDone { command, outcome } => finish(node, command, outcome),
             output @ (Output::Call { .. }
             | Output::CallPeer { .. }
@@ -69,6 +69,17 @@ fn report_barred<E: Env>(node: &Rc<Node<E>>) -> Option<String> {
     let mut controller = node.role.controller.update();
     controller.handle_barred(node.env.now(), reason.clone());
     reason
+}
+
+/// Switches between standby and observer. The operator gets the response next, so this cannot wait
+/// for the role loop. A namespace that is still loading takes its state from the controller.
+fn follow_as<E: Env>(node: &Rc<Node<E>>, state: HaState) {
+    if let Some(namesystem) = node.namesystem.borrow_mut().as_mut() {
+        namesystem.follow_as(node.env.now(), state);
+    }
+    tracing::info!("transitioned to {state}");
+    node.images.wake.notify();
+    node.kick();
 }
 
 /// Queues a command for the role loop.

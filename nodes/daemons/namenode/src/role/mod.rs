@@ -134,15 +134,16 @@ pub(crate) async fn load<E: Env>(
     if let Some(helpers) = &node.config.helpers {
         namesystem.set_helpers(Arc::clone(helpers));
     }
-    if node.role.controller.read().state() == HaState::Observer {
-        namesystem.follow_as(now, HaState::Observer);
-    }
     // Empty lists would admit every DataNode and cancel all decommissioning.
     let hosts = node.read_hosts().await.unwrap_or_else(|reason| {
         tracing::error!("{reason}; keeping the previous lists");
         node.last_hosts()
     });
     namesystem.set_hosts(node.env.now(), hosts);
+    // No await may follow, or a transition in the meantime would be missed.
+    if node.role.controller.read().state() == HaState::Observer {
+        namesystem.follow_as(node.env.now(), HaState::Observer);
+    }
     tracing::info!("namespace loaded at txid {}", namesystem.applied());
     node.policies.install(&mut namesystem);
     // The controller may stand for election before the next health check.
@@ -224,15 +225,6 @@ async fn follow_until_claim<E: Env>(
             RoleCommand::StepDown(_) | RoleCommand::Handover { .. } => {
                 let mut controller = node.role.controller.update();
                 controller.handle_resigned(node.env.now());
-            }
-            RoleCommand::Follow(state) => {
-                let mut slot = node.namesystem.borrow_mut();
-                let namesystem = slot
-                    .as_mut()
-                    .expect("the namespace is loaded before following");
-                namesystem.follow_as(node.env.now(), state);
-                tracing::info!("transitioned to {state}");
-                node.images.wake.notify();
             }
         }
     }
@@ -431,7 +423,7 @@ async fn wait_for_leave_reason<E: Env>(node: &Rc<Node<E>>) -> LeaveReason {
             RoleCommand::StepDown(reason) => return LeaveReason::SteppedDown(reason),
             RoleCommand::Handover { to, reason } => return LeaveReason::Handover { to, reason },
             // This NameNode is already active, and only the commands above can make it a standby.
-            RoleCommand::Claim | RoleCommand::Follow(_) => {}
+            RoleCommand::Claim => {}
         }
     }
 }
@@ -629,7 +621,7 @@ async fn wait_for_stop_command<E: Env>(node: &Rc<Node<E>>) -> String {
             RoleCommand::Handover { to, .. } => {
                 return format!("the role is being handed over to {to}");
             }
-            RoleCommand::Claim | RoleCommand::Follow(_) => {}
+            RoleCommand::Claim => {}
         }
     }
 }
