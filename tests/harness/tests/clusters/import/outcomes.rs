@@ -24,6 +24,15 @@ fn names(findings: &Value) -> Vec<&str> {
     findings.map(|it| it["name"].as_str().unwrap()).collect()
 }
 
+fn stopped_after_import() -> Hosts {
+    let mut hosts = Hosts::new(|_| vec!["dn1a".into()]);
+    hosts.take_over(&["jn1", "nn1", "dn1"]);
+    assert!(hosts.is_admitted("dn1"));
+    hosts.stop("nn1");
+    hosts.stop("dn1");
+    hosts
+}
+
 /// Runs `work` while a disk's mount point is empty.
 fn without_disk<T>(hosts: &Hosts, disk: &str, work: impl FnOnce() -> T) -> T {
     let (dir, away) = (hosts.dir(disk), hosts.dir("unmounted"));
@@ -128,11 +137,7 @@ fn export_reports_an_unmounted_journalnode_that_was_never_imported() {
         return harness::report_skipped("this host has no address besides loopback");
     };
     let _turn = take_turn();
-    let mut hosts = Hosts::new(|_| vec!["dn1a".into()]);
-    hosts.take_over(&["jn1", "nn1", "dn1"]);
-    assert!(hosts.is_admitted("dn1"));
-    hosts.stop("nn1");
-    hosts.stop("dn1");
+    let mut hosts = stopped_after_import();
     expect(&hosts, "nn1", PREPARE, 0, "done");
 
     // HDFS had no JournalNode on this host, so only the address shows that Hadal has one.
@@ -151,11 +156,7 @@ fn export_reports_an_unmounted_journalnode_that_was_never_imported() {
 #[test]
 fn damaged_export_can_be_undone_but_not_finalized() {
     let _turn = take_turn();
-    let mut hosts = Hosts::new(|_| vec!["dn1a".into()]);
-    hosts.take_over(&["jn1", "nn1", "dn1"]);
-    assert!(hosts.is_admitted("dn1"));
-    hosts.stop("nn1");
-    hosts.stop("dn1");
+    let hosts = stopped_after_import();
     hosts.run("nn1", PREPARE).ok();
     hosts.run("dn1", HOST).ok();
     let finalize = "export finalize --yes --accept-risk untested-export";
