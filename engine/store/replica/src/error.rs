@@ -4,6 +4,8 @@ use hadal_env::DiskError;
 use hadal_types::{BlockId, GenerationStamp, ReplicaState, StorageUuid};
 use std::path::PathBuf;
 
+pub(crate) const BAD_CHECKSUM: &str = "data does not match its checksums";
+
 fn for_bytes(wanted: &u64) -> String {
     match wanted {
         0 => String::new(),
@@ -306,6 +308,6 @@ impl StoreError {
     }
 
     pub(crate) fn bad_checksum(id: BlockId) -> Self {
-        Self::corrupt(id, "data does not match its checksums")
+        Self::corrupt(id, BAD_CHECKSUM)
     }
 }

@@ -207,6 +207,8 @@ pub enum VerifyOutcome {
     Corrupt {
         /// Index of the chunk.
         chunk: u64,
+        /// A description of the corruption.
+        what: &'static str,
     },
     /// The replica was deleted, or it changed during verification. This is not an error.
     Gone,

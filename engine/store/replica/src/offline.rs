@@ -2,6 +2,7 @@
 //! and `computeMeta`. Never modifies the directory.
 
 use crate::adopted::{FileName, IndexEntry, Layout, MetaHeader};
+use crate::error::BAD_CHECKSUM;
 use crate::layout::format::{
     FileHeader, Found, SlotHeader, SlotLocation, StoredState, TailRecord, decode_checksums,
     encode_checksums, newest_header, verified,
@@ -54,7 +55,7 @@ pub async fn verify_file<D: Disk>(disk: &D, path: &Path) -> Result<Vec<StoredRep
             offset: 0,
             bytes_per_checksum: 0,
             crc_type: CrcType::Crc32c,
-            outcome: VerifyOutcome::Corrupt { chunk: 0 },
+            outcome: CORRUPT_HEADER,
         }]);
     };
     let verified_len = scan_replica(disk, &replica, None).await?;
@@ -99,12 +100,18 @@ pub(crate) fn block_of(header: &FileHeader) -> Block {
     }
 }
 
+const CORRUPT_HEADER: VerifyOutcome = VerifyOutcome::Corrupt {
+    chunk: 0,
+    what: "the header is corrupt",
+};
+
 fn outcome(verified_len: u64, length: u64, bytes_per_checksum: u32) -> VerifyOutcome {
     if verified_len == length {
         VerifyOutcome::Ok { bytes: length }
     } else {
         VerifyOutcome::Corrupt {
             chunk: verified_len / u64::from(bytes_per_checksum),
+            what: BAD_CHECKSUM,
         }
     }
 }
@@ -296,7 +303,7 @@ async fn verify_extent<D: Disk>(
                 offset,
                 bytes_per_checksum: 0,
                 crc_type: CrcType::Crc32c,
-                outcome: VerifyOutcome::Corrupt { chunk: 0 },
+                outcome: CORRUPT_HEADER,
             },
             Found::Valid(it) => {
                 let data = &data[..data.len().min(it.length as usize)];

@@ -46,11 +46,8 @@ fn scanners_replace_corrupt_and_missing_replicas() {
     file.write_all_at(&[0; 512], small[0].offset + 1024)
         .expect("corrupt the replica");
     std::fs::remove_file(&large[0].file).expect("remove the replica's file");
-    let reports = [
-        "failed checksum verification",
-        "the file for ",
-        "is missing",
-    ];
+    // Either scanner may be the first to notice the missing file.
+    let reports = ["does not match its checksums", " is missing"];
     await_text(&reports, || ids.iter().map(|id| cluster.log(id)).collect());
     cluster.await_healthy("/", WAIT_LIMIT);
     for file in ["small", "large"] {

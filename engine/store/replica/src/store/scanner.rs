@@ -71,19 +71,15 @@ impl<D: Disk> ReplicaStore<D> {
             length,
             ..before.block
         };
-        let mut reader = match self
+        let (mut reader, mut corruption) = match self
             .open_located(block, 0, length, CachePolicy::Never)
             .await
         {
-            Ok(reader) => Some(reader.without_read_ahead()),
-            // The replica's file is missing.
-            Err(StoreError::Corrupt { .. }) => None,
-            // The header of an adopted replica is unreadable.
-            Err(StoreError::Disk(error)) if error.op == DiskOp::Read => None,
-            Err(error) => return Err(error),
+            Ok(reader) => (Some(reader.without_read_ahead()), None),
+            // The replica's file is missing, or the header of an adopted replica is unreadable.
+            Err(error) => (None, Some(corruption_at(0, error)?)),
         };
         let mut bytes = 0;
-        let mut corrupt_chunk = reader.is_none().then_some(0);
         while let Some(reader) = reader.as_mut().filter(|reader| !reader.range().is_empty()) {
             let chunk = reader.bytes_per_checksum();
             ready().await;
@@ -94,16 +90,11 @@ impl<D: Disk> ReplicaStore<D> {
             });
             match turn.await {
                 Ok(()) => done(bytes - start).await,
-                Err(StoreError::Corrupt { .. }) => {
-                    corrupt_chunk = Some(bytes / chunk as u64);
-                    break;
-                }
-                Err(StoreError::Disk(error)) if error.op == DiskOp::Read => {
-                    corrupt_chunk = Some(bytes / chunk as u64);
-                    break;
-                }
                 Err(StoreError::OutOfRange { .. }) => return Ok(VerifyOutcome::Gone),
-                Err(error) => return Err(error),
+                Err(error) => {
+                    corruption = Some(corruption_at(bytes / chunk as u64, error)?);
+                    break;
+                }
             }
         }
         // An open replica only grows for as long as it keeps its generation stamp.
@@ -111,11 +102,21 @@ impl<D: Disk> ReplicaStore<D> {
             .find(id)
             .is_ok_and(|current| Rc::ptr_eq(&current, &replica))
             && (replica.info() == before || (is_open && replica.stamp() == block.generation_stamp));
-        Ok(match corrupt_chunk {
+        Ok(match corruption {
             _ if !is_unchanged => VerifyOutcome::Gone,
-            Some(chunk) => VerifyOutcome::Corrupt { chunk },
+            Some(outcome) => outcome,
             None if is_open => VerifyOutcome::Gone,
             None => VerifyOutcome::Ok { bytes },
         })
     }
+}
+
+/// Turns an error at `chunk` into a verdict on the replica, or returns it if it has another cause.
+fn corruption_at(chunk: u64, error: StoreError) -> Result<VerifyOutcome, StoreError> {
+    let what = match error {
+        StoreError::Corrupt { what, .. } => what,
+        StoreError::Disk(error) if error.op == DiskOp::Read => "the disk cannot read it",
+        other => return Err(other),
+    };
+    Ok(VerifyOutcome::Corrupt { chunk, what })
 }

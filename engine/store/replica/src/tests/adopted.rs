@@ -304,11 +304,14 @@ fn damaged_files_are_found() {
             .unwrap();
         assert_eq!(found.missing, [block(1, 10, 900)]);
         assert_eq!(found.incomplete.len(), 2);
-        for (n, chunk) in [(2, 0), (3, 1)] {
+        for (n, chunk, what) in [
+            (2, 0, "replica file is missing"),
+            (3, 1, "unexpected end of file"),
+        ] {
             assert!(found.incomplete.contains(&id(n)));
             assert_eq!(
                 store.verify(id(n)).await.unwrap(),
-                VerifyOutcome::Corrupt { chunk }
+                VerifyOutcome::Corrupt { chunk, what }
             );
         }
     });
@@ -489,10 +492,7 @@ fn hdfs_files_are_verified_without_a_store() {
     block_on(async {
         let disk = MemDisk::reordering();
         let paths = Hdfs::new(&disk, 1).add_with(entry(1, 70_003), CrcType::Crc32, 100);
-        for outcome in [
-            VerifyOutcome::Ok { bytes: 70_003 },
-            VerifyOutcome::Corrupt { chunk: 690 },
-        ] {
+        for outcome in [VerifyOutcome::Ok { bytes: 70_003 }, bad_checksum(690)] {
             for path in &paths {
                 let found = crate::verify_file(&disk, path).await.unwrap()[0];
                 assert_eq!((found.crc_type, found.outcome), (CrcType::Crc32, outcome));

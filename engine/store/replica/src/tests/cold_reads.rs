@@ -85,7 +85,7 @@ fn scanner_reads_the_device_and_finds_corruption_anywhere_in_a_turn() {
         let (byte, direct_reads) = (group * GROUP, disk.direct_io().0);
         disk.flip(&path, byte as usize, 1);
         let outcome = block_on(store.verify(id(1))).unwrap();
-        assert_eq!(outcome, VerifyOutcome::Corrupt { chunk: byte / 512 });
+        assert_eq!(outcome, bad_checksum(byte / 512));
         assert!(disk.direct_io().0 > direct_reads + group);
         disk.flip(&path, byte as usize, 1);
     }

@@ -167,7 +167,8 @@ fn replica_with_missing_file_fails_verification() {
         let (disk, store) = populated_store(files_only()).await;
         disk.remove(&file(3));
         let verified = store.verify(id(3)).await.expect("the volume is healthy");
-        assert_eq!(verified, VerifyOutcome::Corrupt { chunk: 0 });
+        let what = "replica file is missing";
+        assert_eq!(verified, VerifyOutcome::Corrupt { chunk: 0, what });
         assert!(store.is_usable(StorageUuid(1)) && !store.is_usable(StorageUuid(2)));
         let next = store
             .next_finalized(StorageUuid(1), None)

@@ -110,6 +110,11 @@ async fn open_buffered(disk: &MemDisk, options: StoreOptions, limit: Option<usiz
     store
 }
 
+fn bad_checksum(chunk: u64) -> crate::VerifyOutcome {
+    let what = crate::error::BAD_CHECKSUM;
+    crate::VerifyOutcome::Corrupt { chunk, what }
+}
+
 fn id(n: u64) -> BlockId {
     BlockId(n)
 }

@@ -40,7 +40,7 @@ fn corruption_is_detected_without_a_store() {
             let found = verify_file(&disk, &path)
                 .await
                 .expect("the file should be readable");
-            assert_eq!(found[0].outcome, VerifyOutcome::Corrupt { chunk: 3 });
+            assert_eq!(found[0].outcome, bad_checksum(3));
         });
     }
 }

@@ -238,10 +238,7 @@ fn misdirected_group_fails_verification() {
         let (store, report) = open(&disk, files_only()).await;
         assert_eq!(report.finalized, 2);
         assert!(read_all(&store, 1).await.is_err());
-        assert_eq!(
-            store.verify(id(1)).await.unwrap(),
-            VerifyOutcome::Corrupt { chunk: 0 }
-        );
+        assert_eq!(store.verify(id(1)).await.unwrap(), bad_checksum(0));
         assert_eq!(
             store.verify(id(2)).await.unwrap(),
             VerifyOutcome::Ok { bytes: 40_000 }

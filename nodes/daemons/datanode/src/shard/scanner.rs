@@ -254,9 +254,9 @@ async fn check<E: Env>(shard: &Rc<Shard<E>>, storage: StorageUuid, id: BlockId, 
                 }
                 CheckResult::Intact
             }
-            Ok(VerifyOutcome::Corrupt { chunk }) => {
+            Ok(VerifyOutcome::Corrupt { chunk, what }) => {
                 tracing::warn!(
-                    "chunk {chunk} of {} failed checksum verification",
+                    "{} failed verification at chunk {chunk}: {what}",
                     info.block
                 );
                 CheckResult::Bad

@@ -132,15 +132,15 @@ pub(super) async fn prepare_loan<D: Disk>(
         file.sync().await?;
     }
     if whole < length {
-        let corrupt = |what| StoreError::Corrupt { id: file.id, what };
-        let tail = file.tail.get().ok_or(corrupt("missing tail record"))?;
+        let tail = file.tail.get();
+        let tail = tail.ok_or(StoreError::corrupt(file.id, "missing tail record"))?;
         let buf = volume.disk.buf(PAGE + 2 * geometry.unit).await;
         let (buf, record) = read_tail(file, tail, buf, 0).await?;
         let bytes = (length - whole) as usize;
         let (stored, copy) = (PAGE..PAGE + bytes, PAGE + bytes..PAGE + 2 * bytes);
         let chunk = geometry.bytes_per_checksum;
         if verified(chunk, &buf.as_ref()[stored.clone()], &record.checksums) < bytes {
-            return Err(corrupt("data does not match its checksums"));
+            return Err(StoreError::bad_checksum(file.id));
         }
         checksums.extend(&record.checksums[..geometry.chunks(bytes)]);
         // A crash or a full disk may have left the copy in the data file incomplete.

@@ -112,7 +112,7 @@ fn name(replica: &StoredReplica) -> String {
 fn describe_corruption(replica: &StoredReplica) -> String {
     let (name, at) = (name(replica), replica.offset);
     match replica.outcome {
-        VerifyOutcome::Corrupt { chunk } if replica.bytes_per_checksum > 0 => {
+        VerifyOutcome::Corrupt { chunk, .. } if replica.bytes_per_checksum > 0 => {
             let byte = chunk * u64::from(replica.bytes_per_checksum);
             format!("{name} at offset {at}: checksum mismatch starting at byte {byte}")
         }
