@@ -194,7 +194,9 @@ final class Arguments {
     return oneOf(
         path + "/", path + "/", path + "//", path + "/.", path + "/..", path + "/../a", path + ":x",
         path + "/.snapshot", path + "/.snapshot/s", head + "/" + tail, head + "/." + tail,
-        head + "/.snapshot" + tail, "/" + path, path.substring(1));
+        head + "/.snapshot" + tail, "/" + path,
+        // In a relative path, an inode ID would become a name that differs between the clusters.
+        path.substring(1).replace(Target.ID, "1"));
   }
 
   private static String parent(String path) {

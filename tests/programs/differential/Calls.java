@@ -411,7 +411,9 @@ final class Calls {
     Target target = target(Arguments.Kind.EXISTING);
     String method = route == Call.Route.RPC ? "getLocatedFileInfo" : "listLocatedStatus";
     boolean token = random.percent(50);
-    return read(method, List.of(target, "token=" + token), query(target,
+    // Over WebHDFS, the client looks up each file's blocks, which HDFS counts as an access.
+    boolean mutates = route == Call.Route.WEB;
+    return new Call(route, method, mutates, user, List.of(target, "token=" + token), query(target,
         (fs, path) -> RemoteIterators.toList(fs.listLocatedStatus(path)),
         (namenode, path) -> namenode.getLocatedFileInfo(path, token)));
   }

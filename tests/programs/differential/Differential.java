@@ -184,9 +184,9 @@ public final class Differential {
       return resynchronize(refreshTrees());
     }
     // Reading the trees is slow. If a denied call changed a tree, the next comparison will catch it.
-    // Even a denied web.append updates the access time in HDFS, which the next call cannot explain.
+    // These two can update access times in HDFS before they are denied, which the next call cannot explain.
     if (!call.mutates()
-        || expected.denied() && actual.denied() && !call.name().equals("web.append")) {
+        || expected.denied() && actual.denied() && !call.name().matches("web.(append|listLocatedStatus)")) {
       return true;
     }
 
@@ -234,7 +234,7 @@ public final class Differential {
   private boolean isDeliberate(Call call, Outcome expected, Outcome actual) throws Exception {
     if (hidesName(call, expected, actual) || rejectsBlockSizeFirst(call, expected, actual)
         || treatsRootAsSnapshottable(expected, actual)
-        || countsLiveChildren(call, expected, actual)) {
+        || countsLiveChildren(call, expected, actual) || rejectsRelativeRawPath(expected, actual)) {
       return true;
     }
     return switch (call.method()) {
@@ -257,6 +257,8 @@ public final class Differential {
       // HDFS's error reveals what exists in a directory that the user cannot enter.
       case "read", "pread", "getBlockLocations", "getFileChecksum" ->
           expected.kind().equals("FileNotFoundException") && actual.says("access=EXECUTE");
+      case "getSnapshotListing" ->
+          expected.kind().equals("ParentNotDirectoryException") && actual.says("access=EXECUTE");
       case "getContentSummary" -> missesInheritedEcPolicy(call, expected, actual);
       // HDFS reports the sources of a concat with any extra slashes that the client sent.
       case "events" -> !expected.failed() && !actual.failed() && expected.fields().items().stream()
@@ -280,6 +282,11 @@ public final class Differential {
   private static boolean rejectsBlockSizeFirst(Call call, Outcome expected, Outcome actual) {
     return call.name().equals("web.create") && expected.failed()
         && actual.says("must divide block size");
+  }
+
+  /** Both reject the relative path {@code .reserved/raw}, but HDFS objects to the raw attribute first. */
+  private static boolean rejectsRelativeRawPath(Outcome expected, Outcome actual) {
+    return expected.says("permission for xattr: raw.") && actual.says("Absolute path required");
   }
 
   /** HDFS sees nesting in a rename into the root, even if the root does not allow snapshots. */
@@ -369,8 +376,10 @@ public final class Differential {
    * HDFS's WebHDFS updates the access time whenever it looks up blocks, even to redirect an append.
    */
   private boolean isLookupCountedAsAccess(Call call, SortedSet<String> paths) {
-    return Set.of("web.append", "web.getBlockLocations").contains(call.name()) && paths.size() == 1
-        && hdfs.tree.fields(paths.first()).differences(hadal.tree.fields(paths.first())).equals(Set.of("atime"));
+    boolean looksUp = call.name().equals("web.listLocatedStatus")
+        || Set.of("web.append", "web.getBlockLocations").contains(call.name()) && paths.size() == 1;
+    return looksUp && paths.stream()
+        .allMatch(path -> hdfs.tree.fields(path).differences(hadal.tree.fields(path)).equals(Set.of("atime")));
   }
 
   /**
