@@ -52,7 +52,10 @@ final class Imported extends Case {
       try (var in = (HdfsDataInputStream) local.open(Manifest.path(name))) {
         byte[] bytes = in.readAllBytes();
         checkDigest(name, bytes);
-        checkEquals((long) bytes.length, in.getReadStatistics().getTotalShortCircuitBytesRead(), "short-circuit bytes of " + name);
+        // Damaged and open replicas become small ones of Hadal's own, which this client reads over TCP.
+        if (!name.startsWith("/damaged/") && !expected.get(name).has("open")) {
+          checkEquals((long) bytes.length, in.getReadStatistics().getTotalShortCircuitBytesRead(), "short-circuit bytes of " + name);
+        }
       }
     }
   }
