@@ -117,8 +117,13 @@ public final class HadalCluster {
   }
 
   public static synchronized void writeGroupFile() throws IOException {
-    Path temporary = Files.writeString(SCRATCH.resolve("groups.new"), TestUsers.groupFile());
-    Files.move(temporary, SCRATCH.resolve("groups"), StandardCopyOption.ATOMIC_MOVE);
+    replace(SCRATCH.resolve("groups"), TestUsers.groupFile().lines().toList());
+  }
+
+  /** Writes a file atomically, because a node may be reading it. */
+  private static Path replace(Path file, List<String> lines) throws IOException {
+    Path temporary = Files.createTempFile(file.getParent(), null, null);
+    return Files.move(Files.write(temporary, lines), file, StandardCopyOption.ATOMIC_MOVE);
   }
 
   private static String role(String node) {
@@ -132,7 +137,7 @@ public final class HadalCluster {
 
   /** Rewrites the list of DataNodes that the NameNode accepts. An empty list admits all of them. */
   public void admitOnly(List<String> nodes) throws IOException {
-    Files.move(Files.write(dir.resolve("hosts.new"), nodes), dir.resolve("hosts"), StandardCopyOption.ATOMIC_MOVE);
+    replace(dir.resolve("hosts"), nodes);
   }
 
   public void setRack(String node, String rack) {
@@ -280,7 +285,7 @@ public final class HadalCluster {
       config.put(role(node) + ".dir", Settings.quote(dir.resolve(node)));
     }
     List<String> lines = config.entrySet().stream().map(entry -> entry.getKey() + " = " + entry.getValue()).toList();
-    return Files.write(dir.resolve(node + ".toml"), lines);
+    return replace(dir.resolve(node + ".toml"), lines);
   }
 
   /** By default, each DataNode has two volumes, as in Hadoop's MiniDFSCluster. */
