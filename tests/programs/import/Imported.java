@@ -52,12 +52,20 @@ final class Imported extends Case {
       try (var in = (HdfsDataInputStream) local.open(Manifest.path(name))) {
         byte[] bytes = in.readAllBytes();
         checkDigest(name, bytes);
-        // Damaged and open replicas become small ones of Hadal's own, which this client reads over TCP.
-        if (!name.startsWith("/damaged/") && !expected.get(name).has("open")) {
+        if (hasOnlyAdoptedReplicas(name)) {
           checkEquals((long) bytes.length, in.getReadStatistics().getTotalShortCircuitBytesRead(), "short-circuit bytes of " + name);
         }
       }
     }
+  }
+
+  /**
+   * Hadal's own copies of these small blocks are read over TCP. It makes copies to repair a block, to
+   * close one, and to stand in for one of two replicas if the third DataNode is slow to report.
+   */
+  private static boolean hasOnlyAdoptedReplicas(String name) {
+    JsonObject file = expected.get(name);
+    return !name.startsWith("/damaged/") && !file.has("open") && file.get("replication").getAsInt() != 2;
   }
 
   /** Appends to adopted blocks, and then truncates earlier ones, which have not been copied yet. */
