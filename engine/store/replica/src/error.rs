@@ -5,6 +5,7 @@ use hadal_types::{BlockId, GenerationStamp, ReplicaState, StorageUuid};
 use std::path::PathBuf;
 
 pub(crate) const BAD_CHECKSUM: &str = "data does not match its checksums";
+pub(crate) const TRUNCATED: &str = "unexpected end of file";
 
 fn for_bytes(wanted: &u64) -> String {
     match wanted {

@@ -2,7 +2,7 @@
 //! and `computeMeta`. Never modifies the directory.
 
 use crate::adopted::{FileName, IndexEntry, Layout, MetaHeader};
-use crate::error::BAD_CHECKSUM;
+use crate::error::{BAD_CHECKSUM, TRUNCATED};
 use crate::layout::format::{
     FileHeader, Found, SlotHeader, SlotLocation, StoredState, TailRecord, decode_checksums,
     encode_checksums, newest_header, verified,
@@ -58,14 +58,23 @@ pub async fn verify_file<D: Disk>(disk: &D, path: &Path) -> Result<Vec<StoredRep
             outcome: CORRUPT_HEADER,
         }]);
     };
-    let verified_len = scan_replica(disk, &replica, None).await?;
     let header = replica.header;
+    let outcome = match replica.truncated_at().await? {
+        Some(chunk) => VerifyOutcome::Corrupt {
+            chunk,
+            what: TRUNCATED,
+        },
+        None => {
+            let verified_len = scan_replica(disk, &replica, None).await?;
+            outcome(verified_len, header.length, header.bytes_per_checksum)
+        }
+    };
     Ok(vec![StoredReplica {
         block: Some(block_of(&header)),
         offset: 0,
         bytes_per_checksum: header.bytes_per_checksum,
         crc_type: CrcType::Crc32c,
-        outcome: outcome(verified_len, header.length, header.bytes_per_checksum),
+        outcome,
     }])
 }
 
@@ -73,7 +82,8 @@ pub async fn verify_file<D: Disk>(disk: &D, path: &Path) -> Result<Vec<StoredRep
 /// Returns `None` without writing anything if the old meta file has no readable header.
 ///
 /// # Errors
-/// Fails in the same cases as [`verify_file`], or if `out` already exists or cannot be written.
+/// Fails in the same cases as [`verify_file`], if the data file is truncated, or if `out` already
+/// exists or cannot be written.
 pub async fn compute_checksums<D: Disk>(
     disk: &D,
     path: &Path,
@@ -82,6 +92,9 @@ pub async fn compute_checksums<D: Disk>(
     let Some(replica) = open(disk, path).await? else {
         return Ok(None);
     };
+    if replica.truncated_at().await?.is_some() {
+        return Err(StoreError::corrupt(replica.header.id, TRUNCATED));
+    }
     let copy = disk.open(out, OpenOptions::create_new()).await?;
     let pages = read(disk, &replica.meta, 0, 2 * PAGE).await?;
     write::<D>(&copy, pages, 2 * PAGE, 0).await?;
@@ -164,6 +177,14 @@ impl<D: Disk> OpenReplica<D> {
             header,
             geometry,
         })
+    }
+
+    /// Returns the first incomplete chunk if the data file is too short. Checksums cannot reveal the
+    /// loss of trailing zeros, because [`read`] pads with zeros.
+    async fn truncated_at(&self) -> Result<Option<u64>, StoreError> {
+        let length = self.data.length().await?;
+        let is_truncated = length < self.geometry.whole(self.header.length);
+        Ok(is_truncated.then(|| length / u64::from(self.header.bytes_per_checksum)))
     }
 
     /// Returns the tail record that the header refers to, with the offset and contents of its slot.
@@ -283,7 +304,8 @@ async fn verify_extent<D: Disk>(
     class: SlotClass,
     number: u32,
 ) -> Result<Vec<StoredReplica>, StoreError> {
-    let slots = u32::try_from(file.length().await? / class.slot()).unwrap_or(u32::MAX);
+    // A truncated extent can end in the middle of a replica.
+    let slots = u32::try_from(file.length().await?.div_ceil(class.slot())).unwrap_or(u32::MAX);
     let mut found = Vec::new();
     for slot in 0..slots {
         let offset = u64::from(slot) * class.slot();

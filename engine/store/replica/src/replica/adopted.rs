@@ -2,6 +2,7 @@
 
 use super::file::Access;
 use crate::adopted::MetaHeader;
+use crate::error::TRUNCATED;
 use crate::layout::geometry::{Geometry, PAGE, round_up};
 use crate::volume::Volume;
 use crate::{LocalReplicaFile, ReadPart, StoreError, checksums_of};
@@ -174,7 +175,7 @@ impl<D: Disk> AdoptedFiles<D> {
     }
 
     fn truncated(&self) -> StoreError {
-        StoreError::corrupt(self.block.id, "unexpected end of file")
+        StoreError::corrupt(self.block.id, TRUNCATED)
     }
 
     /// Fails if the data file has shrunk since the import.

@@ -92,6 +92,16 @@ fn scanner_reads_the_device_and_finds_corruption_anywhere_in_a_turn() {
 }
 
 #[test]
+fn scanner_tells_an_unreadable_sector_from_a_checksum_mismatch() {
+    let (disk, store) = populated(false, false);
+    let path = std::path::Path::new("/d1/replicas").join(id(1).to_string());
+    disk.break_sector(&path, 0..512);
+    let what = "the disk cannot read it";
+    let outcome = block_on(store.verify(id(1))).unwrap();
+    assert_eq!(outcome, VerifyOutcome::Corrupt { chunk: 0, what });
+}
+
+#[test]
 fn small_replicas_share_seeks_only_if_read_in_order() {
     block_on(async {
         let disk = MemDisk::default();

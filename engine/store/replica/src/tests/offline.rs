@@ -45,6 +45,32 @@ fn corruption_is_detected_without_a_store() {
     }
 }
 
+#[test]
+fn truncated_data_file_is_corrupt_even_if_it_lost_only_zeros() {
+    block_on(async {
+        let (disk, path, _) = disk_with_replica(files_only(), &vec![0; 50_000]).await;
+        disk.edit(&path, |it| it.truncate(3 * 512 + 7));
+        let what = "unexpected end of file";
+        let found = verify_file(&disk, &path).await.unwrap();
+        assert_eq!(found[0].outcome, VerifyOutcome::Corrupt { chunk: 3, what });
+        let out = Path::new("/d1/replicas/copy");
+        let error = compute_checksums(&disk, &path, out).await.unwrap_err();
+        assert!(error.to_string().contains(what), "{error}");
+        assert!(!disk.exists(out).await.unwrap());
+    });
+}
+
+#[test]
+fn replica_at_the_end_of_a_truncated_extent_is_not_overlooked() {
+    block_on(async {
+        let (disk, path, first) = disk_with_replica(small(), &content(1, 9_000)).await;
+        disk.edit(&path, |it| it.truncate(first + 3 * 512));
+        let found = verify_file(&disk, &path).await.unwrap();
+        let outcomes: Vec<_> = found.iter().map(|it| it.outcome).collect();
+        assert_eq!(outcomes, [bad_checksum(3)]);
+    });
+}
+
 /// Once the meta file has been recomputed, the modified data passes verification.
 #[test]
 fn checksums_are_recomputed_from_current_data() {

@@ -15,6 +15,7 @@ pub(crate) mod slot_space;
 pub(crate) mod trashed;
 pub(crate) mod write_queue;
 
+use crate::error::TRUNCATED;
 use crate::layout::geometry::{PAGE, SlotClass};
 use crate::layout::identity::{self, VolumeIdentity};
 use crate::{DiskSpace, StoreError, StoreIdentity, StoreOptions, VolumeSpec, VolumeStatus};
@@ -390,7 +391,7 @@ impl<D: Disk> Volume<D> {
         let (result, mut buf) = file.read_at(buf, range, offset).await;
         let bytes_read = self.check(result)?;
         if bytes_read + PAGE <= wanted {
-            return Err(StoreError::corrupt(id, "unexpected end of file"));
+            return Err(StoreError::corrupt(id, TRUNCATED));
         }
         buf.as_mut()[start + bytes_read..end].fill(0);
         Ok(buf)

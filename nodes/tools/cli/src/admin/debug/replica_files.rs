@@ -33,8 +33,8 @@ pub(crate) fn verify(console: &Console, file: Option<PathBuf>) -> Result<i32> {
                 first.bytes_per_checksum
             ));
         }
-        for replica in replicas.iter().filter(|it| !is_intact(it)) {
-            console.line(describe_corruption(replica));
+        for line in replicas.iter().filter_map(describe_corruption) {
+            console.line(line);
         }
         let count = replicas.len();
         match corrupt_count {
@@ -109,15 +109,15 @@ fn name(replica: &StoredReplica) -> String {
     }
 }
 
-fn describe_corruption(replica: &StoredReplica) -> String {
+fn describe_corruption(replica: &StoredReplica) -> Option<String> {
+    let VerifyOutcome::Corrupt { chunk, what } = replica.outcome else {
+        return None;
+    };
     let (name, at) = (name(replica), replica.offset);
-    match replica.outcome {
-        VerifyOutcome::Corrupt { chunk, .. } if replica.bytes_per_checksum > 0 => {
-            let byte = chunk * u64::from(replica.bytes_per_checksum);
-            format!("{name} at offset {at}: checksum mismatch starting at byte {byte}")
-        }
-        _ => format!("{name} at offset {at}: the header is corrupt"),
-    }
+    Some(match u64::from(replica.bytes_per_checksum) {
+        0 => format!("{name} at offset {at}: {what}"),
+        size => format!("{name} at offset {at}: {what} (from byte {})", chunk * size),
+    })
 }
 
 fn row(replica: &StoredReplica) -> serde_json::Value {
