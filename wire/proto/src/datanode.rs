@@ -349,8 +349,8 @@ wire_struct! {
         pub pool_used: u64,
         /// The number of replicas stored.
         pub blocks: u64,
-        /// The recent average time to close a replica durably, in microseconds. Zero if no replica
-        /// has been closed.
+        /// The recent median time to close a replica durably, in microseconds. Zero if too few
+        /// replicas have been closed recently.
         pub sync_us: u32,
         /// The kind of device behind the storage.
         pub storage_type: StorageType,
