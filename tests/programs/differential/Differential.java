@@ -199,7 +199,7 @@ public final class Differential {
         ? lostFile || expected.failed() != actual.failed()
         : difference != null && !expected.kind().equals(actual.kind());
     explained |= new QuotaDifferences(hdfs, hadal).explainTrees(paths);
-    if (!paths.isEmpty() && !explained && !isLookupCountedAsAccess(call, paths)
+    if (!paths.isEmpty() && !explained && !isLookupCountedAsAccess(call, before, paths)
         && !touchesParentInFailedRename(call, before, expected, paths)
         && !isChargeForMovedInode(call, paths) && !leavesParentsBehind(call, before, actual, paths)) {
       String path = paths.last();
@@ -375,11 +375,12 @@ public final class Differential {
   /**
    * HDFS's WebHDFS updates the access time whenever it looks up blocks, even to redirect an append.
    */
-  private boolean isLookupCountedAsAccess(Call call, SortedSet<String> paths) {
+  private boolean isLookupCountedAsAccess(Call call, Tree before, SortedSet<String> paths) {
     boolean looksUp = call.name().equals("web.listLocatedStatus")
         || Set.of("web.append", "web.getBlockLocations").contains(call.name()) && paths.size() == 1;
     return looksUp && paths.stream()
-        .allMatch(path -> hdfs.tree.fields(path).differences(hadal.tree.fields(path)).equals(Set.of("atime")));
+        .allMatch(path -> hdfs.tree.fields(path).differences(hadal.tree.fields(path)).equals(Set.of("atime"))
+            && Objects.equals(before.fields(path).get("atime"), hadal.tree.fields(path).get("atime")));
   }
 
   /**
