@@ -60,10 +60,7 @@ pub async fn verify_file<D: Disk>(disk: &D, path: &Path) -> Result<Vec<StoredRep
     };
     let header = replica.header;
     let outcome = match replica.truncated_at().await? {
-        Some(chunk) => VerifyOutcome::Corrupt {
-            chunk,
-            what: TRUNCATED,
-        },
+        Some(end) => truncated(end, header.bytes_per_checksum),
         None => {
             let verified_len = scan_replica(disk, &replica, None).await?;
             outcome(verified_len, header.length, header.bytes_per_checksum)
@@ -129,7 +126,16 @@ fn outcome(verified_len: u64, length: u64, bytes_per_checksum: u32) -> VerifyOut
     }
 }
 
-/// Reads `bytes` bytes, padding with zeros past the end of the file.
+/// Returns the outcome for a replica that has lost everything after its first `end` bytes.
+fn truncated(end: u64, bytes_per_checksum: u32) -> VerifyOutcome {
+    VerifyOutcome::Corrupt {
+        chunk: end / u64::from(bytes_per_checksum),
+        what: TRUNCATED,
+    }
+}
+
+/// Reads `bytes` bytes, padding with zeros past the end of the file. Checksums therefore cannot
+/// reveal the loss of trailing zeros, and callers must check the file's length.
 pub(crate) async fn read<D: Disk>(
     disk: &D,
     file: &D::File,
@@ -179,12 +185,11 @@ impl<D: Disk> OpenReplica<D> {
         })
     }
 
-    /// Returns the first incomplete chunk if the data file is too short. Checksums cannot reveal the
-    /// loss of trailing zeros, because [`read`] pads with zeros.
+    /// Returns the length of the data file if it is too short.
     async fn truncated_at(&self) -> Result<Option<u64>, StoreError> {
         let length = self.data.length().await?;
         let is_truncated = length < self.geometry.whole(self.header.length);
-        Ok(is_truncated.then(|| length / u64::from(self.header.bytes_per_checksum)))
+        Ok(is_truncated.then_some(length))
     }
 
     /// Returns the tail record that the header refers to, with the offset and contents of its slot.
@@ -304,8 +309,9 @@ async fn verify_extent<D: Disk>(
     class: SlotClass,
     number: u32,
 ) -> Result<Vec<StoredReplica>, StoreError> {
+    let file_length = file.length().await?;
     // A truncated extent can end in the middle of a replica.
-    let slots = u32::try_from(file.length().await?.div_ceil(class.slot())).unwrap_or(u32::MAX);
+    let slots = u32::try_from(file_length.div_ceil(class.slot())).unwrap_or(u32::MAX);
     let mut found = Vec::new();
     for slot in 0..slots {
         let offset = u64::from(slot) * class.slot();
@@ -328,9 +334,15 @@ async fn verify_extent<D: Disk>(
                 outcome: CORRUPT_HEADER,
             },
             Found::Valid(it) => {
-                let data = &data[..data.len().min(it.length as usize)];
-                let verified_len =
-                    verified(it.bytes_per_checksum as usize, data, &it.checksums) as u64;
+                let end = file_length.saturating_sub(offset + class.header() as u64);
+                let outcome = if end < it.length {
+                    truncated(end, it.bytes_per_checksum)
+                } else {
+                    let data = &data[..data.len().min(it.length as usize)];
+                    let verified_len =
+                        verified(it.bytes_per_checksum as usize, data, &it.checksums) as u64;
+                    outcome(verified_len, it.length, it.bytes_per_checksum)
+                };
                 StoredReplica {
                     block: Some(Block {
                         id: it.id,
@@ -340,7 +352,7 @@ async fn verify_extent<D: Disk>(
                     offset,
                     bytes_per_checksum: it.bytes_per_checksum,
                     crc_type: CrcType::Crc32c,
-                    outcome: outcome(verified_len, it.length, it.bytes_per_checksum),
+                    outcome,
                 }
             }
         });
@@ -391,6 +403,17 @@ async fn verify_adopted<D: Disk>(disk: &D, entry: IndexEntry) -> Result<StoredRe
         id: block.id,
         what: error.0,
     })?;
+    let found = |outcome| StoredReplica {
+        block: Some(block),
+        offset: 0,
+        bytes_per_checksum: header.bytes_per_checksum,
+        crc_type: header.crc_type,
+        outcome,
+    };
+    // HDFS's files do not record the replica's length, so only the checksums reveal a lost tail.
+    if header.has_extra_checksums(length, meta.length().await?) {
+        return Ok(found(truncated(length, header.bytes_per_checksum)));
+    }
     let step = READ_BYTES.next_multiple_of(header.bytes_per_checksum.into());
     let mut verified_len = 0;
     while verified_len < length {
@@ -403,13 +426,11 @@ async fn verify_adopted<D: Disk>(disk: &D, entry: IndexEntry) -> Result<StoredRe
             break;
         }
     }
-    Ok(StoredReplica {
-        block: Some(block),
-        offset: 0,
-        bytes_per_checksum: header.bytes_per_checksum,
-        crc_type: header.crc_type,
-        outcome: outcome(verified_len, length, header.bytes_per_checksum),
-    })
+    Ok(found(outcome(
+        verified_len,
+        length,
+        header.bytes_per_checksum,
+    )))
 }
 
 /// Like [`read`], for a range that may not fit in a pooled buffer.

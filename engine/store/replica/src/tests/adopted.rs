@@ -502,6 +502,18 @@ fn hdfs_files_are_verified_without_a_store() {
     });
 }
 
+#[test]
+fn hdfs_file_that_lost_whole_chunks_fails_verification() {
+    block_on(async {
+        let disk = MemDisk::reordering();
+        let paths = Hdfs::new(&disk, 1).add_with(entry(1, 70_003), CrcType::Crc32, 100);
+        disk.edit(&paths[0], |it| it.truncate(300));
+        let found = crate::verify_file(&disk, &paths[0]).await.unwrap()[0];
+        let what = crate::error::TRUNCATED;
+        assert_eq!(found.outcome, VerifyOutcome::Corrupt { chunk: 3, what });
+    });
+}
+
 /// Changes blocks 1 to 4 in turn, and sets `done` to the last one whose change was acknowledged.
 async fn workload(disk: &MemDisk, done: &mut u64) -> Result<(), StoreError> {
     let (store, _) = Store::open(disk.clone(), vec![volume(1)], identity(), small()).await?;

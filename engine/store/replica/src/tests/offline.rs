@@ -2,6 +2,7 @@
 
 use super::rot::file_with;
 use super::*;
+use crate::error::TRUNCATED;
 use crate::{VerifyOutcome, compute_checksums, meta_path, verify_file};
 use hadal_env::Disk;
 use std::path::{Path, PathBuf};
@@ -50,7 +51,7 @@ fn truncated_data_file_is_corrupt_even_if_it_lost_only_zeros() {
     block_on(async {
         let (disk, path, _) = disk_with_replica(files_only(), &vec![0; 50_000]).await;
         disk.edit(&path, |it| it.truncate(3 * 512 + 7));
-        let what = "unexpected end of file";
+        let what = TRUNCATED;
         let found = verify_file(&disk, &path).await.unwrap();
         assert_eq!(found[0].outcome, VerifyOutcome::Corrupt { chunk: 3, what });
         let out = Path::new("/d1/replicas/copy");
@@ -63,11 +64,14 @@ fn truncated_data_file_is_corrupt_even_if_it_lost_only_zeros() {
 #[test]
 fn replica_at_the_end_of_a_truncated_extent_is_not_overlooked() {
     block_on(async {
-        let (disk, path, first) = disk_with_replica(small(), &content(1, 9_000)).await;
-        disk.edit(&path, |it| it.truncate(first + 3 * 512));
-        let found = verify_file(&disk, &path).await.unwrap();
-        let outcomes: Vec<_> = found.iter().map(|it| it.outcome).collect();
-        assert_eq!(outcomes, [bad_checksum(3)]);
+        for data in [content(1, 9_000), vec![0; 9_000]] {
+            let (disk, path, first) = disk_with_replica(small(), &data).await;
+            disk.edit(&path, |it| it.truncate(first + 3 * 512));
+            let found = verify_file(&disk, &path).await.unwrap();
+            let outcomes: Vec<_> = found.iter().map(|it| it.outcome).collect();
+            let what = TRUNCATED;
+            assert_eq!(outcomes, [VerifyOutcome::Corrupt { chunk: 3, what }]);
+        }
     });
 }
 
