@@ -669,7 +669,15 @@ public class MiniDFSCluster implements AutoCloseable {
 
   public void transitionToActive(int nameNode) throws IOException { getNameNodeRpc(nameNode).transitionToActive(FORCED); }
   public void transitionToStandby(int nameNode) throws IOException { getNameNodeRpc(nameNode).transitionToStandby(FORCED); }
-  public void transitionToObserver(int nameNode) throws IOException { getNameNodeRpc(nameNode).transitionToObserver(FORCED); }
+
+  /** Unlike in HDFS, an observer that has just started redirects reads until the JournalNodes have confirmed that it is current. */
+  public void transitionToObserver(int nameNode) throws IOException {
+    getNameNodeRpc(nameNode).transitionToObserver(FORCED);
+    RemoteNameNode observer = nameNodes.get(nameNode);
+    if (observer.sendsStateId()) {
+      await(observer.id + " to serve reads", () -> observer.admin.getFileInfo("/") != null);
+    }
+  }
 
   /** As in Hadoop, this assumes that the NameNodes after the first two are the observers. */
   public void rollEditLogAndTail(int active) throws IOException {

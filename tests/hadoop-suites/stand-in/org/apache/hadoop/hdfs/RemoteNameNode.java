@@ -70,10 +70,11 @@ final class RemoteNameNode {
   HAServiceState state() throws IOException { return isRunning() ? admin.getHAServiceState() : HAServiceState.STOPPING; }
   void disconnect() { RPC.stopProxy(admin); }
 
+  /** Observers need a state ID. Tests allow standby reads to inspect a standby, which then becomes an observer. */
+  boolean sendsStateId() { return HAUtil.shouldAllowStandbyReads(conf) || conf.getBoolean("dfs.namenode.state.context.enabled", false); }
+
   ClientProtocol connect(UserGroupInformation user) throws IOException {
-    // Tests turn this on to inspect a standby. It then becomes an observer, which needs a state ID.
-    boolean sendsStateId = HAUtil.shouldAllowStandbyReads(conf) || conf.getBoolean("dfs.namenode.state.context.enabled", false);
-    ClientGSIContext stateId = sendsStateId ? new ClientGSIContext(new LongAccumulator(Math::max, 0)) : null;
+    ClientGSIContext stateId = sendsStateId() ? new ClientGSIContext(new LongAccumulator(Math::max, 0)) : null;
     return NameNodeProxiesClient.createProxyWithAlignmentContext(address(), ADMIN_CONF, user, false, null, stateId);
   }
 
