@@ -30,6 +30,7 @@ public final class HadalCluster {
   public static final int MAX_NAMENODES = 4;
   public static final int MAX_DATANODES = 16;
   private static final String JOURNALNODE = "jn1";
+  private static final long LEASE_TTL_MILLIS = 2000;
   /** Separates a node's processes in its log. */
   private static final String STARTED = "--- started\n";
   private static final String BINARY = System.getProperty("suites.hadal");
@@ -52,6 +53,7 @@ public final class HadalCluster {
   private final Map<String, Process> processes = new ConcurrentHashMap<>();
   private final List<String> nameNodes;
   private Map<String, String> settings;
+  private volatile long journalStartNanos;
 
   /** Formats a cluster and starts its JournalNode and NameNodes. See {@link #configure}. */
   public HadalCluster(int nameNodeCount, Map<String, String> settings) throws IOException {
@@ -190,6 +192,14 @@ public final class HadalCluster {
         throw new UncheckedIOException(e);
       }
     }, SPAWNER).join());
+    if (node.equals(JOURNALNODE)) {
+      journalStartNanos = System.nanoTime();
+    }
+  }
+
+  /** Returns how much longer the JournalNode favors the last active NameNode, as it does for two lease durations after it starts. */
+  public long millisUntilFailoverIsImmediate() {
+    return Math.max(0, 2 * LEASE_TTL_MILLIS - TimeUnit.NANOSECONDS.toMillis(System.nanoTime() - journalStartNanos));
   }
 
   public void stop(String node) {
@@ -265,7 +275,7 @@ public final class HadalCluster {
     if (nameNodes.size() > 1) {
       // The tests assign the roles, and do not expect a NameNode on a busy host to lose its lease.
       config.put("ha.automatic", "false");
-      config.putIfAbsent("ha.lease_ttl", Settings.duration(2000));
+      config.put("ha.lease_ttl", Settings.duration(LEASE_TTL_MILLIS));
       config.putIfAbsent("ha.renew_interval", Settings.duration(200));
     }
     config.put("cluster.groups", Settings.quote(SCRATCH.resolve("groups")));

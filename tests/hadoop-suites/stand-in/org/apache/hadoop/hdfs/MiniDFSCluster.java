@@ -667,7 +667,14 @@ public class MiniDFSCluster implements AutoCloseable {
 
   // NameNodes
 
-  public void transitionToActive(int nameNode) throws IOException { getNameNodeRpc(nameNode).transitionToActive(FORCED); }
+  public void transitionToActive(int nameNode) throws IOException {
+    // The first activation absorbs this delay. During a failover, it would make the test's client back off for too long.
+    if (nameNodes.size() > 1) {
+      sleep(hadal.millisUntilFailoverIsImmediate());
+    }
+    getNameNodeRpc(nameNode).transitionToActive(FORCED);
+  }
+
   public void transitionToStandby(int nameNode) throws IOException { getNameNodeRpc(nameNode).transitionToStandby(FORCED); }
 
   /** Unlike in HDFS, an observer that has just started redirects reads until the JournalNodes have confirmed that it is current. */
