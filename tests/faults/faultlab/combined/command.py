@@ -118,10 +118,15 @@ def main(options: argparse.Namespace) -> int:
         cluster.start()
         run(*cluster.command("dfs", "-chown", USER, "/"))
         clients, build = Clients(cluster), options.build or default_build(options.hdfs)
+        first = next_pending()
         while combination := next_pending():
             log(f"combination {combination.number} on {system}: {combination}")
             trial = Trial(cluster, clients, combination, build)
             trial.run()
+            # HDFS and its clients can still be avoiding a node that the previous trial hit.
+            if options.hdfs and not trial.outcome.is_measured and combination != first:
+                log(f"    not measured, so repeating it on a new cluster: {trial.outcome}")
+                return sandbox.AGAIN
             store.save(system, combination, trial.outcome)
             log(f"    {'FAILED' if trial.outcome.problems else 'passed'}: {trial.outcome}")
             if next_pending() and not trial.clean_up():
