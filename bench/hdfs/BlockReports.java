@@ -1,4 +1,5 @@
 import java.net.InetSocketAddress;
+import java.time.Instant;
 import java.util.ArrayList;
 import java.util.Collections;
 import java.util.EnumSet;
@@ -13,8 +14,10 @@ import org.apache.hadoop.hdfs.protocol.*;
 import org.apache.hadoop.hdfs.protocolPB.DatanodeProtocolClientSideTranslatorPB;
 import org.apache.hadoop.hdfs.security.token.block.ExportedBlockKeys;
 import org.apache.hadoop.hdfs.server.datanode.DataStorage;
+import org.apache.hadoop.hdfs.server.namenode.NotReplicatedYetException;
 import org.apache.hadoop.hdfs.server.protocol.*;
 import org.apache.hadoop.io.EnumSetWritable;
+import org.apache.hadoop.ipc.RemoteException;
 import org.apache.hadoop.util.VersionInfo;
 
 /**
@@ -70,6 +73,22 @@ public class BlockReports extends Program {
         SlowPeerReports.EMPTY_REPORT, SlowDiskReports.EMPTY_REPORT);
   }
 
+  /** The NameNode applies incremental reports in the background, and refuses a new block until it has caught up. */
+  private static ExtendedBlock addBlock(ClientProtocol namenode, String path, long inode, ExtendedBlock last,
+      DatanodeInfo[] excluded) throws Exception {
+    Instant deadline = Instant.now().plusSeconds(60);
+    while (true) {
+      try {
+        return namenode.addBlock(path, path, last, excluded, inode, null, null).getBlock();
+      } catch (RemoteException error) {
+        if (!error.getClassName().equals(NotReplicatedYetException.class.getName()) || Instant.now().isAfter(deadline)) {
+          throw error;
+        }
+        Thread.sleep(10);
+      }
+    }
+  }
+
   private void populate(int nodes, int count) throws Exception {
     ClientProtocol namenode = ((DistributedFileSystem) FileSystem.get(conf)).getClient().getNamenode();
     DatanodeInfo[] real = namenode.getDatanodeReport(HdfsConstants.DatanodeReportType.LIVE);
@@ -88,7 +107,7 @@ public class BlockReports extends Program {
             heartbeat(node);
           }
         }
-        last = namenode.addBlock(path, path, last, real, inode, null, null).getBlock();
+        last = addBlock(namenode, path, inode, last, real);
         blocks.add(last.getLocalBlock());
         ReceivedDeletedBlockInfo[] received = {
             new ReceivedDeletedBlockInfo(last.getLocalBlock(), ReceivedDeletedBlockInfo.BlockStatus.RECEIVED_BLOCK, null)};
