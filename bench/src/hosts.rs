@@ -210,13 +210,19 @@ impl Drop for Process {
 
 /// Runs a command to completion and returns its output.
 pub(crate) fn finish(command: &mut Command) -> Result<String> {
+    finish_with_code(command, 0)
+}
+
+/// Like [`finish`], for a command that must exit with `code`.
+pub(crate) fn finish_with_code(command: &mut Command, code: i32) -> Result<String> {
     let output = command
         .output()
         .with_context(|| format!("cannot run {}", command.get_program().display()))?;
     let stdout_text = String::from_utf8_lossy(&output.stdout);
     ensure!(
-        output.status.success(),
-        "{command:?} failed: {stdout_text}{}",
+        output.status.code() == Some(code),
+        "{command:?} failed ({}): {stdout_text}{}",
+        output.status,
         String::from_utf8_lossy(&output.stderr)
     );
     Ok(stdout_text.into_owned())

@@ -10,7 +10,7 @@ use super::plan::Workload;
 use super::striped::DATANODES;
 use super::{System, in_scratch_dir, measure};
 use crate::hosted::HostedCluster;
-use crate::hosts::{Host, Hosts, Process, finish};
+use crate::hosts::{Host, Hosts, Process, finish, finish_with_code};
 use crate::memory::resident;
 use crate::report::{BenchmarkResult, Better, Row, Run};
 use crate::settings::Settings;
@@ -19,6 +19,7 @@ use nix::unistd::Pid;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::process::Command;
 use std::time::Instant;
 use std::{fs, thread};
 
@@ -361,7 +362,7 @@ impl Bench<'_> {
         for host in self.hosts.servers() {
             // HDFS has run on the export, and has saved its namespace.
             let undo = ["export", "undo", "--yes", "--accept-risk", "hdfs-changes"];
-            finish(cluster.hadal(host).args(undo))?;
+            finish_export_step(cluster.hadal(host).args(undo), host)?;
             finish(
                 cluster
                     .hadal(host)
@@ -398,9 +399,11 @@ impl Bench<'_> {
             }
         }
         let outputs: Result<Vec<String>> = thread::scope(|scope| {
-            let commands = self.hosts.servers().map(|host| step("host", host));
+            let commands = self.hosts.servers().map(|host| (step("host", host), host));
             let threads: Vec<_> = commands
-                .map(|mut it| scope.spawn(move || finish(it.arg("--json"))))
+                .map(|(mut it, host)| {
+                    scope.spawn(move || finish_export_step(it.arg("--json"), host))
+                })
                 .collect();
             threads
                 .into_iter()
@@ -507,6 +510,16 @@ impl Bench<'_> {
             }
         }
         Ok(())
+    }
+}
+
+/// The second NameNode has never started, so its host reports its directory as a failed disk.
+fn finish_export_step(command: &mut Command, host: Host) -> Result<String> {
+    const INCOMPLETE: i32 = 4;
+    if host == Host::SERVERS[1] {
+        finish_with_code(command.args(["--accept-risk", "failed-disks"]), INCOMPLETE)
+    } else {
+        finish(command)
     }
 }
 
