@@ -43,6 +43,10 @@ pub struct Import {
     pub pools: BTreeMap<String, String>,
     /// See [`Marker::damaged_replicas`](crate::Marker::damaged_replicas). The key is the original.
     pub damaged_replicas: BTreeMap<String, u64>,
+    /// See [`Marker::ignored_pools`](crate::Marker::ignored_pools).
+    pub ignored_pools: BTreeSet<String>,
+    /// See [`Marker::dropped`](crate::Marker::dropped).
+    pub dropped: u64,
 }
 
 /// What `hadal export prepare` has decided for all nameservices.

@@ -107,6 +107,12 @@ pub struct Marker {
     /// On a DataNode: the number of block files that the import skipped, for lack of checksums.
     #[serde(default, skip_serializing_if = "is_default")]
     pub damaged_replicas: u64,
+    /// On a DataNode: the IDs of the node's block pools that no nameservice took over.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub ignored_pools: BTreeSet<String>,
+    /// On the NameNode that converted the image: the number of files and attributes that it dropped.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub dropped: u64,
     /// After a rollback: the newest [`modified_ns`](crate::Original::modified_ns) of HDFS's
     /// directories at that point. Hadal 0.4.0 did not record this.
     #[serde(default, skip_serializing_if = "is_default")]
@@ -211,7 +217,7 @@ mod tests {
         check::<Marker>(
             r#"{"stage":"exported","last_changes":{},"pools":{},"is_abandoned":true,"set_aside":2,
             "left":[7],"before_export":"imported","has_originals":true,"damaged_replicas":3,
-            "hdfs_modified_ns":5}"#,
+            "ignored_pools":["BP-2"],"dropped":4,"hdfs_modified_ns":5}"#,
         );
         check::<Record>(
             r#"{"state":"exported","id":9,"targets":[{"root":"/a","namespace":null}],

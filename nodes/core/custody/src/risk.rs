@@ -51,10 +51,14 @@ risks! {
     UntestedExport = "untested-export",
     /// The exported replicas are compared by their lengths only
     UnverifiedData = "unverified-data",
-    /// A DataNode's disk has failed or is not mounted
+    /// A disk has failed, is read-only or is not mounted
     FailedDisks = "failed-disks",
     /// Replicas that are corrupt or unreadable were left out
     DamagedReplicas = "damaged-replicas",
+    /// Files or attributes that Hadal cannot represent were left out
+    UnsupportedFiles = "unsupported-files",
+    /// A block pool stays on disk, but neither system serves it
+    IgnoredPools = "ignored-pools",
     /// One of Hadal's directories has no counterpart in the export
     UnexportedDirectories = "unexported-directories",
     /// During a rehearsal, HDFS's short-circuit readers can get old bytes

@@ -82,7 +82,8 @@ impl Node {
             converts: self.role == Role::NameNode && !options.is_standby,
             ..Import::default()
         };
-        let plan = Host::from_iter([self]).plan(&Command::Import(import.clone()))?;
+        let host = Host::from_iter([self]);
+        let plan = host.plan(&Command::Import(import.clone()))?;
         if plan.imports {
             self.check_no_rehearsal()?;
             for lock in &plan.locks {
@@ -97,14 +98,21 @@ impl Node {
             Role::NameNode if options.is_standby => Work::Standby,
             Role::NameNode => {
                 let namespace = self.plan_namenode(options.drop_unsupported, options.truncated)?;
+                import.dropped = namespace.report.dropped.len() as u64;
                 Work::Namespace(Box::new(namespace))
             }
             Role::DataNode => {
                 let volumes = self.plan_datanode(&options.pools, populated(&plan))?;
                 import.pools.clone_from(&volumes.pools);
+                import.ignored_pools = self.pools()?;
+                import
+                    .ignored_pools
+                    .retain(|it| !volumes.pools.contains_key(it));
                 Work::Volumes(volumes)
             }
         };
+        // Plan again, so that a dry run shows what the work leaves out.
+        let plan = host.plan(&Command::Import(import.clone()))?;
         Ok(Takeover {
             node: self,
             import,

@@ -170,15 +170,20 @@ fn build_killer(cluster: &TestCluster) {
 /// Runs `hadal`, and kills it when it calls `fsync` for the `step`th time. Returns whether the
 /// command finished before that.
 fn survives(cluster: &TestCluster, step: u32, arguments: &str) -> bool {
+    survives_with_code(cluster, step, arguments, 0)
+}
+
+/// Like [`survives`], for a command that exits with `code` if it finishes.
+fn survives_with_code(cluster: &TestCluster, step: u32, arguments: &str, code: i32) -> bool {
     let output = cluster.script(&format!(
         "LD_PRELOAD=./kill.so KILL_AT={step} hadal {arguments} || exit $?"
     ));
     assert!(
-        matches!(output.code, 0 | 137),
+        [code, 137].contains(&output.code),
         "step {step}: {}",
         output.stderr
     );
-    output.code == 0
+    output.code == code
 }
 
 #[test]
@@ -199,19 +204,20 @@ fn killing_the_import_at_any_step_leaves_hdfs_intact() {
     assert_eq!(hashes(&cluster, ""), original);
     // One node of each role has all the steps, and only the NameNode's need a daemon.
     let journal = "hadal import journalnode; hadal dev --dir ../cluster start jn1";
-    for (role, id, setup) in [
-        ("journalnode", "jn1", ""),
-        ("datanode", "dn1", ""),
-        ("namenode --drop-unsupported", "nn1", journal),
+    for (role, id, setup, code) in [
+        ("journalnode", "jn1", "", 0),
+        ("datanode", "dn1", "", 0),
+        ("namenode --drop-unsupported", "nn1", journal, 4),
     ] {
         let import = format!("import {role} --config ../cluster/conf/{id}.toml");
         for resumes in [false, true] {
             let steps = (1..100).find(|&step| {
                 cluster.script(setup).ok();
-                let has_finished = survives(&cluster, step, &import);
+                let has_finished = survives_with_code(&cluster, step, &import, code);
                 assert_eq!(hashes(&cluster, DATA), data, "{id}, step {step}");
                 if resumes {
-                    cluster.script(&format!("hadal {import}")).ok();
+                    let output = cluster.script(&format!("hadal {import}"));
+                    assert_eq!(output.code, code, "{id}, step {step}: {output:?}");
                 }
                 cluster.script(&format!("hadal {ROLLBACK}")).ok();
                 assert_eq!(hashes(&cluster, ""), original, "{id}, step {step}");

@@ -26,6 +26,12 @@ impl Dir {
         self.exports.get(root).map(|it| it.condition)
     }
 
+    /// Describes the stores that an export neither converts nor deletes.
+    pub(super) fn unknown_stores(&self) -> impl Iterator<Item = String> {
+        let unknown = self.contents.unknown.iter();
+        unknown.map(|it| format!("{it} was left out, because its nameservice is not configured"))
+    }
+
     /// Fails if a new export must not write to `root`.
     pub fn check_target(&self, root: &str) -> Result<(), Refusal> {
         match self.condition(root) {
@@ -359,10 +365,7 @@ fn choose_targets(node: &Node, dir: &Dir, plan: &ExportPlan) -> Vec<Target> {
 
 /// Describes what HDFS would need of `dir`, but does not get with these `targets`.
 fn left_out(node: &Node, dir: &Dir, plan: &ExportPlan, targets: &[Target]) -> Vec<String> {
-    let unknown = dir.contents.unknown.iter();
-    let mut lines = Vec::from_iter(
-        unknown.map(|it| format!("{it} was left out, because its nameservice is not configured")),
-    );
+    let mut lines = Vec::from_iter(dir.unknown_stores());
     if node.role == Role::NameNode && !node.is_shared_edits(dir) && dir.contents.served.is_empty() {
         lines.push(format!(
             "{} was left out, because it has no namespace",

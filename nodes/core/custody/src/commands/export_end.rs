@@ -118,6 +118,8 @@ impl Planner {
         for (_, dir) in &dirs {
             self.lock(&dir.path);
             self.settle(dir);
+            let remedy = "That data is still on disk, but HDFS does not have it";
+            self.omit(Risk::UnexportedDirectories, remedy, dir.unknown_stores());
             if dir.export_state() == ExportState::Finalized {
                 continue;
             }

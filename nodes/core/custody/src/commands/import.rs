@@ -94,7 +94,7 @@ impl Planner {
                 return Err(Refusal::NotBootstrapped(dir.path.clone()));
             }
         }
-        imported.iter().for_each(|it| self.omit_damaged(it));
+        imported.iter().for_each(|it| self.omit_losses(it));
         if pending.is_empty() {
             return Ok(());
         }
@@ -129,8 +129,10 @@ impl Planner {
                     .filter_map(|it| import.damaged_replicas.get(&it.root));
                 (marker.has_originals, marker.damaged_replicas) =
                     (!originals.is_empty(), damaged.sum());
+                marker.dropped = import.dropped;
                 marker.last_changes.clone_from(&import.last_changes);
                 marker.pools.clone_from(&import.pools);
+                marker.ignored_pools.clone_from(&import.ignored_pools);
             });
         }
         for dir in &pending {
@@ -147,19 +149,33 @@ impl Planner {
         }
         for dir in &mut pending {
             self.mark(dir, |marker| marker.stage = Stage::Imported);
-            self.omit_damaged(dir);
+            self.omit_losses(dir);
         }
         Ok(())
     }
 
-    fn omit_damaged(&mut self, dir: &Dir) {
-        let count = dir.marker.as_ref().map_or(0, |it| it.damaged_replicas);
+    /// The losses come from the marker, so that a repeated command reports them again.
+    fn omit_losses(&mut self, dir: &Dir) {
+        let Some(marker) = &dir.marker else { return };
+        let count = marker.damaged_replicas;
         let detail = format!(
             "{}: {count} of HDFS's block files have no meta file",
             dir.path
         );
         let remedy = "Hadal replaces them if it has other copies. Check with `hadal fsck /`";
         self.omit(Risk::DamagedReplicas, remedy, (count > 0).then_some(detail));
+
+        let count = marker.dropped;
+        let detail = format!("{}: {count} files or attributes were dropped", dir.path);
+        let remedy = "Only a rollback brings them back, and finalizing deletes their data";
+        self.omit(
+            Risk::UnsupportedFiles,
+            remedy,
+            (count > 0).then_some(detail),
+        );
+
+        let remedy = "If a pool is still needed, roll back before you finalize";
+        self.omit(Risk::IgnoredPools, remedy, marker.ignored_pools.clone());
     }
 
     /// Brings directories in line with the running import, after they missed a rollback or were

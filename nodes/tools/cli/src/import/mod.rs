@@ -14,6 +14,7 @@ mod verify;
 
 use crate::common::console::Console;
 use crate::common::global::Global;
+use crate::common::risk::Risk;
 use crate::common::step::{Report, StepArgs};
 use crate::dev::ImportedCluster;
 use crate::setup::doctor;
@@ -212,8 +213,10 @@ pub(crate) fn run(global: &Global, console: &Console, command: Import) -> Result
         Import::Datanode {
             pool,
             ignore_pool,
-            step,
+            mut step,
         } => {
+            let accepted = &mut step.risks.accept_risk;
+            accepted.extend((!ignore_pool.is_empty()).then_some(Risk::IgnoredPools));
             let pools = PoolChoice {
                 assigned: pool,
                 ignored: ignore_pool,
@@ -232,11 +235,13 @@ pub(crate) fn run(global: &Global, console: &Console, command: Import) -> Result
             id,
             standby,
             drop_unsupported,
-            step,
+            mut step,
         } => {
+            let accepted = &mut step.risks.accept_risk;
+            accepted.extend(drop_unsupported.then_some(Risk::UnsupportedFiles));
             let options = Options {
                 is_standby: standby,
-                drop_unsupported,
+                drop_unsupported: accepted.contains(&Risk::UnsupportedFiles),
                 ..Options::default()
             };
             take_over(step, Role::NameNode, id, options)

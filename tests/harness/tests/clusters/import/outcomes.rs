@@ -1,9 +1,9 @@
 //! The exit codes and the JSON documents on which scripts rely.
 
-use super::hashes;
 use super::hosts::{HOST, Hosts, PREPARE, UNDO};
+use super::{hashes, unpack};
 use harness::{assert_contains, take_turn};
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::fs;
 
 /// Runs a command with `--json`, checks its exit code and its outcome, and returns the document.
@@ -194,4 +194,64 @@ fn import_and_resume_report_what_they_leave_out() {
     expect(&hosts, "nn1", "import rollback", 4, "incomplete");
     fs::rename(&away, &current).unwrap();
     expect(&hosts, "nn1", "import resume --yes", 0, "done");
+}
+
+#[test]
+fn an_ignored_pool_is_an_omission() {
+    let _turn = take_turn();
+    let hosts = Hosts::new(|_| vec!["dn1a".into()]);
+    let add_pool = "cd hdfs/dn1a/current; cp -r BP-* ../BP-retired; mv ../BP-retired .
+        sed -i 's/^blockpoolID=.*/blockpoolID=BP-retired/' BP-retired/current/VERSION";
+    hosts.cluster.script(add_pool).ok();
+    for (options, code, outcome) in [
+        (" --ignore-pool BP-retired --dry-run", 0, "planned"),
+        (" --ignore-pool BP-retired", 4, "incomplete"),
+        ("", 4, "incomplete"),
+    ] {
+        let command = format!("import datanode{options}");
+        let omissions = &expect(&hosts, "dn1", &command, code, outcome)["omissions"];
+        assert_eq!(names(omissions), ["ignored-pools"]);
+        assert_eq!(omissions[0]["details"], json!(["BP-retired"]));
+        assert_eq!(omissions[0]["accepted"], !options.is_empty());
+    }
+}
+
+#[test]
+fn a_store_of_an_unknown_nameservice_is_an_omission() {
+    let _turn = take_turn();
+    let hosts = stopped_after_import();
+    let store = hosts.dir("dn1a/hadal/nameservices/retired");
+    fs::create_dir_all(&store).unwrap();
+    expect(&hosts, "nn1", PREPARE, 0, "done");
+    let finalize = "export finalize --yes --accept-risk untested-export";
+    for command in [HOST, finalize] {
+        let step = expect(&hosts, "dn1", command, 4, "incomplete");
+        assert_eq!(names(&step["omissions"]), ["unexported-directories"]);
+    }
+    assert!(store.exists());
+}
+
+#[test]
+fn dropped_files_are_an_omission() {
+    let _turn = take_turn();
+    let cluster = unpack("b", 1);
+    cluster.up().ok();
+    cluster.hadal("import rollback --yes").ok();
+    let journal = "hadal import journalnode; hadal dev --dir ../cluster start jn1";
+    cluster.script(journal).ok();
+    for (options, code, accepted) in [
+        ("", 1, None),
+        ("--drop-unsupported --dry-run", 0, Some(true)),
+        ("--accept-risk unsupported-files", 4, Some(true)),
+        // A script that repeats the step must still learn what the first run dropped.
+        ("", 4, Some(false)),
+    ] {
+        let output = cluster.script(&format!("hadal --json import namenode {options}"));
+        assert_eq!(output.code, code, "{output:?}");
+        let document: Value = serde_json::from_str(&output.stdout).unwrap();
+        let omissions = &document["omissions"];
+        let expected = Vec::from_iter(accepted.map(|_| "unsupported-files"));
+        assert_eq!(names(omissions), expected, "{options}");
+        assert_eq!(omissions[0]["accepted"].as_bool(), accepted, "{options}");
+    }
 }

@@ -23,9 +23,9 @@ RESERVED = re.compile(
 SANDBOXED = re.compile(r"/(boot|dev|etc|home|root|tmp|usr|var/tmp)(/|$)")
 #: The values of `--accept-risk`. An export would notice a typo only after it has stopped Hadal.
 RISKS = (
-    "corrupt-blocks damaged-replicas deleted-export failed-disks hdfs-changes missing-blocks "
-    "stale-short-circuit-reads unexported-directories unimported-nameservices "
-    "untested-export unverified-data"
+    "corrupt-blocks damaged-replicas deleted-export failed-disks hdfs-changes ignored-pools "
+    "missing-blocks stale-short-circuit-reads unexported-directories unimported-nameservices "
+    "unsupported-files untested-export unverified-data"
 ).split()
 #: The variables that `hadal_accept_risks` has replaced, and the risks that they stood for.
 REPLACED = {
@@ -423,6 +423,8 @@ def hadal_options(name, hostvars):
             options[key] = str(host[key]).lower() == "true"
         elif not isinstance(default, dict) and key != "state_dir":
             options[key] = host[key]
+    # `hadal import check` takes this option, but not the name.
+    options["drop_unsupported"] |= "unsupported-files" in host.accepted_risks
     return {**options, "accept_risks": host.accepted_risks}
 
 

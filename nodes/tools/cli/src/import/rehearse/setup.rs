@@ -3,7 +3,7 @@
 use super::sharing;
 use crate::common::console::Console;
 use crate::common::global::Global;
-use crate::common::risk::AcceptedRisks;
+use crate::common::risk::{AcceptedRisks, Risk};
 use crate::dev::HdfsTree;
 use crate::import::{check, parse_size};
 use anyhow::{Result, ensure};
@@ -206,7 +206,7 @@ impl Source {
         let mut plan = Plan {
             nodes: Vec::new(),
             image: args.image.clone(),
-            drop_unsupported: args.drop_unsupported,
+            drop_unsupported: args.drop_unsupported || args.risks.contains(Risk::UnsupportedFiles),
             link_rate: args.link_rate,
             hdfs_urls: Vec::new(),
             edits_dirs: Vec::new(),
