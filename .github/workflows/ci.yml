@@ -59,7 +59,7 @@ jobs:
           - deny sweeps planted upgrades previous_release suites programs import
           - crates fuzz ranger_engine operator benchmarks
           - comparison import_comparison network_comparison backend_comparison
-          - cluster_500 cluster_2000 cluster_5000 large_ui fairness
+          - cluster_500 cluster_2000 cluster_2000_hdfs cluster_5000 large_ui fairness
           - faults faults_kerberos soak addresses packages image
           - seed_loops combinations combinations_hdfs
           - events events_hdfs
