@@ -14,9 +14,11 @@ impl FormatVersion {
     pub const V7: Self = Self(7);
     /// The version of Hadal 0.5.0.
     pub const V8: Self = Self(8);
+    /// The version of Hadal 0.6.0. It can change until that release.
+    pub const V9: Self = Self(9);
 
     /// The oldest version that this software speaks, and that a cluster can run on.
-    pub const OLDEST: Self = Self::V7;
+    pub const OLDEST: Self = Self::V8;
 
     /// The oldest version of stored data that this software reads. Images, edits and volumes
     /// outlive the upgrade of their cluster.
@@ -33,7 +35,7 @@ impl FormatVersion {
     pub const NEWEST: Self = Self::CURRENT;
 
     /// The version of new clusters, and the newest one that nodes use by default.
-    pub const CURRENT: Self = Self::V8;
+    pub const CURRENT: Self = Self::V9;
 
     /// A placeholder for the next version, used in tests.
     #[cfg(debug_assertions)]

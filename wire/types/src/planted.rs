@@ -94,6 +94,8 @@ faults! {
     KeepRoleInSafeMode,
     /// One JournalNode that cannot connect to the active NameNode is enough to depose it.
     TrustOneWitness,
+    /// A NameNode answers reads without looking for a notice that it has a successor.
+    IgnoreDeposalNotice,
 
     // The namespace.
     /// Responses to clients are sent before the edits they depend on are committed.
@@ -221,6 +223,10 @@ faults! {
     TrustForeignStamps,
     /// Blocks are never re-replicated.
     SkipReplication,
+    /// Outdated replicas are deleted before their replacements are complete.
+    DeleteBeforeReplacement,
+    /// A file keeps a last block of which no replica holds any byte.
+    KeepLostTail,
     /// A standby does not flag the blocks that will need work once it is active.
     SkipStandbyFlags,
     /// A new active NameNode serves clients before it has replayed its queued reports.
@@ -293,6 +299,18 @@ faults! {
     DenyUnloadedReplicas,
     /// Block recovery lets a replica limit the length although it may have missed bytes.
     RecoverToShortest,
+    /// Block recovery leaves out the shorter replicas instead of extending them.
+    DropShorterReplicas,
+    /// Block recovery waits for a replica on a failed or removed disk without a limit.
+    AwaitFailedVolume,
+    /// Block recovery waits for silent DataNodes although a replica has every acknowledged byte.
+    AwaitDespiteProof,
+    /// A replica claims to have every acknowledged byte although its host has lost power.
+    TrustReplicasAfterReboot,
+    /// A DataNode with a paused disk leaves its pipeline although no healthy replica remains.
+    EvictPausedPipeline,
+    /// A shard waits for a device whose queue is full.
+    BlockShardOnDevice,
     /// An unregistered DataNode continues as if it were registered.
     IgnoreRegister,
     /// Replicas are not synced, either on `hsync` or when they are finalized.
@@ -311,12 +329,18 @@ faults! {
     ReplayStaleBuffers,
     /// Bytes are acknowledged from a write buffer although no disk space is reserved for them.
     SkipReservation,
+    /// A DataNode keeps acknowledging from write buffers whose file has been removed.
+    TrustRemovedBuffers,
+    /// A volume fails if a write into reserved space runs out of space.
+    FailOnFullRewrite,
     /// A DataNode charges the streams of all clients to one user.
     PoolAllUsers,
     /// A writer keeps its buffer between frames although its user has no memory left.
     KeepUnchargedBuffer,
     /// A DataNode admits a writer without memory for its receive window.
     AdmitWithoutWindow,
+    /// A DataNode that is short of memory refuses a rebuilt pipeline as it would a new one.
+    RefuseRebuiltPipelines,
     /// Frames wait for memory in one queue, wherever they are in their pipelines.
     WaitForAnyFrame,
     /// Readers of an open replica do not see the final partial chunk.
