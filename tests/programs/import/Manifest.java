@@ -23,6 +23,7 @@ import org.apache.hadoop.hdfs.protocol.ErasureCodingPolicy;
 import org.apache.hadoop.hdfs.protocol.HdfsFileStatus;
 import org.apache.hadoop.hdfs.protocol.LocatedBlock;
 import org.apache.hadoop.hdfs.protocol.LocatedBlocks;
+import org.apache.hadoop.ipc.RemoteException;
 
 /** Describes every path of a running cluster, in the format of {@code tests/hdfs-samples}. */
 final class Manifest {
@@ -45,6 +46,21 @@ final class Manifest {
   /** Returns the entries by path, in listing order. */
   static Map<String, JsonObject> of(DistributedFileSystem fs) throws Exception {
     return of(fs, true);
+  }
+
+  /**
+   * Runs an action in which only Apache HDFS takes part. If its NameNode throws an unchecked exception, that history cannot
+   * be described, so this leaves a file that tells {@code with_other_seeds} to try another.
+   */
+  static void ofOwnHistory(Case.Action action) throws Exception {
+    try {
+      action.run();
+    } catch (RemoteException e) {
+      if (RuntimeException.class.isAssignableFrom(Class.forName(e.getClassName()))) {
+        Files.writeString(Paths.get("sample/hdfs-threw"), e.getClassName());
+      }
+      throw e;
+    }
   }
 
   /** Unless {@code isHadoop3} is set, leaves out the fields that Hadoop 2 does not have. */

@@ -19,7 +19,7 @@ import org.apache.hadoop.hdfs.server.namenode.NameNode;
  */
 final class RandomSample extends Case {
   public static void main(String[] args) {
-    run(new String[] {"make"}, Map.of("make", () -> make(args)));
+    run(new String[] {"make"}, Map.of("make", () -> Manifest.ofOwnHistory(() -> make(args))));
   }
 
   private static void make(String[] args) throws Exception {

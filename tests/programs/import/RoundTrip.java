@@ -43,7 +43,7 @@ final class RoundTrip extends Case {
 
   public static void main(String[] names) {
     run(names, Map.of(
-        "write-to-hdfs", RoundTrip::writeToHdfs,
+        "write-to-hdfs", () -> Manifest.ofOwnHistory(RoundTrip::writeToHdfs),
         "compare-import", RoundTrip::compareImport,
         "write-to-hadal", RoundTrip::writeToHadal,
         "describe-hadal", RoundTrip::describeHadal,
