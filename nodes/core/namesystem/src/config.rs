@@ -117,7 +117,7 @@ pub struct NamesystemConfig {
     pub standby_reads_max: usize,
     /// Minimum block size in bytes (`dfs.namenode.fs-limits.min-block-size`).
     pub min_block_size: u64,
-    /// Maximum block size in bytes.
+    /// Maximum block size in bytes, which must not exceed what DataNodes store.
     pub max_block_size: u64,
     /// Maximum number of blocks per file (`dfs.namenode.fs-limits.max-blocks-per-file`).
     pub max_blocks_per_file: usize,
@@ -220,7 +220,7 @@ impl Default for NamesystemConfig {
             standby_read_wait_ms: 200,
             standby_reads_max: 65_536,
             min_block_size: 1 << 20,
-            max_block_size: 1 << 40,
+            max_block_size: 16 << 30,
             max_blocks_per_file: 10_000,
             min_replication: 1,
             max_replication: 512,

@@ -13,6 +13,7 @@ use crate::{
 use anyhow::{Result, bail};
 use hadal_admission::ServiceAcls;
 use hadal_blocks::{BlockConfig, PlacementPolicy};
+use hadal_config::Size;
 use hadal_config::config::{Config, Member, Placement};
 use hadal_env::{LookupPool, Net};
 use hadal_namenode::{
@@ -148,6 +149,14 @@ fn namesystem_config(config: &Config) -> Result<NamesystemConfig> {
     let protected = section.protected_directories.iter();
     let protected = protected.map(|path| protected_directory(path));
     let waiting_calls = positive("max_waiting_calls", section.max_waiting_calls)?;
+    let max_block_size = crate::datanode::store_options(&config.datanode).block_bytes_max;
+    let (block_size, min) = (section.block_size, Size(section.min_block_size.0.max(1)));
+    if !(min.0..=max_block_size).contains(&block_size.0) {
+        bail!(
+            "namenode.block_size is {block_size}, but must be between namenode.min_block_size ({min}) and {}, the largest block that a DataNode stores",
+            Size(max_block_size)
+        );
+    }
     Ok(NamesystemConfig {
         protected_directories: protected.collect::<Result<_>>()?,
         service_users: section.service_users.iter().cloned().collect(),
@@ -194,6 +203,7 @@ fn namesystem_config(config: &Config) -> Result<NamesystemConfig> {
         awaiting_commit_max: waiting_calls,
         standby_reads_max: waiting_calls,
         min_block_size: section.min_block_size.0,
+        max_block_size,
         min_replication: section.min_replication,
         max_replication: section.max_replication,
         block_size: section.block_size.0,
@@ -509,5 +519,28 @@ mod tests {
             namesystem_config(&config).unwrap(),
             NamesystemConfig::default()
         );
+    }
+
+    #[test]
+    fn default_block_size_must_be_writable() {
+        let check = |min, size| {
+            let mut config = Config::default();
+            config.namenode.min_block_size = Size(min);
+            config.namenode.block_size = Size(size);
+            namesystem_config(&config).map_err(|error| error.to_string())
+        };
+        assert!(check(512, 512).is_ok() && check(512, 16 << 30).is_ok());
+        for (min, size) in [
+            (0, 0),
+            (512, 511),
+            (512, (16 << 30) + 1),
+            (32 << 30, 32 << 30),
+        ] {
+            assert!(
+                check(min, size)
+                    .unwrap_err()
+                    .contains("namenode.block_size")
+            );
+        }
     }
 }

@@ -267,3 +267,26 @@ fn planted_unlimited_window_is_detected() {
     let _planted = hadal_types::plant(&[hadal_types::Planted::IgnoreCallWindow]);
     light_user_overtakes_a_flood_and_lone_user_is_not_limited();
 }
+
+#[test]
+fn create_refuses_a_block_size_that_no_datanode_stores() {
+    super::run(0, async |scene| {
+        let max = store_replica::StoreOptions::default().block_bytes_max;
+        let mut java = scene.java("ann");
+        for (block_size, is_valid) in [(max + 512, false), (1 << 40, false), (max, true)] {
+            let options = hadal_client_core::CreateOptions {
+                block_size: Some(block_size),
+                ..Default::default()
+            };
+            let native = scene.dfs.create("/native", &options).await;
+            let hadoop = java.create("/hadoop", 3, block_size).await;
+            for error in [
+                native.err().map(|it| it.to_string()),
+                hadoop.err().map(|it| it.to_string()),
+            ] {
+                let names_limit = error.map(|it| it.contains(&format!("maximum of {max} bytes")));
+                assert_eq!(names_limit, (!is_valid).then_some(true), "{block_size}");
+            }
+        }
+    });
+}

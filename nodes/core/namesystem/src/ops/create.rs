@@ -185,7 +185,7 @@ fn check_create<'a>(
 }
 
 pub(super) fn check_block_size(ns: Reader<'_>, block_size: u64) -> Result<(), Fault> {
-    let (min, max) = (ns.config.min_block_size, ns.config.max_block_size);
+    let (min, max) = (ns.config.min_block_size.max(1), ns.config.max_block_size);
     if block_size < min {
         return Err(refused(format!(
             "Specified block size {block_size} is less than configured minimum value dfs.namenode.fs-limits.min-block-size={min}"
@@ -193,7 +193,7 @@ pub(super) fn check_block_size(ns: Reader<'_>, block_size: u64) -> Result<(), Fa
     }
     if block_size > max {
         return Err(refused(format!(
-            "Specified block size {block_size} is more than the maximum of {max}"
+            "Specified block size {block_size} is more than the maximum of {max} bytes that a DataNode stores in one block: choose a smaller one (dfs.blocksize)"
         )));
     }
     Ok(())

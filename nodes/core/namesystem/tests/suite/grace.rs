@@ -22,6 +22,7 @@ fn cluster() -> (World, Vec<Node>) {
     let mut world = World::with(NamesystemConfig {
         grace_period_ms: PERIOD_MS,
         grace_blocks_max: 5,
+        max_block_size: u64::MAX,
         ..config()
     });
     let nodes = register_nodes(&mut world, 3);

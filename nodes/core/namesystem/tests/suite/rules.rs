@@ -152,6 +152,7 @@ fn create_checks_block_size_and_replication() {
     let mut world = World::new();
     for (replication, block_size, expected_message) in [
         (1, 1023, "less than configured minimum"),
+        (1, (16 << 30) + 1, "more than the maximum"),
         (1, u64::MAX, "more than the maximum"),
         (0, 4096, "less than the required minimum"),
         (513, 4096, "exceeds maximum"),
