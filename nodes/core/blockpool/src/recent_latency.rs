@@ -8,6 +8,8 @@ use hadal_types::Tick;
 const WINDOW_SAMPLES: usize = 6;
 /// The minimum number of samples needed to report a latency.
 const COUNT_MIN: usize = 4;
+/// A disk needs no more samples if all that it has are at least this long.
+const OBVIOUS_US: u32 = 1_000_000;
 /// The samples are discarded after this long without a new one.
 const EXPIRY_MS: u64 = 600_000;
 
@@ -42,6 +44,16 @@ impl RecentLatency {
         is_known.then(|| sorted[(self.count - 1) / 2].max(1))
     }
 
+    /// Like [`Self::get`], but needs only one sample if all are very long. A disk is measured only
+    /// by the writes that it delays, and there may be few of them.
+    #[must_use]
+    pub fn get_for_disk(&self, now: Tick) -> Option<u32> {
+        self.get(now).or_else(|| {
+            let best_us = self.samples_us[..self.count].iter().copied().min();
+            best_us.filter(|us| *us >= OBVIOUS_US && now.ms_since(self.last) < EXPIRY_MS)
+        })
+    }
+
     /// Returns whether this latency is high, and not known to be comparable to `other`.
     #[must_use]
     pub fn is_much_worse(&self, now: Tick, other: &Self) -> bool {
@@ -53,6 +65,17 @@ impl RecentLatency {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn very_slow_disk_is_known_from_its_first_sample_until_a_fast_one() {
+        let (mut latency, now) = (RecentLatency::default(), Tick::from_ms(EXPIRY_MS));
+        assert_eq!(latency.get_for_disk(now), None);
+        latency.add(now, Duration::from_secs(2));
+        assert_eq!(latency.get_for_disk(now), Some(2_000_000));
+        assert_eq!(latency.get_for_disk(now.after_ms(EXPIRY_MS)), None);
+        latency.add(now, Duration::from_millis(5));
+        assert_eq!(latency.get_for_disk(now), None);
+    }
 
     #[test]
     fn latency_ignores_stalls_and_follows_lasting_changes() {

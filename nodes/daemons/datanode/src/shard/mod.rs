@@ -366,7 +366,7 @@ impl<E: Env> Shard<E> {
     /// Returns the recent median sync latency in microseconds, or 0 if unknown.
     pub(crate) fn sync_us(&self, storage: StorageUuid) -> u32 {
         let latency = self.common.syncs().get(&storage).copied();
-        latency.and_then(|it| it.get(self.env.now())).unwrap_or(0)
+        latency.and_then(|it| it.get_for_disk(self.env.now())).unwrap_or(0)
     }
 
     /// Triggers a volume check after an operation failed in a way that suggests a volume failure.
