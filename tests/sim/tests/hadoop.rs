@@ -2,6 +2,7 @@
 
 mod careless_calls;
 mod fields;
+mod full_restart;
 mod hedged_calls;
 mod routers;
 mod rpc;
@@ -14,7 +15,7 @@ mod transfer_sasl;
 
 use sim::daemons::{self, Dfs, SUPERUSER, await_datanodes, namenode_address};
 use sim::hadoop::{Client, Connection, Error};
-use sim::{ClusterBuilder, SimEnv, World};
+use sim::{ClusterBuilder, Nodes, SimEnv, World};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -90,7 +91,10 @@ fn run_on(cluster: &ClusterBuilder, test: impl AsyncFn(Scene) + Clone + 'static)
 
 /// Starts a cluster with a world-writable `/`.
 fn start(world: &World, cluster: &ClusterBuilder) -> Scene {
-    let nodes = cluster.start(world);
+    await_start(world, cluster.start(world))
+}
+
+fn await_start(world: &World, nodes: Nodes) -> Scene {
     let env = world.env_of(nodes.admin);
     let dfs = daemons::connect(&env, daemons::client_options([0]));
     world.block_on(nodes.admin, async move {

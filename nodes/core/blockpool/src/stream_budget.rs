@@ -7,6 +7,9 @@
 //! | Buffers and larger TCP windows that make a stream faster | The stream does without |
 //! | A large frame, or the sources of a decoded read | The stream waits |
 //!
+//! Shares decide only who may start. When a DataNode fails or restarts, its writers move to the
+//! others, where they may use the part that no single user is otherwise given ([`Admission`]).
+//!
 //! A frame is held until the next node of its pipeline takes it, so nodes that simply waited for
 //! memory could wait for each other. Therefore each wait has a [`Rank`], and a user may overdraw
 //! once per rank. By induction on the rank, every overdraft ends, and so does every wait.
@@ -38,6 +41,25 @@ const FRAME_RANK_MAX: usize = 9;
 const OVERSIZED_RANK_MAX: usize = 2;
 /// The number of users who can overdraw at one rank.
 const OVERDRAFTS_MAX: usize = 4;
+/// How long a user keeps a share that rebuilt pipelines have extended. A restart takes less.
+const EXTENSION_MS: u64 = 60_000;
+
+/// Why a stream is opened.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Admission {
+    /// It is new work, and must fit the user's share.
+    New,
+    /// It continues a block whose pipeline broke, and must only fit the node's memory.
+    Rebuilt,
+}
+
+/// A share that is at least `amount`, whatever the other users hold.
+#[derive(Default)]
+struct Extension {
+    amount: u64,
+    /// `None` until the next report, which knows the time.
+    until: Option<Tick>,
+}
 
 /// A user's name.
 pub type User = Arc<str>;
@@ -63,6 +85,8 @@ pub enum Charge {
     Stream,
     /// The receive window of a writer.
     Window(u64),
+    /// What a TCP window takes in addition after it has grown.
+    GrownWindow(u64),
     /// Buffers within the user's share.
     Buffers(u64),
     /// Buffers beyond the user's share.
@@ -72,6 +96,7 @@ pub enum Charge {
 struct Supply {
     resource: Resource,
     pool: Pool<User>,
+    extensions: BTreeMap<User, Extension>,
     /// Whether it ran short since the last report.
     was_short: bool,
     short_until: Tick,
@@ -82,6 +107,7 @@ impl Supply {
         Self {
             resource,
             pool: Pool::new(capacity),
+            extensions: BTreeMap::new(),
             was_short: false,
             short_until: Tick(0),
         }
@@ -116,14 +142,23 @@ impl Supply {
         }
     }
 
+    /// Checks that there is room for `amount`. New work must also leave `spare`, and stay within
+    /// `eighths` of the user's share.
     fn require(
         &mut self,
         shares: &UserShares,
         user: &User,
-        amount: u64,
+        admission: Admission,
+        (amount, spare): (u64, u64),
         eighths: u64,
     ) -> Result<(), Shortage> {
-        if self.fits(shares, user, amount, eighths) {
+        if self.fits(shares, user, amount + spare, eighths) {
+            return Ok(());
+        }
+        let extended = self.extensions.get(user).map_or(0, |it| it.amount);
+        let is_entitled =
+            admission == Admission::Rebuilt || self.pool.held(user) + amount <= extended;
+        if is_entitled && self.pool.used() + amount <= self.pool.capacity() {
             return Ok(());
         }
         // Reaching the operator's limit is no shortage.
@@ -133,6 +168,9 @@ impl Supply {
     }
 
     fn report(&mut self, now: Tick) -> Option<Shortage> {
+        let until = now.after_ms(EXTENSION_MS);
+        self.extensions
+            .retain(|_, it| now < *it.until.get_or_insert(until));
         if core::mem::take(&mut self.was_short) {
             self.short_until = now.after_ms(SHORTAGE_MS);
         }
@@ -154,6 +192,8 @@ pub struct StreamBudget<T> {
     memory: Supply,
     windows: Supply,
     buffers: Supply,
+    /// Counts receive windows, of which each writer has one.
+    writers: Pool<User>,
     queues: BTreeMap<Rank, Queue<T>>,
 }
 
@@ -167,6 +207,7 @@ impl<T> StreamBudget<T> {
             memory: Supply::new(Resource::StreamMemory, memory_bytes),
             windows: Supply::new(Resource::StreamMemory, window_bytes),
             buffers: Supply::new(Resource::StreamMemory, buffer_bytes),
+            writers: Pool::new(u64::MAX),
             queues: BTreeMap::new(),
         }
     }
@@ -190,41 +231,70 @@ impl<T> StreamBudget<T> {
 
     /// Admits a connection, unless it would leave too little for the user's streams.
     pub fn admit_connection(&mut self, user: &User) -> Result<Charge, Shortage> {
+        let for_streams = self.streams.pool.held(user) * STREAM_BYTES;
+        let connections = (self.memory.pool.held(user) - for_streams) / CONNECTION_BYTES;
+        // Each writer may have to connect here because the node before this one has failed.
+        let admission = match connections < self.writers.held(user)
+            && !Planted::RefuseRebuiltPipelines.is_on()
+        {
+            true => Admission::Rebuilt,
+            false => Admission::New,
+        };
         self.memory
-            .require(&self.shares, user, CONNECTION_BYTES, 6)?;
+            .require(&self.shares, user, admission, (CONNECTION_BYTES, 0), 6)?;
         self.memory.pool.take(user, CONNECTION_BYTES);
         Ok(Charge::Connection)
     }
 
     /// Admits a stream. An eighth of the share stays free for streams that are being refused.
-    pub fn admit_stream(&mut self, user: &User) -> Result<Charge, Shortage> {
-        self.streams.require(&self.shares, user, 1, 8)?;
-        self.memory.require(&self.shares, user, STREAM_BYTES, 7)?;
+    pub fn admit_stream(&mut self, user: &User, admission: Admission) -> Result<Charge, Shortage> {
+        self.streams
+            .require(&self.shares, user, admission, (1, 0), 8)?;
+        self.memory
+            .require(&self.shares, user, admission, (STREAM_BYTES, 0), 7)?;
         self.streams.pool.take(user, 1);
         self.memory.pool.take(user, STREAM_BYTES);
         Ok(Charge::Stream)
     }
 
-    /// Reserves a writer's receive window, unless that would leave the user less than `spare`.
+    /// Reserves a writer's receive window. A new writer must leave its user `spare` bytes.
     pub fn admit_window(
         &mut self,
         user: &User,
         bytes: u64,
+        admission: Admission,
         spare: u64,
     ) -> Result<Charge, Shortage> {
         let bytes = bytes.saturating_sub(TRANSPORT_BYTES);
         if !Planted::AdmitWithoutWindow.is_on() {
-            self.windows.require(&self.shares, user, bytes + spare, 8)?;
+            self.windows
+                .require(&self.shares, user, admission, (bytes, spare), 8)?;
         }
         self.windows.pool.take(user, bytes);
+        self.writers.take(user, 1);
         Ok(Charge::Window(bytes))
+    }
+
+    /// Lets a user hold as much as now for a while. Call this after admitting a rebuilt pipeline,
+    /// because its writer, and the user's others, must also be able to start their next blocks.
+    pub fn extend_share(&mut self, user: &User) {
+        for supply in [&mut self.streams, &mut self.memory, &mut self.windows] {
+            let amount = supply.pool.held(user);
+            let extension = supply.extensions.entry(user.clone()).or_default();
+            if amount >= extension.amount {
+                *extension = Extension {
+                    amount,
+                    until: None,
+                };
+            }
+        }
     }
 
     /// Lets a writer keep a window that has grown, unless that would leave too little for new writers.
     pub fn try_window(&mut self, user: &User, bytes: u64) -> Option<Charge> {
         self.windows.fits(&self.shares, user, bytes, 1).then(|| {
             self.windows.pool.take(user, bytes);
-            Charge::Window(bytes)
+            Charge::GrownWindow(bytes)
         })
     }
 
@@ -315,7 +385,11 @@ impl<T> StreamBudget<T> {
                 self.streams.pool.release(user, 1);
                 self.memory.pool.release(user, STREAM_BYTES);
             }
-            Charge::Window(bytes) => self.windows.pool.release(user, bytes),
+            Charge::Window(bytes) => {
+                self.windows.pool.release(user, bytes);
+                self.writers.release(user, 1);
+            }
+            Charge::GrownWindow(bytes) => self.windows.pool.release(user, bytes),
             Charge::Buffers(bytes) => self.buffers.pool.release(user, bytes),
             Charge::Overdraft(rank, bytes) => {
                 self.buffers.pool.release(user, bytes);
@@ -352,7 +426,7 @@ mod tests {
     const MIB: u64 = 1 << 20;
 
     fn fill(budget: &mut StreamBudget<()>, user: &str) -> usize {
-        from_fn(|| budget.admit_stream(&user.into()).ok()).count()
+        from_fn(|| budget.admit_stream(&user.into(), Admission::New).ok()).count()
     }
 
     #[test]
@@ -392,7 +466,7 @@ mod tests {
         assert_eq!(fill(&mut budget, "ann"), 192);
         for (spare, writers) in [(2 * MIB, 10), (0, 2)] {
             assert_eq!(
-                from_fn(|| budget.admit_window(&ann, MIB, spare).ok()).count(),
+                from_fn(|| budget.admit_window(&ann, MIB, Admission::New, spare).ok()).count(),
                 writers
             );
         }
@@ -400,6 +474,33 @@ mod tests {
         assert_eq!(from_fn(|| budget.try_buffers(&ann, MIB)).count(), 12);
         assert!(budget.try_buffers(&"bob".into(), 8 * MIB).is_some());
         assert!(fill(&mut budget, "bob") > 0);
+    }
+
+    #[test]
+    fn rebuilt_pipelines_extend_the_share_for_a_while_but_not_the_capacity() {
+        let (mut budget, ann) = (StreamBudget::new(40, 128 * MIB, MIB, MIB), "ann".into());
+        assert_eq!(fill(&mut budget, "ann"), 30);
+        let rebuilt = from_fn(|| budget.admit_stream(&ann, Admission::Rebuilt).ok());
+        assert_eq!(rebuilt.count(), 10);
+        budget.release(&ann, Charge::Stream);
+        budget.extend_share(&ann);
+        for (ms, next_blocks) in [(0, 1), (EXTENSION_MS - 1, 1), (EXTENSION_MS, 0)] {
+            budget.shortages(Tick::from_ms(ms));
+            budget.release(&ann, Charge::Stream);
+            assert_eq!(fill(&mut budget, "ann"), next_blocks);
+        }
+    }
+
+    #[test]
+    fn each_writer_can_connect() {
+        let (mut budget, ann) = (StreamBudget::new(99, 4 * MIB, 16 * MIB, MIB), "ann".into());
+        assert_eq!(fill(&mut budget, "ann"), 42);
+        for _ in 0..30 {
+            budget
+                .admit_window(&ann, 128 << 10, Admission::New, 0)
+                .unwrap();
+        }
+        assert_eq!(from_fn(|| budget.admit_connection(&ann).ok()).count(), 30);
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use super::usage::{Meter, Usage};
 use crate::config::DatanodeConfig;
 use async_channel::Sender;
-use hadal_blockpool::stream_budget::{Charge, Rank, StreamBudget, User};
+use hadal_blockpool::stream_budget::{Admission, Charge, Rank, StreamBudget, User};
 use hadal_proto::client::BlockToken;
 use hadal_proto::sharing::Shortage;
 use hadal_types::{Planted, Principal, Role};
@@ -76,8 +76,13 @@ impl Streams {
         Ok(self.lease(user, charge))
     }
 
-    pub(crate) fn admit(&self, owner: &Owner, usage: &Usage) -> Result<Stream, Shortage> {
-        let charge = self.budget().admit_stream(&owner.user)?;
+    pub(crate) fn admit(
+        &self,
+        owner: &Owner,
+        usage: &Usage,
+        admission: Admission,
+    ) -> Result<Stream, Shortage> {
+        let charge = self.budget().admit_stream(&owner.user, admission)?;
         Ok(Stream {
             slot: self.lease(owner.user.clone(), charge),
             meter: usage.open(&owner.user, owner.host),
@@ -143,11 +148,16 @@ impl Stream {
         self.slot.streams.budget().is_contended()
     }
 
-    pub(crate) fn admit_window(&self, bytes: usize, spare: usize) -> Result<Lease, Shortage> {
+    pub(crate) fn admit_window(
+        &self,
+        bytes: usize,
+        admission: Admission,
+        spare: usize,
+    ) -> Result<Lease, Shortage> {
         let Lease { streams, user, .. } = &self.slot;
         let charge = streams
             .budget()
-            .admit_window(user, bytes as u64, spare as u64)?;
+            .admit_window(user, bytes as u64, admission, spare as u64)?;
         Ok(streams.lease(user.clone(), charge))
     }
 

@@ -12,6 +12,7 @@ pub(crate) mod jobs;
 pub(crate) mod notice;
 pub(crate) mod pacing;
 pub(crate) mod pools;
+pub(crate) mod reservations;
 pub(crate) mod scanner;
 pub(crate) mod short_circuit;
 pub(crate) mod timeouts;
@@ -27,6 +28,7 @@ use crate::volumes::dir::Device;
 use deletions::Deletions;
 use hadal_blockpool::group::SilentPeers;
 use hadal_blockpool::recovery::RecoveryQueue;
+use hadal_blockpool::stream_budget::Admission;
 use hadal_blockpool::{BlockScanner, WorkClass};
 use hadal_env::{Env, Net, Notify, Runtime, WatchedDisk};
 use hadal_proto::client::BlockToken;
@@ -43,6 +45,7 @@ use hadal_types::{
     SuppressedCount, Tick, shard_of,
 };
 use notice::{Notice, NoticeSender};
+use reservations::Reservations;
 use short_circuit::LocalReads;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
@@ -97,6 +100,7 @@ pub(crate) struct Shard<E: Env> {
     pub(crate) eviction: Eviction,
     /// The streams that are writing an internal block of a group.
     pub(crate) striped_writers: Counter,
+    pub(crate) reservations: RefCell<Reservations>,
     /// The running block scanner for each volume.
     pub(crate) scanners: RefCell<BTreeMap<StorageUuid, BlockScanner>>,
     /// Notified when a suspect replica is queued for a scanner.
@@ -132,6 +136,7 @@ impl<E: Env> Shard<E> {
             store: ReplicaStore::empty(index, config.store),
             activity: common.activity.add_shard(),
             striped_writers: Counter::default(),
+            reservations: RefCell::default(),
             eviction: Eviction::new(Arc::clone(&common)),
             common,
             notices,
@@ -366,7 +371,9 @@ impl<E: Env> Shard<E> {
     /// Returns the recent median sync latency in microseconds, or 0 if unknown.
     pub(crate) fn sync_us(&self, storage: StorageUuid) -> u32 {
         let latency = self.common.syncs().get(&storage).copied();
-        latency.and_then(|it| it.get_for_disk(self.env.now())).unwrap_or(0)
+        latency
+            .and_then(|it| it.get_for_disk(self.env.now()))
+            .unwrap_or(0)
     }
 
     /// Triggers a volume check after an operation failed in a way that suggests a volume failure.
@@ -458,7 +465,7 @@ impl<E: Env> Shard<E> {
         let admitted = self
             .common
             .streams
-            .admit(&owner, &self.common.usage)
+            .admit(&owner, &self.common.usage, Admission::New)
             .map(Rc::new);
         admitted.map_err(|shortage| self.refuse(&owner.user, &shortage))
     }

@@ -19,6 +19,7 @@ async fn run<E: Env>(shard: Rc<Shard<E>>) {
     let mut counted = StoreCounters::default();
     while let Ok(store) = shard.store() {
         count_flushes(&shard, &mut counted, store.counters());
+        shard.reservations.borrow_mut().expire(env.now());
         for volume in store.volumes() {
             // Each volume gets its own task, so that a hung disk does not hold up the others.
             if volume.failed.is_none() && volume.health == DiskHealth::Responsive {

@@ -1,6 +1,7 @@
 //! Handles transfer protocol calls: length and checksum requests from readers, transfer commands,
 //! and block recovery.
 
+use super::admission::open_for_rebuild;
 use super::block_checksum::block_checksum;
 use super::group::converted_length;
 use super::group_checksum::group_checksum;
@@ -263,7 +264,7 @@ pub(crate) async fn transfer<E: Env>(
             if finalized_stamp(shard, block.id).is_some() {
                 Box::pin(require_writable(shard, block.id, &token)).await?;
             }
-            let _stream = shard.open_stream(Owner::of(caller, host, &token))?;
+            let _stream = open_for_rebuild(shard, Owner::of(caller, host, &token)).await?;
             let stamp = block.generation_stamp;
             copy::copy_block(shard, block.id, stamp, WriteStage::TransferRbw, &targets)
                 .await

@@ -304,6 +304,10 @@ async fn send_once<E: Env>(
     })?;
     let opened = open_targets(shard, block, source, stage, first, others);
     let (mut sender, mut acks) = opened.await?;
+    if stage == WriteStage::TransferRbw {
+        // The target may have to wait for its receive window.
+        await_ack(shard, &mut acks, first, None).await?;
+    }
     let reader = shard
         .store()
         .map_err(CopyFailure::Local)?
@@ -333,15 +337,16 @@ async fn send_once<E: Env>(
         // The target may have sent a fault that explains why it closed the stream.
         Err(failure) => return Err(read_fault(shard, &mut acks).await.unwrap_or(failure)),
     };
-    await_ack(shard, &mut acks, first, last).await
+    await_ack(shard, &mut acks, first, Some(last)).await
 }
 
-/// Waits until the targets have acknowledged the frame with the sequence number `last`.
+/// Waits until the targets have acknowledged the frame with the sequence number `last`, or else the
+/// setup.
 pub(crate) async fn await_ack<E: Env, C: Conn>(
     shard: &Shard<E>,
     acks: &mut AckReceiver<C>,
     first: &ReplicaTarget,
-    last: u64,
+    last: Option<u64>,
 ) -> Result<(), CopyFailure> {
     let connection_lost =
         |error: hadal_env::NetError| CopyFailure::connection_lost(error.to_string());
@@ -361,7 +366,7 @@ pub(crate) async fn await_ack<E: Env, C: Conn>(
                 if let Some(failure) = failure_from_ack(&ack) {
                     return Err(failure);
                 }
-                if ack.sequence.is_some_and(|sequence| sequence >= last) {
+                if ack.sequence >= last {
                     return Ok(());
                 }
             }

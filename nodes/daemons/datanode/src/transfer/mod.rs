@@ -1,5 +1,6 @@
 //! The data path: receives, serves, copies and recovers blocks on the shard that owns them.
 
+pub(crate) mod admission;
 pub(crate) mod block_checksum;
 pub(crate) mod calls;
 pub(crate) mod closing;

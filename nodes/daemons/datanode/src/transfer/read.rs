@@ -1,6 +1,7 @@
 //! Serves reads. Checksums and data are sent exactly as stored on disk, and the reader verifies
 //! them. A converted block that is not stored here is relayed or decoded instead.
 
+use super::admission::open_for_rebuild;
 use super::group::{DecodedRead, may_be_converted};
 use super::read_memory::ReadMemory;
 use super::repair::ANY_STAMP;
@@ -448,10 +449,15 @@ pub(crate) async fn open_with<E: Env>(
     }
     // Take a stream slot only after checking the token, so that unauthorized readers do not use up
     // slots.
-    let stream = shard.open_stream(match background_class(purpose) {
+    let owner = match background_class(purpose) {
         Some(_) => Owner::internal(),
         None => Owner::of(caller, host, &header.token),
-    })?;
+    };
+    let stream = match access {
+        Access::Read => shard.open_stream(owner)?,
+        // A writer reads its last chunk before it resumes.
+        _ => Box::pin(open_for_rebuild(shard, owner)).await?,
+    };
     let started = shard.env.now();
     let (offset, limit) = (header.offset, hadal_token::read_limit(&header.token));
     check_read_limit(&header.token, block.id, offset)?;

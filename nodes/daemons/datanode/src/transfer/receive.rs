@@ -2,6 +2,7 @@
 //! and then acknowledged once this node and all downstream nodes have it. [`BlockReceiver`] makes
 //! the decisions, and [`Stages`] moves the data.
 
+use super::admission::{expects_rebuild, keep_for_rebuild, reserve};
 use super::closing::close_recovery;
 use super::downstream::{NextNode, forget_downstream, open_downstream};
 use super::incoming::{
@@ -9,14 +10,14 @@ use super::incoming::{
 };
 use super::reopening::{finalized_stamp, require_writable};
 use super::stages::{Stages, first};
-use super::upstream::{AckSink, FrameSource};
-use super::write_memory::reserve_window;
+use super::upstream::{AckSink, FrameSource, NODE_FAILED};
 use super::{group, kept_stamp};
 use crate::common::CounterGuard;
-use crate::common::streams::{Lease, Owner, Stream};
+use crate::common::streams::{Owner, Stream};
 use crate::common::tokens::{check_pipeline, require_datanode};
 use crate::error::fault_of;
 use crate::shard::pacing::StreamPacer;
+use crate::shard::reservations::Reservation;
 use crate::shard::{Shard, VolumeDisk};
 use futures_util::FutureExt;
 use futures_util::future::{Either, select};
@@ -155,11 +156,28 @@ async fn receive_block<E: Env>(
     acks: &mut impl AckSink,
 ) -> Result<(), PipelineError> {
     let mark = shard.eviction.mark();
-    let (stream, _window, _move) = admit(shard, caller, host, header, window_bytes)
+    let (reservation, _move) = admit(shard, caller, host, header, window_bytes)
         .await
         .map_err(PipelineError::here)?;
     // Calls from front ends carry this DataNode's own identity.
     let is_first = caller.role != Role::Datanode || caller.name == shard.config.name;
+    let stream = &reservation.stream;
+    let outcome = write_replica(shard, header, stream, is_first, mark, frames, acks).await;
+    if let Err(failure) = &outcome {
+        keep_for_rebuild(shard, header, reservation, failure, is_first);
+    }
+    outcome
+}
+
+async fn write_replica<E: Env>(
+    shard: &Rc<Shard<E>>,
+    header: &WriteBlock,
+    stream: &Stream,
+    is_first: bool,
+    mark: u64,
+    frames: &mut impl FrameSource,
+    acks: &mut impl AckSink,
+) -> Result<(), PipelineError> {
     // A striped writer can do without any one of its DataNodes.
     let is_only_node = is_first && header.targets.is_empty() && !header.block.id.is_grouped();
     if let WriteStage::CloseRecovery { old, length } = header.stage {
@@ -187,8 +205,8 @@ async fn receive_block<E: Env>(
     let (syncs, slow_ms) = (header.sync_on_close, shard.config.slow_write_ms);
     let receiver = BlockReceiver::new(header.block, next_node, syncs, slow_ms);
     let _striped = (header.block.id.is_grouped()).then(|| shard.striped_writers.count());
-    let pacer = StreamPacer::for_writer(shard, &stream, &writer);
-    let stages = Stages::new(shard, header, &stream, pacer.as_ref(), receiver, &writer);
+    let pacer = StreamPacer::for_writer(shard, stream, &writer);
+    let stages = Stages::new(shard, header, stream, pacer.as_ref(), receiver, &writer);
     let (mut sender, mut next_acks) = downstream
         .map(|next| (next.sender, (next.acks, next.address)))
         .unzip();
@@ -206,7 +224,11 @@ async fn receive_block<E: Env>(
     };
     if let Err(failure) = streamed {
         if let Some(sender) = &mut sender {
-            sender.reset(0);
+            sender.reset(if expects_rebuild(&failure, is_first) {
+                NODE_FAILED
+            } else {
+                0
+            });
         }
         Box::pin(keep_for_recovery(shard, header, writer)).await;
         return Err(failure);
@@ -246,7 +268,7 @@ async fn admit<E: Env>(
     host: Option<IpAddr>,
     header: &WriteBlock,
     window_bytes: usize,
-) -> Result<(Rc<Stream>, Lease, Option<CounterGuard>), Fault> {
+) -> Result<(Rc<Reservation>, Option<CounterGuard>), Fault> {
     shard.check_block(&header.pool, header.block.id)?;
     if is_copy(header) {
         require_datanode(caller.role, "replica transfer")?;
@@ -256,11 +278,11 @@ async fn admit<E: Env>(
         shard.check_token(caller, token, id, access).await?;
         check_pipeline(id, &header.targets)?;
     }
-    let stream = shard.open_stream(match is_copy(header) {
+    let owner = match is_copy(header) {
         true => Owner::internal(),
         false => Owner::of(caller, host, &header.token),
-    })?;
-    let window = reserve_window(shard, &stream, caller.role, header, window_bytes).await?;
+    };
+    let reservation = reserve(shard, owner, caller.role, header, window_bytes).await?;
     // These checks follow the wait, during which the block may have been recovered or deleted.
     if !is_copy(header) {
         let (token, id) = (&header.token, header.block.id);
@@ -277,7 +299,7 @@ async fn admit<E: Env>(
         WriteStage::Replace { .. } => Some(shard.begin_move()?),
         _ => None,
     };
-    Ok((stream, window, copy))
+    Ok((reservation, copy))
 }
 
 /// Opens the replica and the stream to the next node, if there is one. If this node obtained a new

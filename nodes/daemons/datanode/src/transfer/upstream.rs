@@ -2,9 +2,26 @@
 //! shard.
 
 use hadal_blockpool::PipelineError;
-use hadal_env::Conn;
+use hadal_env::{Conn, NetError, NetErrorKind};
 use hadal_proto::frame::Ack;
-use hadal_quic::{AckSender, Frame, FrameReceiver};
+use hadal_quic::{AckSender, Frame, FrameReceiver, StreamError};
+
+/// The code with which a node resets its stream to the next one if a DataNode broke the pipeline.
+pub(super) const NODE_FAILED: u64 = 1;
+
+fn upstream_error(error: &NetError) -> PipelineError {
+    let mut failure = PipelineError::upstream(error.to_string());
+    if let NetErrorKind::Closed | NetErrorKind::Lost | NetErrorKind::Reset(NODE_FAILED) = error.kind
+    {
+        failure.fault.value = NODE_FAILED;
+    }
+    failure
+}
+
+/// Returns whether the previous node is gone, or has passed on the failure of a node.
+pub(super) fn is_node_failure(failure: &PipelineError) -> bool {
+    failure.bad_node.is_none() && failure.fault.value == NODE_FAILED
+}
 
 /// What a writer has sent next.
 pub enum Arrival<T = Frame> {
@@ -44,10 +61,10 @@ impl<C: Conn> FrameSource for FrameReceiver<C> {
         if length > max_bytes {
             return Ok(Arrival::TooLarge(length));
         }
-        let frame = self
-            .next()
-            .await
-            .map_err(|error| PipelineError::upstream(error.to_string()))?;
+        let frame = self.next().await.map_err(|error| match error {
+            StreamError::Net(error) => upstream_error(&error),
+            other => PipelineError::upstream(other.to_string()),
+        })?;
         frame.map(Arrival::Whole).ok_or_else(|| {
             PipelineError::upstream("the writer closed the stream before the end of the block")
         })
@@ -56,8 +73,6 @@ impl<C: Conn> FrameSource for FrameReceiver<C> {
 
 impl<C: Conn> AckSink for AckSender<C> {
     async fn send_ack(&mut self, ack: &Ack) -> Result<(), PipelineError> {
-        self.send(ack)
-            .await
-            .map_err(|error| PipelineError::upstream(error.to_string()))
+        self.send(ack).await.map_err(|error| upstream_error(&error))
     }
 }

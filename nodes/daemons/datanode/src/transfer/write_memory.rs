@@ -6,13 +6,9 @@
 
 use super::upstream::{Arrival, FrameSource};
 use crate::common::streams::{Lease, Stream};
-use crate::shard::Shard;
 use hadal_blockpool::stream_budget::SMALL_PART_BYTES;
-use hadal_env::{Env, pause};
-use hadal_proto::Fault;
 use hadal_proto::frame::APPEND_AUX_CAP;
-use hadal_proto::transfer::WriteBlock;
-use hadal_types::{Planted, Role};
+use hadal_types::Planted;
 
 /// A frame, the replica's buffer, the writes in flight and a receive window.
 const FULL_SPEED_BYTES: usize = 8 << 20;
@@ -26,41 +22,6 @@ const BACKLOG_BYTES: usize = 64 << 10;
 pub(crate) const TCP_WINDOW_BYTES: usize = 128 << 10;
 /// The usual limit to which Linux grows that buffer.
 const GROWN_WINDOW_BYTES: usize = 6 << 20;
-/// The windows that a writer leaves free for each node downstream. Otherwise, the first nodes of
-/// pipelines could take all windows, and wait for each other.
-const SPARE_WINDOWS: usize = 4;
-const SPARE_WINDOWS_MAX: usize = 32;
-/// The average interval at which a new writer asks for its window.
-const RETRY_MS: u64 = 100;
-
-/// Reserves a receive window of `bytes` for a new writer.
-pub(super) async fn reserve_window<E: Env>(
-    shard: &Shard<E>,
-    stream: &Stream,
-    caller: Role,
-    header: &WriteBlock,
-    bytes: usize,
-) -> Result<Lease, Fault> {
-    let spare =
-        (SPARE_WINDOWS * header.targets.len()).min(SPARE_WINDOWS_MAX) * shard.config.stream_window;
-    // Hadoop's pipelines send nothing until they are set up. Any other writer would fill its window
-    // while it waited for it.
-    let can_wait = caller == Role::Datanode && header.tolerates_pauses;
-    let mut deadline = None;
-    loop {
-        let shortage = match stream.admit_window(bytes, spare) {
-            Ok(lease) => return Ok(lease),
-            Err(shortage) => shortage,
-        };
-        let now = shard.env.now();
-        // Three nodes can wait in turn within the timeout of the setup.
-        let deadline = *deadline.get_or_insert(now.after_ms(shard.config.stream_timeout_ms / 4));
-        if !can_wait || now >= deadline || shard.eviction.is_shutting_down() {
-            return Err(shard.refuse(stream.user(), &shortage));
-        }
-        pause(&shard.env, RETRY_MS).await;
-    }
-}
 
 pub(super) struct WriteMemory<'a> {
     stream: &'a Stream,

@@ -99,7 +99,7 @@ impl<'a, E: Env> Target<'a, E> {
             Sink::Remote(mut next) => {
                 let last = send_end(shard, &mut next.sender, header.expected_length).await;
                 let last = last.map_err(CopyFailure::into_fault)?;
-                let acked = await_ack(shard, &mut next.acks, &self.member.target, last).await;
+                let acked = await_ack(shard, &mut next.acks, &self.member.target, Some(last)).await;
                 acked.map_err(CopyFailure::into_fault)
             }
         }
