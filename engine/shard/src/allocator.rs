@@ -16,6 +16,7 @@ const MINIMAL_PURGE_SIZE: c_int = 44;
 const LARGE_PROCESS_BYTES: usize = 3 << 30;
 /// The smallest memory limit at which a process uses transparent huge pages.
 const HUGE_PAGES_LIMIT_MIN: usize = 2 << 30;
+const HUGE_PAGE_SIZE_FILE: &str = "/sys/kernel/mm/transparent_hugepage/hpage_pmd_size";
 
 // SAFETY: These are the signatures in mimalloc.h. Any thread may allocate, collect or read an
 // option. Setting one is not synchronized, but only the watchdog does so, it stores one aligned
@@ -62,10 +63,24 @@ unsafe impl GlobalAlloc for Allocator {
     }
 }
 
-/// Turns off transparent huge pages if the memory limit is small. They fill the gaps in the heap,
-/// which adds tens of MiB that no budget accounts for.
+/// Returns whether transparent huge pages are worth the memory that they add. They fill the gaps in
+/// the heap, which no budget accounts for: tens of MiB with pages of 2 MiB, but far more with the
+/// 32 or 512 MiB of some ARM kernels. `page_bytes` is the content of [`HUGE_PAGE_SIZE_FILE`].
+fn wants_huge_pages(limit_bytes: usize, page_bytes: Option<&str>, base_page_bytes: usize) -> bool {
+    // If sysfs is hidden, assume that a huge page spans one page table of 8-byte entries.
+    let page_bytes = page_bytes.and_then(|it| it.trim().parse().ok());
+    let page_bytes = page_bytes.unwrap_or(base_page_bytes * (base_page_bytes / 8));
+    limit_bytes >= HUGE_PAGES_LIMIT_MIN && page_bytes <= HUGE_BYTES
+}
+
+/// Turns off transparent huge pages if the memory limit is small, or if they are very large.
 pub fn fit_allocator(limit_bytes: usize) {
-    if limit_bytes < HUGE_PAGES_LIMIT_MIN
+    let page_bytes = std::fs::read_to_string(HUGE_PAGE_SIZE_FILE).ok();
+    let base_page_bytes = sysconf(SysconfVar::PAGE_SIZE)
+        .ok()
+        .flatten()
+        .unwrap_or(4096);
+    if !wants_huge_pages(limit_bytes, page_bytes.as_deref(), base_page_bytes as usize)
         && let Err(error) = nix::sys::prctl::set_thp_disable(true)
     {
         tracing::debug!("cannot turn off transparent huge pages: {error}");
@@ -94,6 +109,22 @@ fn resident_bytes() -> Option<usize> {
 mod tests {
     use super::*;
     use std::process::Command;
+
+    #[test]
+    fn huge_pages_are_used_only_if_they_are_small_for_the_limit() {
+        for (limit, page, base_page, is_wanted) in [
+            (2 << 30, Some("2097152\n"), 4096, true),
+            (1 << 30, Some("2097152\n"), 4096, false),
+            (64 << 30, Some("2097152\n"), 64 << 10, true),
+            (64 << 30, Some("33554432\n"), 16 << 10, false),
+            (64 << 30, Some("536870912\n"), 64 << 10, false),
+            (64 << 30, None, 4096, true),
+            (64 << 30, None, 64 << 10, false),
+        ] {
+            let found = wants_huge_pages(limit, page, base_page);
+            assert_eq!(found, is_wanted, "{limit}, {page:?}, {base_page}");
+        }
+    }
 
     /// A new version of mimalloc may renumber its options.
     #[test]

@@ -6,7 +6,7 @@ use std::io;
 use std::num::NonZeroUsize;
 use std::ptr::NonNull;
 
-/// The size and alignment of a huge page, in bytes.
+/// The size and alignment of a huge page, in bytes. `fit_allocator` turns off larger ones.
 pub(crate) const HUGE_BYTES: usize = 2 << 20;
 
 /// A readable and writable mapping. Unmapped on drop.
