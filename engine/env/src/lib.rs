@@ -36,7 +36,7 @@ pub use disk::{
 pub use formats::formats;
 pub use io_watch::{DiskHealth, IoWatch};
 pub use lookup_pool::{LOOKUP_TIMEOUT_MS, LookupError, LookupPool, LookupSlot};
-pub use memory::memory_limit;
+pub use memory::{available_memory, memory_limit};
 pub use net::{Conn, Expect, Net, NetError, NetErrorKind, RecvStream, SendStream};
 pub use notify::Notify;
 pub use resolver::{Lookup, Resolver, connect};

@@ -13,6 +13,26 @@ enum Version {
     V2,
 }
 
+/// Returns how many more bytes the host can provide without swapping, regardless of any cgroup.
+/// Returns `None` if that is hidden, as by systemd's `ProcSubset=pid`.
+#[must_use]
+pub fn available_memory() -> Option<u64> {
+    let arc = read_to_string("/proc/spl/kstat/zfs/arcstats").unwrap_or_default();
+    available_in(&read_to_string("/proc/meminfo").ok()?, &arc)
+}
+
+fn available_in(meminfo: &str, arcstats: &str) -> Option<u64> {
+    let number = |text: &str, name: &str, column: usize| -> Option<u64> {
+        let mut rows = text.lines().map(str::split_whitespace);
+        let mut row = rows.find(|it| it.clone().next() == Some(name))?;
+        row.nth(column)?.parse().ok()
+    };
+    // The kernel leaves out the cache of ZFS, which shrinks to `c_min` under pressure.
+    let arc = number(arcstats, "size", 2).zip(number(arcstats, "c_min", 2));
+    let reclaimable = arc.map_or(0, |(size, min)| size.saturating_sub(min));
+    Some((number(meminfo, "MemAvailable:", 1)? << 10).saturating_add(reclaimable))
+}
+
 /// Returns the machine's physical memory or the cgroup's limit, whichever is lower, in bytes. It is
 /// read only once, because pools cannot be resized after startup.
 #[must_use]
@@ -123,6 +143,18 @@ mod tests {
     use super::*;
 
     const V1_UNLIMITED: &str = "9223372036854771712\n";
+
+    #[test]
+    fn available_memory_includes_what_zfs_can_release() {
+        let meminfo = "MemTotal:  900 kB\nMemAvailable:  100 kB\n";
+        let arc = |size| {
+            format!("13 1 0x01\nname type data\nc_min  4  1000\nsize_x  4  7\nsize  4  {size}\n")
+        };
+        assert_eq!(available_in(meminfo, ""), Some(102_400));
+        assert_eq!(available_in(meminfo, &arc(5000)), Some(106_400));
+        assert_eq!(available_in(meminfo, &arc(10)), Some(102_400));
+        assert_eq!(available_in("", &arc(5000)), None);
+    }
 
     fn v1_mount(group: &str) -> String {
         format!(

@@ -324,17 +324,12 @@ pub(crate) fn memory(config: &Config) -> NamenodeMemory {
 }
 
 fn memory_use(limit: u64) -> Option<MemoryUse> {
-    let bytes = |path: &str, label: &str| {
-        let text = std::fs::read_to_string(path).ok()?;
-        let value = text.lines().find_map(|line| line.strip_prefix(label))?;
-        let kib: u64 = value.split_whitespace().next()?.parse().ok()?;
-        Some(kib << 10)
-    };
     // The kernel can drop the pages of the executable, and other processes share them.
-    let resident = bytes("/proc/self/status", "RssAnon:")?;
+    let status = std::fs::read_to_string("/proc/self/status").ok()?;
+    let value = status.lines().find_map(|it| it.strip_prefix("RssAnon:"))?;
+    let resident = value.split_whitespace().next()?.parse::<u64>().ok()? << 10;
     let allowed = limit.saturating_sub(resident);
-    // systemd's `ProcSubset=pid` hides this file.
-    let on_host = bytes("/proc/meminfo", "MemAvailable:");
+    let on_host = hadal_env::available_memory();
     Some(MemoryUse {
         resident,
         available: on_host.map_or(allowed, |it| it.min(allowed)),

@@ -387,6 +387,15 @@ def preflight(host, peers):
 # --- Rehearsal
 
 
+def available_memory() -> int:
+    """Returns bytes, counted as the rehearsal does: the kernel leaves out the cache of ZFS."""
+    kib = int(re.search(r"MemAvailable: *(\d+)", Path("/proc/meminfo").read_text()).group(1))
+    path = Path("/proc/spl/kstat/zfs/arcstats")
+    text = path.read_text() if path.exists() else ""
+    arc = dict(re.findall(r"^(size|c_min) +\d+ +(\d+)$", text, re.MULTILINE))
+    return kib * 1024 + max(int(arc.get("size", 0)) - int(arc.get("c_min", 0)), 0)
+
+
 @step
 def rehearse(host, is_active, datanodes):
     arguments = ["import", "rehearse", "run", "--datanodes", datanodes, *host.accepted_risks]
@@ -397,14 +406,13 @@ def rehearse(host, is_active, datanodes):
     # After a power failure, nothing else would release the links.
     clean = ["import", "rehearse", "clean"]
     run("systemctl", "enable", copy_unit(host.main, "cleanup", clean, [], BOOT_UNITS))
-    available = re.search(r"MemAvailable: *(\d+)", Path("/proc/meminfo").read_text()).group(1)
     metadata = host.hdfs_dirs("namenode") + host.hdfs_dirs("journalnode")
     settings = [
         *"KillMode=mixed OOMPolicy=continue TimeoutStopSec=infinity".split(),
         f"ExecStopPost={BINARY} {' '.join(clean)}",
         *(f"ReadOnlyPaths={quote(f'-{it}/current')}" for it in metadata),
         # This is above the rehearsal's own limit, which ends it with an explanation.
-        f"MemoryMax={int(available) * 6 // 10}K",
+        f"MemoryMax={available_memory() * 6 // 10 // 1024}K",
         f"CPUQuota={os.cpu_count() * 50}%",
         # Weights count only among siblings, and by default a template has its own slice.
         *"Slice=system.slice CPUWeight=20 IOWeight=10".split(),

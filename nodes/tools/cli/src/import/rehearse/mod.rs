@@ -107,7 +107,7 @@ pub(super) fn run(global: &Global, console: &Console, args: &RehearseArgs) -> Re
 fn supervise(global: &Global, console: &Console, dir: &Path, args: &RunArgs) -> Result<()> {
     let max_memory = args
         .max_memory
-        .or_else(|| Some(plan::memory("meminfo", "MemAvailable")? / 2))
+        .or_else(|| Some(hadal_env::available_memory()? / 2))
         .context("cannot read /proc/meminfo: pass --max-memory")?;
     let source = Source::find(global, console, dir, args)?;
     // The nodes die with the thread that started them, so everything runs on this one.
