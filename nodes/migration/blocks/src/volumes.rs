@@ -1,6 +1,6 @@
 //! Turns a stopped DataNode's volumes into HDFS volumes.
 //!
-//! No file is synced on its own, so the caller must keep HDFS away from a volume until [`export`] has
+//! Files are synced together, so the caller must keep HDFS away from a volume until [`export`] has
 //! returned, and must remove an unfinished one. `engine/store/README.md` describes what becomes of
 //! each replica.
 
@@ -8,6 +8,7 @@ mod copies;
 mod estimate;
 mod pool;
 mod staging;
+mod syncer;
 #[cfg(test)]
 mod tests;
 
@@ -21,11 +22,14 @@ use hadal_types::NamespaceInfo;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
+use std::io::Write;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::{fmt, io, panic, thread};
 use store_hdfs::storage::{Identity, version_text};
 use store_replica::{StoreError, VolumeIdentity, read_identity};
+use syncer::Syncer;
 use uuid::Uuid;
 
 /// One of a DataNode's directories.
@@ -192,18 +196,23 @@ fn export_volume(Volume { target, pools }: &Volume, layout: Layout) -> Result<Su
     let identity = on_shard(async |disk| identity_of(disk, &first.store_dir).await)?;
     let current = target.join("current");
     let created = fs::create_dir_all(target).and_then(|()| fs::create_dir(&current));
-    // `syncfs` reports the writes that have failed since its descriptor was opened.
-    let handle = created
-        .and_then(|()| File::open(&current))
-        .map_err(io_error(&current))?;
+    let syncer = created.and_then(|()| Syncer::new(&current));
+    let syncer = Arc::new(syncer.map_err(io_error(&current))?);
     let mut summary = Summary {
         target: target.clone(),
         ..Summary::default()
     };
-    let write = |path: PathBuf, text: String| fs::write(&path, text).map_err(io_error(&path));
+    let write = |path: PathBuf, text: String| {
+        let written = File::create(&path).and_then(|mut file| {
+            file.write_all(text.as_bytes())?;
+            syncer.add(file)
+        });
+        written.map_err(io_error(&path))
+    };
     for pool in pools {
         let root = current.join(&pool.hdfs.block_pool_id);
-        summary = on_shard(async |disk| pool::export(disk, pool, &root, layout, summary).await)?;
+        summary =
+            on_shard(async |disk| pool::export(disk, pool, &root, layout, &syncer, summary).await)?;
         write(
             root.join("current/VERSION"),
             pool_version(&pool.hdfs, layout),
@@ -213,7 +222,7 @@ fn export_volume(Volume { target, pools }: &Volume, layout: Layout) -> Result<Su
         current.join("VERSION"),
         volume_version(cluster_id, &identity, layout),
     )?;
-    rustix::fs::syncfs(&handle).map_err(io_error(&current))?;
+    syncer.sync().map_err(io_error(&current))?;
     Ok(summary)
 }
 

@@ -1,6 +1,7 @@
 //! Fills a block pool directory with the replicas of one store.
 
 use super::staging::Staging;
+use super::syncer::Syncer;
 use super::{Layout, Omitted, Pool, Result, Summary, VolumeError, identity_of, io_error, unblock};
 use crate::sharing::Sharing;
 use hadal_shard::ShardDisk;
@@ -11,6 +12,7 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use store_replica::adopted::{FileName, Index, IndexEntry};
 use store_replica::export::{Inventory, ReplicaExport, Shape, is_damage};
 use store_replica::{
@@ -22,12 +24,13 @@ const RBW: &str = "current/rbw";
 /// Keeps `export.json` within its size limit.
 const OPEN_LENGTHS_MAX: u64 = 50_000;
 
-/// Exports `pool` into the new directory `root`, without syncing, and adds it to `summary`.
+/// Exports `pool` into the new directory `root`, and adds it to `syncer` and `summary`.
 pub(super) async fn export(
     disk: &ShardDisk,
     pool: &Pool,
     root: &Path,
     layout: Layout,
+    syncer: &Arc<Syncer>,
     summary: Summary,
 ) -> Result<Summary> {
     let found = identity_of(disk, &pool.store_dir).await?;
@@ -49,13 +52,14 @@ pub(super) async fn export(
         root: root.into(),
         layout,
         sharing,
+        syncer: Arc::clone(syncer),
         summary,
     };
     writer.note_startup(report)?;
     let inventory = Inventory::of(&store)?;
     writer.summary.trashed += inventory.trashed as u64;
-    Dir::create(root.join(FINALIZED), sharing)?;
-    let mut dir = Dir::create(root.join(RBW), sharing)?;
+    Dir::create(root.join(FINALIZED), &writer)?;
+    let mut dir = Dir::create(root.join(RBW), &writer)?;
     let staging = Staging::open(disk, &pool.store_dir, &found);
     for (id, is_in_file) in inventory.own {
         let staged = match &staging {
@@ -107,6 +111,7 @@ struct PoolWriter {
     root: PathBuf,
     layout: Layout,
     sharing: Sharing,
+    syncer: Arc<Syncer>,
     summary: Summary,
 }
 
@@ -163,7 +168,7 @@ impl PoolWriter {
             false => self.root.join(self.layout.dir_of(id.signed())),
         };
         if dir.path != path {
-            *dir = Dir::create(path, self.sharing)?;
+            *dir = Dir::create(path, self)?;
         }
         match dir.write_replica(replica, staged.as_deref()).await {
             Ok(method) => self.count(shape.block, method),
@@ -199,10 +204,7 @@ impl PoolWriter {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => None,
                 opened => Some(opened.map_err(io_error(&path))?),
             };
-            let target = Dir::create(
-                self.root.join(to.dir_of(run[0].block().id.signed())),
-                self.sharing,
-            )?;
+            let target = Dir::create(self.root.join(to.dir_of(run[0].block().id.signed())), &self)?;
             for entry in run {
                 let block = entry.block();
                 match source
@@ -232,16 +234,18 @@ struct Dir {
     path: PathBuf,
     handle: File,
     sharing: Sharing,
+    syncer: Arc<Syncer>,
 }
 
 impl Dir {
-    fn create(path: PathBuf, sharing: Sharing) -> Result<Self> {
+    fn create(path: PathBuf, writer: &PoolWriter) -> Result<Self> {
         let handle = fs::create_dir_all(&path).and_then(|()| File::open(&path));
         let handle = handle.map_err(io_error(&path))?;
         Ok(Self {
             path,
             handle,
-            sharing,
+            sharing: writer.sharing,
+            syncer: Arc::clone(&writer.syncer),
         })
     }
 
@@ -262,8 +266,12 @@ impl Dir {
             )
         };
         if self.sharing == Sharing::Reflink {
-            match ioctl_ficlone(self.create_file(name)?, open()?) {
-                Ok(()) => return Ok(Method::Linked(Sharing::Reflink)),
+            let clone = self.create_file(name)?;
+            match ioctl_ficlone(&clone, open()?) {
+                Ok(()) => {
+                    self.syncer.add(clone)?;
+                    return Ok(Method::Linked(Sharing::Reflink));
+                }
                 // Btrfs, for one, cannot clone between files with different attributes.
                 Err(Errno::XDEV | Errno::INVAL | Errno::OPNOTSUPP | Errno::AGAIN) => {
                     unlinkat(&self.handle, name, AtFlags::empty())?;
@@ -274,7 +282,10 @@ impl Dir {
         match linkat(&source, from, &self.handle, name, AtFlags::SYMLINK_FOLLOW) {
             Ok(()) => Ok(Method::Linked(Sharing::HardLink)),
             Err(Errno::XDEV) => {
-                io::copy(&mut File::from(open()?), &mut self.create_file(name)?)?;
+                let mut original = File::from(open()?);
+                let mut copy = self.create_file(name)?;
+                io::copy(&mut original, &mut copy)?;
+                self.syncer.add(copy)?;
                 Ok(Method::Copied)
             }
             Err(errno) => Err(errno.into()),
@@ -333,6 +344,8 @@ impl Dir {
             }
             meta.write_all(&piece.meta).map_err(io_error(&self.path))?;
         }
+        let add = |file| self.syncer.add(file).map_err(io_error(&self.path));
+        data.into_iter().chain([meta]).try_for_each(add)?;
         Ok(method)
     }
 
