@@ -10,7 +10,7 @@ from pathlib import Path
 from . import kerberos
 from .network import Host, Network
 from .node import DATANODE, GATEWAY, JOURNALNODE, NAMENODE, Daemon, Node, Role, libfaketime
-from .system import CONFIG, HADAL, HarnessError, run, spawn
+from .system import CONFIG, HADAL, HarnessError, run, spawn, wait_until
 
 METADATA_ROLES = {
     **{f"jn{n}": JOURNALNODE for n in (1, 2, 3)},
@@ -81,6 +81,34 @@ class BaseCluster(abc.ABC):
                 details = "; ".join(problems)
                 raise HarnessError(f"no full recovery within {RECOVERY_LIMIT} s: {details}")
             time.sleep(0.5)
+
+    def is_serving(self, node: Daemon) -> bool:
+        """Returns whether a node does its part, even if blocks still await repair."""
+        if node.role is NAMENODE:
+            return node.get("/isActive")[0] != 0 and not node.is_in_safe_mode()
+        return not self._problems(node)
+
+    def reconfigure(self, node: Daemon) -> None:
+        """Applies a change of `removed_disks` to a DataNode, which may still be starting."""
+        command = ("dfsadmin", "-reconfig", "datanode", node.configure_disks())
+        status = ""
+
+        def is_finished() -> bool:
+            nonlocal status
+            status = run(*self.command(*command, "status"))
+            return "finished" in status
+
+        def is_applied() -> bool:
+            nonlocal status
+            try:
+                run(*self.command(*command, "start"))
+                return wait_until(is_finished, 30, pause=0.2) and "FAILED" not in status
+            except HarnessError as error:
+                status = str(error)
+                return False
+
+        if not wait_until(is_applied, 90):
+            raise HarnessError(f"cannot change the disks of {node.name}: {status}")
 
     def problems(self) -> list[str]:
         """Returns what keeps the cluster from being fully redundant."""

@@ -46,6 +46,8 @@ class Daemon(abc.ABC):
     def __init__(self, role: Role, host: Host, name: str):
         self.role, self.host, self.name = role, host, name
         self.disks = [Disk(f"{name}-{n + 1}") for n in range(role.disks)]
+        #: Those of `disks` that are left out of a DataNode's configuration.
+        self.removed_disks: set[Disk] = set()
         self.audit_disk = Disk(f"{name}-audit") if role is NAMENODE else None
         self.log = Log(WORK / f"{name}.log")
         #: The exit codes of the processes that ended without being told to.
@@ -83,6 +85,9 @@ class Daemon(abc.ABC):
     def choose_disks(self, rng: random.Random) -> list[Disk]:
         """Returns the disks for a fault, which on a DataNode are one of its volumes or both."""
         return rng.sample(self.disks, rng.randint(1, len(self.disks)))
+
+    def configured_directories(self) -> list[str]:
+        return [str(it.directory) for it in self.disks if it not in self.removed_disks]
 
     def supervise(self) -> None:
         """Restarts the node as systemd would. Must be called periodically."""
@@ -130,6 +135,10 @@ class Daemon(abc.ABC):
         """Does what an operator must do before the node can start with replaced disks."""
 
     @abc.abstractmethod
+    def configure_disks(self) -> str:
+        """Writes a DataNode's disks to its configuration. Returns its name for `-reconfig`."""
+
+    @abc.abstractmethod
     def _command(self, *options: object) -> list[str]: ...
 
 
@@ -158,6 +167,15 @@ class Node(Daemon):
         elif self.role is DATANODE:
             for disk in disks:
                 self.administer("-acceptVolume", disk.directory)
+
+    def configure_disks(self) -> str:
+        line = f"datanode.dirs = {json.dumps(self.configured_directories())}"
+        path = self._config_file()
+        text, count = re.subn(r"(?m)^datanode\.dirs *=.*$", lambda _: line, path.read_text())
+        if count != 1:
+            raise HarnessError(f"{path} does not set datanode.dirs")
+        replace_text(path, text)
+        return self.name
 
     def is_in_safe_mode(self) -> bool:
         return "reported blocks" in self.get("/readyz")[1]
@@ -191,9 +209,10 @@ class Node(Daemon):
         return datetime.fromisoformat(f"{stamps[-1]}+00:00").timestamp() - time.time()
 
     def _set_clock(self, offset: int) -> None:
-        pending = self._clock_file.with_suffix(".new")
-        pending.write_text(f"{offset:+}\n")
-        pending.replace(self._clock_file)
+        replace_text(self._clock_file, f"{offset:+}\n")
+
+    def _config_file(self) -> Path:
+        return CONFIG / self.configured_host / "hadal.toml"
 
     def _command(self, *options: object) -> list[str]:
         if self.role is GATEWAY:
@@ -202,9 +221,9 @@ class Node(Daemon):
                 *("-D", f"s3.listen=0.0.0.0:{S3_PORT}"),
                 *("-D", f"s3.admin_listen=0.0.0.0:{GATEWAY.http_port}", "serve"),
             )
-        words = ["--config", CONFIG / self.configured_host / "hadal.toml"]
+        words = ["--config", self._config_file()]
         if self.role is DATANODE:
-            words += ["-D", f"datanode.dirs={json.dumps([str(it.directory) for it in self.disks])}"]
+            self.configure_disks()
         else:
             words += ["-D", f"{self.role.name}.dir={self.disks[0].directory}"]
         if self.audit_disk:
@@ -241,6 +260,13 @@ class Log:
             while select.select([self._reader], [], []):
                 with self._draining:
                     file.write(os.read(self._reader, 1 << 16).replace(b"\0", b""))
+
+
+def replace_text(path: Path, text: str) -> None:
+    """Rewrites a file that a running node may read at any time."""
+    pending = path.with_suffix(f".{threading.get_ident()}")
+    pending.write_text(text)
+    pending.replace(path)
 
 
 def libfaketime() -> str:

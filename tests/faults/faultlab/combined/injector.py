@@ -4,14 +4,18 @@ import collections
 import contextlib
 import random
 import signal
+from collections.abc import Iterator
 
 from ..cluster import BaseCluster
 from ..disks import KEY_BYTES, SECTOR, Disk, find_sectors
-from ..node import DATANODE, Daemon
-from ..system import all_of, log, spawn
+from ..node import DATANODE, NAMENODE, Daemon
+from ..system import all_of, log, spawn, wait_until
 from .load import Load
 from .oracle import blocks
 from .schedule import Fault
+
+#: Seconds to wait for the nodes to serve again. A NameNode can stay in safe mode for good.
+_RETURN_LIMIT = 30
 
 
 class Injector:
@@ -29,7 +33,25 @@ class Injector:
 
     def inject(self, fault: Fault) -> contextlib.AbstractContextManager:
         method = getattr(self, "_" + fault.kind.replace("-", "_"))
-        return method(self.nodes(fault), random.Random(fault.seed))
+        nodes, copies = self.nodes(fault), self._load.copies
+        copies.impair(node.name for node in nodes if node.role is DATANODE)
+        copies.is_blind |= any(node.role is NAMENODE for node in nodes)
+        return method(nodes, random.Random(fault.seed))
+
+    def finish(self) -> None:
+        """Replaces the removed disks and waits for the nodes. Call this after all faults."""
+        cluster, copies = self._cluster, self._load.copies
+        for node in cluster.nodes:
+            if node.removed_disks:
+                for disk in node.removed_disks:
+                    disk.wipe()
+                node.removed_disks.clear()
+                cluster.reconfigure(node)
+        namenodes, datanodes = cluster.with_role(NAMENODE), cluster.with_role(DATANODE)
+        wait_until(lambda: all(map(cluster.is_serving, namenodes + datanodes)), _RETURN_LIMIT)
+        copies.impaired = {node.name for node in datanodes if not cluster.is_serving(node)}
+        copies.is_blind = not all(map(cluster.is_serving, namenodes))
+        self._load.defers_recovery = False
 
     @contextlib.contextmanager
     def _kill(self, nodes: list[Daemon], _rng: random.Random):
@@ -69,6 +91,20 @@ class Injector:
             for node in nodes:
                 self._wipe(node, node.choose_disks(rng))
             yield
+
+    @contextlib.contextmanager
+    def _removed_disk(self, nodes: list[Daemon], rng: random.Random) -> Iterator[None]:
+        """The disk's data never returns, so a recovery that waits for it never ends."""
+        for node in nodes:
+            disk = rng.choice(node.disks)
+            if self._holds[node]:
+                node.drain_write_buffers()
+                node.removed_disks.add(disk)
+            else:
+                node.removed_disks.add(disk)
+                self._cluster.reconfigure(node)
+            self._record_loss(node, disk)
+        yield
 
     @contextlib.contextmanager
     def _rack_loss(self, nodes: list[Daemon], rng: random.Random):
@@ -122,7 +158,6 @@ class Injector:
         restart = spawn(self._load.clients.writers.start)
         yield
         restart.join()
-        self._load.defers_recovery = False
 
     @contextlib.contextmanager
     def _hosts_down(self, nodes: list[Daemon], rng: random.Random):
@@ -141,19 +176,22 @@ class Injector:
     def _wipe(self, node: Daemon, disks: list[Disk]) -> None:
         # The search below would miss a replica that is only in memory.
         node.drain_write_buffers()
+        for disk in disks:
+            self._record_loss(node, disk)
+            disk.wipe()
+            # Otherwise, a power loss could bring the data back.
+            disk.sync()
+        self._empty_disks[node].update(disks)
+
+    def _record_loss(self, node: Daemon, disk: Disk) -> None:
         first_sectors = {
             file.content(block.start, KEY_BYTES): (file, block)
             for file in self._load.files
             for block in blocks(file.sent)
         }
-        for disk in disks:
-            for key in find_sectors(disk.directory, first_sectors):
-                file, block = first_sectors[key]
-                file.damage.append((node.name, block))
-            disk.wipe()
-            # Otherwise, a power loss could bring the data back.
-            disk.sync()
-        self._empty_disks[node].update(disks)
+        for key in find_sectors(disk.directory, first_sectors):
+            file, block = first_sectors[key]
+            file.wipe(node.name, block)
 
     @staticmethod
     def _signal(nodes: list[Daemon], number: signal.Signals) -> None:

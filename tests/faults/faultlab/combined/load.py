@@ -13,6 +13,7 @@ from ..cluster import BLOCK_SIZE, BaseCluster, Cluster
 from ..system import HarnessError, spawn, wait_until
 from ..workload import Worker
 from .oracle import File, blocks
+from .outcomes import Copies, Locations
 from .systems import CLIENT_TIMEOUTS, DOMAIN_SOCKET, LOCAL_DATANODE, NATIVE_LIBRARY
 
 #: Hadal packs small replicas into shared files, and gives large ones their own.
@@ -53,6 +54,7 @@ class Load:
         self.files: list[File] = []
         self.short_circuit_bytes = 0
         self.defers_recovery = False
+        self.copies = Copies()
         #: Host names by IP address.
         self.names = {host.address: host.name for host in cluster.network.hosts.values()}
         self._rng = random.Random(seed)
@@ -61,6 +63,7 @@ class Load:
         self._recovered: set[File] = set()
         self._next_recovery: dict[File, float] = {}
         self._recoverer = self.connect(clients.readers)
+        self._locator = self.connect(clients.readers)
         self._stop = threading.Event()
         self._threads: list[threading.Thread] = []
 
@@ -91,6 +94,7 @@ class Load:
         self.local_reader = worker(clients.local, "short-circuit", self._read_locally, 1)
         self._workers = [*self.writers, *self.readers, self.local_reader]
         self._workers.append(Worker(self._recoverer, "lease recovery", self.recover_leases, 1))
+        self._workers.append(Worker(self._locator, "count copies", self.count_copies, 1))
         if clients.native:
             step = partial(self._append, "native", clients.native, self.connect(clients.readers))
             self._workers.append(Worker(clients.native, "append", step, 4))
@@ -156,10 +160,12 @@ class Load:
         """Takes one step toward closing each abandoned file. Returns whether all are closed."""
         for file in [] if self.defers_recovery else self.unrecovered():
             call = self._recoverer.is_closed
-            if time.monotonic() >= self._next_recovery.get(file, 0):
-                self._next_recovery[file] = time.monotonic() + _RECOVERY_INTERVAL
-                call = self._recoverer.recover_lease
             try:
+                if file not in self._next_recovery:
+                    self.copies.begin_recovery(file, self._locate(self._recoverer, file))
+                if time.monotonic() >= self._next_recovery.get(file, 0):
+                    self._next_recovery[file] = time.monotonic() + _RECOVERY_INTERVAL
+                    call = self._recoverer.recover_lease
                 if call(file.path):
                     self._recovered.add(file)
             except Absent:
@@ -167,6 +173,16 @@ class Load:
             except CallFailed:
                 break
         return not self.unrecovered()
+
+    def count_copies(self) -> None:
+        """Shows the locations of all files that are closed for good to `copies`."""
+        written_once = [it for it in self._named("closed", "new") if not it.is_abandoned]
+        for file in [*written_once, *self._recovered]:
+            with contextlib.suppress(Absent, CallFailed):
+                self.copies.observe(file, self._locate(self._locator, file), time.monotonic())
+
+    def _locate(self, client: HadoopClient, file: File) -> Locations:
+        return [{self.names[it] for it in nodes} for nodes in client.locate(file.path)]
 
     def new_file(self, name: str) -> File:
         file = File(f"{self.directory}/{name}-{next(self._serial)}")
@@ -192,8 +208,8 @@ class Load:
             writer.write(file.path, data, append=start > 0)
 
         def is_fully_reported() -> bool:
-            located = list(enumerate(locator.locate(file.path)))[start // BLOCK_SIZE :]
-            file.holders |= {index: {self.names[it] for it in nodes} for index, nodes in located}
+            located = list(enumerate(self._locate(locator, file)))[start // BLOCK_SIZE :]
+            file.holders |= dict(located)
             return all(len(nodes) >= 3 for _, nodes in located)
 
         # A file can be closed as soon as one DataNode has reported its replica.

@@ -51,6 +51,8 @@ class File:
     _short_reads: list[tuple[int, int]] = field(default_factory=list, repr=False)
     #: The offsets of the chunks that have a flipped bit on any DataNode.
     _rotten: set[int] = field(default_factory=set, repr=False)
+    #: For each block's index, the DataNodes whose replicas went with their disks.
+    _wiped: dict[int, set[str]] = field(default_factory=dict, repr=False)
     _content: bytes = field(default=b"", repr=False)
     _lock: threading.Lock = field(default_factory=threading.Lock, repr=False)
 
@@ -68,6 +70,23 @@ class File:
         start = offset // CHUNK * CHUNK
         self._rotten.add(start)
         self.damage.append((node, range(start, start + CHUNK)))
+
+    def wipe(self, node: str, block: range) -> None:
+        self._wiped.setdefault(block.start // BLOCK_SIZE, set()).add(node)
+        self.damage.append((node, block))
+
+    def damaged_nodes(self, index: int) -> set[str]:
+        """Returns the DataNodes on which a fault may have harmed a block."""
+        start, stop = index * BLOCK_SIZE, (index + 1) * BLOCK_SIZE
+        return {node for node, it in self.damage if max(it.start, start) < min(it.stop, stop)}
+
+    def must_be_usable(self) -> bool:
+        """Returns whether the closed file must be readable to its end, and accept appends.
+
+        A power loss is no excuse, because it can only make the file shorter.
+        """
+        is_gone = (self.holders.get(index, set()) <= nodes for index, nodes in self._wiped.items())
+        return not self._rotten and not any(is_gone)
 
     def lose_unsynced(self, node: str) -> None:
         # Both systems sync a block when they finalize it.

@@ -33,6 +33,7 @@ KINDS = {
     "frozen-disk": (1, ("datanode", "journalnode")),
     "full-disk": (1, ("datanode", "rack")),
     "wiped-disk": (2, ("datanode",)),
+    "removed-disk": (3, ("datanode",)),
 }
 
 
@@ -75,7 +76,11 @@ def combinations(seed: int, kinds: list[str]) -> Iterator[Combination]:
             for kind, target in cases
         )
         key = tuple(sorted(cases))
-        if key in used or any(_conflict(*pair) for pair in itertools.permutations(faults, 2)):
+        if (
+            key in used
+            or any(_conflict(*pair) for pair in itertools.permutations(faults, 2))
+            or any(_prevents(*pair) for pair in itertools.combinations(faults, 2))
+        ):
             rejected += 1
             continue
         used.add(key)
@@ -97,6 +102,11 @@ def _silences_datanode(fault: Fault) -> bool:
     return fault.kind in ("rack-loss", "partition", "pause") and fault.nodes[0] in RACKS
 
 
+def _prevents(earlier: Fault, later: Fault) -> bool:
+    # `dfsadmin -reconfig` asks the active NameNode for the DataNode's address.
+    return later.kind == "removed-disk" and not RACKS.keys() >= set(earlier.nodes)
+
+
 def _conflict(one: Fault, other: Fault) -> bool:
     if one.kind == other.kind in ("writer-death", "rack-loss"):
         return True
@@ -108,4 +118,7 @@ def _conflict(one: Fault, other: Fault) -> bool:
         return other.kind != "partition"
     if one.kind == "full-disk" and other.kind in ("power-loss", "rack-loss", "wiped-disk"):
         return True
+    # The DataNode must either respond to the operator or be down, and must keep its other disk.
+    if one.kind == "removed-disk":
+        return other.kind not in ("kill", "power-loss", "bit-rot")
     return one.kind == other.kind

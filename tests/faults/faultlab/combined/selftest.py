@@ -1,14 +1,18 @@
-"""Shows that the oracle excuses exactly the losses that the faults made unavoidable."""
+"""Shows that the checks can fail, and excuse exactly what the faults made unavoidable."""
 
 import itertools
 import tempfile
 import unittest
 from pathlib import Path
+from unittest import mock
 
+from ..clients import Absent, CallFailed
 from ..cluster import BLOCK_SIZE
 from ..disks import KEY_BYTES, SECTOR, find_sectors
 from .oracle import CHUNK, File, Loss, wrongly_dropped
+from .outcomes import REPORT_LIMIT, Copies, usability_problem
 from .schedule import KINDS, combinations
+from .trial import Outcome, Trial
 
 _HOLDERS = ("dn1", "dn2", "dn3")
 
@@ -83,6 +87,116 @@ class OracleTest(unittest.TestCase):
         self.assertTrue(self.file.stale_reads())
         self.lose_power(*_HOLDERS)
         self.assertFalse(self.file.stale_reads())
+
+
+class CopiesTest(unittest.TestCase):
+    def setUp(self):
+        self.file, self.copies = File("/file", sent=60_000, acknowledged=50_000), Copies()
+        self.file.holders[0] = set(_HOLDERS)
+
+    def observe(self, *snapshots: str) -> list[str]:
+        """Each snapshot has the digits of the DataNodes that are listed."""
+        for number, digits in enumerate(snapshots):
+            self.copies.observe(self.file, [{f"dn{it}" for it in digits}], number * REPORT_LIMIT)
+        return self.copies.problems
+
+    def recover(self, pipeline=_HOLDERS) -> None:
+        self.copies.begin_recovery(self.file, [set(pipeline)])
+
+    def test_recovery_that_leaves_out_a_survivor_fails_despite_new_copies(self):
+        self.recover()
+        [problem] = self.observe("1", "145")
+        self.assertIn("without dn2 and dn3", problem)
+
+    def test_survivors_have_time_to_report(self):
+        self.recover()
+        self.assertFalse(self.observe("1"))
+        self.assertTrue(self.copies.is_pending())
+        self.assertFalse(self.observe("123", "123"))
+        self.assertFalse(self.copies.is_pending())
+
+    def test_recovery_may_leave_out_dropped_and_damaged_replicas(self):
+        self.recover(["dn1", "dn2"])
+        self.file.lose_unsynced("dn2")
+        self.assertFalse(self.observe("1", "1"))
+
+    def test_recovery_may_leave_out_nodes_that_were_impaired_meanwhile(self):
+        self.copies.impair(["dn2"])
+        self.recover()
+        self.copies.impair(["dn3"])
+        self.copies.impaired = set()
+        self.assertFalse(self.observe("1", "1"))
+
+    def test_deletion_before_the_replacement_fails(self):
+        [problem] = self.observe("123", "13")
+        self.assertIn("deleted from dn2", problem)
+
+    def test_excess_damaged_and_unreachable_replicas_may_go(self):
+        self.file.rot("dn2", 0)
+        self.copies.impair(["dn3"])
+        self.assertFalse(self.observe("1234", "123", "13", "1"))
+
+    def test_locations_mean_nothing_while_a_namenode_recovers(self):
+        self.recover()
+        self.copies.is_blind = True
+        self.assertFalse(self.observe("123", "", ""))
+
+
+class UsabilityTest(unittest.TestCase):
+    def setUp(self):
+        self.file = File("/file", sent=100, acknowledged=100, holders={0: set(_HOLDERS)})
+        self.client, self.content = mock.Mock(), bytearray(b"old")
+        self.client.read.side_effect = lambda _: bytes(self.content)
+        self.client.write.side_effect = lambda _, data, append: self.content.extend(data)
+
+    def problem(self) -> str:
+        return usability_problem(self.client, self.file) or ""
+
+    def test_append_must_work(self):
+        self.assertFalse(self.problem())
+        self.client.write.side_effect = None
+        self.assertIn("wrong content", self.problem())
+        self.client.write.side_effect = CallFailed()
+        self.assertIn("cannot be appended to", self.problem())
+
+    def test_only_a_file_without_acknowledged_bytes_may_be_absent(self):
+        self.client.read.side_effect = Absent()
+        self.assertIn("does not exist", self.problem())
+        self.file.acknowledged = 0
+        self.assertFalse(self.problem())
+
+    def test_power_loss_does_not_excuse_an_unreadable_file(self):
+        self.client.read.side_effect = CallFailed()
+        for node in _HOLDERS:
+            self.file.lose_unsynced(node)
+        for node in _HOLDERS:
+            self.assertIn("cannot be read to its end", self.problem())
+            self.file.wipe(node, range(100))
+        self.assertFalse(self.problem())
+
+    def test_rot_excuses_an_unreadable_file(self):
+        self.client.read.side_effect = CallFailed()
+        self.file.rot("dn1", 0)
+        self.assertFalse(self.problem())
+
+
+class TrialTest(unittest.TestCase):
+    def problems(self, still_open: list[File], copies: Copies) -> list[str]:
+        trial = Trial.__new__(Trial)
+        trial.outcome, trial._injector = Outcome("test"), mock.Mock()
+        trial._cluster, trial._clients = mock.Mock(problems=list), mock.Mock(native=None)
+        trial._load = mock.Mock(files=[], copies=copies, unrecovered=lambda: still_open)
+        with (
+            mock.patch(f"{Trial.__module__}.wait_until", lambda check, *_, **__: check()),
+            mock.patch(f"{Trial.__module__}.log"),
+        ):
+            trial._check_data()
+        return trial.outcome.problems
+
+    def test_endless_recovery_and_missing_copies_fail_the_trial(self):
+        self.assertFalse(self.problems([], Copies()))
+        self.assertIn("/file is still open", self.problems([File("/file")], Copies())[0])
+        self.assertEqual(self.problems([], Copies(problems=["one copy"])), ["one copy"])
 
 
 class BlameTest(unittest.TestCase):

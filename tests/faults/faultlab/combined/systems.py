@@ -8,7 +8,7 @@ from pathlib import Path
 from ..cluster import BLOCK_SIZE, METADATA_ROLES, RECOVERY_LIMIT, BaseCluster, Cluster
 from ..disks import Disk
 from ..network import Network
-from ..node import DATANODE, JOURNALNODE, NAMENODE, Daemon, Role
+from ..node import DATANODE, JOURNALNODE, NAMENODE, Daemon, Role, replace_text
 from ..system import CONFIG, JAVA, SOURCE, TOOLS, WORK, HarnessError, spawn, wait_until
 
 RACKS = {"dn1": "/a", "dn2": "/a", "dn3": "/b", "dn4": "/b", "dn5": "/c"}
@@ -76,11 +76,13 @@ _DIRECTORY_KEYS = {
 }
 
 
-def _java(program: str, *arguments: object, options: Iterable[str] = ()) -> list[object]:
+def _java(
+    program: str, *arguments: object, options: Iterable[str] = (), config: Path = CONFIG
+) -> list[object]:
     return [
         *(*JAVA, *options, NATIVE_LIBRARY, "--add-opens=java.base/java.lang=ALL-UNNAMED"),
         *(f"-Dlog4j.configuration=file:{SOURCE}/log4j.properties", f"-Djava.io.tmpdir={WORK}"),
-        *("-Dzookeeper.admin.enableServer=false", "-cp", f"{CONFIG}:{TOOLS}/jars/*"),
+        *("-Dzookeeper.admin.enableServer=false", "-cp", f"{config}:{CONFIG}:{TOOLS}/jars/*"),
         *(_CLASSES[program], *arguments),
     ]
 
@@ -88,6 +90,14 @@ def _java(program: str, *arguments: object, options: Iterable[str] = ()) -> list
 class _HdfsNode(Daemon):
     def accept_empty(self, disks: list[Disk]) -> None:
         assert self.role is DATANODE, "only a DataNode formats an empty directory by itself"
+
+    def configure_disks(self) -> str:
+        # This file hides the common one.
+        own = _property(_DIRECTORY_KEYS[DATANODE], ",".join(self.configured_directories()))
+        common, end = (CONFIG / "hdfs-site.xml").read_text(), "</configuration>"
+        (CONFIG / self.name).mkdir(exist_ok=True)
+        replace_text(CONFIG / self.name / "hdfs-site.xml", common.replace(end, own + end))
+        return f"{self.host.address}:9867"
 
     def is_in_safe_mode(self) -> bool:
         return self.bean("FSNamesystemState").get("FSState") == "safeMode"
@@ -102,15 +112,18 @@ class _HdfsNode(Daemon):
             port, tick_ms = 2181, 1000
             return self.host.command(*_java("zookeeper", port, WORK / "zookeeper", tick_ms))
         own = {"dfs.datanode.hostname": self.host.domain_name}
-        if self.disks:
-            own[_DIRECTORY_KEYS[self.role]] = ",".join(str(it.directory) for it in self.disks)
+        if self.role is DATANODE:
+            self.configure_disks()
+        elif self.disks:
+            own[_DIRECTORY_KEYS[self.role]] = self.disks[0].directory
         if self.name == LOCAL_DATANODE:
             own |= {"dfs.client.read.shortcircuit": "true", "dfs.domain.socket.path": DOMAIN_SOCKET}
         words = [f"-D{key}={value}" for key, value in own.items()]
         audit = []
         if self.audit_disk:
             audit = ["-Daudit.logger=INFO,audit", f"-Daudit.file={self.audit_disk.directory}/log"]
-        return self.host.command(*_java(self.role.name, *words, *options, options=audit))
+        java = _java(self.role.name, *words, *options, options=audit, config=CONFIG / self.name)
+        return self.host.command(*java)
 
 
 class Hdfs(BaseCluster):
@@ -220,9 +233,13 @@ class Hdfs(BaseCluster):
         ]
 
 
+def _property(key: str, value: object) -> str:
+    return f"<property><name>{key}</name><value>{value}</value></property>\n"
+
+
 def _write_site(directory: Path, site: dict[str, object]) -> None:
     directory.mkdir(exist_ok=True)
-    lines = (f"<property><name>{k}</name><value>{v}</value></property>\n" for k, v in site.items())
+    lines = (_property(key, value) for key, value in site.items())
     text = f"<configuration>\n{''.join(lines)}</configuration>\n"
     for name in ("core-site.xml", "hdfs-site.xml"):
         (directory / name).write_text(text)

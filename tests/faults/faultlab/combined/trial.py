@@ -13,6 +13,7 @@ from ..system import HarnessError, log, run, wait_until
 from .injector import Injector
 from .load import Clients, Load
 from .oracle import File, Loss, wrongly_dropped
+from .outcomes import REPORT_LIMIT, usability_problem
 from .schedule import Combination
 from .systems import Hdfs
 
@@ -68,6 +69,7 @@ class Trial:
             self._inject()
             self._await_service(start)
             self._check_data()
+            self._check_usability()
             self._check_processes()
             self.outcome.is_measured = True
         except (HarnessError, CallFailed, Absent) as error:
@@ -99,6 +101,7 @@ class Trial:
             time.sleep(rng.choice([0, 1, 4]))
             log(f"    end: {fault}")
             undo.close()
+        self._injector.finish()
 
     def _await_service(self, start: float) -> None:
         load, outcome = self._load, self.outcome
@@ -119,15 +122,30 @@ class Trial:
     def _check_data(self) -> None:
         load, outcome = self._load, self.outcome
         log("    recovering leases")
-        if not wait_until(load.recover_leases, _LEASE_LIMIT):
-            paths = " ".join(file.path for file in load.unrecovered())
-            outcome.remarks.append(f"still open after {_LEASE_LIMIT} s of lease recovery: {paths}")
+
+        def is_recovered() -> bool:
+            is_closed = load.recover_leases()
+            load.count_copies()
+            return is_closed
+
+        def is_counted() -> bool:
+            load.count_copies()
+            return not load.copies.is_pending()
+
+        def is_repaired() -> bool:
+            load.count_copies()
+            return not self._cluster.problems()
+
+        wait_until(is_recovered, _LEASE_LIMIT)
+        for file in load.unrecovered():
+            outcome.problems.append(f"{file.path} is still open after {_LEASE_LIMIT} s of recovery")
+        wait_until(is_counted, 2 * REPORT_LIMIT)
         log("    reading")
         files = [file for file in load.files if file.required]
         # Reads reveal corruption, and the repairs that follow could delete the wrong replica.
         self._read_back(files)
         if all(file.is_intact() for file in files):
-            if not wait_until(lambda: not self._cluster.problems(), _REPAIR_LIMIT, pause=2):
+            if not wait_until(is_repaired, _REPAIR_LIMIT, pause=2):
                 details = "; ".join(self._cluster.problems())
                 outcome.remarks.append(f"not repaired within {_REPAIR_LIMIT} s: {details}")
         losses = self._read_back(files)
@@ -153,8 +171,25 @@ class Trial:
             outcome.destroyed += loss.destroyed
             outcome.wrong_reads += len(file.wrong_reads)
             outcome.stale_reads += len(stale)
+        load.count_copies()
+        outcome.problems += load.copies.problems
         outcome.short_circuit = load.short_circuit_bytes
         outcome.flipped_bits = self._injector.flipped_bits
+
+    def _check_usability(self) -> None:
+        log("    appending")
+
+        def check(file: File) -> str | None:
+            client = self._load.connect(self._clients.readers)
+            try:
+                return usability_problem(client, file)
+            finally:
+                client.disconnect()
+
+        still_open = self._load.unrecovered()
+        with ThreadPoolExecutor(8) as pool:
+            found = pool.map(check, [it for it in self._load.files if it not in still_open])
+            self.outcome.problems += filter(None, found)
 
     def _read_back(self, files: list[File]) -> dict[File, Loss]:
         def loss(file: File) -> Loss:
