@@ -18,6 +18,7 @@ mod io_watch;
 mod lookup_pool;
 mod memory;
 mod net;
+mod notice_port;
 mod notify;
 mod resolver;
 mod sockets;
@@ -38,6 +39,7 @@ pub use io_watch::{DiskHealth, IoWatch};
 pub use lookup_pool::{LOOKUP_TIMEOUT_MS, LookupError, LookupPool, LookupSlot};
 pub use memory::{available_memory, memory_limit};
 pub use net::{Conn, Expect, Net, NetError, NetErrorKind, RecvStream, SendStream};
+pub use notice_port::NoticePort;
 pub use notify::Notify;
 pub use resolver::{Lookup, Resolver, connect};
 pub use sockets::{ACCEPT_PAUSE_MS, Sockets, TcpStream, linger, next_connection, write_all};
@@ -48,7 +50,7 @@ pub use write_buffers::{LABEL_BYTES, Label, Leftover, WriteBuffers};
 
 use bytes::Bytes;
 use core::future::{Future, poll_fn, ready};
-use core::net::IpAddr;
+use core::net::{IpAddr, SocketAddr};
 use core::pin::Pin;
 use core::task::Poll;
 use core::time::Duration;
@@ -148,6 +150,10 @@ pub trait Env: Runtime + Compute {
     /// so that a half-working node never keeps serving. `name` is used in logs and the simulator's
     /// trace.
     fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + 'static);
+
+    /// Sends one datagram to another node's [`NoticePort`]. Never blocks, and the datagram may be
+    /// lost.
+    fn send_notice(&self, to: SocketAddr, payload: u128);
 
     /// Yields so that the shard can run its other ready tasks and poll for I/O. Use this in a task
     /// that could otherwise run for a long time without suspending.

@@ -1,11 +1,12 @@
 //! Bundles a shard's clock, randomness, network, disk and tasks.
 
 use crate::panic::{spawn_guarded, stop_process};
-use crate::passes;
 use crate::{Cores, ShardClock, ShardDisk, systemd, watchdog};
+use crate::{notices, passes};
 use hadal_env::{Clock, Compute, Env, Net, PassObserver, Random, Runtime};
 use hadal_types::Tick;
 use std::future::Future;
+use std::net::SocketAddr;
 
 /// The [`Env`] for drivers that run on a shard, generic over the network. Clones share all state.
 /// Created by [`crate::ShardHandle::env`].
@@ -87,6 +88,12 @@ impl<N: Net> Env for ShardEnv<N> {
 
     fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + 'static) {
         spawn_guarded(name, Box::pin(task));
+    }
+
+    fn send_notice(&self, to: SocketAddr, payload: u128) {
+        if let Err(error) = notices::send(to, payload) {
+            tracing::debug!("cannot send a notice to {to}: {error}");
+        }
     }
 
     /// Yields through tokio. The default implementation only wakes the current task, which is not

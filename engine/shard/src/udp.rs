@@ -56,8 +56,20 @@ pub fn bind_lanes(
     buffer_bytes: usize,
     count: NonZeroU8,
 ) -> io::Result<Vec<Bound>> {
+    bind_group(addr, buffer_bytes, count, None)
+}
+
+/// Implements [`bind_lanes`]. With a `prefix`, one more socket follows the lanes, and receives the
+/// datagrams that start with it.
+pub(crate) fn bind_group(
+    addr: SocketAddr,
+    buffer_bytes: usize,
+    count: NonZeroU8,
+    prefix: Option<u64>,
+) -> io::Result<Vec<Bound>> {
     let first = bind(addr, buffer_bytes)?;
-    if count == NonZeroU8::MIN {
+    let sockets = usize::from(count.get()) + usize::from(prefix.is_some());
+    if sockets == 1 {
         // The kernel rejects a BPF program on a socket that does not share its port.
         return Ok(vec![first]);
     }
@@ -66,12 +78,12 @@ pub fn bind_lanes(
     setsockopt(&first.socket, sockopt::ReusePort, &true)?;
     let addr = first.socket.local_addr()?;
     let mut lanes = vec![first];
-    for _ in 1..count.get() {
+    for _ in 1..sockets {
         let socket = new_socket(addr)?;
         socket.set_reuse_port(true)?;
         lanes.push(bind_socket(socket, addr, buffer_bytes)?);
     }
-    let mut program = routing_program(count);
+    let mut program = routing_program(count, prefix);
     let program = libc::sock_fprog {
         len: program.len() as u16,
         filter: program.as_mut_ptr(),
@@ -82,9 +94,10 @@ pub fn bind_lanes(
 
 /// Builds a classic BPF program, which needs no privileges. The program inspects a datagram's
 /// payload and returns a socket index.
-fn routing_program(count: NonZeroU8) -> [libc::sock_filter; 7] {
+fn routing_program(count: NonZeroU8, prefix: Option<u64>) -> Vec<libc::sock_filter> {
     use libc::{
-        BPF_A, BPF_ABS, BPF_ALU, BPF_B, BPF_JA, BPF_JMP, BPF_JSET, BPF_LD, BPF_MOD, BPF_RET,
+        BPF_A, BPF_ABS, BPF_ALU, BPF_B, BPF_JA, BPF_JEQ, BPF_JMP, BPF_JSET, BPF_K, BPF_LD, BPF_MOD,
+        BPF_RET, BPF_W,
     };
     // The long and short header forms; see RFC 8999, section 5.
     const IS_LONG: u32 = 0x80;
@@ -97,7 +110,21 @@ fn routing_program(count: NonZeroU8) -> [libc::sock_filter; 7] {
         k,
     };
     let load_byte = |offset| instruction(BPF_LD | BPF_B | BPF_ABS, offset);
-    [
+    let load_word = |offset| instruction(BPF_LD | BPF_W | BPF_ABS, offset);
+    let skip_unless = |word: u64, jf| libc::sock_filter {
+        jf,
+        ..instruction(BPF_JMP | BPF_JEQ, word as u32)
+    };
+    let by_prefix = prefix.map(|prefix| {
+        [
+            load_word(0),
+            skip_unless(prefix >> 32, 3),
+            load_word(4),
+            skip_unless(prefix, 1),
+            instruction(BPF_RET | BPF_K, count.get().into()),
+        ]
+    });
+    let by_id = [
         load_byte(0),
         libc::sock_filter {
             jf: 2,
@@ -108,7 +135,8 @@ fn routing_program(count: NonZeroU8) -> [libc::sock_filter; 7] {
         load_byte(SHORT_HEADER_ID_OFFSET),
         instruction(BPF_ALU | BPF_MOD, count.get().into()),
         instruction(BPF_RET | BPF_A, 0),
-    ]
+    ];
+    by_prefix.into_iter().flatten().chain(by_id).collect()
 }
 
 fn new_socket(addr: SocketAddr) -> io::Result<Socket> {

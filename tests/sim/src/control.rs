@@ -58,6 +58,7 @@ impl Handle {
             incarnation: 1,
             is_retired: false,
             parked: Vec::new(),
+            frozen_at: None,
             sigterm: hadal_env::Notify::new(),
             rng: Stream::Env.rng(self.seed(), u64::from(id.0)),
         });
@@ -214,6 +215,7 @@ impl Handle {
             let old = entry.incarnation;
             entry.incarnation += 1;
             entry.parked.clear();
+            entry.frozen_at = None;
             (old, entry.machine)
         };
         shared.note(Tag::Node, u64::from(node.0), 1, || {
@@ -267,6 +269,15 @@ impl Handle {
         crate::network::update_all_idle_timers(&self.shared);
     }
 
+    /// Like [`Self::pause`], but the machine's clocks stop too, as in a paused virtual machine. The
+    /// node must have the machine to itself.
+    pub fn freeze(&self, node: NodeId) {
+        if self.is_up(node) {
+            self.pause(node);
+            self.shared.nodes.borrow_mut()[node.index()].frozen_at = Some(self.shared.now.get());
+        }
+    }
+
     /// Resumes a paused process.
     pub fn resume(&self, node: NodeId) {
         let parked = {
@@ -274,8 +285,13 @@ impl Handle {
             if nodes[node.index()].status != Status::Paused {
                 return;
             }
-            nodes[node.index()].status = Status::Up;
-            std::mem::take(&mut nodes[node.index()].parked)
+            let entry = &mut nodes[node.index()];
+            entry.status = Status::Up;
+            if let Some(stopped_at) = entry.frozen_at.take() {
+                let clock = &mut self.shared.machines.borrow_mut()[entry.machine].clock;
+                clock.skip_since(self.shared.now.get(), stopped_at);
+            }
+            std::mem::take(&mut entry.parked)
         };
         self.shared.note(Tag::Node, u64::from(node.0), 4, || {
             format!("{} resumes", self.name(node))

@@ -137,6 +137,7 @@ pub fn namenode_config(index: usize, namenodes: usize, journalnodes: usize) -> N
         proxy_users: Default::default(),
         service_acls: Default::default(),
         login_problem: Arc::new(|| None),
+        notice_port: None,
         is_http_crowded: || false,
         hosts: Arc::new(|| Ok(Default::default())),
         refreshes: Default::default(),
@@ -306,10 +307,11 @@ pub fn datanode(
 /// Returns the same errors as [`hadal_namenode::run`].
 pub(crate) async fn run_namenode(
     env: SimEnv,
-    config: NamenodeConfig,
+    mut config: NamenodeConfig,
     stop: GracefulStop,
     front_ends: impl FnOnce(u16) -> Vec<StartFrontEnd>,
 ) -> Result<(), RunError> {
+    config.notice_port = config.needs_lease().then(|| env.bind_notice_port());
     let network_shards = [0, 1, 0, 2][env.random_u64() as usize % 4];
     let mut front_ends = front_ends(network_shards.max(1));
     let lease_env = env.clone();

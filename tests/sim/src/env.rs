@@ -12,6 +12,7 @@ use hadal_env::{Clock, Compute, Env, Random, Runtime};
 use hadal_quic::QuicNet;
 use hadal_types::Tick;
 use std::future::Future;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll};
@@ -175,6 +176,12 @@ impl Env for SimEnv {
                 .executor
                 .borrow_mut()
                 .spawn(self.node, name, Box::pin(task));
+        }
+    }
+
+    fn send_notice(&self, to: SocketAddr, payload: u128) {
+        if self.shared.alive(self.node, self.incarnation) && !self.shared.ending() {
+            self.world().send_notice(self.node, to, payload);
         }
     }
 

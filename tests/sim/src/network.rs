@@ -15,6 +15,7 @@
 //! * When a node **crashes**, the seed decides whether its peers lose their connections immediately
 //!   or after the idle timeout. A restarted node sends a reset when it receives a packet for an old
 //!   connection. A paused node appears silent.
+//! * A **notice** is lost if the link is cut or lossy, or if the receiver's buffer is full.
 //! * A close message is lost if the link is cut.
 //! * **Identity**: A node's role and name stand in for its certificate. A dial fails with
 //!   `Untrusted` if the peer does not match the [`Expect`] value. It also fails if either side's
@@ -33,6 +34,7 @@
 mod conn;
 mod dns;
 mod events;
+mod notices;
 mod partition;
 mod pipe;
 mod state;

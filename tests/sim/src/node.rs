@@ -92,6 +92,8 @@ pub(crate) struct Node {
     pub(crate) is_retired: bool,
     /// Tasks that became ready while the node was paused.
     pub(crate) parked: Vec<TaskKey>,
+    /// While the node is paused along with its clocks, the world time at which they stopped.
+    pub(crate) frozen_at: Option<u64>,
     pub(crate) sigterm: Notify,
     pub(crate) rng: Rng,
 }
@@ -170,6 +172,14 @@ impl MachineClock {
         self.base = self.tick(now);
         self.since = now;
         self.rate_ppm = rate_ppm;
+    }
+
+    /// Sets both clocks back to what they read at the world time `stopped_at`.
+    pub(crate) fn skip_since(&mut self, now: u64, stopped_at: u64) {
+        let missed = u128::from(now - stopped_at) * self.factor() / MILLION;
+        self.base = self.tick(now) - missed as u64;
+        self.since = now;
+        self.wall_offset_ms -= ((now - stopped_at) / 1_000_000) as i64;
     }
 
     /// Restarts the monotonic clock at `base`, as a reboot does.

@@ -13,6 +13,7 @@ use crate::protocol::{Protocol, ProtocolId};
 use crate::{wire_enum, wire_struct};
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::net::SocketAddr;
 use hadal_types::Epoch;
 
 /// The protocol that JournalNodes serve for electing the active NameNode.
@@ -88,6 +89,32 @@ wire_struct! {
         /// Whether the caller is serving, meaning that it has claimed the journal and applied all
         /// of its edits.
         pub serving: bool,
+        /// What to send if this grant expires before it is renewed or released.
+        @since(9, None) pub notice: Option<Notice>,
+    }
+}
+
+wire_struct! {
+    /// A UDP datagram that tells a NameNode that one of its grants has expired, in case its own
+    /// clock has stopped. It needs no connection, because none survives a long pause.
+    #[derive(Copy, Hash)]
+    pub struct Notice {
+        /// The NameNode's QUIC port. In a [`LeaseRequest`], an unspecified IP address stands for the
+        /// one that the request came from.
+        pub address: SocketAddr,
+        /// The whole datagram, in big-endian order. It is a secret until the grant has expired.
+        pub payload: u128,
+    }
+}
+
+wire_struct! {
+    /// The notice for the last grant to another NameNode.
+    #[derive(Hash)]
+    pub struct PeerNotice {
+        /// That NameNode's node ID.
+        pub namenode: String,
+        /// What its successor must send.
+        pub notice: Notice,
     }
 }
 
@@ -187,5 +214,7 @@ wire_struct! {
         /// How much longer the caller should wait for that NameNode, even after its lease has
         /// expired, unless its process is known to be gone. This is advice, and is not enforced.
         @since(8, 0) pub grace_ms: u32,
+        /// The notices of the other NameNodes. Empty unless the caller is a NameNode.
+        @since(9, Vec::new()) pub notices: Vec<PeerNotice>,
     }
 }

@@ -1,10 +1,13 @@
 //! The JournalNode's side of the lease.
 
-use crate::timing::SILENCE_MS;
+use crate::timing::{NOTICE_INTERVAL_MS, NOTICE_LIFETIME_MS, SILENCE_MS};
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
-use hadal_proto::election::{ActiveView, Call, LeaseRequest, Refusal, Request, Response};
+use alloc::vec::Vec;
+use hadal_proto::election::{
+    ActiveView, Call, LeaseRequest, Notice, PeerNotice, Refusal, Request, Response,
+};
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{Epoch, Planted, Principal, Role, Tick};
 
@@ -58,6 +61,14 @@ struct Grace {
     expires: Tick,
 }
 
+/// The notice for a NameNode's last grant, which is sent from the time that the grant expires.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+struct PendingNotice {
+    notice: Notice,
+    grant_expires: Tick,
+    send_at: Tick,
+}
+
 /// The JournalNode's side of the lease. The state is kept only in memory. A restarted node may have
 /// forgotten a lease, so it grants nothing until any earlier lease has expired.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -73,6 +84,8 @@ pub struct Grantor {
     grace: Option<Grace>,
     /// The highest (term, seq) pair seen from each NameNode.
     newest: BTreeMap<String, (u64, u64)>,
+    /// Has at most the keys of `newest`.
+    notices: BTreeMap<String, PendingNotice>,
 }
 
 impl Grantor {
@@ -93,6 +106,7 @@ impl Grantor {
             reservation: None,
             grace: None,
             newest: BTreeMap::new(),
+            notices: BTreeMap::new(),
         }
     }
 
@@ -119,6 +133,9 @@ impl Grantor {
             // A controller asks only while it is not serving, for example after a restart.
             if from.role == Role::Namenode && voter.namespace_id == Some(request.namespace_id) {
                 self.grace.take_if(|it| it.holder == from.name);
+                // A late query must not cancel the notice of a grant that is still valid.
+                self.notices
+                    .retain(|name, it| *name != from.name || it.grant_expires > now);
             }
             let view = self.view(now, from, voter.promised);
             return Ok(Response::View { view });
@@ -170,6 +187,12 @@ impl Grantor {
             free = free.max(held.expires);
         }
         let grace = self.grace.as_ref().filter(|it| it.expires > now);
+        let notices = self.notices.iter();
+        let notices = notices.filter(|(name, _)| candidate.is_some_and(|it| it != *name));
+        let notices = notices.map(|(name, it)| PeerNotice {
+            namenode: name.clone(),
+            notice: it.notice,
+        });
         ActiveView {
             holder: lease.map(|lease| lease.holder.clone()).unwrap_or_default(),
             epoch: lease.map(|lease| lease.epoch).unwrap_or_default(),
@@ -181,7 +204,29 @@ impl Grantor {
             promised,
             grace_for: grace.map(|it| it.holder.clone()).unwrap_or_default(),
             grace_ms: grace.map_or(0, |it| ms_until(now, it.expires)),
+            notices: notices.collect(),
         }
+    }
+
+    /// Returns the notices to send now. Call this at [`Grantor::next_notice_check`], and before
+    /// every response, so that a notice always leaves before the grant to a successor.
+    pub fn take_due_notices(&mut self, now: Tick) -> Vec<Notice> {
+        self.notices
+            .retain(|_, it| now < it.grant_expires.after_ms(NOTICE_LIFETIME_MS));
+        let mut due = Vec::new();
+        for it in self.notices.values_mut().filter(|it| it.send_at <= now) {
+            it.send_at = now.after_ms(NOTICE_INTERVAL_MS);
+            due.push(it.notice);
+        }
+        due
+    }
+
+    /// Returns the earliest time at which a notice can be due, whatever requests arrive until then.
+    #[must_use]
+    pub fn next_notice_check(&self, now: Tick) -> Tick {
+        let new_grant_expires = now.after_ms(u64::from(self.config.ttl_ms.max(1)));
+        let times = self.notices.values().map(|it| it.send_at);
+        times.fold(new_grant_expires, Tick::min)
     }
 
     /// Rejects a state-changing call if the caller is not a NameNode, the namespace does not match,
@@ -307,12 +352,22 @@ impl Grantor {
             holder: String::from(from),
             expires: now.after_ms(SILENCE_MS),
         });
+        let expires = now.after_ms(u64::from(self.config.ttl_ms));
+        let pending = requested.notice.map(|notice| PendingNotice {
+            notice,
+            grant_expires: expires,
+            send_at: expires,
+        });
+        match pending {
+            Some(pending) => self.notices.insert(String::from(from), pending),
+            None => self.notices.remove(from),
+        };
         self.lease = Some(Lease {
             holder: String::from(from),
             term: requested.term,
             epoch: requested.epoch,
             serving: requested.serving,
-            expires: now.after_ms(u64::from(self.config.ttl_ms)),
+            expires,
         });
         None
     }
@@ -323,6 +378,7 @@ impl Grantor {
             return;
         }
         self.grace.take_if(|it| it.holder == from);
+        self.notices.remove(from);
         let ignore_term = Planted::IgnoreOrder.is_on();
         let held = |lease: &Lease| lease.holder == from && (ignore_term || lease.term <= number.0);
         if self.lease.as_ref().is_some_and(held) {

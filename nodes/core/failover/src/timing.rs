@@ -2,6 +2,12 @@
 
 use core::fmt;
 
+/// The interval at which a JournalNode repeats a notice. A paused host drops packets once its queue
+/// is full, so a later copy must follow soon after it resumes.
+pub(crate) const NOTICE_INTERVAL_MS: u64 = 50;
+/// How long a notice is repeated for a NameNode that stays silent, and may be gone for good.
+pub(crate) const NOTICE_LIFETIME_MS: u64 = 24 * 3_600_000;
+
 /// The percentage of the lease duration that its holder relies on. If the holder's clock runs 5%
 /// slow and the JournalNode's runs 5% fast, the safe limit is 0.95 / 1.05 = 90.5%.
 pub(crate) const VALIDITY_PERCENT: u64 = 90;

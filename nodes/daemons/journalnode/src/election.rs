@@ -1,25 +1,34 @@
 //! Handles this JournalNode's side of the active NameNode's lease.
 
-use crate::node::Node;
+use crate::node::{NetConn, Node};
 use crate::witness;
-use hadal_env::Env;
+use hadal_env::{Conn, Env, next_turn};
 use hadal_failover::Voter;
 use hadal_proto::Fault;
 use hadal_proto::election::{Call, ElectionProtocol, Request, Response};
 use hadal_proto::qjournal::Standing;
 use hadal_quic::Responder;
-use hadal_types::{Principal, Role};
+use hadal_types::{Principal, Role, Tick};
+use std::future::pending;
 use std::rc::Rc;
 
 /// Handles an election request.
 pub(crate) fn handle<E: Env>(
     node: &Rc<Node<E>>,
-    from: &Principal,
-    request: &Request,
+    conn: &NetConn<E>,
+    mut request: Request,
     responder: Responder<ElectionProtocol>,
 ) {
+    let from = conn.peer();
+    if let Call::Lease { lease } = &mut request.call
+        && let Some(notice) = &mut lease.notice
+        && notice.address.ip().is_unspecified()
+    {
+        let ip = conn.remote_addr().ip().to_canonical();
+        notice.address.set_ip(ip);
+    }
     if request.call != Call::Probe || from.role != Role::Namenode {
-        return responder.answer(answer(node, from, request));
+        return responder.answer(answer(node, from, &request));
     }
     // Renewals share the stream, and must not wait for a probe.
     let (node, caller) = (Rc::clone(node), from.name.clone());
@@ -48,6 +57,26 @@ fn answer<E: Env>(
         promised: acceptor.record().promised,
     };
     let now = node.env.now();
-    let mut grantor = node.grantor.borrow_mut();
-    grantor.handle_request(now, from, request, voter)
+    let response = node
+        .grantor
+        .borrow_mut()
+        .handle_request(now, from, request, voter);
+    send_due_notices(node, now);
+    response
+}
+
+fn send_due_notices<E: Env>(node: &Node<E>, now: Tick) {
+    for notice in node.grantor.borrow_mut().take_due_notices(now) {
+        node.env.send_notice(notice.address, notice.payload);
+    }
+}
+
+/// Notifies NameNodes whose grants have expired. Never returns.
+pub(crate) async fn send_notices<E: Env>(node: Rc<Node<E>>) {
+    loop {
+        let now = node.env.now();
+        send_due_notices(&node, now);
+        let due = node.grantor.borrow().next_notice_check(now);
+        next_turn(&node.env, due, pending::<()>()).await;
+    }
 }

@@ -78,6 +78,10 @@ pub async fn run_with<E: Env>(
     let node = Rc::new(Node::new(env.clone(), config, opened, prober));
     env.spawn("journalnode store", store::run(Rc::clone(&node)));
     env.spawn("journalnode timers", node::run_timers(Rc::clone(&node)));
+    env.spawn(
+        "journalnode notices",
+        election::send_notices(Rc::clone(&node)),
+    );
     env.spawn("journalnode disk watch", node::watch_disk(Rc::clone(&node)));
     if node.config.ballast_bytes > 0 {
         env.spawn("journalnode ballast", node::keep_ballast(Rc::clone(&node)));

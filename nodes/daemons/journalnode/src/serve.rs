@@ -62,10 +62,11 @@ async fn serve_connection<E: Env>(node: Rc<Node<E>>, conn: NetConn<E>) {
             }
             Incoming::Call(ProtocolId::Election, stream) => {
                 let (mut requests, writer) = stream.split::<ElectionProtocol>();
+                let conn = conn.clone();
                 env.spawn("journalnode answers", writer);
                 env.spawn("journalnode election calls", async move {
                     while let Some((request, responder)) = requests.next().await {
-                        election::handle(&node, &peer, &request, responder);
+                        election::handle(&node, &conn, request, responder);
                     }
                 });
             }

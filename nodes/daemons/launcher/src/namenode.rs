@@ -23,7 +23,7 @@ use hadal_namenode::{
 use hadal_namesystem::{CheckpointConfig, NamesystemConfig, TokenConfig};
 use hadal_proto::key::stored_name;
 use hadal_proto::xattr::{XATTR_SIZE_MAX, XATTRS_MAX};
-use hadal_quic::QuicNet;
+use hadal_quic::{LaneSocket, QuicNet};
 use hadal_shard::{ShardEnv, ShardOptions};
 use hadal_types::{NamenodeMemory, Role};
 use std::cell::RefCell;
@@ -283,6 +283,7 @@ pub(crate) fn namenode_config(config: &Config, id: &str) -> Result<NamenodeConfi
         proxy_users: Arc::default(),
         service_acls: ServiceAcls::default(),
         login_problem: Arc::new(|| None),
+        notice_port: None,
         is_http_crowded: hadal_http::Server::is_crowded,
         refreshes: Refreshes {
             policies: None,
@@ -351,16 +352,15 @@ fn on_shard(front_end: NamenodeFrontEnd, env: &ShardEnv<QuicNet>) -> StartFrontE
     Box::new(move |calls| front_end(env, calls))
 }
 
-/// Starts `shards` network shards, which share one port.
+/// Starts a network shard for each of the lanes, which share one port.
 fn start_network_shards(
-    endpoints: &Endpoints,
     name: &str,
-    shards: NonZeroU8,
+    lanes: Vec<LaneSocket>,
     front_ends: &mut Vec<NamenodeFrontEnd>,
 ) -> Result<(Vec<SideShard>, Arrivals)> {
     let (sender, arrivals) = async_channel::bounded(ARRIVALS_MAX);
     let mut running = Vec::new();
-    for (shard, lane) in (1..).zip(endpoints.lanes(shards)?) {
+    for (shard, lane) in (1..).zip(lanes) {
         let options =
             ShardOptions::new(format!("{name} net{shard}")).buffer_pool_bytes(DISKLESS_POOL_BYTES);
         let (endpoint, to) = (move || Ok(lane.listen()?), sender.clone());
@@ -438,18 +438,25 @@ pub fn namenode(args: &NodeArgs) -> Result<i32> {
         extra_shards.max(1).into(),
         &security,
     )?;
-    let (network, arrivals) = match NonZeroU8::new(extra_shards) {
-        None => (Vec::new(), None),
-        Some(network_shards) => {
-            settings.helpers = Some(helpers::start(&member.id, usize::from(shards))?);
-            let (running, arrivals) =
-                start_network_shards(&endpoints, &member.id, network_shards, &mut front_ends)?;
-            (running, Some(arrivals))
-        }
+    let count = NonZeroU8::new(extra_shards).unwrap_or(NonZeroU8::MIN);
+    let sockets = if settings.needs_lease() {
+        let (notices, sockets) = endpoints.bind_lanes_with_notices(count, &member.address)?;
+        settings.notice_port = notices.map(|it| Arc::new(it) as _);
+        sockets
+    } else {
+        endpoints.bind_lanes(count)?
     };
-    let make_endpoint = || match &arrivals {
-        Some(_) => endpoints.dialing(),
-        None => endpoints.listening(0),
+    let mut lanes = endpoints.lanes(sockets)?;
+    let (network, arrivals, own_lane) = if extra_shards == 0 {
+        (Vec::new(), None, lanes.pop())
+    } else {
+        settings.helpers = Some(helpers::start(&member.id, usize::from(shards))?);
+        let (running, arrivals) = start_network_shards(&member.id, lanes, &mut front_ends)?;
+        (running, Some(arrivals), None)
+    };
+    let make_endpoint = || match own_lane {
+        Some(lane) => Ok(lane.listen()?),
+        None => endpoints.dialing(),
     };
     // These threads outlive the NameNode.
     let keepers = Rc::new(RefCell::new(Vec::new()));

@@ -9,7 +9,7 @@ use hadal_config::config::{Cluster, Config, DiskBackend, Member};
 use hadal_env::{Address, Env, Net};
 use hadal_quic::{Identity, LaneSocket, QuicNet, TransportOptions, host};
 use hadal_shard::{
-    IoBackend, Resources, Shard, ShardEnv, ShardHandle, ShardOptions, exit_within,
+    IoBackend, NoticeSocket, Resources, Shard, ShardEnv, ShardHandle, ShardOptions, exit_within,
     run_on_this_thread, udp,
 };
 use hadal_types::Role;
@@ -203,9 +203,33 @@ impl Endpoints {
     }
 
     /// Binds sockets for `count` threads that all listen on the configured port.
-    pub(crate) fn lanes(&self, count: NonZeroU8) -> Result<Vec<LaneSocket>> {
+    pub(crate) fn bind_lanes(&self, count: NonZeroU8) -> Result<Vec<udp::Bound>> {
         let bound = udp::bind_lanes(self.address, udp::BUFFER_BYTES, count);
-        let bound = bound.with_context(|| cannot_listen(self.address))?;
+        bound.with_context(|| cannot_listen(self.address))
+    }
+
+    /// Like [`Self::bind_lanes`], but also receives notices on that port, if the kernel can.
+    pub(crate) fn bind_lanes_with_notices(
+        &self,
+        count: NonZeroU8,
+        advertised: &Address,
+    ) -> Result<(Option<NoticeSocket>, Vec<udp::Bound>)> {
+        let advertised = advertised.socket_addr();
+        match NoticeSocket::bind_with_lanes(self.address, advertised, udp::BUFFER_BYTES, count) {
+            Ok((notices, lanes)) => Ok((Some(notices), lanes)),
+            Err(error) => {
+                // Some sandboxes cannot route datagrams within a port, but can run a single shard.
+                let lanes = self.bind_lanes(count)?;
+                tracing::warn!(
+                    "cannot receive lease notices ({error}), so reads may be stale for up to ha.lease_ttl after a pause of this machine"
+                );
+                Ok((None, lanes))
+            }
+        }
+    }
+
+    /// Prepares an endpoint on each socket from [`Self::bind_lanes`].
+    pub(crate) fn lanes(&self, bound: Vec<udp::Bound>) -> Result<Vec<LaneSocket>> {
         log_small_buffers(&bound[0]);
         let address = bound[0].socket.local_addr()?;
         let sockets = bound.into_iter().map(|bound| bound.socket).collect();

@@ -4,7 +4,7 @@ use crate::audit::{AuditLog, ContextLimits};
 use futures_util::future::{BoxFuture, FutureExt, ready};
 use hadal_admission::{Reloadable, ServiceAcls};
 use hadal_blocks::{BlockConfig, Helpers, HostLists};
-use hadal_env::{Address, LookupPool};
+use hadal_env::{Address, LookupPool, NoticePort};
 use hadal_namesystem::authorizer::Authorizer;
 use hadal_namesystem::{CheckpointConfig, KeyFetch, NamesystemConfig, ProxyUser};
 use hadal_proto::encryption::WrappedKey;
@@ -153,6 +153,9 @@ pub struct NamenodeConfig {
     pub peers: Vec<NamenodePeer>,
     /// Election and lease settings.
     pub ha: HaSettings,
+    /// Where this NameNode learns that its lease has ended while its clock was stopped. `None` if it
+    /// needs no lease.
+    pub notice_port: Option<Arc<dyn NoticePort>>,
     /// Namespace settings. The identity, name, and software version are filled in at startup.
     pub namesystem: NamesystemConfig,
     /// Block settings.
@@ -209,4 +212,12 @@ pub struct NamenodeConfig {
     /// Client calls that take at least this many milliseconds are logged. 0 disables slow call
     /// logging.
     pub slow_call_ms: u64,
+}
+
+impl NamenodeConfig {
+    /// Returns whether this NameNode needs a lease from the JournalNodes to be active.
+    #[must_use]
+    pub fn needs_lease(&self) -> bool {
+        !self.peers.is_empty() && self.shared_edits_dir.is_none()
+    }
 }

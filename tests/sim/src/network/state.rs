@@ -1,6 +1,7 @@
 //! The state of the network: endpoints, connections, streams and links.
 
 use super::NetConfig;
+use super::notices::NoticeBuffer;
 use super::pipe::Pipe;
 use crate::node::NodeId;
 use crate::rng::{Rng, Stream as Salt};
@@ -8,6 +9,7 @@ use hadal_env::NetError;
 use hadal_types::{FormatRange, FormatVersion, Principal};
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::task::Waker;
 
 /// Identifies a connection.
@@ -231,6 +233,8 @@ pub(crate) struct NetState {
     /// The number of upcoming dials to each node that will fail.
     pub(super) refusals: BTreeMap<NodeId, u32>,
     pub(super) dns: super::dns::Dns,
+    /// The notice port of each NameNode's latest process.
+    pub(super) notice_ports: BTreeMap<NodeId, Arc<NoticeBuffer>>,
 }
 
 impl NetState {
@@ -250,6 +254,7 @@ impl NetState {
             refusals: BTreeMap::new(),
             powered_off: Vec::new(),
             dns: Default::default(),
+            notice_ports: BTreeMap::new(),
         }
     }
 

@@ -51,16 +51,21 @@ const CLAIM_FAULTS: [&str; 4] = [
 ];
 
 /// Planted faults in the lease, which the roles variant detects.
-const ROLE_FAULTS: [&str; 2] = ["grant-over-lease", "serve-after-lapse"];
+const ROLE_FAULTS: [&str; 3] = [
+    "grant-over-lease",
+    "serve-after-lapse",
+    "ignore-deposal-notice",
+];
 
 /// All planted faults that this scenario must detect.
-const PLANTED: [&str; 6] = [
+const PLANTED: [&str; 7] = [
     CLAIM_FAULTS[0],
     CLAIM_FAULTS[1],
     CLAIM_FAULTS[2],
     CLAIM_FAULTS[3],
     ROLE_FAULTS[0],
     ROLE_FAULTS[1],
+    ROLE_FAULTS[2],
 ];
 
 /// Planted faults that this scenario cannot detect, because other safeguards prevent the damage.
@@ -267,6 +272,7 @@ impl Scenario for Duel {
             "schedule random",
             "schedule cut-off candidate",
             "schedule paused actives",
+            "schedule frozen active",
             "epoch claims accepted",
             "uncommitted tails written",
         ]

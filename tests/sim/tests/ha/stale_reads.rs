@@ -1,4 +1,5 @@
-//! Tests which NameNodes answer a Hadoop client that sends a state ID with every call.
+//! Tests which NameNodes answer a Hadoop client that sends a state ID with every call,
+//! including those that were deposed while their clocks stood still.
 
 use super::cluster::{Cluster, JOURNALNODES, automatic, manual, namenode_address, namenode_name};
 use hadal_hadoop::client::{FileResponseProto, TextProto};
@@ -53,6 +54,88 @@ fn deposed_namenode_serves_no_reads() {
         assert_eq!(finds(&cluster, old, "/new"), None);
         cluster.world.run_for(Duration::from_secs(1));
     }
+}
+
+/// Freezes the active NameNode, applies `fault`, and lets the standby write. After `pause_s` more
+/// seconds, the old active resumes, but cannot ask the JournalNodes. Returns whether it then serves
+/// a read.
+fn serves_after_freeze(pause_s: u64, fault: fn(&Cluster, usize)) -> bool {
+    let cluster = Cluster::start(4, &automatic());
+    let (world, old) = (&cluster.world, cluster.elected());
+    world.run_for(Duration::from_secs(2));
+    assert_eq!(finds(&cluster, old, "/"), Some(true));
+    world.freeze(cluster.namenodes[old]);
+    fault(&cluster, old);
+    cluster.until("the standby has taken over", |it| {
+        it.state(1 - old) == Some(HaState::Active)
+    });
+    cluster.mkdirs("/new");
+    world.run_for(Duration::from_secs(pause_s));
+    if world.is_cut(cluster.admin, cluster.namenodes[old]) {
+        world.heal();
+        world.run_for(Duration::from_millis(60));
+    }
+    for journalnode in &cluster.journalnodes {
+        world.cut_one_way(cluster.namenodes[old], *journalnode);
+    }
+    world.resume(cluster.namenodes[old]);
+    finds(&cluster, old, "/new").is_some()
+}
+
+fn cut_from_successor(cluster: &Cluster, old: usize) {
+    let namenodes = &cluster.namenodes;
+    cluster.world.cut(namenodes[old], namenodes[1 - old]);
+}
+
+#[test]
+fn namenode_deposed_while_its_clocks_stood_still_serves_no_reads() {
+    for pause_s in [0, 30] {
+        assert!(!serves_after_freeze(pause_s, cut_from_successor));
+        assert!(!serves_after_freeze(pause_s, |it, old| it.cut_journal(old)));
+    }
+}
+
+#[test]
+fn successor_sends_the_notices_that_restarted_journalnodes_forgot() {
+    assert!(!serves_after_freeze(0, |cluster, _| {
+        cluster.world.run_for(Duration::from_millis(100));
+        for journalnode in &cluster.journalnodes {
+            cluster.world.crash(*journalnode, Crash::Process);
+            cluster.world.restart(*journalnode);
+        }
+    }));
+}
+
+#[test]
+fn lost_notices_delay_no_failover_and_are_repeated() {
+    assert!(!serves_after_freeze(30, |cluster, old| {
+        cluster.world.isolate(cluster.namenodes[old]);
+    }));
+}
+
+#[cfg(planted_faults)]
+#[test]
+fn planted_ignoring_of_notices_is_detected() {
+    let _planted = hadal_types::plant(&[hadal_types::Planted::IgnoreDeposalNotice]);
+    for pause_s in [0, 30] {
+        assert!(serves_after_freeze(pause_s, cut_from_successor));
+    }
+}
+
+#[test]
+fn short_freeze_causes_no_failover() {
+    let cluster = Cluster::start(5, &automatic());
+    let (world, active) = (&cluster.world, cluster.elected());
+    let elections = cluster.count("elections");
+    for freezes in 1..=3 {
+        world.freeze(cluster.namenodes[active]);
+        world.run_for(Duration::from_millis(300 * freezes));
+        world.resume(cluster.namenodes[active]);
+        assert_eq!(finds(&cluster, active, "/"), Some(true));
+        world.run_for(Duration::from_secs(1));
+        assert_eq!(cluster.count("resumed leases"), freezes);
+    }
+    assert_eq!(cluster.count("elections"), elections);
 }
 
 fn transition(cluster: &Cluster, to: HaState) {

@@ -262,6 +262,7 @@ const FORBIDDEN_CALLS: [(&str, Role, &[Role], Call); 11] = [
                 epoch: Epoch(0),
                 last_epoch: Epoch(0),
                 serving: false,
+                notice: None,
             };
             election_call(conn, facts, election::Call::Lease { lease })
         },

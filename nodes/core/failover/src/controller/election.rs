@@ -269,6 +269,7 @@ impl Controller {
             Phase::Resigning { epoch, .. } => (epoch, false),
             Phase::Follower | Phase::Asking { .. } => (Epoch(0), false),
         };
+        self.send_notices(now);
         for jn in 0..self.lease.links.len() {
             let lease = LeaseRequest {
                 term: self.term,
@@ -277,6 +278,7 @@ impl Controller {
                 epoch,
                 last_epoch: self.last_epoch,
                 serving,
+                notice: None,
             };
             self.call(now, jn, Call::Lease { lease });
         }

@@ -342,6 +342,10 @@ impl Controller {
         self.check_lease_expiry(now);
         match outcome {
             Ok(response) => {
+                if matches!(&response, Response::Health { health } if health.state != HaState::Active)
+                {
+                    self.forget_peer_notices(peer);
+                }
                 if let Some(it) = self.peers.iter_mut().find(|it| it.name == peer)
                     && it
                         .pending_probe

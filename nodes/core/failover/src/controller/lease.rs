@@ -3,7 +3,7 @@
 
 use super::output::{CallTag, Jn};
 use crate::timing::VALIDITY_PERCENT;
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::String;
 use alloc::vec::Vec;
 use hadal_proto::election::ActiveView;
@@ -95,6 +95,9 @@ pub(super) struct Lease {
     sent: BTreeMap<CallTag, Sent>,
     /// How long the holder treats a grant as valid, in nanoseconds.
     validity_ns: u64,
+    /// The notice payloads of recent requests, oldest first, each with the time at which its grant
+    /// stops counting.
+    payloads: VecDeque<(u128, Tick)>,
 }
 
 impl Lease {
@@ -108,6 +111,7 @@ impl Lease {
             links: (0..nodes).map(|_| Link::default()).collect(),
             sent: BTreeMap::new(),
             validity_ns: u64::from(ttl_ms) * 10_000 * percent,
+            payloads: VecDeque::new(),
         }
     }
 
@@ -123,6 +127,41 @@ impl Lease {
             link.requested = false;
             link.refused = false;
             link.too_early = false;
+        }
+        self.payloads.clear();
+    }
+
+    /// Records the notice payload of a request that is sent at `now`.
+    pub(super) fn note_payload(&mut self, now: Tick, payload: u128) {
+        while self.payloads.front().is_some_and(|(_, end)| *end <= now) {
+            self.payloads.pop_front();
+        }
+        let end = Tick(now.0.saturating_add(self.validity_ns));
+        self.payloads.push_back((payload, end));
+    }
+
+    /// Returns whether `payload` belongs to a request whose grant would still count.
+    pub(super) fn relies_on(&self, now: Tick, payload: u128) -> bool {
+        let mut payloads = self.payloads.iter();
+        payloads.any(|(it, end)| *it == payload && now < *end)
+    }
+
+    /// Discards all grants, including those that are still on their way.
+    pub(super) fn void(&mut self) {
+        for link in &mut self.links {
+            (link.acked, link.acked_tag) = (None, None);
+        }
+        for sent in self.sent.values_mut() {
+            sent.lease = false;
+        }
+        self.payloads.clear();
+    }
+
+    /// Discards the grant of a JournalNode that answered the later call `tag` with another holder.
+    pub(super) fn superseded(&mut self, jn: Jn, tag: CallTag) {
+        let link = &mut self.links[jn];
+        if link.acked_tag < Some(tag) {
+            (link.acked, link.acked_tag) = (None, None);
         }
     }
 

@@ -21,6 +21,7 @@ mod election;
 mod health;
 mod hiccup;
 mod lease;
+mod notice;
 mod output;
 mod stop;
 
@@ -136,6 +137,7 @@ pub struct Controller {
     /// When another NameNode last renewed its lease, according to the JournalNodes.
     other_renewed: Option<Tick>,
     lapses: Lapses,
+    peer_notices: notice::PeerNotices,
     /// The earliest time for the next [`Output::CheckPeer`].
     check_at: Tick,
     safe_mode: SafeMode,
@@ -195,6 +197,7 @@ impl Controller {
             vacant_since: None,
             other_renewed: None,
             lapses: Lapses::default(),
+            peer_notices: notice::PeerNotices::new(),
             check_at: now,
             safe_mode: SafeMode::Off,
             peer_ahead_since: None,
@@ -231,6 +234,13 @@ impl Controller {
                     Response::Probed { .. } => return self.advance(now),
                 };
                 self.note_renewal(now, &view);
+                self.note_peer_notices(now, jn, &view);
+                if is_current_request && !view.holder.is_empty() && view.holder != self.config.name
+                {
+                    // The clock has stopped if that grant still counts, and the notice is lost.
+                    self.lease.superseded(jn, id);
+                    self.check_lease_expiry(now);
+                }
                 let too_early = refusal.as_ref().is_some_and(|it| is_too_early(it, &view));
                 let link = &mut self.lease.links[jn];
                 if is_current_request {
@@ -475,9 +485,10 @@ impl Controller {
 
     /// Returns whether a call can be served in `epoch`.
     ///
-    /// Check this after reading the request, and then evaluate the request without an intervening
-    /// `await`. During an `await`, the lease could expire and another NameNode could write, which
-    /// would make the response stale. The response itself can be sent later.
+    /// Check this after reading the request and then [the notices](Controller::has_notice). If it
+    /// holds, no other NameNode had written anything when the request was sent. Then evaluate the
+    /// request without an intervening `await`, during which the role could change. The response
+    /// itself can be sent later.
     #[must_use]
     pub fn may_serve(&self, now: Tick, epoch: Epoch) -> bool {
         match self.phase {

@@ -23,7 +23,8 @@ pub struct CommandId(pub u64);
 pub enum Output {
     /// Call a JournalNode, then pass the outcome to [`super::Controller::handle_reply`] or
     /// [`super::Controller::handle_call_failed`] with the same ID. Calls may be reordered. Each
-    /// call should time out after [`super::ControllerConfig::call_timeout_ms`].
+    /// call should time out after [`super::ControllerConfig::call_timeout_ms`]. The driver adds the
+    /// notice to a lease request, since that takes randomness that cannot be predicted.
     Call {
         /// The JournalNode to call.
         jn: Jn,
@@ -47,6 +48,11 @@ pub enum Output {
     CheckPeer {
         /// The peer's node ID.
         peer: String,
+    },
+    /// Send a datagram to a former holder of the lease. It has no outcome.
+    SendNotice {
+        /// The address and the contents.
+        notice: election::Notice,
     },
     /// This NameNode serves again after its lease had lapsed. The driver only needs to log this.
     Resumed {

@@ -9,6 +9,7 @@ mod durations;
 mod explore;
 mod fencing;
 mod model;
+mod notices;
 mod roles;
 mod table;
 mod world;

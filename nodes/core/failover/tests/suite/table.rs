@@ -68,6 +68,7 @@ impl Table {
             epoch: Epoch(epoch),
             last_epoch: Epoch(last),
             serving: false,
+            notice: None,
         };
         match self.send(nn, Call::Lease { lease }) {
             Response::Granted { .. } => Ok(()),
@@ -111,6 +112,7 @@ fn first_lease(ttl_ms: u32) -> Call {
         epoch: Epoch(0),
         last_epoch: Epoch(0),
         serving: false,
+        notice: None,
     };
     Call::Lease { lease }
 }

@@ -55,6 +55,7 @@ impl ElectionClient {
             epoch: Epoch(epoch),
             last_epoch: Epoch(last),
             serving: epoch > 0,
+            notice: None,
         };
         match self.send_call(jn, Call::Lease { lease }).await {
             Ok(Response::Granted { .. }) => Ok(()),
@@ -197,6 +198,7 @@ fn learners_do_not_grant_leases() {
             epoch: Epoch(0),
             last_epoch: Epoch(1),
             serving: false,
+            notice: None,
         };
         let refused = nn1.send_call(2, Call::Lease { lease }).await;
         assert_eq!(refused, Err(FaultClass::Learner));

@@ -31,6 +31,8 @@ pub(crate) struct ActiveRole {
     /// Whether a handover is in progress. During a handover, accepted edits are completed and new
     /// calls wait.
     handing_over: Cell<bool>,
+    /// A time from before the last look for notices on behalf of a client call.
+    notices_read_at: Cell<Tick>,
     /// The NameNode that took over the role, and the time until which clients are redirected to it.
     successor: RefCell<Option<(String, Tick)>>,
     /// This NameNode's most recent promotions to active.
@@ -49,6 +51,7 @@ impl ActiveRole {
             commands: RefCell::default(),
             next_command: Cell::new(1),
             handing_over: Cell::new(false),
+            notices_read_at: Cell::new(Tick(0)),
             successor: RefCell::default(),
             promotions: RefCell::default(),
             elections: Cell::new(0),
@@ -95,6 +98,17 @@ impl ActiveRole {
     /// epoch and is not in a handover.
     pub(crate) fn may_serve(&self, now: Tick, epoch: Epoch) -> bool {
         !self.is_handing_over() && self.controller.read().may_serve(now, epoch)
+    }
+
+    /// Makes sure that the notices have been read since a call `arrived`. One look covers all calls
+    /// that were waiting: a pause after it cannot make them stale, since they were sent before any
+    /// write of a successor. `now` must not be in the future.
+    #[inline]
+    pub(crate) fn read_notices_since(&self, arrived: Tick, now: Tick) {
+        if self.notices_read_at.get() <= arrived {
+            self.notices_read_at.set(now);
+            self.controller.read_notices(now);
+        }
     }
 
     /// Redirects clients to the named NameNode until the given time, unless the JournalNodes report

@@ -4,8 +4,9 @@
 //! Because renewal runs on its own thread, the lease is renewed no matter how busy the serving
 //! shard is. The serving shard checks the lease before each response.
 
-use hadal_env::Notify;
+use hadal_env::{NoticePort, Notify};
 use hadal_failover::{Controller, Output};
+use hadal_proto::election::Notice;
 use hadal_quic::STARTUP_GRACE_MS;
 use hadal_types::Tick;
 use std::collections::VecDeque;
@@ -38,10 +39,15 @@ pub(crate) struct SharedController {
     pub(crate) keeper: Notify,
     /// Wakes the serving shard.
     server: Notify,
+    notice_port: Option<Arc<dyn NoticePort>>,
 }
 
 impl SharedController {
-    pub(crate) fn new(controller: Controller, server: Notify) -> Self {
+    pub(crate) fn new(
+        controller: Controller,
+        server: Notify,
+        notice_port: Option<Arc<dyn NoticePort>>,
+    ) -> Self {
         let state = ControllerState {
             controller,
             for_keeper: VecDeque::new(),
@@ -53,6 +59,7 @@ impl SharedController {
             state: Arc::new(Mutex::new(state)),
             keeper: Notify::new(),
             server,
+            notice_port,
         };
         // Queue the controller's initial outputs.
         drop(shared.update());
@@ -96,6 +103,33 @@ impl SharedController {
         WriteGuard {
             state: Some(self.lock()),
             shared: self,
+        }
+    }
+
+    /// Returns a new notice for a lease request that is about to be sent.
+    pub(crate) fn issue_notice(&self, now: Tick) -> Option<Notice> {
+        let port = self.notice_port.as_ref()?;
+        let notice = Notice {
+            address: port.address(),
+            payload: port.new_payload(),
+        };
+        self.lock().controller.note_notice_issued(now, &notice);
+        Some(notice)
+    }
+
+    /// Applies every notice that this host has received. This takes one system call.
+    pub(crate) fn read_notices(&self, now: Tick) {
+        let Some(port) = &self.notice_port else {
+            return;
+        };
+        let state = self.lock();
+        let payloads = std::iter::from_fn(|| port.try_recv());
+        if state.controller.has_notice(now, payloads) {
+            let mut controller = WriteGuard {
+                state: Some(state),
+                shared: self,
+            };
+            controller.handle_clock_stop(now);
         }
     }
 
@@ -163,6 +197,7 @@ impl Drop for WriteGuard<'_> {
                 Output::Call { .. }
                 | Output::CallPeer { .. }
                 | Output::CheckPeer { .. }
+                | Output::SendNotice { .. }
                 | Output::Resumed { .. }
                 | Output::ElectionFailed { .. } => state.for_keeper.push_back(output),
                 command => state.commands.push_back(command),

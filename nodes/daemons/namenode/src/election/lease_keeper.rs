@@ -64,10 +64,9 @@ impl LeaseKeeper {
         config: &NamenodeConfig,
         info: NamespaceInfo,
     ) -> Self {
-        let needs_lease = !config.peers.is_empty() && config.shared_edits_dir.is_none();
         Self {
             controller,
-            journalnodes: if needs_lease {
+            journalnodes: if config.needs_lease() {
                 config.journalnodes.clone()
             } else {
                 Vec::new()
@@ -113,6 +112,7 @@ impl LeaseKeeper {
         let controller = &keeper.controller;
         loop {
             let now = env.now();
+            controller.read_notices(now);
             if controller.read().poll_timeout() <= now {
                 controller.update().handle_timeout(now);
             }
@@ -133,7 +133,8 @@ impl LeaseKeeper {
 /// Executes one output. The outcome of a call goes back to the controller.
 async fn execute<E: Env>(keeper: Rc<Keeper<E>>, output: Output) {
     match output {
-        Output::Call { jn, id, request } => call_journalnode(&keeper, jn, id, &request).await,
+        Output::Call { jn, id, request } => call_journalnode(&keeper, jn, id, request).await,
+        Output::SendNotice { notice } => keeper.env.send_notice(notice.address, notice.payload),
         Output::CallPeer { peer, id, request } => {
             let outcome = peers::ask(&keeper.peers, &peer, &request).await;
             let now = keeper.env.now();
@@ -177,8 +178,11 @@ async fn execute<E: Env>(keeper: Rc<Keeper<E>>, output: Output) {
     }
 }
 
-async fn call_journalnode<E: Env>(keeper: &Keeper<E>, jn: Jn, id: CallTag, request: &Request) {
-    let outcome = ask(keeper, jn, request).await;
+async fn call_journalnode<E: Env>(keeper: &Keeper<E>, jn: Jn, id: CallTag, mut request: Request) {
+    if let Call::Lease { lease } = &mut request.call {
+        lease.notice = keeper.controller.issue_notice(keeper.env.now());
+    }
+    let outcome = ask(keeper, jn, &request).await;
     let now = keeper.env.now();
     let mut controller = keeper.controller.update();
     match outcome {
@@ -286,6 +290,7 @@ async fn learn_lease_limit<E: Env>(
         epoch: Epoch(0),
         last_epoch: Epoch(0),
         serving: false,
+        notice: None,
     };
     let request = Request {
         namespace_id: keeper.info.namespace_id,

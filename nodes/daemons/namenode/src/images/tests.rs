@@ -77,6 +77,7 @@ fn config(number: u8, bytes_per_second: u64) -> NamenodeConfig {
         proxy_users: Default::default(),
         service_acls: Default::default(),
         login_problem: Arc::new(|| None),
+        notice_port: None,
         is_http_crowded: || false,
         batches_in_flight: 4,
         software: String::new(),

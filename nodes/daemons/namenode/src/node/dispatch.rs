@@ -163,6 +163,7 @@ impl<E: Env> Node<E> {
             }));
         };
         if namesystem.state() == HaState::Active {
+            self.role.read_notices_since(open.notes.arrived, now);
             if !self.role.may_serve(now, namesystem.epoch()) && !is_state_query {
                 // The lease has lapsed, but is likely to be back in a moment.
                 if self.role.controller.read().serving_epoch().is_some() {
@@ -354,6 +355,7 @@ impl<E: Env> Node<E> {
         };
         // Do not respond without the lease. The response could carry commands that conflict with
         // decisions another NameNode has made since the lease expired.
+        self.role.controller.read_notices(self.env.now());
         if !self.may_edit(namesystem) {
             return responder.answer(Err(self.leaving_fault()));
         }

@@ -51,6 +51,7 @@ pub(crate) fn turn<E: Env>(node: &Rc<Node<E>>) -> bool {
             output @ (Output::Call { .. }
             | Output::CallPeer { .. }
             | Output::CheckPeer { .. }
+            | Output::SendNotice { .. }
             | Output::Resumed { .. }
             | Output::ElectionFailed { .. }) => {
                 unreachable!("the lease keeper executes {output:?}")

@@ -83,7 +83,11 @@ impl<E: Env> Node<E> {
         Self {
             namesystem: RefCell::new(None),
             are_timers_held: Cell::new(false),
-            role: ActiveRole::new(SharedController::new(controller, wake.clone())),
+            role: ActiveRole::new(SharedController::new(
+                controller,
+                wake.clone(),
+                config.notice_port.clone(),
+            )),
             edit_log: EditLog::new(&env, &config, writer),
             images: Rc::new(Images::new(env.clone(), &config)),
             calls: Calls::new(&env, &config),

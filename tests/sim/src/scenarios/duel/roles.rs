@@ -1,5 +1,5 @@
 //! Makes NameNodes compete for the active lease. The fault schedules cut off a candidate's incoming
-//! messages, or pause the active NameNode and resume it later.
+//! messages, or pause the active NameNode and resume it later, with or without its clocks.
 
 use super::Scene;
 use crate::nemesis::hiccup;
@@ -20,10 +20,11 @@ const TAKE_OVER_MS: u64 = 3_000;
 pub(super) async fn run(scene: Scene, rng: Rng, end: Duration) {
     let mut roles = Roles { scene, rng };
     while roles.scene.handle.now() < end {
-        match roles.rng.below(5) {
+        match roles.rng.below(6) {
             0 => roles.cut_off_candidate().await,
             1 | 2 => roles.paused_actives().await,
             3 => roles.hiccups().await,
+            4 => roles.frozen_active().await,
             _ => roles.crash().await,
         }
         roles.scene.calm(&mut roles.rng).await;
@@ -112,6 +113,39 @@ impl Roles {
         scene.handle.resume(second);
         scene.handle.restart(second);
         scene.wait(&mut self.rng, 50, 500).await;
+    }
+
+    /// Stops the active NameNode's machine, clocks included, while its peer takes over. Only the
+    /// JournalNodes or only the peer can reach it, and its renewals may get nowhere afterward.
+    async fn frozen_active(&mut self) {
+        let (active, other) = self.pair();
+        let scene = self.scene.clone();
+        let (old, new) = (scene.namenodes[active], scene.namenodes[other]);
+        // A notice is only guaranteed from a node that has been in touch, so let both settle.
+        scene.wait(&mut self.rng, 1_000, 1_500).await;
+        scene.handle.count("schedule frozen active", 1);
+        self.write_to(other);
+        let before = scene.frontier.get();
+        scene.handle.freeze(old);
+        match self.rng.below(3) {
+            0 => scene
+                .journalnodes
+                .iter()
+                .for_each(|it| scene.handle.cut(*it, old)),
+            _ => scene.handle.reject(new, old),
+        }
+        let has_successor =
+            |it: &Scene| it.frontier.get() > before && it.acknowledged_by.get() == other;
+        scene.until(TAKE_OVER_MS, has_successor).await;
+        let longest_ms = if self.rng.chance(1, 4) { 15_000 } else { 100 };
+        scene.wait(&mut self.rng, 0, longest_ms).await;
+        if self.rng.chance(1, 2) {
+            for journalnode in scene.journalnodes.iter() {
+                scene.handle.cut_one_way(old, *journalnode);
+            }
+        }
+        scene.handle.resume(old);
+        scene.wait(&mut self.rng, LEASE_MS, 2 * LEASE_MS).await;
     }
 
     /// Gives the active NameNode hiccups that may run into each other, so that it returns just

@@ -504,6 +504,7 @@ impl World {
                     self.at(after, Event::Resigned { nn, process });
                 }
                 Output::ElectionFailed { reason } => self.last_failed_election = Some(reason),
+                Output::SendNotice { .. } => unreachable!("this driver issues no notices"),
                 Output::CheckPeer { .. } => {
                     if !self.is_up(1 - nn) || self.rejects[1 - nn] {
                         self.send(Event::PeerGone { nn, process });

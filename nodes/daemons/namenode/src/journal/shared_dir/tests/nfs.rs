@@ -240,6 +240,10 @@ impl Env for Mount {
         self.env.spawn(name, task);
     }
 
+    fn send_notice(&self, to: std::net::SocketAddr, payload: u128) {
+        self.env.send_notice(to, payload);
+    }
+
     fn stop(&self, exit_code: i32, reason: &str) {
         self.env.stop(exit_code, reason);
     }
