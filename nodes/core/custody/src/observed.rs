@@ -147,6 +147,9 @@ pub struct Original {
     pub is_locked: bool,
     /// Whether it contains an export on which HDFS can start. That outlives Hadal's directories.
     pub has_export: bool,
+    /// If this directory is itself an export, the directory of Hadal's that it came from, for as
+    /// long as that still holds its data. Read only for an import.
+    pub unfinalized_source: Option<String>,
     /// A data directory's storage ID.
     pub storage: Option<u128>,
     /// When `current` last changed, in nanoseconds since the Unix epoch. NameNodes and JournalNodes

@@ -33,6 +33,10 @@ pub enum Refusal {
         "{0} has no counterpart in datanode.dirs: list one for each entry of import.datanode_dirs, in the same order"
     )]
     Unpaired(String),
+    #[error(
+        "{root} is an export that was never finalized, so the old data in {dir} would keep its space forever, even that of deleted files: start HDFS, run `hadal export finalize` on every host with the old configuration, and import again"
+    )]
+    ExportNotFinalized { root: String, dir: String },
     #[error("{0} still belongs to HDFS: run `hadal import` for this node before starting it")]
     NotFenced(String),
     #[error(
@@ -166,6 +170,7 @@ impl Refusal {
             Self::NotFenced(_) | Self::FenceRemoved(_) => "not-fenced",
             Self::AlreadyFenced(_) | Self::Fenced(_) => "other-cluster",
             Self::Interrupted(_) | Self::Incomplete(_) | Self::NotBootstrapped(_) => "unfinished",
+            Self::ExportNotFinalized { .. } => "unfinalized-export",
             Self::Undecided => "undecided",
             Self::Leftover { .. } | Self::OtherNamespace(_) => "other-import",
             Self::Unaccounted(_) => "unaccounted",

@@ -22,6 +22,8 @@ cTime=fenced by Hadal, see hadal export
 ";
 /// Holds the ID of the export that created a directory.
 pub(crate) const EXPORT_LABEL: &str = "hadal-export.id";
+/// Holds the path of the directory that was exported. Exports by 0.5.0 lack this file.
+pub(crate) const EXPORT_SOURCE: &str = "hadal-export.source";
 
 /// Returns a path in the form that plans and records use.
 pub(crate) fn text(path: &Path) -> Result<String> {

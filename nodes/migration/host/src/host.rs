@@ -142,7 +142,9 @@ impl<'a> Host<'a> {
                 Action::Run(job) => run(job)?,
                 action => {
                     let node = step.dir.as_deref().and_then(|it| self.node_of(it));
-                    steps::perform(action, node, |root| &self.hdfs_locks[root])?;
+                    steps::perform(action, step.dir.as_deref(), node, |root| {
+                        &self.hdfs_locks[root]
+                    })?;
                 }
             }
         }

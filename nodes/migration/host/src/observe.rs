@@ -91,6 +91,9 @@ pub(crate) fn node(
             Err(Error::Hdfs(error)) if is_ignored(&error, scope) => {}
             Err(error) => (original.fence, original.failure) = (None, Some(error.to_string())),
         }
+        if scope == Scope::Journals {
+            original.unfinalized_source = exports::unfinalized_source(node, path);
+        }
         originals.push(original);
     }
     let shared_edits = node.shared_edits().map(|it| observe_dir(it, None));

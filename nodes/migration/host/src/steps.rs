@@ -1,7 +1,7 @@
 //! What each [`Action`] does to the file system. Nothing here decides anything.
 
 use crate::error::{Result, io_error};
-use crate::files::{self, EXPORT_FENCE, EXPORT_LABEL};
+use crate::files::{self, EXPORT_FENCE, EXPORT_LABEL, EXPORT_SOURCE};
 use crate::{Node, Role};
 use hadal_custody::{Action, Fence, paths};
 use hadal_hdfs_blocks::if_found;
@@ -11,9 +11,11 @@ use std::path::{Path, PathBuf};
 use store_hdfs::privilege;
 use store_hdfs::storage::Lock;
 
-/// `node` owns the step's directory, if it has one. `lock` returns HDFS's lock on a directory.
+/// `node` owns `source`, the step's directory, if it has one.
+/// `lock` returns HDFS's lock on a directory.
 pub(crate) fn perform<'a>(
     action: &Action,
+    source: Option<&str>,
     node: Option<&Node>,
     lock: impl FnOnce(&str) -> &'a Lock,
 ) -> Result<()> {
@@ -41,7 +43,9 @@ pub(crate) fn perform<'a>(
         }
         Action::Empty { dir } => remove_all(files::contents(path(dir))?),
         Action::RemoveDir { path: dir } => fs::remove_dir(dir).map_err(io_error(path(dir))),
-        Action::CreateTarget { root, id } => create_target(root, *id),
+        Action::CreateTarget { root, id } => {
+            create_target(root, *id, source.expect("the step is for one directory"))
+        }
         Action::LabelTarget { root, id } => files::replace_json(&path(root).join(EXPORT_LABEL), id),
         Action::ClearTarget { root } => clear_target(root),
         Action::SetTargetAside { root } => {
@@ -108,13 +112,14 @@ fn remove_all(paths: Vec<PathBuf>) -> Result<()> {
 
 /// The directory is complete and durable before it gets its name, because HDFS would format one
 /// that has no `VERSION`.
-fn create_target(root: &str, id: u64) -> Result<()> {
+fn create_target(root: &str, id: u64, source: &str) -> Result<()> {
     let new = format!("{root}.hadal-tmp");
     files::replace(Path::new(&paths::version(&new)), EXPORT_FENCE)?;
     files::sync(Path::new(&paths::current(&new)))?;
     let new = Path::new(&new);
     fs::set_permissions(new, Permissions::from_mode(0o700)).map_err(io_error(new))?;
     files::replace_json(&new.join(EXPORT_LABEL), &id)?;
+    files::replace_json(&new.join(EXPORT_SOURCE), &source)?;
     files::sync(new)?;
     files::rename(new, Path::new(root))
 }

@@ -226,8 +226,16 @@ impl Planner {
                 Some(Fence::Fenced) if node.role == Role::DataNode && dir.marker.is_none() => {
                     return Err(Refusal::AlreadyFenced(root));
                 }
-                Some(_) => self.lock_hdfs(&root, original.is_locked)?,
+                Some(_) => {}
             }
+            // A fenced export can no longer be finalized with HDFS running on it, so an import that
+            // has already begun may finish.
+            if let Some(dir) = original.unfinalized_source.clone()
+                && original.fence == Some(Fence::Open)
+            {
+                return Err(Refusal::ExportNotFinalized { root, dir });
+            }
+            self.lock_hdfs(&root, original.is_locked)?;
         }
         self.lock(&dir.path);
         Ok(())

@@ -136,7 +136,7 @@ mod tests {
     use std::fs;
 
     fn perform(action: Action) {
-        steps::perform(&action, None, None, |_| unreachable!()).unwrap();
+        steps::perform(&action, Some("/data"), None, |_| unreachable!()).unwrap();
     }
 
     /// Writes an open export that links to the files `blocks` in `home`. Returns how to undo it.

@@ -2,9 +2,9 @@
 
 use super::{IsOwnLock, Scope};
 use crate::error::{Error, Result};
-use crate::files::{self, EXPORT_FENCE, EXPORT_LABEL};
+use crate::files::{self, EXPORT_FENCE, EXPORT_LABEL, EXPORT_SOURCE};
 use crate::{Node, Role};
-use hadal_custody::{Condition, Dir, Exported, Target};
+use hadal_custody::{Condition, Dir, ExportState, Exported, Marker, Record, Stage, Target, paths};
 use hadal_site::export::journal_id;
 use std::path::{Path, PathBuf};
 use store_hdfs::storage::{JournalDir, Lock, NameDirs, StorageDir};
@@ -90,6 +90,35 @@ pub(crate) fn condition(root: &str) -> Result<Option<(Condition, u64)>> {
         Err(Error::Damaged { .. }) => Ok(Some((Condition::Damaged, 0))),
         result => result,
     }
+}
+
+/// If `root` is an export, returns the directory that it came from, unless that has given up its
+/// data. A directory that is gone or unreadable does not count, because it cannot be finalized.
+pub(super) fn unfinalized_source(node: &Node, root: &Path) -> Option<String> {
+    let id: u64 = files::read_json(&root.join(EXPORT_LABEL)).ok()??;
+    let root = root.canonicalize().ok()?;
+    let recorded: Option<PathBuf> = files::read_json(&root.join(EXPORT_SOURCE)).ok().flatten();
+    // By default, an export is inside its source or next to it, and a journal is one level deeper.
+    let above = root.ancestors().skip(1).take(2);
+    let nearby = above.flat_map(|it| [it.to_owned(), it.join("hadal")]);
+    let holds_data = |dir: &Path| {
+        let marker: Marker = files::read_json(&dir.join(paths::MARKER)).ok()??;
+        let record: Record = files::read_json(&dir.join(paths::RECORD)).ok()??;
+        let places = record.targets.iter();
+        let places =
+            Vec::from_iter(places.filter_map(|it| Path::new(&it.root).canonicalize().ok()));
+        // A copy has the label too, but no links. An export that was moved keeps them.
+        let is_copy = !places.is_empty() && !places.contains(&root);
+        // Finalizing is recorded before it deletes anything, and may have been interrupted.
+        let mut nameservices = node.nameservice_dirs(dir).into_iter();
+        let has_data = record.state != ExportState::Finalized
+            || node.role == Role::DataNode
+                && nameservices.any(|(name, _)| node.store_dir(dir, &name).exists());
+        Some(marker.stage == Stage::Exported && record.id == id && !is_copy && has_data)
+    };
+    let mut candidates = recorded.into_iter().chain(nearby);
+    let source = candidates.find(|it| holds_data(it) == Some(true))?;
+    Some(source.display().to_string())
 }
 
 /// Describes the signs that HDFS has changed anything in an open target, if there are any.

@@ -6,6 +6,8 @@ use harness::{SmallDisk, TestCluster, assert_contains, may_mount, take_turn};
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
 
+const FINALIZE: &str = "export finalize --yes --accept-risk untested-export";
+
 #[test]
 fn hdfs_gets_no_journal_for_a_plan_that_lacks_edits() {
     let _turn = take_turn();
@@ -52,8 +54,39 @@ fn hdfs_gets_no_journal_for_a_plan_that_lacks_edits() {
 
     hosts.uses_export = true;
     hosts.import("nn2").refused(&["see hadal export"]);
-    hosts.take_over(&["jn1", "nn1"]);
+    // Exports by 0.5.0 do not say where they came from.
+    let forget = "find . -name hadal-export.source -delete";
+    hosts.cluster.script(forget).ok();
+    hosts.take_over(&["jn1"]);
+    hosts.import("nn1").refused(&["hadal export finalize"]);
+    hosts.uses_export = false;
+    hosts.run("nn1", FINALIZE).ok();
+    hosts.uses_export = true;
+    hosts.take_over(&["nn1"]);
     hosts.run("nn1", "dfs -test -d /late").ok();
+}
+
+#[test]
+fn export_is_imported_only_once_it_is_finalized() {
+    let _turn = take_turn();
+    let cluster = TestCluster::start_with(1, 1);
+    cluster.script("echo kept | hadal dfs -put - /file").ok();
+    cluster.hadal("export host out").ok();
+    let port = cluster.ports().base();
+    let import = |tree: &str| {
+        cluster.script(&format!(
+            "hadal dev --dir again --detach --port-base {port} --import-hdfs {tree} &&
+             hadal --config again/client.toml dfs -cat /file || code=$?
+             hadal dev --dir again down || true; rm -rf again; exit ${{code:-0}}"
+        ))
+    };
+    let refusal = ["never finalized", "hadal export finalize"];
+    import("out").refused(&refusal);
+    cluster.script("mv out moved").ok();
+    import("moved").refused(&refusal);
+    cluster.script("mv moved out").ok();
+    cluster.hadal(FINALIZE).ok();
+    assert_contains(&import("out").ok().stdout, &["kept"]);
 }
 
 #[test]

@@ -174,7 +174,12 @@ impl Operator {
         let ids: BTreeSet<String> = all.flat_map(|it| self.hosts.exported_ids(it)).collect();
         assert_eq!(ids.len(), 1, "{ids:?}");
         let kept = self.some_datanodes();
-        for host in self.hosts_except(&kept) {
+        for host in self.hosts_except(&kept).into_iter().chain(kept.clone()) {
+            if kept.contains(&host) {
+                self.hosts.uses_export = true;
+                self.hosts.import(host).refused(&["hadal export finalize"]);
+                self.hosts.uses_export = false;
+            }
             self.complete(
                 host,
                 "export finalize --yes --accept-risk untested-export",
@@ -193,8 +198,5 @@ impl Operator {
         self.check_names();
         self.check();
         self.hosts.uses_export = false;
-        for host in kept {
-            self.hosts.run(host, UNDO).refused(&["fenced by an import"]);
-        }
     }
 }
