@@ -112,6 +112,14 @@ impl ClientError {
     pub fn is_not_found(&self) -> bool {
         self.class() == Some(FaultClass::NotFound)
     }
+
+    /// Returns whether a path exceeds the limit on length or depth. Renames can create such paths,
+    /// so a walk over a tree must expect this.
+    #[must_use]
+    pub fn is_path_too_long(&self) -> bool {
+        matches!(self, Self::Fault(fault) if fault.class == FaultClass::InvalidArgument
+            && fault.message.contains(": Pathname too long."))
+    }
 }
 
 impl From<Fault> for ClientError {

@@ -191,6 +191,18 @@ impl<'a> Checker<'a> {
         Ok(resolved)
     }
 
+    /// [Resolves](Self::resolve) a path for a call that only reports metadata. An unrestricted caller
+    /// also reaches inodes that are too deep for any path, by their IDs, so that `fsck` can check
+    /// them. For other callers, the number of ancestors to check would have no bound.
+    #[inline]
+    pub fn resolve_to_inspect(&self, path: &'a str) -> Result<Resolved<'a>, Fault> {
+        self.resolve(path, Intent::Read).or_else(|fault| {
+            let is_allowed = fault.class == FaultClass::InvalidArgument && self.is_unrestricted();
+            let shortened = is_allowed.then(|| Resolved::shortened(self.tree, path));
+            shortened.flatten().ok_or(fault)
+        })
+    }
+
     /// [Resolves](Self::resolve) a path and [checks](Self::check) the required permissions.
     #[inline]
     pub fn resolve_for(

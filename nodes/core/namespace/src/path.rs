@@ -259,6 +259,27 @@ impl<'a> Resolved<'a> {
         })
     }
 
+    /// Resolves the inode path of an inode that is too deep for any path, as if its nearest
+    /// ancestors hung from the root. Returns `None` for any other path.
+    pub(crate) fn shortened(tree: &'a Tree, path: &str) -> Option<Self> {
+        let id = inode_in(path).filter(|id| !tree.is_detached(*id))?;
+        let route = tree.self_and_ancestors(id).take(PATH_DEPTH_MAX + 1);
+        let mut entries: SmallVec<[Entry<'a>; 12]> = route.map_while(|at| tree.get(at)).collect();
+        *entries
+            .get_mut(PATH_DEPTH_MAX)
+            .filter(|top| top.id != InodeId::ROOT)? = tree.root();
+        entries.reverse();
+        Some(Self {
+            tree,
+            snapshot: None,
+            components: entries[1..].iter().map(|it| it.name()).collect(),
+            is_raw: false,
+            implied: PATH_DEPTH_MAX,
+            base: id,
+            entries,
+        })
+    }
+
     /// Given a path that starts with a bucket's, returns the bucket's directory unless it is gone.
     pub fn directory_of(&self, bucket: &BucketRecord) -> Option<Entry<'a>> {
         let entry = *self.entries.get(names(&bucket.path).count())?;

@@ -81,11 +81,12 @@ pub async fn sample(dfs: &Dfs, info: ImportInfo, count: usize) -> Result<Vec<Str
         let mut siblings = dirs.swap_remove(random_below(dirs.len() as u64)? as usize);
         let path = siblings.swap_remove(random_below(siblings.len() as u64)? as usize);
         let mut children = Vec::new();
-        if let Some(status) = dfs
-            .try_file_status(&path)
-            .await?
-            .filter(|it| it.inode <= info.last_inode)
-        {
+        let status = match dfs.try_file_status(&path).await {
+            // Renames and snapshots can put an entry beyond the reach of any path.
+            Err(error) if error.is_path_too_long() => None,
+            status => status?,
+        };
+        if let Some(status) = status.filter(|it| it.inode <= info.last_inode) {
             if status.is_dir {
                 children = list(dfs, &path).await?;
             }
@@ -106,9 +107,13 @@ fn join(dir: &str, name: &str) -> String {
 async fn list(dfs: &Dfs, dir: &str) -> Result<Vec<String>> {
     let mut names: Vec<String> = Vec::new();
     for _ in 0..PAGES_MAX {
-        let page = dfs
+        let page = match dfs
             .list_page(dir, names.last().map_or("", String::as_str))
-            .await?;
+            .await
+        {
+            Err(error) if error.is_path_too_long() => break,
+            page => page?,
+        };
         names.extend(page.entries.into_iter().map(|it| it.name));
         if page.remaining == 0 {
             break;

@@ -304,6 +304,8 @@ pub(crate) struct Tally {
     pub(crate) default_replication: u16,
     pub(crate) directories: u64,
     pub(crate) files_with_lost_bytes: u64,
+    /// The files and directories that were skipped because their paths are too long.
+    pub(crate) unchecked_paths: u64,
     pub(crate) replicated: Totals,
     pub(crate) coded: Totals,
     pub(crate) policies: PolicySummary,

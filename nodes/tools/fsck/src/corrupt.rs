@@ -2,7 +2,7 @@
 
 use crate::check::{ClusterState, FileCheck};
 use crate::session::{Event, Fsck};
-use crate::walk::{Entry, LocatedFile, Walk, locate_file};
+use crate::walk::{Entry, LocatedFile, Walk, locate_file, out_of_reach};
 use anyhow::{Result, bail};
 use futures_util::future::try_join_all;
 use hadal_proto::client::{Request, Response};
@@ -62,6 +62,9 @@ pub(crate) async fn list(fsck: &Fsck) -> Result<bool> {
         && let Some(mut walk) = Walk::start(fsck).await?
     {
         while let Some(entry) = walk.next().await? {
+            if let Entry::OutOfReach(path) = &entry {
+                fsck.emit(out_of_reach(path)).await?;
+            }
             let Entry::File(file) = entry else { continue };
             let (path, blocks) = (file.path.clone(), lost_blocks(*file));
             if !blocks.is_empty() && seen.insert(&path) {
@@ -73,9 +76,11 @@ pub(crate) async fn list(fsck: &Fsck) -> Result<bool> {
 }
 
 async fn lost_blocks_at(fsck: &Fsck, path: String) -> Result<Vec<BlockId>> {
-    Ok(locate_file(fsck, path)
-        .await?
-        .map_or_else(Vec::new, lost_blocks))
+    match locate_file(fsck, path).await {
+        // The file is still listed, though without its blocks.
+        Err(error) if error.is_path_too_long() => Ok(Vec::new()),
+        file => Ok(file?.map_or_else(Vec::new, lost_blocks)),
+    }
 }
 
 fn lost_blocks(file: LocatedFile) -> Vec<BlockId> {

@@ -5,6 +5,7 @@ use crate::group;
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use hadal_client_core::{CreateOptions, Dfs, EcChoice, FileStatus, Writer, inode_path};
+use hadal_proto::client::{PATH_DEPTH_MAX, PATH_LEN_MAX};
 use std::ops::Range;
 
 /// The same directory that HDFS uses for salvaged files.
@@ -20,7 +21,7 @@ pub(crate) struct SalvagedData {
 
 /// Copies the readable data to the directory `/lost+found/PATH`. As in HDFS, each contiguous run of
 /// bytes goes into its own numbered file, starting with `0`. These files get the owner and
-/// permissions of the original file.
+/// permissions of the original file. If that path would be too long, `inode-ID` replaces `PATH`.
 ///
 /// The data of an encrypted file goes to `ZONE/lost+found/PATH` instead, so that it stays encrypted.
 /// The caller needs access to the zone's key.
@@ -36,7 +37,10 @@ pub(crate) async fn save(dfs: &Dfs, file: &FileCheck, status: &FileStatus) -> Re
     let root = zone
         .as_ref()
         .map_or("", |zone| zone.path.trim_end_matches('/'));
-    let directory = format!("{root}{LOST_FOUND}{}", file.path);
+    let mut directory = format!("{root}{LOST_FOUND}{}", file.path);
+    if !can_hold_files(&directory) {
+        directory = format!("{root}{LOST_FOUND}/inode-{}", status.inode.0);
+    }
     let existing = dfs.try_file_status(&directory).await?;
     ensure!(existing.is_none(), "{directory} already exists");
     dfs.mkdirs(&directory, 0o755, true).await?;
@@ -80,6 +84,12 @@ pub(crate) async fn save(dfs: &Dfs, file: &FileCheck, status: &FileStatus) -> Re
     } = writer;
     read_result.with_context(|| format!("only some of the data was copied to {directory}"))?;
     Ok(SalvagedData { directory, files })
+}
+
+/// Returns whether the paths of the numbered files in `directory` are within the limits.
+fn can_hold_files(directory: &str) -> bool {
+    let longest = format!("{directory}/{}", u32::MAX);
+    longest.encode_utf16().count() <= PATH_LEN_MAX && longest.matches('/').count() <= PATH_DEPTH_MAX
 }
 
 /// Returns the byte ranges of the file that are worth reading from `block`.

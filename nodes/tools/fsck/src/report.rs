@@ -238,6 +238,9 @@ pub(crate) fn summary(tally: &Tally) -> Vec<String> {
     if let count @ 1.. = tally.files_with_lost_bytes {
         lines.push(format!(" FILES WITH LOST BYTES:\t{count}"));
     }
+    if let count @ 1.. = tally.unchecked_paths {
+        lines.push(format!(" PATHS TOO LONG TO CHECK:\t{count}"));
+    }
     lines.extend(section(&tally.replicated, &REPLICATED, Some(tally)));
     lines.extend(section(&tally.coded, &ERASURE_CODED, None));
     lines.extend([
@@ -394,6 +397,7 @@ pub(crate) fn summary_json(tally: &Tally) -> Value {
         "corrupt_blocks": replicated.corrupt + coded.corrupt,
         "corrupt_files": replicated.corrupt_files + coded.corrupt_files,
         "files_with_lost_bytes": tally.files_with_lost_bytes,
+        "unchecked_paths": tally.unchecked_paths,
         "groups": {
             "total": coded.blocks,
             "low_redundancy": coded.under,

@@ -2,10 +2,10 @@
 
 use crate::check::{ClusterState, FileCheck, Tally};
 use crate::session::{Event, Fsck, Outcome};
-use crate::walk::{Entry, LocatedFile, Walk};
+use crate::walk::{Entry, LocatedFile, Walk, out_of_reach};
 use crate::{remains, report};
 use anyhow::{Result, ensure};
-use hadal_client_core::{FileStatus, inode_path, is_snapshot_path};
+use hadal_client_core::{ClientError, FileStatus, inode_path, is_snapshot_path};
 use serde_json::{Value, json};
 use std::time::Instant;
 
@@ -48,6 +48,11 @@ pub(crate) async fn check(fsck: &Fsck) -> Result<Outcome> {
             located,
         } = match entry {
             Entry::File(file) => *file,
+            Entry::OutOfReach(path) => {
+                tally.unchecked_paths += 1;
+                fsck.emit(out_of_reach(&path)).await?;
+                continue;
+            }
             Entry::Directory(path) => {
                 tally.directories += 1;
                 if args.files {
@@ -74,8 +79,17 @@ pub(crate) async fn check(fsck: &Fsck) -> Result<Outcome> {
             && let Err(error) = handle_corrupt_file(fsck, &file.path, &status).await
         {
             has_failed = true;
-            fsck.emit(Event::Error(format!("fsck: {}: {error:#}", file.path)))
-                .await?;
+            let remedy = match error.downcast_ref::<ClientError>() {
+                Some(error) if error.is_path_too_long() => {
+                    " Move a directory above the file closer to the root, and run fsck again"
+                }
+                _ => "",
+            };
+            fsck.emit(Event::Error(format!(
+                "fsck: {}: {error:#}{remedy}",
+                file.path
+            )))
+            .await?;
         }
     }
     if fsck.json {

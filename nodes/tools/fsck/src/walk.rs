@@ -4,8 +4,10 @@ use crate::session::{CONCURRENT_CHECKS, Event, Fsck, if_found};
 use anyhow::Result;
 use futures_util::future::join_all;
 use futures_util::stream::{self, BoxStream, StreamExt};
-use hadal_client_core::{ClientError, FileStatus, LocatedBlocks, is_snapshot_path};
+use hadal_client_core::{ClientError, FileStatus, LocatedBlocks, inode_path, is_snapshot_path};
+use hadal_proto::client::PATH_LEN_MAX;
 use hadal_proto::snapshot::SNAPSHOT_DIR;
+use hadal_types::InodeId;
 
 /// Below this depth, a level remembers only a few subdirectories, and lists the others again.
 const WIDE_LEVELS: usize = 8;
@@ -14,6 +16,8 @@ const DEEP_DIRECTORIES_MAX: usize = 32;
 pub(crate) enum Entry {
     Directory(String),
     File(Box<LocatedFile>),
+    /// A file or directory that the user can reach neither by its path nor by its inode ID.
+    OutOfReach(String),
 }
 
 pub(crate) struct LocatedFile {
@@ -22,21 +26,31 @@ pub(crate) struct LocatedFile {
     pub(crate) located: LocatedBlocks,
 }
 
+struct Subdirectory {
+    name: String,
+    inode: InodeId,
+    is_snapshottable: bool,
+}
+
 /// A directory that the walk is inside of.
 struct Level {
-    path: String,
+    /// The length of its path, which is a prefix of [`Walk::path`].
+    path_len: usize,
+    inode: InodeId,
     /// The name that the next page starts after, or `None` after the last page.
     after: Option<String>,
-    /// The subdirectories left to visit, last first, and whether each is snapshottable.
-    directories: Vec<(String, bool)>,
+    /// The subdirectories left to visit, last first.
+    directories: Vec<Subdirectory>,
 }
 
 pub(crate) struct Walk<'a> {
     fsck: &'a Fsck,
     root: Option<FileStatus>,
+    /// The path of the directory that was entered last.
+    path: String,
     levels: Vec<Level>,
     /// The current page's files. A file that has been deleted since is `None`.
-    files: BoxStream<'a, Result<Option<LocatedFile>, ClientError>>,
+    files: BoxStream<'a, Result<Option<Entry>, ClientError>>,
 }
 
 impl<'a> Walk<'a> {
@@ -46,6 +60,7 @@ impl<'a> Walk<'a> {
         Ok(root.is_some().then(|| Self {
             fsck,
             root,
+            path: fsck.path.clone(),
             levels: Vec::new(),
             files: stream::empty().boxed(),
         }))
@@ -53,50 +68,78 @@ impl<'a> Walk<'a> {
 
     pub(crate) async fn next(&mut self) -> Result<Option<Entry>> {
         if let Some(root) = self.root.take() {
-            let path = self.fsck.path.clone();
             if root.is_dir {
-                return Ok(Some(self.enter(path, root.is_snapshottable)));
+                return Ok(Some(self.enter(root.inode, root.is_snapshottable)));
             }
-            self.locate(vec![(path, root)]);
+            self.locate(vec![(self.path.clone(), root)]);
         }
         loop {
             while let Some(file) = self.files.next().await {
-                if let Some(file) = file? {
-                    return Ok(Some(Entry::File(Box::new(file))));
+                if let Some(entry) = file? {
+                    return Ok(Some(entry));
                 }
             }
             let is_deep = self.levels.len() > WIDE_LEVELS;
             let Some(level) = self.levels.last_mut() else {
                 return Ok(None);
             };
-            if let Some((name, is_snapshottable)) = level.directories.pop() {
-                let path = join(&level.path, &name);
-                return Ok(Some(self.enter(path, is_snapshottable)));
+            self.path.truncate(level.path_len);
+            if let Some(directory) = level.directories.pop() {
+                if !self.path.ends_with('/') {
+                    self.path.push('/');
+                }
+                self.path.push_str(&directory.name);
+                return Ok(Some(
+                    self.enter(directory.inode, directory.is_snapshottable),
+                ));
             }
-            match level.next_page(self.fsck, is_deep).await? {
-                Some(files) => self.locate(files),
-                None => drop(self.levels.pop()),
+            let Some(after) = level.after.take() else {
+                self.levels.pop();
+                continue;
+            };
+            let (dfs, after) = (&self.fsck.dfs, &after);
+            self.fsck.emit(Event::Progress(self.path.clone())).await?;
+            let list = move |path: String| async move { dfs.list_page(&path, after).await };
+            let page = match by_path_or_inode(&self.path, level.inode, list).await {
+                Err(error) if error.is_path_too_long() => {
+                    return Ok(Some(Entry::OutOfReach(self.path.clone())));
+                }
+                page => if_found(page)?,
+            };
+            if let Some(page) = page {
+                let files = level.add_page(&self.path, page.entries, page.remaining > 0, is_deep);
+                self.locate(files);
             }
         }
     }
 
-    fn enter(&mut self, path: String, is_snapshottable: bool) -> Entry {
+    /// Enters the directory at `self.path`.
+    fn enter(&mut self, inode: InodeId, is_snapshottable: bool) -> Entry {
         let mut directories = Vec::new();
-        if self.fsck.args.include_snapshots && is_snapshottable && !is_snapshot_path(&path) {
-            directories.push((SNAPSHOT_DIR.to_owned(), false));
+        if self.fsck.args.include_snapshots && is_snapshottable && !is_snapshot_path(&self.path) {
+            directories.push(Subdirectory {
+                name: SNAPSHOT_DIR.to_owned(),
+                inode,
+                is_snapshottable: false,
+            });
         }
         self.levels.push(Level {
-            path: path.clone(),
+            path_len: self.path.len(),
+            inode,
             after: Some(String::new()),
             directories,
         });
-        Entry::Directory(path)
+        Entry::Directory(self.path.clone())
     }
 
     fn locate(&mut self, files: Vec<(String, FileStatus)>) {
         let dfs = &self.fsck.dfs;
+        let first_page = move |path: String| async move {
+            dfs.locations_page(&path, 0..u64::MAX, None, None).await
+        };
+        let all_pages = move |path: String| async move { dfs.locations(&path, 0, u64::MAX).await };
         let locate = move |(path, status): (String, FileStatus)| async move {
-            let page = dfs.locations_page(&path, 0..u64::MAX, None, None).await;
+            let page = by_path_or_inode(&path, status.inode, first_page).await;
             (path, status, page)
         };
         // Each batch finishes before any of it is reported. Calls left in flight would time out
@@ -105,14 +148,19 @@ impl<'a> Walk<'a> {
         let first_pages = batches.then(join_all).flat_map(stream::iter);
         // Only one file at a time gets all of its locations, which can take megabytes.
         let files = first_pages.then(move |(path, status, page)| async move {
-            let located = match if_found(page)? {
-                Some((_, Some(_))) => if_found(dfs.locations(&path, 0, u64::MAX).await)?,
+            let located = match page {
+                Ok((_, Some(_))) => by_path_or_inode(&path, status.inode, all_pages).await,
                 page => page.map(|it| it.0),
             };
-            Ok::<_, ClientError>(located.map(|located| LocatedFile {
-                path,
-                status,
-                located,
+            if located.as_ref().is_err_and(ClientError::is_path_too_long) {
+                return Ok(Some(Entry::OutOfReach(path)));
+            }
+            Ok::<_, ClientError>(if_found(located)?.map(|located| {
+                Entry::File(Box::new(LocatedFile {
+                    path,
+                    status,
+                    located,
+                }))
             }))
         });
         self.files = files.fuse().boxed();
@@ -120,43 +168,63 @@ impl<'a> Walk<'a> {
 }
 
 impl Level {
-    /// Queues the next page's directories, and returns its files with their paths.
-    async fn next_page(
+    /// Queues a page's directories, and returns its files with their paths.
+    fn add_page(
         &mut self,
-        fsck: &Fsck,
+        path: &str,
+        entries: Vec<FileStatus>,
+        has_more: bool,
         is_deep: bool,
-    ) -> Result<Option<Vec<(String, FileStatus)>>> {
-        let Some(after) = self.after.take() else {
-            return Ok(None);
-        };
-        fsck.emit(Event::Progress(self.path.clone())).await?;
-        let Some(page) = if_found(fsck.dfs.list_page(&self.path, &after).await)? else {
-            return Ok(None);
-        };
-        self.after = page
-            .entries
+    ) -> Vec<(String, FileStatus)> {
+        self.after = entries
             .last()
-            .filter(|_| page.remaining > 0)
+            .filter(|_| has_more)
             .map(|it| it.name.clone());
         let mut files = Vec::new();
-        for entry in page.entries {
+        for entry in entries {
             if entry.is_dir {
-                self.directories.push((entry.name, entry.is_snapshottable));
+                self.directories.push(Subdirectory {
+                    name: entry.name,
+                    inode: entry.inode,
+                    is_snapshottable: entry.is_snapshottable,
+                });
                 if is_deep && self.directories.len() == DEEP_DIRECTORIES_MAX {
-                    self.after = self.directories.last().map(|it| it.0.clone());
+                    self.after = self.directories.last().map(|it| it.name.clone());
                     break;
                 }
             } else {
-                files.push((join(&self.path, &entry.name), entry));
+                files.push((join(path, &entry.name), entry));
             }
         }
         self.directories.reverse();
-        Ok(Some(files))
+        files
     }
 }
 
+/// Makes a call with `path`, or with the inode's ID if renames have made the path too long.
+async fn by_path_or_inode<T, F: Future<Output = Result<T, ClientError>>>(
+    path: &str,
+    inode: InodeId,
+    call: impl Fn(String) -> F,
+) -> Result<T, ClientError> {
+    // An ID selects the live inode, not its state in a snapshot.
+    if is_snapshot_path(path) {
+        return call(path.to_owned()).await;
+    }
+    if path.len() <= PATH_LEN_MAX {
+        match call(path.to_owned()).await {
+            Err(error) if error.is_path_too_long() => {}
+            outcome => return outcome,
+        }
+    }
+    call(inode_path(inode)).await
+}
+
 /// Looks up a single file. Returns `None` if it no longer exists.
-pub(crate) async fn locate_file(fsck: &Fsck, path: String) -> Result<Option<LocatedFile>> {
+pub(crate) async fn locate_file(
+    fsck: &Fsck,
+    path: String,
+) -> Result<Option<LocatedFile>, ClientError> {
     let status = fsck.dfs.try_file_status(&path).await?;
     let located = if_found(fsck.dfs.locations(&path, 0, u64::MAX).await)?;
     Ok(status.zip(located).map(|(status, located)| LocatedFile {
@@ -164,6 +232,13 @@ pub(crate) async fn locate_file(fsck: &Fsck, path: String) -> Result<Option<Loca
         status,
         located,
     }))
+}
+
+/// Returns the warning for an [`Entry::OutOfReach`].
+pub(crate) fn out_of_reach(path: &str) -> Event {
+    Event::Error(format!(
+        "fsck: {path}: not checked, because the path is too long. A superuser can check it, unless it is in a snapshot"
+    ))
 }
 
 fn join(directory: &str, name: &str) -> String {

@@ -15,6 +15,7 @@ mod directories;
 mod encryption;
 mod federation;
 mod first_start;
+mod fsck;
 mod full_disk;
 mod groups;
 mod ha;

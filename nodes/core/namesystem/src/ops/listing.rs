@@ -163,7 +163,7 @@ fn list(
 ) -> Result<Option<PackedListing>, Fault> {
     let tree = ns.tree();
     let checker = ns.checker(context);
-    let mut resolved = checker.resolve(path, Intent::Read)?;
+    let mut resolved = checker.resolve_to_inspect(path)?;
     let start_after = resolve_start_after(ns, context, start_after)?;
     if resolved.is_reserved() {
         let status = |name| FileStatus {

@@ -36,7 +36,11 @@ pub(super) fn get_block_locations(
 ) -> Result<Response, Fault> {
     // HDFS reports a missing file before checking permissions, which tells any user whether a
     // name exists in a private directory.
-    let locations = match ns.checker(context).resolve(path, Intent::Read) {
+    let resolved = match query.opens {
+        true => ns.checker(context).resolve(path, Intent::Read),
+        false => ns.checker(context).resolve_to_inspect(path),
+    };
+    let locations = match resolved {
         Ok(resolved) => locate_for_reader(ns, context, path, &resolved, query)?,
         Err(fault) => match locate_part(ns, context, path, &query) {
             Some(locations) => locations,

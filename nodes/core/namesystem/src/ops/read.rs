@@ -114,7 +114,7 @@ fn look_up<'a>(
     path: &'a str,
 ) -> Result<Option<Resolved<'a>>, Fault> {
     let checker = ns.checker(context);
-    match checker.resolve(path, Intent::Read) {
+    match checker.resolve_to_inspect(path) {
         Err(fault)
             if fault.class == FaultClass::ParentNotDirectory
                 && checker.has_privilege(Privilege::LookBelowFiles) =>

@@ -49,8 +49,12 @@ fn overly_deep_file_is_listed_by_inode_id_until_moved_back() {
         panic!("expected a list of open files, got {listed:?}");
     };
     assert_eq!(files[0].path, inode_path(file));
+    // Only a superuser may look at it, and nobody may change it.
+    assert_eq!(world.stat(&inode_path(file)).unwrap().name, "file");
+    let seen = world.call_as(&ann(), 2, info(&inode_path(file)));
+    assert!(seen.unwrap_err().message.contains("Pathname too long"));
     world.assert_fails(
-        info(&inode_path(file)),
+        delete(&inode_path(file), false),
         FaultClass::InvalidArgument,
         "Pathname too long",
     );
@@ -66,7 +70,8 @@ fn overly_deep_file_is_listed_by_inode_id_until_moved_back() {
         assert_eq!(moved, Ok(Response::Done));
         top = next;
     }
-    assert_eq!(world.stat(&inode_path(file)).unwrap().name, "file");
+    let path = format!("{}/file", chain(&top));
+    assert_eq!(world.stat(&path).unwrap().inode, file);
 }
 
 #[test]
