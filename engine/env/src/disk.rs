@@ -386,6 +386,12 @@ pub trait Disk: Clone + 'static {
         async { Ok(false) }
     }
 
+    /// Returns whether `path`, which must exist, is known to be on a file system that needs new
+    /// space to overwrite a block, so that [`File::reserve`] guarantees nothing.
+    fn is_copy_on_write(&self, _path: &Path) -> impl Future<Output = Result<bool, DiskError>> {
+        async { Ok(false) }
+    }
+
     /// Takes an exclusive inter-process lock on a file, creating the file if necessary. The lock is
     /// held until the returned guard is dropped or the process exits. Fails immediately
     /// ([`DiskError::is_locked`]) if another process holds the lock.

@@ -169,6 +169,10 @@ impl<D: Disk> Disk for WatchedDisk<D> {
         track(&self.watch, IoClass::Read, self.disk.is_rotational(path))
     }
 
+    fn is_copy_on_write(&self, path: &Path) -> impl Future<Output = Result<bool, DiskError>> {
+        track(&self.watch, IoClass::Read, self.disk.is_copy_on_write(path))
+    }
+
     fn lock(&self, path: &Path) -> impl Future<Output = Result<D::Lock, DiskError>> {
         track(&self.watch, IoClass::Write, self.disk.lock(path))
     }

@@ -1,6 +1,7 @@
 //! Memory that survives a crash of the process, but not a power failure.
 
 use bytes::Bytes;
+use std::path::Path;
 
 /// The size of [`Label::content`], in bytes.
 pub const LABEL_BYTES: usize = 80;
@@ -39,6 +40,26 @@ pub trait WriteBuffers<B> {
     /// Frees a leftover.
     fn discard(&self, key: u64);
 
-    /// Returns a number that no other call returns, in this or any other process.
-    fn nonce(&self) -> u64;
+    /// Returns whether the next process would find a buffer that is published now. Makes no system
+    /// call, and can lag by a second. Once `false`, it stays so.
+    fn is_intact(&self) -> bool;
+
+    /// Records that `owner` is about to use buffers. Returns a nonzero *nonce* that no other call
+    /// returns, in this or any other process, or `None` if there are no buffers to take.
+    fn claim(&self, owner: u128) -> Option<u64>;
+
+    /// Returns the nonces that `owner` has claimed and not released, in this or an earlier process.
+    /// A claim is lost along with its buffers, so finding it proves that no leftover is missing.
+    fn claims(&self, owner: u128) -> Vec<u64>;
+
+    /// Removes a claim.
+    fn release(&self, owner: u128, nonce: u64);
+
+    /// Returns the directory of this process's buffers, if they are in one.
+    fn location(&self) -> Option<&Path> {
+        None
+    }
+
+    /// Includes the [`Self::location`] of an earlier process in all later searches.
+    fn search_also(&self, _location: &Path) {}
 }

@@ -302,8 +302,20 @@ impl WriteBuffers<SimBuf> for SimDisk {
         self.memory.discard(key);
     }
 
-    fn nonce(&self) -> u64 {
-        u64::from(self.node.0) << 48 | self.memory.nonce()
+    fn is_intact(&self) -> bool {
+        self.memory.is_intact()
+    }
+
+    fn claim(&self, owner: u128) -> Option<u64> {
+        Some(self.memory.claim(owner, u64::from(self.node.0) << 48))
+    }
+
+    fn claims(&self, owner: u128) -> Vec<u64> {
+        self.memory.claims(owner)
+    }
+
+    fn release(&self, owner: u128, nonce: u64) {
+        self.memory.release(owner, nonce);
     }
 }
 

@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 use hadal_env::{Label, Leftover};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -33,11 +33,19 @@ struct Contents {
     /// The number of the live process.
     process: u64,
     dies_at_publish: bool,
+    /// The owner and nonce of each claim.
+    claims: BTreeSet<(u128, u64)>,
+    /// Whether the live process's buffers will vanish with it.
+    is_removed: bool,
 }
 
 impl Contents {
     fn end_process(&mut self) {
         self.process += 1;
+        if take(&mut self.is_removed) {
+            self.mirrors.clear();
+            self.claims.clear();
+        }
         self.mirrors.retain(|_, mirror| {
             mirror.is_held = false;
             mirror.label.is_some()
@@ -110,9 +118,21 @@ impl WriteMemory {
         copy.next_process()
     }
 
-    /// Loses all leftovers, as a power failure does.
+    /// Loses all leftovers and claims, as a power failure does.
     pub fn erase(&self) {
-        self.lock().mirrors.retain(|_, mirror| mirror.is_held);
+        let mut contents = self.lock();
+        contents.mirrors.retain(|_, mirror| mirror.is_held);
+        contents.claims.clear();
+    }
+
+    /// Lets the live process keep its buffers, but hides them from the next one.
+    pub fn remove_file(&self) {
+        self.lock().is_removed = true;
+    }
+
+    /// Implements [`hadal_env::WriteBuffers::is_intact`].
+    pub fn is_intact(&self) -> bool {
+        !self.lock().is_removed
     }
 
     /// Returns what would be left over if the process crashed now.
@@ -134,7 +154,7 @@ impl WriteMemory {
 
     /// Implements [`hadal_env::WriteBuffers::take`] for a buffer of exactly `capacity` bytes.
     pub fn take(&self, capacity: usize) -> Option<BufTracker> {
-        let key = self.nonce();
+        let key = self.next_serial();
         let mut contents = self.lock_if_alive()?;
         let used: usize = contents.mirrors.values().map(|it| it.capacity).sum();
         if used + capacity > contents.limit? {
@@ -167,8 +187,30 @@ impl WriteMemory {
         }
     }
 
-    /// Implements [`hadal_env::WriteBuffers::nonce`].
-    pub fn nonce(&self) -> u64 {
+    /// Implements [`hadal_env::WriteBuffers::claim`]. The nonce includes the bits of `salt`.
+    pub fn claim(&self, owner: u128, salt: u64) -> u64 {
+        let nonce = salt | self.next_serial();
+        if let Some(mut contents) = self.lock_if_alive() {
+            contents.claims.insert((owner, nonce));
+        }
+        nonce
+    }
+
+    /// Implements [`hadal_env::WriteBuffers::claims`].
+    pub fn claims(&self, owner: u128) -> Vec<u64> {
+        let contents = self.lock();
+        let claims = contents.claims.range((owner, 0)..=(owner, u64::MAX));
+        claims.map(|(_, nonce)| *nonce).collect()
+    }
+
+    /// Implements [`hadal_env::WriteBuffers::release`].
+    pub fn release(&self, owner: u128, nonce: u64) {
+        if let Some(mut contents) = self.lock_if_alive() {
+            contents.claims.remove(&(owner, nonce));
+        }
+    }
+
+    fn next_serial(&self) -> u64 {
         let mut contents = self.lock();
         contents.serial += 1;
         contents.serial

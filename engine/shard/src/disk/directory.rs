@@ -68,6 +68,18 @@ pub(crate) fn file_system(dir: &Path) -> io::Result<Option<u64>> {
     Ok((!has_quota).then_some(device))
 }
 
+/// Implements [`hadal_env::Disk::is_copy_on_write`]. Can wait for the disk.
+///
+/// # Errors
+/// Fails if `path` is inaccessible.
+pub fn is_copy_on_write(path: &Path) -> io::Result<bool> {
+    const BTRFS: u32 = 0x9123_683e;
+    const ZFS: u32 = 0x2fc1_2fc1;
+    const BCACHEFS: u32 = 0xca45_1a4e;
+    let magic = nix::sys::statfs::statfs(path)?.filesystem_type().0 as u32;
+    Ok([BTRFS, ZFS, BCACHEFS].contains(&magic))
+}
+
 /// Lists a directory, sorted by name.
 pub(crate) fn list(path: &Path) -> Result<Vec<DirEntry>, DiskError> {
     let mut entries = fs::read_dir(path)

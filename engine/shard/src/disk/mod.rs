@@ -14,6 +14,8 @@ pub(crate) mod route;
 pub(crate) mod threads;
 pub(crate) mod volume;
 
+pub use directory::is_copy_on_write;
+
 use crate::{DirLock, IoBackend, Pool, ShardBuf, ShardFile};
 use descriptor::Descriptor;
 use directory::{create_all, list, visit_entries};
@@ -186,6 +188,11 @@ impl Disk for ShardDisk {
 
     async fn is_rotational(&self, path: &Path) -> Result<bool, DiskError> {
         let found = reading(path, is_rotational).await;
+        found.map_err(|source| DiskError::new(DiskOp::Directory, path, source))
+    }
+
+    async fn is_copy_on_write(&self, path: &Path) -> Result<bool, DiskError> {
+        let found = reading(path, is_copy_on_write).await;
         found.map_err(|source| DiskError::new(DiskOp::Directory, path, source))
     }
 

@@ -1,9 +1,10 @@
 //! This process's own file of write buffers.
 
+use super::claims::{self, CLAIMS_MAX, Claim};
 use super::format::{
     MAGIC, Record, SLABS_MAX, UNIT_BYTES, UNITS_PER_SLAB, buffer_offset, record_offset,
 };
-use super::lock;
+use super::{lock, orphan};
 use crate::buf::{Lease, ShardBuf};
 use crate::pool::{CLASSES, Slabs};
 use crate::region::{HUGE_BYTES, Region};
@@ -16,10 +17,11 @@ use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
 pub(super) struct Arena {
-    path: PathBuf,
+    pub(super) path: PathBuf,
     /// The number of slabs for the disks that are in service.
     usable_slabs: usize,
     /// Locked exclusively, which tells other processes that this one is alive. Never mapped,
@@ -31,6 +33,20 @@ pub(super) struct Arena {
     allocator: Mutex<Allocator>,
     /// Buffers that were dropped while published, by unit. Each still holds its lease.
     leftovers: Mutex<BTreeMap<usize, Leftover>>,
+    /// Cleared once [`Self::check`] has failed.
+    is_intact: AtomicBool,
+}
+
+/// The reason why the next process would not find an arena's buffers.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Loss {
+    #[error("is no longer accessible ({0})")]
+    Missing(#[from] io::Error),
+    #[error("has been replaced")]
+    Replaced,
+    /// The buffers' contents are gone too, and touching them can raise SIGBUS.
+    #[error("has been truncated or overwritten")]
+    Destroyed,
 }
 
 struct Allocator {
@@ -38,13 +54,22 @@ struct Allocator {
     slab_count: usize,
     used_bytes: usize,
     is_closed: bool,
+    claims: Vec<Claim>,
 }
 
 impl Allocator {
+    fn file_bytes(&self) -> u64 {
+        buffer_offset(self.slab_count * UNITS_PER_SLAB) as u64
+    }
+
     fn grow(&mut self, file: &File, slabs: usize) -> io::Result<()> {
         while self.slab_count < slabs {
             let offset = buffer_offset(self.slab_count * UNITS_PER_SLAB);
-            self.slabs.push(map_range(file, offset, HUGE_BYTES)?);
+            let slab = map_range(file, offset, HUGE_BYTES)?;
+            if !self.claims.is_empty() {
+                claims::seal(file, (offset + HUGE_BYTES) as u64)?;
+            }
+            self.slabs.push(slab);
             self.slab_count += 1;
         }
         Ok(())
@@ -85,6 +110,7 @@ impl Arena {
             slab_count: 0,
             used_bytes: 0,
             is_closed: false,
+            claims: Vec::new(),
         };
         allocator.grow(&mapped, slabs)?;
         file.write_all_at(&MAGIC, 0)?;
@@ -96,7 +122,69 @@ impl Arena {
             records,
             allocator: Mutex::new(allocator),
             leftovers: Mutex::default(),
+            is_intact: AtomicBool::new(true),
         })
+    }
+
+    pub(super) fn is_intact(&self) -> bool {
+        self.is_intact.load(Relaxed)
+    }
+
+    /// Stops handing out buffers if the next process would not find them.
+    pub(super) fn check(&self) -> Result<(), Loss> {
+        self.inspect().inspect_err(|loss| {
+            self.is_intact.store(false, Relaxed);
+            lock(&self.allocator).is_closed = true;
+            if !matches!(loss, Loss::Missing(_)) {
+                // The labels of a copy are never retracted, so they could revive deleted replicas.
+                drop(fs::remove_file(&self.path));
+            }
+        })
+    }
+
+    fn inspect(&self) -> Result<(), Loss> {
+        let expected = lock(&self.allocator).file_bytes();
+        let (own, mut magic) = (self.file.metadata()?, [0; MAGIC.len()]);
+        self.file.read_at(&mut magic, 0)?;
+        if own.len() < expected || magic != MAGIC {
+            return Err(Loss::Destroyed);
+        }
+        // The link count would miss a directory that was moved, unmounted or mounted over.
+        let named = self.path.symlink_metadata()?;
+        if (named.dev(), named.ino()) != (own.dev(), own.ino()) {
+            return Err(Loss::Replaced);
+        }
+        Ok(())
+    }
+
+    pub(super) fn claim(&self, owner: u128) -> Option<u64> {
+        let mut allocator = Some(lock(&self.allocator)).filter(|it| !it.is_closed)?;
+        let is_free = |position: &usize| allocator.claims.iter().all(|it| it.position != *position);
+        let nonce = rand::random::<u64>().max(1);
+        // Buffers work without a claim. The next process then assumes that some are missing.
+        if let Some(position) = (0..CLAIMS_MAX).find(is_free) {
+            let claim = Claim {
+                position,
+                owner,
+                nonce,
+            };
+            claims::seal(&self.file, allocator.file_bytes()).ok()?;
+            claim.write(&self.file).ok()?;
+            allocator.claims.push(claim);
+        }
+        Some(nonce)
+    }
+
+    pub(super) fn claims(&self) -> Vec<Claim> {
+        lock(&self.allocator).claims.clone()
+    }
+
+    pub(super) fn release(&self, owner: u128, nonce: u64) {
+        let is_released = |it: &mut Claim| (it.owner, it.nonce) == (owner, nonce);
+        for claim in lock(&self.allocator).claims.extract_if(.., is_released) {
+            // A claim that remains only keeps the file until the next startup.
+            drop(claim.erase(&self.file));
+        }
     }
 
     fn record(&self, unit: usize) -> &Record {
@@ -169,8 +257,16 @@ impl Arena {
         };
         allocator.is_closed = true;
         // Another thread could still publish a buffer that it holds.
-        if allocator.used_bytes == 0 {
+        if allocator.used_bytes > 0 {
+            return;
+        }
+        if allocator.claims.is_empty() {
             drop(fs::remove_file(&self.path));
+        } else {
+            orphan::free(
+                &self.file,
+                record_offset(0)..allocator.file_bytes() as usize,
+            );
         }
     }
 }

@@ -5,6 +5,7 @@
 //! | Offset | Size | Content |
 //! |---|---|---|
 //! | 0 | 8 | [`MAGIC`], which ends in the version. Zero until the file is fully allocated |
+//! | 8 | 4,088 | The claims (see `claims`), which 0.5.0 ignores |
 //! | 4,096 | 256 each | A [`Record`] for each 64 KiB of buffers |
 //! | 2 MiB | 2 MiB each | Up to [`SLABS_MAX`] slabs of buffers, to the end of the file |
 //!

@@ -4,6 +4,7 @@
 //! leftovers in the files of dead processes (`orphan`). Nodes can share a directory.
 
 mod arena;
+mod claims;
 mod format;
 mod orphan;
 #[cfg(test)]
@@ -14,7 +15,7 @@ pub(crate) use arena::ArenaLease;
 use crate::ShardBuf;
 use crate::panic::stop_process;
 use crate::region::HUGE_BYTES;
-use arena::Arena;
+use arena::{Arena, Loss};
 use hadal_env::{Leftover, WriteBuffers};
 use nix::sys::statfs::{TMPFS_MAGIC, statfs};
 use orphan::Orphan;
@@ -27,11 +28,14 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, UNIX_EPOCH};
 
 const EXTENSION: &str = "buffers";
-/// How many files with leftovers a node keeps for volumes that have not come back.
+/// How many files with leftovers a node keeps for volumes that have not come back, and how many
+/// that have only claims.
 const ORPHANS_MAX: usize = 4;
 /// How often a failed search is repeated. The process may be out of descriptors for a moment.
 const RETRIES: usize = 5;
 const RETRY_DELAY: Duration = Duration::from_millis(50);
+/// How often a process checks that its file is still in place.
+const WATCH_INTERVAL: Duration = Duration::from_millis(500);
 
 static INSTALLED: OnceLock<TmpfsBuffers> = OnceLock::new();
 
@@ -66,11 +70,20 @@ fn io_error<E: Into<io::Error>>(path: &Path) -> impl FnOnce(E) -> WriteBufferErr
     }
 }
 
+/// A file of write buffers whose process is running.
+#[derive(Debug)]
+pub struct LiveBuffers {
+    /// The ID of the process's node.
+    pub node: String,
+    /// The owners that have claims in the file. 0.5.0 makes none.
+    pub owners: BTreeSet<u128>,
+}
+
 /// A process's write buffers, and its access to the leftovers of earlier processes.
 pub struct TmpfsBuffers {
-    dirs: Vec<PathBuf>,
+    dirs: Mutex<Vec<PathBuf>>,
     /// See [`Self::skip_unreadable`].
-    skipped: Vec<PathBuf>,
+    skipped: Mutex<Vec<PathBuf>>,
     arena: Option<Arc<Arena>>,
     /// The orphans in which leftovers were found. The upper half of a key is a position in this
     /// list plus one, or zero for the arena. The lower half is the buffer's unit.
@@ -83,8 +96,8 @@ impl TmpfsBuffers {
     #[must_use]
     pub fn new(dirs: Vec<PathBuf>) -> Self {
         Self {
-            dirs,
-            skipped: Vec::new(),
+            dirs: Mutex::new(dirs),
+            skipped: Mutex::default(),
             arena: None,
             orphans: Mutex::default(),
         }
@@ -137,14 +150,19 @@ impl TmpfsBuffers {
         Ok(())
     }
 
-    /// Makes these the write buffers of every [`crate::ShardDisk`] in this process. Their file is
-    /// removed at exit, unless a buffer is still in use.
+    /// Makes these the write buffers of every [`crate::ShardDisk`] in this process. A thread then
+    /// watches their file, which is freed at exit unless a buffer is still in use.
     ///
     /// # Panics
-    /// Panics if called twice.
-    pub fn install(self) {
+    /// Panics if called twice, or if the thread cannot be started.
+    pub fn install(self) -> &'static Self {
         extern "C" fn close() {
             INSTALLED.get().into_iter().for_each(TmpfsBuffers::close);
+        }
+        if let Some(arena) = self.arena.clone() {
+            let thread = std::thread::Builder::new().name("write buffers".to_owned());
+            let spawned = thread.spawn(move || watch(&arena));
+            spawned.expect("a starting process can create a thread");
         }
         assert!(
             INSTALLED.set(self).is_ok(),
@@ -152,6 +170,7 @@ impl TmpfsBuffers {
         );
         // SAFETY: The handler uses only a static, which is never dropped.
         unsafe { libc::atexit(close) };
+        INSTALLED.get().expect("they were just installed")
     }
 
     /// Returns the buffers on which [`Self::install`] was called.
@@ -174,6 +193,30 @@ impl TmpfsBuffers {
         self.arena.as_ref().map_or(0, |arena| arena.used_bytes())
     }
 
+    /// Returns whether any owner uses these buffers.
+    #[must_use]
+    pub fn is_active(&self) -> bool {
+        let is_active = |arena: &Arc<Arena>| arena.is_intact() && !arena.claims().is_empty();
+        self.arena.as_ref().is_some_and(is_active)
+    }
+
+    /// Returns the directories that are searched for leftovers.
+    #[must_use]
+    pub fn dirs(&self) -> Vec<PathBuf> {
+        lock(&self.dirs).clone()
+    }
+
+    /// Returns the files in which dead processes of `node` have left buffers.
+    ///
+    /// # Errors
+    /// Same as [`Self::owners`].
+    pub fn left_by(&self, node: &str) -> Result<Vec<PathBuf>, WriteBufferError> {
+        self.search(|path, orphan| {
+            let is_left = node_of(path) == node && !orphan.trim()?.is_empty();
+            Ok(Vec::from_iter(is_left.then(|| path.into())))
+        })
+    }
+
     /// Returns the owners of the leftovers of dead processes, and frees their other buffers.
     ///
     /// # Errors
@@ -185,10 +228,10 @@ impl TmpfsBuffers {
 
     /// Excludes what is unreadable now from all later searches, and returns the errors. Afterwards,
     /// open volumes only to drain them, because any of them may have hidden leftovers.
-    pub fn skip_unreadable(&mut self) -> Vec<WriteBufferError> {
+    pub fn skip_unreadable(&self) -> Vec<WriteBufferError> {
         let mut errors = Vec::new();
         while let Err(WriteBufferError::Unreadable { path, error }) = self.owners() {
-            self.skipped.push(path.clone());
+            lock(&self.skipped).push(path.clone());
             errors.push(WriteBufferError::Unreadable { path, error });
         }
         errors
@@ -208,19 +251,28 @@ impl TmpfsBuffers {
                 uid: metadata.uid(),
             })
         };
-        self.dirs.iter().filter_map(check).collect()
+        self.dirs().iter().filter_map(check).collect()
     }
 
-    /// Returns whether a running process has write buffers in `dir`.
+    /// Returns the write buffers that running processes have in `dir`.
     ///
     /// # Errors
     /// Fails if this user cannot look into the directory.
-    pub fn is_in_use(dir: &Path) -> io::Result<bool> {
-        let is_locked = |path: &PathBuf| matches!(orphan::open_unless_in_use(path), Ok(None));
-        Ok(files(dir)?.iter().any(is_locked))
+    pub fn live_in(dir: &Path) -> io::Result<Vec<LiveBuffers>> {
+        let describe = |path: &PathBuf| {
+            let None = orphan::open_unless_in_use(path).ok()? else {
+                return None;
+            };
+            let claims = fs::File::open(path).and_then(|it| claims::read(&it));
+            Some(LiveBuffers {
+                node: node_of(path).to_owned(),
+                owners: claims.iter().flatten().map(|it| it.owner).collect(),
+            })
+        };
+        Ok(files(dir)?.iter().filter_map(describe).collect())
     }
 
-    /// Stops handing out buffers, and removes this process's file unless a buffer is in use.
+    /// Stops handing out buffers, and frees this process's file unless a buffer is in use.
     fn close(&self) {
         if let Some(arena) = &self.arena {
             arena.close();
@@ -243,12 +295,13 @@ impl TmpfsBuffers {
             path: path.into(),
             error,
         };
+        let (dirs, skipped) = (self.dirs(), lock(&self.skipped).clone());
         let attempt = || -> Result<Vec<T>, WriteBufferError> {
             let (mut paths, mut found) = (BTreeSet::<PathBuf>::new(), Vec::new());
-            for dir in self.dirs.iter().filter(|it| !self.skipped.contains(it)) {
+            for dir in dirs.iter().filter(|it| !skipped.contains(it)) {
                 paths.extend(own_files(dir).map_err(|error| unreadable(dir, error))?);
             }
-            for path in paths.iter().filter(|it| !self.skipped.contains(it)) {
+            for path in paths.iter().filter(|it| !skipped.contains(it)) {
                 let visited = Orphan::open(path)
                     .and_then(|it| it.map_or(Ok(Vec::new()), |it| visit(path, it)));
                 found.extend(visited.map_err(|error| unreadable(path, error))?);
@@ -312,9 +365,66 @@ impl WriteBuffers<ShardBuf> for TmpfsBuffers {
         }
     }
 
-    fn nonce(&self) -> u64 {
-        rand::random()
+    fn is_intact(&self) -> bool {
+        self.arena.as_ref().is_some_and(|it| it.is_intact())
     }
+
+    fn claim(&self, owner: u128) -> Option<u64> {
+        self.arena.as_ref()?.claim(owner)
+    }
+
+    fn claims(&self, owner: u128) -> Vec<u64> {
+        // After an error, the caller assumes that buffers were lost.
+        let mut claims = self.search(|_, it| it.claims()).unwrap_or_default();
+        claims.extend(self.arena.iter().flat_map(|it| it.claims()));
+        claims.retain(|it| it.owner == owner);
+        claims.iter().map(|it| it.nonce).collect()
+    }
+
+    fn release(&self, owner: u128, nonce: u64) {
+        self.arena.iter().for_each(|it| it.release(owner, nonce));
+        if let Err(error) = self.search(|_, it| it.release(owner, nonce).map(|()| vec![()])) {
+            tracing::warn!("{error}");
+        }
+    }
+
+    fn location(&self) -> Option<&Path> {
+        self.arena.as_ref()?.path.parent()
+    }
+
+    fn search_also(&self, location: &Path) {
+        let mut dirs = lock(&self.dirs);
+        if !dirs.iter().any(|it| it == location) {
+            dirs.push(location.into());
+        }
+    }
+}
+
+/// Checks the file until it is lost. Streams then write out their buffers on their usual schedule.
+fn watch(arena: &Arena) {
+    let loss = loop {
+        std::thread::sleep(WATCH_INTERVAL);
+        match arena.check() {
+            Ok(()) => {}
+            // The file is removed at exit.
+            Err(_) if crate::panic::is_exiting() => return,
+            Err(loss) => break loss,
+        }
+    };
+    let what = format!("the file of write buffers {} {loss}", arena.path.display());
+    if matches!(loss, Loss::Destroyed) && arena.used_bytes() > 0 {
+        stop_process(1, &format!("{what} while it was in use"));
+    }
+    tracing::warn!(
+        "{what}, so hflush waits for a disk write until this DataNode is restarted (datanode.write_buffer_dir)"
+    );
+}
+
+/// Returns the ID of the node that created a file of write buffers.
+fn node_of(path: &Path) -> &str {
+    let stem = path.file_stem().and_then(|it| it.to_str());
+    stem.and_then(|it| it.rsplit_once('.'))
+        .map_or("", |it| it.0)
 }
 
 /// Lists the files of write buffers in `dir`, each node's from oldest to newest.
@@ -349,14 +459,24 @@ fn link_metadata(path: &Path) -> io::Result<Metadata> {
     path.components().as_path().symlink_metadata()
 }
 
-/// Trims the orphans of `node`, and removes all but the newest [`ORPHANS_MAX`].
+/// Trims the orphans of `node`, and removes those beyond [`ORPHANS_MAX`], oldest first.
 fn limit_orphans(dir: &Path, node: &str) -> io::Result<()> {
-    let mut paths = files(dir)?;
-    paths.retain(|path| {
-        path.with_extension("").file_stem().is_some_and(|it| it == node)
-            && matches!(Orphan::open(path), Ok(Some(it)) if it.trim().is_ok_and(|it| !it.is_empty()))
-    });
-    for path in paths.iter().rev().skip(ORPHANS_MAX) {
+    let (mut with_leftovers, mut with_claims) = (Vec::new(), Vec::new());
+    for path in files(dir)?.into_iter().filter(|it| node_of(it) == node) {
+        if let Ok(Some(orphan)) = Orphan::open(&path)
+            && let Ok(published) = orphan.trim()
+        {
+            if !published.is_empty() {
+                with_leftovers.push(path);
+            } else if path.exists() {
+                with_claims.push(path);
+            }
+        }
+    }
+    for path in with_claims.iter().rev().skip(ORPHANS_MAX) {
+        drop(fs::remove_file(path));
+    }
+    for path in with_leftovers.iter().rev().skip(ORPHANS_MAX) {
         tracing::warn!(
             "removing {}: its volumes have not come back, and lose their unsynced bytes as in a power failure",
             path.display()

@@ -4,6 +4,7 @@
 //! process's disk writes. Several processes can work on one orphan at once: labels only ever
 //! disappear, and a process removes only those of the volumes that it has locked.
 
+use super::claims::{self, Claim};
 use super::format::{
     MAGIC, RECORD_BYTES, Record, SLABS_MAX, UNITS_PER_SLAB, buffer_offset, record_offset,
 };
@@ -14,6 +15,7 @@ use hadal_env::Label;
 use rustix::fs::{FallocateFlags, fallocate};
 use std::fs::{self, File, TryLockError};
 use std::io::{self, ErrorKind};
+use std::ops::Range;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
@@ -43,6 +45,12 @@ pub(super) fn open_unless_in_use(path: &Path) -> io::Result<Option<File>> {
         Err(TryLockError::WouldBlock) => Ok(None),
         Err(TryLockError::Error(error)) => Err(error),
     }
+}
+
+/// Returns a part of a file to the kernel. A failure only wastes memory.
+pub(super) fn free(file: &File, range: Range<usize>) {
+    let mode = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
+    let _ = fallocate(file, mode, range.start as u64, range.len() as u64);
 }
 
 impl Orphan {
@@ -90,7 +98,8 @@ impl Orphan {
         Ok(published.collect())
     }
 
-    /// Returns the published buffers, and frees the slabs that have none. Removes an empty file.
+    /// Returns the published buffers, and frees the slabs that have none. Removes a file that has
+    /// neither buffers nor claims.
     pub(super) fn trim(&self) -> io::Result<Vec<Published>> {
         let mut all = Vec::new();
         for slab in 0..self.slabs {
@@ -98,18 +107,33 @@ impl Orphan {
             // Free only whole slabs. A hole in part of a huge page is zeroed in place, where a
             // direct write could still pick it up.
             if published.is_empty() {
-                let mode = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
-                let offset = buffer_offset(slab * UNITS_PER_SLAB) as u64;
-                // A failure only wastes memory, and must not hide the leftovers.
-                let _ = fallocate(&self.file, mode, offset, HUGE_BYTES as u64);
+                let offset = buffer_offset(slab * UNITS_PER_SLAB);
+                free(&self.file, offset..offset + HUGE_BYTES);
             }
             all.extend(published);
         }
         if all.is_empty() {
-            // Another process may have been faster.
-            drop(fs::remove_file(&self.path));
+            if self.claims()?.is_empty() {
+                // Another process may have been faster.
+                drop(fs::remove_file(&self.path));
+            } else {
+                free(&self.file, record_offset(0)..buffer_offset(0));
+            }
         }
         Ok(all)
+    }
+
+    pub(super) fn claims(&self) -> io::Result<Vec<Claim>> {
+        claims::read(&self.file)
+    }
+
+    pub(super) fn release(&self, owner: u128, nonce: u64) -> io::Result<()> {
+        let mut claims = self.claims()?.into_iter();
+        if let Some(claim) = claims.find(|it| (it.owner, it.nonce) == (owner, nonce)) {
+            claim.erase(&self.file)?;
+            self.trim()?;
+        }
+        Ok(())
     }
 
     pub(super) fn read(&self, buffer: &Published) -> io::Result<Bytes> {

@@ -54,7 +54,7 @@ fn dropped_buffer_is_a_leftover_only_to_its_own_process() {
     let buffers = start(&dir, "dn1");
     leave(&buffers, 7);
     buffers.close();
-    assert!(TmpfsBuffers::is_in_use(&dir).unwrap());
+    assert_eq!(TmpfsBuffers::live_in(&dir).unwrap()[0].node, "dn1");
     assert!(start(&dir, "dn1").leftovers(7).is_empty());
     assert!(buffers.leftovers(8).is_empty());
     let leftover = buffers.leftovers(7).remove(0);
@@ -143,9 +143,97 @@ fn unknown_version_is_reported_and_kept() {
     let readable = start(&dir, "dn2");
     leave(&readable, 2);
     readable.unlock();
-    let mut next = TmpfsBuffers::new(vec![dir]);
+    let next = TmpfsBuffers::new(vec![dir]);
     assert_eq!(next.skip_unreadable().len(), 1);
     assert_eq!(next.leftovers(2).len(), 1);
+}
+
+/// Ways to lose a file of write buffers.
+const LOSSES: [fn(&Path); 7] = [
+    |file| fs::remove_file(file).unwrap(),
+    |file| fs::remove_dir_all(file.parent().unwrap()).unwrap(),
+    |file| {
+        let dir = file.parent().unwrap();
+        fs::rename(dir, dir.with_extension("moved")).unwrap();
+    },
+    |file| {
+        fs::copy(file, file.with_extension("copy")).unwrap();
+        fs::rename(file.with_extension("copy"), file).unwrap();
+    },
+    |file| writable(file).set_len(0).unwrap(),
+    |file| writable(file).set_len(4 * MIB as u64).unwrap(),
+    |file| writable(file).write_all_at(&[0; 4096], 0).unwrap(),
+];
+
+fn writable(path: &Path) -> fs::File {
+    fs::File::options().write(true).open(path).unwrap()
+}
+
+#[test]
+fn lost_file_is_noticed() {
+    for lose in LOSSES {
+        let (_parent, dir) = scratch();
+        let buffers = start(&dir, "dn1");
+        let arena = buffers.arena.as_ref().unwrap();
+        buffers.claim(1).unwrap();
+        assert!(arena.check().is_ok() && buffers.is_active());
+        lose(&arena.path);
+        assert!(arena.check().is_err());
+        assert!(!buffers.is_intact() && !buffers.is_active());
+        assert!(buffers.take(1).is_none() && buffers.claim(2).is_none());
+        assert!(files(&dir).unwrap().is_empty());
+    }
+}
+
+#[test]
+fn claims_are_lost_with_the_buffers() {
+    for lose in LOSSES {
+        let (_parent, dir) = scratch();
+        let dead = start(&dir, "dn1");
+        let nonce = dead.claim(1).unwrap();
+        dead.unlock();
+        let next = TmpfsBuffers::new(vec![dir]);
+        assert_eq!(next.claims(1), [nonce]);
+        lose(&dead.arena.unwrap().path);
+        assert!(next.claims(1).is_empty());
+    }
+}
+
+#[test]
+fn claims_keep_an_empty_file_until_they_are_released() {
+    let (_parent, dir) = scratch();
+    let dead = start(&dir, "dn1");
+    let claims = [1, u128::MAX].map(|owner| (owner, dead.claim(owner).unwrap()));
+    dead.close();
+    dead.unlock();
+    let next = TmpfsBuffers::new(Vec::new());
+    assert!(next.claims(1).is_empty());
+    next.search_also(dead.location().unwrap());
+    for (owner, nonce) in claims {
+        assert!(next.owners().unwrap().is_empty());
+        assert_eq!(next.claims(owner), [nonce]);
+        next.release(owner, nonce);
+        assert!(next.claims(owner).is_empty());
+    }
+    assert!(files(&dir).unwrap().is_empty());
+
+    for _ in 0..2 * ORPHANS_MAX {
+        let dead = start(&dir, "dn1");
+        dead.claim(1).unwrap();
+        dead.unlock();
+    }
+    assert_eq!(start(&dir, "dn1").claims(1).len(), ORPHANS_MAX);
+}
+
+#[test]
+fn claim_encoding_is_stable() {
+    let (_parent, dir) = scratch();
+    let buffers = start(&dir, "dn1");
+    let nonce = buffers.claim(2 << 64 | 1).unwrap();
+    let path = &buffers.arena.as_ref().unwrap().path;
+    let words = [path.metadata().unwrap().ino(), 6 << 20, nonce, 1, 2, 0];
+    let expected = words.map(u64::to_le_bytes);
+    assert_eq!(&fs::read(path).unwrap()[8..56], expected.as_flattened());
 }
 
 /// The test reruns itself in a subprocess that publishes in a loop.

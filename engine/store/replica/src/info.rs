@@ -176,6 +176,9 @@ pub struct StartupReport {
     /// The number of leftover write buffers that were discarded because they were damaged, or because
     /// the volume has been used without them.
     pub unusable_buffers: usize,
+    /// The volumes that may lack flushed bytes, because write buffers were missing, damaged or could
+    /// not be written out.
+    pub lost_buffers: Vec<PathBuf>,
     /// Number of corrupt tombstones. The adopted replicas that they hid are in the map again.
     pub damaged_tombstones: usize,
 }

@@ -67,4 +67,5 @@ pub use store::salvage::Damage;
 pub use store::upkeep::UPKEEP_INTERVAL_MS;
 pub use store::writer::{ReplicaWriter, Visibility};
 pub use volume::loans::{Borrower, BorrowerKind, Loan};
-pub use volume::{EXTENTS, REPLICAS};
+pub use volume::markers::release_claims;
+pub use volume::{EXTENTS, REPLICAS, buffer_dirs};

@@ -519,10 +519,10 @@ fn write_buffers(out: &mut DescriptorEncoder<'_>, flushes: FlushCounts) -> fmt::
         Gauge "datanode_write_buffers_used" in Bytes = used;
     }
     if let Some(format) = flushes.format {
-        let is_active = capacity > 0 && format >= FormatVersion::V8;
+        let is_active = buffers.is_some_and(TmpfsBuffers::is_active) && format >= FormatVersion::V8;
         metrics! { out;
-            /// 1 if `hflush` uses write buffers. 0 if there are none, or until format 8 is
-            /// finalized in every nameservice
+            /// 1 if `hflush` uses write buffers. 0 if there are none, if their file was lost, or if
+            /// no volume can use them
             Gauge "datanode_write_buffers_active" = flag(is_active);
         }
     }

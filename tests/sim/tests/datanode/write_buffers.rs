@@ -69,6 +69,32 @@ fn planted_loss_of_write_buffers_is_detected() {
 }
 
 #[test]
+fn flushed_bytes_survive_the_removal_of_the_buffer_file() {
+    for is_busy in [false, true] {
+        after_flush(|scene, writer, data, mut length| {
+            disk(scene).write_memory().remove_file();
+            let _writer = if is_busy {
+                let from = std::mem::replace(&mut length, data.len());
+                scene.send(writer, data, from, FrameKind::Flush).unwrap()
+            } else {
+                scene.world.run_for(WRITTEN_AFTER);
+                writer
+            };
+            let found = length_after(scene, Crash::Process);
+            assert_eq!(found, length, "flushed bytes were lost");
+        });
+    }
+}
+
+#[cfg(planted_faults)]
+#[test]
+#[should_panic(expected = "flushed bytes were lost")]
+fn planted_trust_in_removed_buffers_is_detected() {
+    let _planted = hadal_types::plant(&[hadal_types::Planted::TrustRemovedBuffers]);
+    flushed_bytes_survive_the_removal_of_the_buffer_file();
+}
+
+#[test]
 fn hsync_waits_for_the_disk() {
     after_flush(|scene, writer, data, length| {
         scene.world.run_for(Duration::from_millis(100));

@@ -48,6 +48,7 @@ struct DiskState {
     jitter: Option<Rng>,
     capacity: Option<u64>,
     is_rotational: bool,
+    is_copy_on_write: bool,
     operations: u64,
     bytes_read: u64,
     cold: Option<cold::ColdReads>,
@@ -167,6 +168,11 @@ impl MemDisk {
         self.state().is_rotational = true;
     }
 
+    /// Makes this disk and its forks claim to have a copy-on-write file system.
+    pub fn set_copy_on_write(&self) {
+        self.state().is_copy_on_write = true;
+    }
+
     /// Sets the capacity, beyond which reservations and writes fail.
     pub fn set_room(&self, bytes: u64) {
         self.state().capacity = Some(bytes);
@@ -193,6 +199,7 @@ impl MemDisk {
             memory: state.memory.fork(),
             jitter: state.jitter.clone(),
             is_rotational: state.is_rotational,
+            is_copy_on_write: state.is_copy_on_write,
             ..DiskState::default()
         })))
     }

@@ -173,8 +173,20 @@ impl WriteBuffers<MemBuf> for MemDisk {
         self.write_memory().discard(key);
     }
 
-    fn nonce(&self) -> u64 {
-        self.write_memory().nonce()
+    fn is_intact(&self) -> bool {
+        self.write_memory().is_intact()
+    }
+
+    fn claim(&self, owner: u128) -> Option<u64> {
+        Some(self.write_memory().claim(owner, 0))
+    }
+
+    fn claims(&self, owner: u128) -> Vec<u64> {
+        self.write_memory().claims(owner)
+    }
+
+    fn release(&self, owner: u128, nonce: u64) {
+        self.write_memory().release(owner, nonce);
     }
 }
 
@@ -268,6 +280,10 @@ impl Disk for MemDisk {
 
     async fn is_rotational(&self, _: &Path) -> Result<bool> {
         Ok(self.state().is_rotational)
+    }
+
+    async fn is_copy_on_write(&self, _: &Path) -> Result<bool> {
+        Ok(self.state().is_copy_on_write)
     }
 
     async fn lock(&self, path: &Path) -> Result<MemLock> {

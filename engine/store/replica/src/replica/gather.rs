@@ -187,14 +187,15 @@ impl<D: Disk> Body<D> {
         Ok(())
     }
 
-    /// Records that the gathered bytes will never be written. Space was reserved for any flushed
-    /// ones, so the volume is then at fault. Their buffers stay published until it is opened again.
+    /// Records that the gathered bytes will never be written.
     pub(crate) fn mark_broken(&mut self, replica: &Replica<D>) {
         self.broken = true;
-        replica.meta.borrow_mut().published.clear();
         if replica.is_buffered() {
-            let reason = || format!("cannot write acknowledged bytes of {}", replica.id);
-            replica.volume.shared.fail(reason);
+            Self::strand(replica);
+        }
+        // Open readers of a stranded replica still need its buffers.
+        if !replica.is_buffered() || replica.volume.is_failed() {
+            replica.meta.borrow_mut().published.clear();
         }
     }
 

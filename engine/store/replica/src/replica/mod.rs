@@ -48,6 +48,8 @@ pub(crate) struct Meta<D: Disk> {
     /// The length at the last flush, if some of those bytes are only in write buffers. It is then
     /// greater than `on_disk`.
     pub(crate) buffered: Option<u64>,
+    /// Whether those bytes could not be written. See [`Body::strand`].
+    pub(crate) is_stranded: bool,
     /// The published buffers that reach beyond `on_disk`, in order.
     pub(crate) published: Vec<Rc<Published>>,
     /// Bytes acknowledged by all downstream nodes.
@@ -87,6 +89,7 @@ impl<D: Disk> Meta<D> {
             received: block.length,
             on_disk: block.length,
             buffered: None,
+            is_stranded: false,
             published: Vec::new(),
             acked: block.length,
             durable,
@@ -297,12 +300,19 @@ impl<D: Disk> Replica<D> {
         }
     }
 
-    /// Fails if the replica has been removed from the map, or its volume has failed.
+    /// Fails if the replica has been removed from the map or is stranded, or its volume has failed.
     /// Every change to a FINALIZED replica must start with this check.
     pub(crate) fn check_present(&self) -> Result<(), StoreError> {
         self.volume.alive()?;
         if self.meta.borrow().gone {
             return Err(StoreError::NotFound { id: self.id });
+        }
+        self.check_not_stranded()
+    }
+
+    pub(crate) fn check_not_stranded(&self) -> Result<(), StoreError> {
+        if self.meta.borrow().is_stranded {
+            return Err(StoreError::OnFailedVolume { id: self.id });
         }
         Ok(())
     }

@@ -36,7 +36,11 @@ impl<D: Disk> Body<D> {
     /// [`Self::flush`].
     pub(crate) async fn buffer(&mut self, replica: &Replica<D>) -> Result<bool, StoreError> {
         self.check_usable(replica)?;
-        if self.write_behind == WriteBehind::Off || replica.volume.shared.is_draining.load(Relaxed)
+        let volume = &replica.volume;
+        if self.write_behind == WriteBehind::Off
+            || volume.shared.is_draining.load(Relaxed)
+            || !(volume.disk.write_buffers().is_some_and(|it| it.is_intact())
+                || Planted::TrustRemovedBuffers.is_on())
         {
             return Ok(false);
         }
@@ -128,6 +132,26 @@ impl<D: Disk> Body<D> {
             Box::pin(self.flush(replica)).await?;
         }
         Ok(())
+    }
+
+    /// Withholds a replica whose flushed bytes cannot be written, typically because the file system
+    /// ran out of the space that it had reserved. Its buffers stay published, and are replayed when
+    /// the volume is next opened. Block recovery must not take the part on disk for the whole.
+    pub(super) fn strand(replica: &Replica<D>) {
+        let (id, volume) = (replica.id, &replica.volume);
+        if Planted::FailOnFullRewrite.is_on() {
+            let reason = || format!("cannot write acknowledged bytes of {id}");
+            volume.shared.fail(reason);
+        }
+        replica.meta.borrow_mut().is_stranded = true;
+        replica.release_reservation(u64::MAX);
+        volume.shared.is_draining.store(true, Relaxed);
+        if volume.shared.unreplayed().insert(id) && !volume.is_failed() {
+            tracing::error!(
+                "the replica of {id} in {} is unavailable, because its flushed bytes cannot be written to their reserved space: free up space, and restart this DataNode",
+                volume.dir.display()
+            );
+        }
     }
 
     /// Returns whether a full disk cannot keep the replica from being written with `length` bytes.

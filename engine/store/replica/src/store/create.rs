@@ -154,6 +154,7 @@ impl<D: Disk> ReplicaStore<D> {
             received: 0,
             on_disk: 0,
             buffered: None,
+            is_stranded: false,
             published: Vec::new(),
             acked: 0,
             durable: 0,

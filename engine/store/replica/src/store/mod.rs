@@ -109,11 +109,9 @@ impl<D: Disk> ReplicaStore<D> {
 
     pub(crate) fn find(&self, id: BlockId) -> Result<Rc<Replica<D>>, StoreError> {
         self.forget_failed();
-        self.inner
-            .map
-            .borrow_mut()
-            .get(id)
-            .ok_or(StoreError::NotFound { id })
+        let found = self.inner.map.borrow_mut().get(id);
+        let replica = found.ok_or(StoreError::NotFound { id })?;
+        replica.check_not_stranded().map(|()| replica)
     }
 
     /// Keeps block recovery from concluding that this DataNode never had a replica of the block.
@@ -344,7 +342,7 @@ impl<D: Disk> ReplicaStore<D> {
             // matters whether the writes ran out of space.
             let _ = body.write_out(replica).await;
             body.mark_broken(replica);
-            replica.volume.alive()?;
+            replica.check_present()?;
         }
         let file = guard.as_ref().and_then(|body| body.file.clone());
         *guard = None;

@@ -60,7 +60,7 @@ impl<D: Disk> ReplicaStore<D> {
         replica.check_present()?;
         if guard.as_ref().is_some_and(|body| body.broken) {
             abandon_writer(replica, &mut guard).await;
-            replica.volume.alive()?;
+            replica.check_present()?;
         }
         Ok(guard)
     }
@@ -427,7 +427,11 @@ impl<D: Disk> ReplicaStore<D> {
     /// Returns whether the block's replica was lost with a volume that failed or was removed.
     #[must_use]
     pub fn is_on_failed_volume(&self, id: BlockId) -> bool {
-        self.find(id).is_err() && self.inner.map.borrow().on_failed_volumes.contains(&id)
+        match self.find(id) {
+            Ok(_) => false,
+            Err(StoreError::OnFailedVolume { .. }) => true,
+            Err(_) => self.inner.map.borrow().on_failed_volumes.contains(&id),
+        }
     }
 
     pub(super) async fn freeze(
@@ -473,7 +477,7 @@ impl<D: Disk> ReplicaStore<D> {
             // If the disk is full, the replica joins the recovery with only the data that is
             // already on disk.
             body.abandon(&replica).await;
-            replica.volume.alive()?;
+            replica.check_present()?;
             if !matches!(error, StoreError::OutOfSpace { .. }) {
                 return Err(error);
             }

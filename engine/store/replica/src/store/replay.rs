@@ -10,13 +10,14 @@ use crate::replica::history::{DataEnd, History, Remnant};
 use crate::replica::location::Location;
 use crate::replica::{Meta, Replica};
 use crate::volume::Volume;
-use crate::volume::markers::Markers;
+use crate::volume::markers::{ACCOUNTED, Markers, still_claimed};
 use crate::{ReplicaStore, StartupReport, StoreError};
 use bytes::Bytes;
 use hadal_env::{Disk, Leftover};
 use hadal_types::{Block, BlockId, Planted, ReplicaState};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
+use std::sync::atomic::Ordering::Relaxed;
 use store_record::checksum::crc32c;
 
 /// The verified contents of a leftover buffer.
@@ -51,16 +52,31 @@ pub(super) async fn replay<D: Disk>(
     volume: &Rc<Volume<D>>,
     report: &mut StartupReport,
 ) -> Result<(), StoreError> {
-    let markers = Markers(volume).list().await?;
-    let (mut needed, mut unreplayed) = (BTreeSet::new(), BTreeSet::new());
-    if let Some(buffers) = volume.disk.write_buffers() {
+    let mut markers = Markers(volume).load().await?;
+    let (owner, buffers) = (volume.storage, volume.disk.write_buffers());
+    let claims = buffers.map_or(Vec::new(), |it| it.claims(owner.0));
+    let leftovers = buffers.map_or(Vec::new(), |it| it.leftovers(owner.0));
+    let claims = buffers.map_or(BTreeSet::new(), |it| still_claimed(it, owner, claims));
+    let pieces: Vec<_> = leftovers.iter().map(Piece::verify).collect();
+
+    // The record of a loss must precede the removal of its evidence. A drain keeps the markers whose
+    // buffers it cannot see.
+    let was_accounted = markers.remove(&ACCOUNTED);
+    let is_damaged = pieces.iter().any(Option::is_none);
+    let is_missing = !markers.is_subset(&claims);
+    if was_accounted && (is_damaged || (is_missing && !volume.options.drains_only)) {
+        Markers(volume).remove(ACCOUNTED).await?;
+    }
+
+    let mut needed = BTreeSet::new();
+    if let Some(buffers) = buffers {
         let is_current = |it: &Piece| {
             (markers.contains(&it.label.nonce) || Planted::ReplayStaleBuffers.is_on())
                 && !Planted::ForgetWriteBuffers.is_on()
         };
         let mut blocks = BTreeMap::<_, Vec<Piece>>::new();
-        for leftover in buffers.leftovers(volume.storage.0) {
-            if let Some(piece) = Piece::verify(&leftover).filter(is_current) {
+        for (leftover, piece) in leftovers.iter().zip(pieces) {
+            if let Some(piece) = piece.filter(is_current) {
                 let version = (piece.label.id, std::cmp::Reverse(piece.label.stamp));
                 blocks.entry(version).or_default().push(piece);
             } else {
@@ -84,18 +100,27 @@ pub(super) async fn replay<D: Disk>(
                 }
             }
             if is_postponed(report, id) {
-                unreplayed.insert(id);
+                volume.shared.unreplayed().insert(id);
                 needed.extend(pieces.iter().map(|it| it.label.nonce));
             } else {
                 pieces.iter().for_each(|it| buffers.discard(it.key));
             }
         }
     }
-    volume.shared.unreplayed.get_or_init(|| unreplayed);
-    if !volume.options.drains_only {
-        for nonce in markers.difference(&needed) {
+    for nonce in markers.difference(&needed) {
+        if claims.contains(nonce) || !volume.options.drains_only {
             Markers(volume).remove(*nonce).await?;
         }
+    }
+    if let Some(buffers) = buffers {
+        for nonce in claims.difference(&needed) {
+            buffers.release(owner.0, *nonce);
+        }
+    }
+    let has_lost = !was_accounted || is_damaged || is_missing || !needed.is_empty();
+    volume.shared.has_lost_buffers.store(has_lost, Relaxed);
+    if was_accounted && volume.has_lost_write_buffers() {
+        report.lost_buffers.push(volume.dir.clone());
     }
     Ok(())
 }

@@ -113,7 +113,7 @@ impl<D: Disk> ReplicaStore<D> {
             {
                 // Keep what has reached the disk.
                 abandon_writer(replica, &mut guard).await;
-                replica.volume.alive()?;
+                replica.check_present()?;
             }
             match replica.move_to_trash(upgrade).await {
                 Ok(true) => {

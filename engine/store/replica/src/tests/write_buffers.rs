@@ -3,7 +3,7 @@
 use super::shards::Shards;
 use super::*;
 use crate::layout::label::BufferLabel;
-use hadal_env::{DiskBuf, Leftover, WriteBuffers};
+use hadal_env::{Disk, DiskBuf, Leftover, WriteBuffers};
 use hadal_types::TxId;
 use std::path::Path;
 
@@ -160,7 +160,10 @@ async fn fill_disk(options: StoreOptions, ends: &[usize], step: u64) -> bool {
         None,
         "a full disk failed the volume: {case}"
     );
-    assert!(published(&disk).is_empty(), "{case}");
+    assert!(
+        published(&disk).is_empty(),
+        "a full disk stranded the replica: {case}"
+    );
     check(after_kill(&disk, options, 1).await);
 
     // A replica that cannot be completed must be withheld until there is space.
@@ -194,7 +197,7 @@ fn disk_that_fills_up_after_the_ack_loses_nothing() {
 
 #[test]
 #[cfg(planted_faults)]
-#[should_panic(expected = "a full disk failed the volume")]
+#[should_panic(expected = "a full disk stranded the replica")]
 fn planted_ack_without_reserved_space_is_detected() {
     let _planted = hadal_types::plant(&[hadal_types::Planted::SkipReservation]);
     disk_that_fills_up_after_the_ack_loses_nothing();
@@ -202,18 +205,180 @@ fn planted_ack_without_reserved_space_is_detected() {
 
 #[test]
 fn failed_write_of_acknowledged_bytes_fails_the_volume_and_keeps_the_buffer() {
-    for fault in [IO_ERROR, Fault::FullEvenIfReserved] {
-        for data in LENGTHS.map(|length| content(1, length)) {
-            block_on(async {
-                let (disk, store, mut writer) = start_with(&data).await;
-                disk.inject(0, fault);
-                assert!(writer.write_behind().await.is_err());
-                assert!(store.volumes()[0].failed.is_some() && writer.flush().await.is_err());
-                drop((writer, store));
-                let (store, _) = open(&disk, small()).await;
-                assert!(read_recovered(&store, 1).await.unwrap() == data);
-            });
+    for data in LENGTHS.map(|length| content(1, length)) {
+        block_on(async {
+            let (disk, store, mut writer) = start_with(&data).await;
+            disk.inject(0, IO_ERROR);
+            assert!(writer.write_behind().await.is_err());
+            assert!(store.volumes()[0].failed.is_some() && writer.flush().await.is_err());
+            drop((writer, store));
+            let (store, _) = open(&disk, small()).await;
+            assert!(read_recovered(&store, 1).await.unwrap() == data);
+        });
+    }
+}
+
+/// Lets `action` run out of reserved space after `step` operations. Returns whether it got that far.
+async fn break_reservation(data: &[u8], action: &str, step: u64) -> bool {
+    let case = format!("{} bytes, {action}, step {step}", data.len());
+    let (disk, store, mut writer) = start_with(data).await;
+    put(&store, 2, 10, b"older", chunk(512)).await;
+    let length = data.len() as u64;
+    let mut reader = store.open_reader(id(1), gs(0), 0, length).await.unwrap();
+    let full_at = disk.operations() + step;
+    disk.inject(step, Fault::FullEvenIfReserved);
+    match action {
+        "write behind" => drop(writer.write_behind().await),
+        "sync" => drop(writer.sync().await),
+        "finish" => drop(writer.finish(false).await),
+        "disconnect" => drop(writer.keep_for_recovery().await),
+        _ => {
+            if let Ok(found) = store.init_recovery(id(1), gs(10), gs(11)).await {
+                assert_eq!(found.unwrap().block.length, length, "{case}");
+            }
         }
+    }
+    let was_reached = disk.operations() > full_at;
+    disk.heal();
+    let failed = store.volumes().remove(0).failed;
+    assert_eq!(failed, None, "a full disk failed the volume: {case}");
+    assert_eq!(read_all(&store, 2).await.unwrap(), b"older");
+    while let Ok(Some(part)) = reader.next().await {
+        assert!(
+            data[part.offset as usize..].starts_with(&part.data),
+            "{case}"
+        );
+    }
+    match store.init_recovery(id(1), gs(10), gs(12)).await {
+        Ok(found) => assert_eq!(found.unwrap().block.length, length, "{case}"),
+        Err(error) => {
+            assert!(matches!(error, StoreError::OnFailedVolume { .. }), "{case}");
+            assert!(store.visible_length(id(1), gs(10)).is_err());
+            assert!(store.create_rbw(id(1), gs(13), chunk(512)).await.is_err());
+            hflush(&mut create(&store, 3).await, b"new").await.unwrap();
+            assert_eq!(store.counters().flushes_written, 1, "{case}");
+        }
+    }
+    assert!(after_kill(&disk, small(), 1).await == data, "{case}");
+    was_reached
+}
+
+#[test]
+fn broken_reservation_withholds_only_its_replica() {
+    for action in ["write behind", "sync", "finish", "disconnect", "recover"] {
+        for data in LENGTHS.map(|length| content(1, length)) {
+            let steps = (0..).take_while(|step| block_on(break_reservation(&data, action, *step)));
+            assert!(steps.count() > 0);
+        }
+    }
+}
+
+#[test]
+#[cfg(planted_faults)]
+#[should_panic(expected = "a full disk failed the volume")]
+fn planted_failure_on_a_full_rewrite_is_detected() {
+    let _planted = hadal_types::plant(&[hadal_types::Planted::FailOnFullRewrite]);
+    broken_reservation_withholds_only_its_replica();
+}
+
+#[test]
+fn copy_on_write_volume_uses_no_buffers() {
+    block_on(async {
+        let disk = MemDisk::reordering();
+        disk.set_copy_on_write();
+        let store = open_buffered(&disk, small(), PLENTY).await;
+        hflush(&mut create(&store, 1).await, b"data").await.unwrap();
+        disk.write_memory().erase();
+        assert!(published(&disk).is_empty());
+        assert!(!has_lost(&disk.after_crash(Keep::Cached)).await);
+    });
+}
+
+/// Opens the volume, but does not start a run.
+async fn has_lost(disk: &MemDisk) -> bool {
+    let (store, _) = open(disk, small()).await;
+    let volume = store.inner.live_volumes().next().unwrap();
+    volume.has_lost_write_buffers()
+}
+
+fn draining() -> StoreOptions {
+    StoreOptions {
+        drains_only: true,
+        ..small()
+    }
+}
+
+/// What can happen between two runs, and whether the volume may then lack flushed bytes.
+const INTERLUDES: [(&str, bool); 8] = [
+    ("nothing", false),
+    ("drain", false),
+    ("drain and erase", false),
+    ("blind drain", false),
+    ("erase", true),
+    ("erase and drain", true),
+    ("blind start", true),
+    ("0.5.0", true),
+];
+
+async fn play(disk: &MemDisk, interlude: &str) {
+    for step in interlude.split(" and ") {
+        let is_blind = step.starts_with("blind");
+        disk.write_memory().set_limit(PLENTY.filter(|_| !is_blind));
+        match step {
+            "erase" => disk.write_memory().erase(),
+            "drain" | "blind drain" => drop(open(disk, draining()).await),
+            "blind start" => drop(open(disk, small()).await),
+            "0.5.0" => {
+                for name in disk.names("/d1") {
+                    if name.starts_with("buffered.") {
+                        let path = Path::new("/d1").join(name);
+                        disk.remove_file(&path).await.unwrap();
+                    }
+                }
+            }
+            _ => {}
+        }
+    }
+    disk.write_memory().set_limit(PLENTY);
+}
+
+#[test]
+fn loss_of_buffers_is_known_until_the_next_run_starts() {
+    for (interlude, is_lost) in INTERLUDES {
+        let disk = block_on(start_with(b"data")).0.after_crash(Keep::Cached);
+        block_on(play(&disk, interlude));
+        for step in 0.. {
+            let dying = disk.fork();
+            dying.inject(step, Fault::Halt);
+            let opened = dying.run(open(&dying, small()));
+            let next = dying.after_crash(Keep::Cached);
+            assert_eq!(block_on(has_lost(&next)), is_lost, "{interlude}, {step}");
+            if opened.is_some() {
+                break;
+            }
+        }
+        block_on(async {
+            drop(open_buffered(&disk, small(), None).await);
+            assert!(!has_lost(&disk).await, "{interlude}");
+        });
+    }
+}
+
+#[test]
+fn claims_are_released_only_without_leftovers() {
+    for is_written in [false, true] {
+        block_on(async {
+            let (disk, _store, mut writer) = start_with(b"data").await;
+            if is_written {
+                writer.write_behind().await.unwrap();
+            }
+            let disk = disk.after_crash(Keep::Cached);
+            let released = crate::release_claims(&disk, &disk, Path::new("/d1"), StorageUuid(1));
+            released.await.unwrap();
+            assert_eq!(disk.claims(1).is_empty(), is_written);
+            disk.write_memory().erase();
+            assert_eq!(has_lost(&disk).await, !is_written);
+        });
     }
 }
 
@@ -275,6 +440,12 @@ fn block_cannot_be_created_again_while_its_replay_is_postponed() {
                 continue;
             };
             disk.heal();
+            assert!(
+                store
+                    .inner
+                    .live_volumes()
+                    .all(|it| it.has_lost_write_buffers())
+            );
             for created in [
                 store.create_rbw(id(1), gs(10), chunk(512)).await,
                 store.create_temporary(id(1), gs(11), chunk(512)).await,
@@ -295,12 +466,8 @@ fn leftovers_that_a_drain_cannot_see_stay_valid() {
         block_on(async {
             let (disk, _store, _writer) = start_with(&data).await;
             let disk = disk.after_crash(Keep::Cached);
-            let options = StoreOptions {
-                drains_only: true,
-                ..small()
-            };
             disk.write_memory().set_limit(None);
-            drop(open(&disk, options).await);
+            drop(open(&disk, draining()).await);
             disk.write_memory().set_limit(PLENTY);
             assert!(after_kill(&disk, small(), 1).await == data);
         });
@@ -454,6 +621,9 @@ fn damaged_leftover_is_reported_and_not_written() {
             buf.publish(&label);
             drop(buf);
 
+            let drained = disk.fork();
+            drop(open(&drained, draining()).await);
+            assert!(has_lost(&drained).await);
             let (store, report) = open(&disk, small()).await;
             assert_eq!((report.unusable_buffers, published(&disk).len()), (1, 0));
             assert!(read_recovered(&store, 1).await.unwrap() == data[..39_000]);

@@ -1,6 +1,7 @@
 //! A shard's view of one data directory, including its extents, slots, group commit and loans.
 
 mod backlog;
+pub mod buffer_dirs;
 pub(crate) mod counters;
 pub(crate) mod extent;
 pub(crate) mod group_sync;
@@ -298,15 +299,10 @@ impl<D: Disk> Volume<D> {
         self.disk.health(&self.dir)
     }
 
-    /// Refuses a new replica of a block whose replay was postponed by a full disk. The leftovers are
-    /// still valid, so they would overwrite that replica, or revive it after its deletion.
+    /// Refuses a new replica of a block whose write buffers did not fit on the disk. The leftovers
+    /// are still valid, so they would overwrite that replica, or revive it after its deletion.
     pub(crate) fn check_replayed(&self, id: BlockId) -> Result<(), StoreError> {
-        if self
-            .shared
-            .unreplayed
-            .get()
-            .is_some_and(|it| it.contains(&id))
-        {
+        if self.shared.unreplayed().contains(&id) {
             return Err(StoreError::OnFailedVolume { id });
         }
         Ok(())

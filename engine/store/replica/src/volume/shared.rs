@@ -42,10 +42,13 @@ pub(crate) struct SharedVolumeState {
     pub(crate) lower: OnceLock<LowerLayer>,
     /// Set once write buffers may be used. See [`super::markers`].
     pub(crate) nonce: OnceLock<u64>,
-    /// Set once flushes must wait for the disk, because it is about to be removed.
+    /// Set once flushes must wait for the disk, because it is about to be removed, or because it
+    /// has not honored a reservation.
     pub(crate) is_draining: AtomicBool,
     /// The blocks whose leftover write buffers must wait until the volume is opened again.
-    pub(crate) unreplayed: OnceLock<BTreeSet<BlockId>>,
+    unreplayed: Mutex<BTreeSet<BlockId>>,
+    /// See [`super::Volume::has_lost_write_buffers`].
+    pub(crate) has_lost_buffers: AtomicBool,
     /// Counts the readers that are waiting for a turn on a spinning disk. Each holds a clone.
     pub(crate) turn_waiters: Arc<()>,
 }
@@ -138,7 +141,8 @@ impl SharedVolumeState {
             failed: OnceLock::new(),
             nonce: OnceLock::new(),
             is_draining: AtomicBool::new(false),
-            unreplayed: OnceLock::new(),
+            unreplayed: Mutex::default(),
+            has_lost_buffers: AtomicBool::new(true),
             is_rotational,
             sequence: AtomicU64::new(0),
             space,
@@ -158,6 +162,12 @@ impl SharedVolumeState {
 
     fn slots(&self) -> MutexGuard<'_, Slots> {
         self.slots.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn unreplayed(&self) -> MutexGuard<'_, BTreeSet<BlockId>> {
+        self.unreplayed
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Whether the volume is treated as a spinning disk. This never changes while it is open.

@@ -289,6 +289,12 @@ pub fn log_startup(dir: &Path, report: &StartupReport) {
             report.replayed
         );
     }
+    for volume in &report.lost_buffers {
+        tracing::info!(
+            "not all write buffers of {} were recovered, so its open replicas may lack flushed bytes, as after a power failure",
+            volume.display()
+        );
+    }
     if report.unusable_buffers > 0 {
         tracing::warn!(
             "discarded {} leftover write buffers that were damaged or outdated",

@@ -66,7 +66,7 @@ impl DevBuffers {
 
     /// Removes the buffers, including any leftovers, unless a DataNode is using them.
     pub fn remove(&self) {
-        if matches!(TmpfsBuffers::is_in_use(&self.dir), Ok(false)) {
+        if TmpfsBuffers::live_in(&self.dir).is_ok_and(|it| it.is_empty()) {
             drop(fs::remove_dir_all(&self.dir));
             drop(fs::remove_file(self.dir.with_extension(LINK_EXTENSION)));
         }

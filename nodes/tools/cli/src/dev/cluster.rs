@@ -296,7 +296,7 @@ fn release_write_buffers(layout: &Layout) -> Result<()> {
                 .open(&path)
                 .with_context(|| format!("cannot write {}", path.display()))?;
             let status = Command::new(std::env::current_exe()?)
-                .args(["datanode", "-drain", "--config"])
+                .args(["datanode", "-drain", "--id", id, "--config"])
                 .arg(layout.config(id))
                 .stdout(log.try_clone()?)
                 .stderr(log)

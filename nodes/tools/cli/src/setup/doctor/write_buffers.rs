@@ -3,9 +3,12 @@
 use super::cluster::Cluster;
 use super::finding::{Finding, Verdict};
 use hadal_config::Config;
-use hadal_launcher::write_buffers::Directories;
-use hadal_shard::TmpfsBuffers;
+use hadal_launcher::write_buffers::{Directories, volume_dirs};
+use hadal_shard::{LiveBuffers, TmpfsBuffers, is_copy_on_write};
 use hadal_types::FormatVersion;
+use std::fs;
+use std::path::Path;
+use store_replica::{VolumeIdentity, buffer_dirs};
 
 const CHECK: &str = "write buffers";
 const WAITS: &str = "hflush waits for a disk write";
@@ -15,7 +18,15 @@ pub(super) fn check(config: &Config, cluster: &Cluster) -> Finding {
         Ok(dirs) => dirs,
         Err(error) => return Finding::new(CHECK, Verdict::Bad, error.to_string(), ""),
     };
-    let buffers = TmpfsBuffers::new(dirs.searched.clone());
+    let volumes = volume_dirs(config).unwrap_or_default();
+    let records = volumes
+        .iter()
+        .map(|it| fs::read(it.join(buffer_dirs::NAME)));
+    let recorded: Vec<_> = records
+        .flatten()
+        .flat_map(|it| buffer_dirs::decode(&it))
+        .collect();
+    let buffers = TmpfsBuffers::new([&dirs.searched[..], &recorded].concat());
     if buffers.owners().is_ok_and(|it| !it.is_empty()) {
         return Finding::new(
             CHECK,
@@ -30,9 +41,29 @@ pub(super) fn check(config: &Config, cluster: &Cluster) -> Finding {
     if config.datanode.write_buffer_dir == "auto" {
         candidates.extend(dirs.searched.into_iter().filter(|it| it.exists()));
     }
-    for dir in &candidates {
+    let (unable, able): (Vec<_>, Vec<_>) = volumes
+        .iter()
+        .partition(|it| is_copy_on_write(it).unwrap_or(false));
+    if able.is_empty() && !unable.is_empty() {
+        return Finding::good(
+            CHECK,
+            format!("not used on a copy-on-write file system, so {WAITS}"),
+        );
+    }
+    let except: String = unable
+        .iter()
+        .map(|it| format!(", but not for {} (copy-on-write)", it.display()))
+        .collect();
+    // DataNodes can share a directory.
+    let own: Vec<_> = able.into_iter().filter_map(|it| storage_of(it)).collect();
+    let is_own = |live: &LiveBuffers| {
+        own.is_empty() || live.owners.is_empty() || own.iter().any(|it| live.owners.contains(it))
+    };
+    // The setting may have changed since the DataNode started.
+    for dir in candidates.iter().chain(&recorded) {
         let shown = dir.display();
-        return match (TmpfsBuffers::is_in_use(dir), cluster.format) {
+        let is_in_use = TmpfsBuffers::live_in(dir).map(|all| all.iter().any(is_own));
+        return match (is_in_use, cluster.format) {
             (Ok(false), _) => continue,
             (Err(error), _) => Finding::skipped(CHECK, format!("cannot read {shown}: {error}")),
             (Ok(true), None) => Finding::skipped(
@@ -43,7 +74,9 @@ pub(super) fn check(config: &Config, cluster: &Cluster) -> Finding {
                 CHECK,
                 format!("off until format 8 is finalized, so {WAITS}"),
             ),
-            (Ok(true), Some(_)) => Finding::good(CHECK, format!("hflush uses those in {shown}")),
+            (Ok(true), Some(_)) => {
+                Finding::good(CHECK, format!("hflush uses those in {shown}{except}"))
+            }
         };
     }
     if cluster.responds_at(&config.datanode.address) != Some(true) {
@@ -57,11 +90,16 @@ pub(super) fn check(config: &Config, cluster: &Cluster) -> Finding {
             CHECK,
             Verdict::Poor,
             format!("none in {}, so {WAITS}", dir.display()),
-            "the DataNode logs the reason at startup",
+            "search the DataNode's log for `hflush', fix the cause, and restart it",
         ),
         None => Finding::good(
             CHECK,
             format!("none (datanode.write_buffer_dir), so {WAITS}"),
         ),
     }
+}
+
+fn storage_of(volume: &Path) -> Option<u128> {
+    let text = fs::read_to_string(volume.join("VERSION")).ok()?;
+    Some(VolumeIdentity::decode(&text).ok()?.storage.0)
 }
