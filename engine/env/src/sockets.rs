@@ -28,32 +28,22 @@ pub trait Sockets: Env {
     /// Takes over a connection from another shard.
     fn attach(&self, detached: Self::Detached) -> io::Result<Self::Stream>;
 
-    /// Sends `head`, and then sends `length` bytes of `file` straight from the page cache, starting
-    /// at `cached.start`. Not cancel-safe.
+    /// Sends each packet's head, followed by its range of `file` straight from the page cache. Not
+    /// cancel-safe.
     ///
-    /// A missing page would block the whole shard, so the caller must first check `cached` with
-    /// [`crate::File::is_cached`]. If the peer stalls long enough for pages to be evicted, the
-    /// range is reloaded in the background.
+    /// This ties up one of the disk's threads while a page is missing, so the caller should first
+    /// check the ranges with [`crate::File::is_cached`].
     fn send_file(
         &self,
         stream: &Self::Stream,
-        head: Bytes,
         file: &<Self::Disk as Disk>::File,
-        cached: Range<u64>,
-        length: usize,
+        packets: Vec<(Bytes, Range<u64>)>,
     ) -> impl Future<Output = io::Result<()>>;
 
     /// Returns whether the host at `address` reports that nothing is listening on that UDP port.
     /// Returns `false` if there is no response, for example because of a paused process or a
     /// firewall. Takes less than a second.
     fn is_udp_port_closed(&self, address: SocketAddr) -> impl Future<Output = bool>;
-
-    /// Runs `work` on a thread that is allowed to block. Disks need the same threads, so lookups
-    /// belong in a [`LookupPool`](crate::LookupPool).
-    fn blocking<T: Send + 'static>(
-        &self,
-        work: impl FnOnce() -> T + Send + 'static,
-    ) -> impl Future<Output = T>;
 }
 
 /// A TCP connection. One task may read while another writes. Dropping it closes the connection.

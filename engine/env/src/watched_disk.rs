@@ -194,6 +194,11 @@ impl<F> WatchedFile<F> {
     pub fn get_ref(&self) -> &F {
         &self.file
     }
+
+    /// Resolves once reads from the file's disk hang.
+    pub async fn reads_hang(&self) {
+        self.watch.reaches(DiskHealth::ReadsHang).await;
+    }
 }
 
 impl<F: File> File for WatchedFile<F> {

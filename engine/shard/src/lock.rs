@@ -1,6 +1,6 @@
 //! Directory locks, and their release by a process that a hung disk keeps from exiting.
 
-use crate::disk::volume::Volume;
+use crate::disk::volume::{Volume, is_local};
 use crate::panic::is_exiting;
 use std::fs::{self, File};
 use std::io;
@@ -21,6 +21,8 @@ pub struct DirLock {
     /// `None` only while the lock is being dropped.
     file: Option<Arc<File>>,
     path: PathBuf,
+    /// Whether unlocking needs no file server.
+    is_local: bool,
 }
 
 impl DirLock {
@@ -29,12 +31,14 @@ impl DirLock {
         options.read(true).write(true).create(true).truncate(false);
         let file = Arc::new(options.open(path)?);
         file.try_lock()?;
+        let is_local = rustix::fs::fstatfs(&file).is_ok_and(is_local);
         let mut held = HELD.lock().unwrap_or_else(PoisonError::into_inner);
         held.retain(|(_, file)| file.strong_count() > 0);
         held.push((path.to_owned(), Arc::downgrade(&file)));
         Ok(Self {
             file: Some(file),
             path: path.to_owned(),
+            is_local,
         })
     }
 }
@@ -46,12 +50,10 @@ impl Drop for DirLock {
             return std::mem::forget(file);
         }
         // Closing is not enough, because a child process briefly shares the descriptor.
-        let release = move || drop(file.map(|it| it.unlock()));
-        if volume.is_remote() {
-            volume.writes.spawn(release);
-        } else {
-            release();
-        }
+        let is_unlocked = self.is_local && file.as_ref().is_some_and(|it| it.unlock().is_ok());
+        volume.writes.spawn(move || {
+            drop(file.filter(|_| !is_unlocked).map(|it| it.unlock()));
+        });
     }
 }
 

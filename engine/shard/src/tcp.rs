@@ -1,6 +1,5 @@
 //! TCP on a shard. Like the QUIC sockets, these sockets are driven by the shard's epoll instance.
 
-use crate::disk::{page_cache, threads::joined};
 use crate::{ShardEnv, ShardFile};
 use bytes::{Buf, Bytes, BytesMut};
 use hadal_env::{Net, Sockets, TcpStream};
@@ -11,9 +10,9 @@ use std::future::poll_fn;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, Shutdown, SocketAddr};
 use std::ops::Range;
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::pin::pin;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
 use tokio::net::UdpSocket;
 
@@ -22,9 +21,6 @@ use tokio::net::UdpSocket;
 const BACKLOG: i32 = i32::MAX;
 /// How often TCP checks whether a silent peer still exists.
 const KEEPALIVE: Duration = Duration::from_secs(60);
-/// If a send blocks for longer than this, the pages being sent may have been evicted from the
-/// cache.
-const EVICTION_TIME: Duration = Duration::from_millis(100);
 /// The socket option that says which buffer sizes the kernel must not adapt.
 const SO_BUF_LOCK: libc::c_int = 72;
 /// How long a probe waits for an ICMP error.
@@ -78,14 +74,55 @@ pub struct DetachedStream {
     local: SocketAddr,
 }
 
+/// Sends `packets`, and advances them, until the socket is full. This can wait for the disk even if
+/// the data is cached, because `sendfile` starts read-ahead and takes the inode's lock.
+fn send_packets(
+    socket: &OwnedFd,
+    file: &std::fs::File,
+    packets: &mut [(Bytes, Range<u64>)],
+) -> io::Result<()> {
+    for (head, range) in packets {
+        while !head.is_empty() {
+            let flags = SendFlags::MORE | SendFlags::NOSIGNAL;
+            let sent = rustix::net::send(socket, head, flags)?;
+            head.advance(sent);
+        }
+        while !range.is_empty() {
+            let count = (range.end - range.start) as usize;
+            if rustix::fs::sendfile(socket, file, Some(&mut range.start), count)? == 0 {
+                let message = "the file was truncated";
+                return Err(io::Error::new(io::ErrorKind::UnexpectedEof, message));
+            }
+        }
+    }
+    Ok(())
+}
+
 impl ShardStream {
-    /// Runs a non-blocking send system call and returns the number of bytes sent.
-    fn try_send(
-        &self,
-        send: impl FnOnce(&tokio::net::TcpStream) -> rustix::io::Result<usize>,
-    ) -> io::Result<usize> {
-        let socket = self.socket.borrow();
-        socket.try_io(Interest::WRITABLE, || Ok(send(&socket)?))
+    /// Waits for room in a socket that another thread has filled. tokio has not seen that happen,
+    /// and the room may be back already, so only the kernel can tell.
+    async fn wait_for_room(&self) -> io::Result<()> {
+        loop {
+            poll_fn(|cx| self.socket.borrow().poll_write_ready(cx)).await?;
+            let socket = self.socket.borrow();
+            let checked = socket.try_io(Interest::WRITABLE, || {
+                let mut polled = libc::pollfd {
+                    fd: socket.as_raw_fd(),
+                    events: libc::POLLOUT,
+                    revents: 0,
+                };
+                // SAFETY: The pointer refers to one entry that outlives the call.
+                match unsafe { libc::poll(&raw mut polled, 1, 0) } {
+                    0 => Err(io::ErrorKind::WouldBlock.into()),
+                    // The next send reports any error.
+                    _ => Ok(()),
+                }
+            });
+            match checked {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                checked => return checked,
+            }
+        }
     }
 }
 
@@ -202,50 +239,20 @@ impl<N: Net> Sockets for ShardEnv<N> {
     async fn send_file(
         &self,
         stream: &ShardStream,
-        mut head: Bytes,
         file: &ShardFile,
-        mut cached: Range<u64>,
-        length: usize,
+        mut packets: Vec<(Bytes, Range<u64>)>,
     ) -> io::Result<()> {
-        let end = cached.start + length as u64;
-        while !head.is_empty() || cached.start < end {
-            let sent = if head.is_empty() {
-                let count = (end - cached.start) as usize;
-                let offset = Some(&mut cached.start);
-                stream.try_send(|socket| rustix::fs::sendfile(socket, file.fd(), offset, count))
-            } else {
-                let flags = SendFlags::MORE | SendFlags::NOSIGNAL;
-                let sent = stream.try_send(|socket| rustix::net::send(socket, &head, flags));
-                sent.inspect(|bytes| head.advance(*bytes))
-            };
+        loop {
+            // The thread can outlive the stream, whose descriptor could then be reused.
+            let socket = stream.socket.borrow().as_fd().try_clone_to_owned()?;
+            let send = move |file: &_| (send_packets(&socket, file, &mut packets), packets);
+            let (sent, rest) = file.reading(send).await;
             match sent {
-                Ok(0) => {
-                    return Err(io::Error::new(
-                        io::ErrorKind::UnexpectedEof,
-                        "the file was truncated",
-                    ));
-                }
-                Ok(_) => {}
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    let started = Instant::now();
-                    poll_fn(|cx| stream.socket.borrow().poll_write_ready(cx)).await?;
-                    if started.elapsed() > EVICTION_TIME
-                        && !page_cache::holds(file.fd(), cached.clone())
-                    {
-                        let (fd, range) = (file.fd().try_clone_to_owned()?, cached.clone());
-                        file.volume()
-                            .reads
-                            .run(move || page_cache::load(fd, range))
-                            .await?;
-                    }
-                }
-                Err(error) => return Err(error),
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => packets = rest,
+                sent => return sent,
             }
+            stream.wait_for_room().await?;
         }
-        // Yield explicitly. With a fast reader this task never blocks, and the shard has other work
-        // to do.
-        tokio::task::yield_now().await;
-        Ok(())
     }
 
     async fn is_udp_port_closed(&self, address: SocketAddr) -> bool {
@@ -263,13 +270,5 @@ impl<N: Net> Sockets for ShardEnv<N> {
         };
         let outcome = tokio::time::timeout(PROBE_TIMEOUT, probe).await;
         matches!(outcome, Ok(Ok(Some(error))) if error.kind() == io::ErrorKind::ConnectionRefused)
-    }
-
-    async fn blocking<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
-        joined(tokio::task::spawn_blocking(move || {
-            crate::Cores.unpin_thread();
-            work()
-        }))
-        .await
     }
 }

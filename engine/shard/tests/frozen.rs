@@ -1,4 +1,4 @@
-//! Freezes real file systems. This starts processes, so it is not part of the suite.
+//! Freezes real file systems and devices. This starts processes, so it is not part of the suite.
 
 #[path = "suite/common.rs"]
 mod common;
@@ -8,27 +8,38 @@ use futures_util::future::join_all;
 use hadal_env::{Disk, File, OpenOptions};
 use hadal_shard::{IoBackend, Route, ShardDisk, ShardFile, Traffic, isolate_disk};
 use std::io::{BufRead, BufReader, Write};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use std::sync::{Mutex, mpsc};
+use std::time::Duration;
 
 /// Enough to fill a lane, and most of the kernel's 64 write queues.
 const FILES: usize = 80;
 const WRITE_BYTES: usize = 256 << 10;
+/// More than the 128 requests that a loop device queues, or twice that with an I/O scheduler.
+const READERS: usize = 300;
+/// Only a shard that waits for the device takes this long.
+const STUCK_AFTER: Duration = Duration::from_secs(20);
+
+/// The tests take turns, because one counts the traffic of the whole process.
+static TURN: Mutex<()> = Mutex::new(());
 
 /// A file system on a loop device. A shell owns it, so that it is thawed and unmounted even if the
 /// test hangs or is killed.
 struct Mount(Child);
 
 impl Mount {
-    fn new(kind: &str, dir: &Path) -> Option<Self> {
+    /// Keeps the device's contents in `image`.
+    fn new(kind: &str, dir: &Path, image: &Path) -> Option<Self> {
         let script = r#"trap '' HUP INT TERM PIPE
-            mkdir "$1" && truncate -s 400M "$1.img" && "mkfs.$0" -q "$1.img" >&2 &&
-                mount -o loop "$1.img" "$1" || exit
+            mkdir "$1" && truncate -s 400M "$2" && "mkfs.$0" -q "$2" >&2 &&
+                mount -o loop "$2" "$1" || exit
             echo; while read -t 300 option && fsfreeze "$option" "$1"; do echo; done
             fsfreeze --unfreeze "$1"; umount --lazy "$1""#;
         let mut shell = Command::new("bash");
-        shell.args(["-c", script, kind]).arg(dir);
+        shell.args(["-c", script, kind]).args([dir, image]);
         // A test runner may kill the test's whole process group.
         shell.process_group(0);
         shell.stdin(Stdio::piped()).stdout(Stdio::piped());
@@ -52,6 +63,12 @@ impl Drop for Mount {
     fn drop(&mut self) {
         drop(self.0.wait());
     }
+}
+
+fn report_skipped(kind: &str) {
+    let line = format!("SKIPPED freezing requires root, mkfs.{kind} and a loop device\n");
+    // The test harness would hide the output of `eprintln!`.
+    std::io::stderr().write_all(line.as_bytes()).unwrap();
 }
 
 /// Creates and fills files, of which every second one uses direct I/O.
@@ -87,14 +104,12 @@ async fn first_byte(disk: &ShardDisk, file: &ShardFile) -> u8 {
 
 #[test]
 fn frozen_file_system_stalls_only_its_own_writes() {
+    let _turn = TURN.lock();
     for kind in ["ext4", "xfs"] {
         common::on_each_backend(async |shard, dir| {
             let [frozen, healthy] = ["frozen", "healthy"].map(|name| dir.path().join(name));
-            let Some(mut mount) = Mount::new(kind, &frozen) else {
-                let line =
-                    format!("SKIPPED freezing requires root, mkfs.{kind} and a loop device\n");
-                // The test harness would hide the output of `eprintln!`.
-                return std::io::stderr().write_all(line.as_bytes()).unwrap();
+            let Some(mut mount) = Mount::new(kind, &frozen, &dir.path().join("image")) else {
+                return report_skipped(kind);
             };
             std::fs::create_dir(&healthy).unwrap();
             isolate_disk(&frozen, true).await;
@@ -143,4 +158,98 @@ fn frozen_file_system_stalls_only_its_own_writes() {
             assert!(canceled.exists(), "a canceled removal took effect");
         });
     }
+}
+
+/// Returns whether a shard stays responsive while it uses a device whose queue is full, or `None` if
+/// no such device can be set up.
+async fn survives_full_queue(disk: &ShardDisk, dir: &Path, has_siblings: bool) -> Option<bool> {
+    let [below, hung] = ["below", "hung"].map(|name| dir.join(name));
+    let mut backing = Mount::new("ext4", &below, &dir.join("image"))?;
+    let mount = Mount::new("ext4", &hung, &below.join("image"))?;
+    isolate_disk(&hung, has_siblings).await;
+    let path = hung.join("data");
+    let mut options = std::fs::File::options();
+    options.read(true).write(true).create(true);
+    let other = options.custom_flags(libc::O_DIRECT).open(&path).unwrap();
+    let mut zeros = disk.buf(WRITE_BYTES).await;
+    zeros.as_mut().fill(0);
+    let offsets = (0..READERS).map(|number| (number * WRITE_BYTES / 4) as u64);
+    let zeros = &zeros.as_ref()[..WRITE_BYTES / 4];
+    for offset in offsets.clone() {
+        other.write_all_at(zeros, offset).unwrap();
+    }
+    other.sync_all().unwrap();
+
+    // A loop device serves one request at a time, so this write holds up all later ones.
+    backing.fsfreeze("--freeze");
+    let (done, is_done) = mpsc::channel::<()>();
+    let thaw = std::thread::spawn(move || {
+        let is_in_time = is_done.recv_timeout(STUCK_AFTER).is_ok();
+        backing.fsfreeze("--unfreeze");
+        (is_in_time, backing)
+    });
+    let direct = disk.open(&path, OpenOptions::write().direct()).await;
+    let cached = disk.open(&path, OpenOptions::write().random()).await;
+    let (direct, cached) = (direct.unwrap(), cached.unwrap());
+    let mut first = Box::pin(write(disk, &direct, 0));
+    let device = other.metadata().unwrap().dev();
+    let (major, minor) = (libc::major(device), libc::minor(device));
+    let in_flight = || -> usize {
+        let text = std::fs::read_to_string(format!("/sys/dev/block/{major}:{minor}/inflight"));
+        let text = text.unwrap();
+        let counts = text
+            .split_whitespace()
+            .map(|it| it.parse::<usize>().unwrap());
+        counts.sum()
+    };
+    while in_flight() == 0 {
+        assert!(first.as_mut().now_or_never().is_none());
+        tokio::task::yield_now().await;
+    }
+    let reads = join_all(offsets.skip(4).map(async |offset| {
+        let buf = disk.buf(4096).await;
+        cached.read_at(buf, 0..4096, offset).await.0.unwrap()
+    }));
+    let mut reads = Box::pin(tokio::task::unconstrained(reads));
+    assert!(reads.as_mut().now_or_never().is_none());
+    let bystander = async {
+        // Without io_uring, a disk has only this many threads for reads.
+        while in_flight() < 64 && !thaw.is_finished() {
+            tokio::task::yield_now().await;
+        }
+        assert!(!cached.is_cached(0..cached.length().await.unwrap()));
+        disk.sync_dir(dir).await.unwrap();
+        _ = done.send(());
+    };
+    let ((), counts, ()) = futures_util::future::join3(first, reads, bystander).await;
+    assert!(counts.iter().all(|count| *count == 4096));
+    let (is_in_time, _backing) = thaw.join().unwrap();
+    drop(mount);
+    Some(is_in_time)
+}
+
+#[test]
+fn device_with_a_full_queue_does_not_block_the_shard() {
+    let _turn = TURN.lock();
+    for has_siblings in [false, true] {
+        common::on_each_backend(async |shard, dir| {
+            match survives_full_queue(shard.disk(), dir.path(), has_siblings).await {
+                Some(is_responsive) => assert!(is_responsive, "the shard waited for the device"),
+                None => report_skipped("ext4"),
+            }
+        });
+    }
+}
+
+#[cfg(planted_faults)]
+#[test]
+fn planted_read_on_the_shard_waits_for_a_full_queue() {
+    let _turn = TURN.lock();
+    let _planted = hadal_types::plant(&[hadal_types::Planted::BlockShardOnDevice]);
+    common::on_each_backend(async |shard, dir| {
+        if shard.disk().backend() == IoBackend::IoUring {
+            let outcome = survives_full_queue(shard.disk(), dir.path(), true).await;
+            assert_ne!(outcome, Some(true));
+        }
+    });
 }

@@ -6,11 +6,11 @@
 use crate::env::SimEnv;
 use crate::executor::TaskFuture;
 use crate::hadoop;
-use futures_util::future::{Either, select};
+use futures_util::future::{Either, LocalBoxFuture, select};
 use hadal_blockpool::{ActorConfig, ScannerConfig};
 use hadal_blocks::BlockConfig;
 use hadal_client_core::{ClientOptions, CreateOptions, DistributedFileSystem};
-use hadal_datanode::{DatanodeConfig, DiskConfig, DiskHost, NamenodePeer};
+use hadal_datanode::{DatanodeConfig, DiskConfig, DiskHost, NamenodePeer, Reloaded};
 use hadal_env::{Clock, Env, Random, Runtime, pause};
 use hadal_journalnode::JournalnodeConfig;
 use hadal_namenode::{
@@ -18,7 +18,6 @@ use hadal_namenode::{
     NamenodeConfig, RunError, StartFrontEnd, Threads,
 };
 use hadal_namesystem::{CheckpointConfig, NamesystemConfig};
-use hadal_proto::admin::SettingChange;
 use hadal_proto::storage::StorageType;
 use std::future::poll_fn;
 use std::net::SocketAddr;
@@ -223,7 +222,7 @@ pub fn datanode_config(index: usize, namenodes: usize) -> DatanodeConfig {
 pub struct ConfigFile<F>(pub F);
 
 impl<F: Fn() -> Vec<DatanodeConfig>> DiskHost for ConfigFile<F> {
-    fn reload(&self) -> Result<(Vec<DiskConfig>, Vec<SettingChange>), String> {
+    fn reload(&self) -> LocalBoxFuture<'_, Result<Reloaded, String>> {
         let configs = self.0();
         let disks = (0..configs[0].dirs.len()).map(|index| DiskConfig {
             dirs: configs.iter().map(|it| it.dirs[index].clone()).collect(),
@@ -233,7 +232,7 @@ impl<F: Fn() -> Vec<DatanodeConfig>> DiskHost for ConfigFile<F> {
                 .copied()
                 .unwrap_or_default(),
         });
-        Ok((disks.collect(), Vec::new()))
+        Box::pin(std::future::ready(Ok((disks.collect(), Vec::new()))))
     }
 }
 

@@ -7,7 +7,6 @@ use super::volume::Volume;
 use crate::ShardBuf;
 use futures_util::future::{FutureExt, LocalBoxFuture, Shared};
 use hadal_env::{ALIGN, DiskBuf, DiskError, DiskOp, File, Prefetch, WriteAt, write_each};
-use nix::sys::stat::fstat;
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::retry_on_intr;
 use std::cell::RefCell;
@@ -105,12 +104,20 @@ impl ShardFile {
         Ok(())
     }
 
-    pub(crate) fn fd(&self) -> BorrowedFd<'_> {
+    pub(super) fn fd(&self) -> BorrowedFd<'_> {
         self.file.file().as_fd()
     }
 
-    pub(crate) fn volume(&self) -> &'static Volume {
+    fn volume(&self) -> &'static Volume {
         self.file.volume
+    }
+
+    /// Runs `work`, which reads the file, on one of its disk's threads.
+    pub(crate) async fn reading<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&std::fs::File) -> T + Send + 'static,
+    ) -> T {
+        self.file.on(&self.volume().reads, work).await
     }
 
     async fn read_loop(
@@ -120,11 +127,6 @@ impl ShardFile {
         offset: u64,
     ) -> (io::Result<usize>, ShardBuf) {
         let mut done = 0;
-        if !self.direct && !self.volume().is_remote() {
-            // A task that reads only cached data must still yield to other tasks.
-            tokio::task::coop::consume_budget().await;
-            done = page_cache::read(self.fd(), buf.range_mut(range.clone()), offset);
-        }
         while done < range.len() {
             let rest = range.start + done..range.end;
             let (result, returned) = self.file.read_at(buf, rest, offset + done as u64).await;
@@ -303,7 +305,7 @@ impl File for ShardFile {
     }
 
     fn is_cached(&self, range: Range<u64>) -> bool {
-        !self.volume().is_remote() && page_cache::holds(self.fd(), range)
+        self.file.is_cached(range)
     }
 
     fn start_writeback(&self, range: Range<u64>) {
@@ -332,12 +334,8 @@ impl File for ShardFile {
     }
 
     async fn length(&self) -> Result<u64, DiskError> {
-        let stat = if self.volume().is_remote() {
-            self.file.on(&self.volume().reads, |it| fstat(it)).await
-        } else {
-            fstat(self.fd())
-        };
-        let stat = stat.map_err(|errno| self.error(DiskOp::Directory, errno.into()))?;
+        let stat = self.file.stat().await;
+        let stat = stat.map_err(|source| self.error(DiskOp::Directory, source))?;
         Ok(u64::try_from(stat.st_size).unwrap_or(0))
     }
 
@@ -346,7 +344,8 @@ impl File for ShardFile {
         if self.volume().is_remote() {
             return Ok(false);
         }
-        let stat = fstat(self.fd()).map_err(|errno| self.error(DiskOp::Directory, errno.into()))?;
+        let stat = self.file.stat().await;
+        let stat = stat.map_err(|source| self.error(DiskOp::Directory, source))?;
         Ok(stat.st_nlink == 0)
     }
 }

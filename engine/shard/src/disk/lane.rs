@@ -30,6 +30,8 @@ pub(super) const CHAIN_MAX: usize = 8;
 /// middle of a chain, whose halves would then run concurrently.
 const SUBMISSION_ENTRIES: u32 = (RUNNING_MAX * CHAIN_MAX) as u32;
 
+const CWD: types::Fd = types::Fd(libc::AT_FDCWD);
+
 type Job = Box<dyn FnOnce() -> LocalBoxFuture<'static, ()> + Send>;
 
 /// The handle to a lane, whose thread runs as long as the process.
@@ -116,9 +118,9 @@ impl Lane {
 
     /// Calls `open(2)`. tokio-uring's own files cannot give up their descriptors.
     pub(super) async fn open(&self, path: &Path, flags: i32) -> io::Result<fs::File> {
-        let path = CString::new(path.as_os_str().as_bytes())?;
+        let path = c_path(path)?;
         self.run(async move || {
-            let open = opcode::OpenAt::new(types::Fd(libc::AT_FDCWD), path.as_ptr());
+            let open = opcode::OpenAt::new(CWD, path.as_ptr());
             let entry = open.flags(flags | libc::O_CLOEXEC).mode(0o666).build();
             // SAFETY: The job owns `path`, and is never dropped once it has begun.
             let fd = unsafe { complete(vec![entry]) }.await?;
@@ -129,16 +131,28 @@ impl Lane {
     }
 
     pub(super) async fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        let (from, to) = (from.to_owned(), to.to_owned());
-        self.run(async || tokio_uring::fs::rename(from, to).await)
-            .await
+        let (from, to) = (c_path(from)?, c_path(to)?);
+        self.run(async move || {
+            let rename = opcode::RenameAt::new(CWD, from.as_ptr(), CWD, to.as_ptr());
+            // SAFETY: The job owns the paths, and is never dropped once it has begun.
+            unsafe { complete(vec![rename.build()]) }.await.map(drop)
+        })
+        .await
     }
 
     pub(super) async fn remove_file(&self, path: &Path) -> io::Result<()> {
-        let path = path.to_owned();
-        self.run(async || tokio_uring::fs::remove_file(path).await)
-            .await
+        let path = c_path(path)?;
+        self.run(async move || {
+            let unlink = opcode::UnlinkAt::new(CWD, path.as_ptr());
+            // SAFETY: The job owns `path`, and is never dropped once it has begun.
+            unsafe { complete(vec![unlink.build()]) }.await.map(drop)
+        })
+        .await
     }
+}
+
+fn c_path(path: &Path) -> io::Result<CString> {
+    Ok(CString::new(path.as_os_str().as_bytes())?)
 }
 
 impl fmt::Debug for Lane {
@@ -153,6 +167,8 @@ impl fmt::Debug for Lane {
 /// Whatever the entries refer to must outlive the future, which must run to completion.
 async unsafe fn complete(mut entries: Vec<Entry>) -> io::Result<usize> {
     assert!(entries.len() <= CHAIN_MAX, "a chain must fit in the queue");
+    #[cfg(test)]
+    ring::tests::admit()?;
     ring::link(&mut entries);
     let submit = |entry| UnsubmittedOneshot::new((), RawResult, entry).submit();
     let submitted: Vec<_> = entries.into_iter().map(submit).collect();

@@ -32,10 +32,10 @@ use volume::{Volume, reading, writing};
 
 /// Accesses local files. It can be used only on the shard's thread.
 ///
-/// Open, rename, unlink, read, write and sync operations each take a [`Route`], unless the
-/// kernel can serve them from its caches. Truncation, locking, directory operations and queries for
-/// existence or free space always run on the disk's threads (see [`crate::register_disk`]). The
-/// length of an open file comes from an ordinary system call.
+/// Open, rename, unlink, read, write, sync and close operations each take a [`Route`]. Truncation,
+/// locking, directory operations and queries for existence or free space always run on the disk's
+/// threads (see [`crate::register_disk`]). The shard itself only opens cached paths and asks about
+/// open files, and only on a file system that answers from memory (see [`crate::isolate_disk`]).
 #[derive(Clone, Debug)]
 pub struct ShardDisk {
     backend: IoBackend,
@@ -100,7 +100,7 @@ impl Disk for ShardDisk {
             .map_err(|it| DiskError::new(DiskOp::Open, path, explain_open_error(it, options)))?;
         let file = ShardFile::new(file, path.to_owned(), options.direct);
         if options.random {
-            // This is only a hint, so ignore errors.
+            // This only sets a flag of the descriptor. It is a hint, so ignore errors.
             let _ = fadvise(file.fd(), 0, None, Advice::Random);
         }
         Ok(file)
@@ -127,21 +127,29 @@ impl Disk for ShardDisk {
 
     async fn rename(&self, from: &Path, to: &Path) -> Result<(), DiskError> {
         let volume = Volume::of(from);
-        let renamed = if volume.route(self.backend, Operation::ChangeDirectory) == Route::Lane {
-            volume.lane().rename(from, to).await
-        } else {
-            let to = to.to_owned();
-            writing(from, |from| std::fs::rename(from, to)).await
+        let mut renamed = None;
+        if volume.route(self.backend, Operation::ChangeDirectory) == Route::Lane {
+            renamed = Some(volume.lane().rename(from, to).await);
+        }
+        let renamed = match renamed.filter(|it| !ring::is_refused(it)) {
+            Some(renamed) => renamed,
+            None => {
+                let to = to.to_owned();
+                writing(from, |from| std::fs::rename(from, to)).await
+            }
         };
         renamed.map_err(|source| DiskError::new(DiskOp::Rename, from, source))
     }
 
     async fn remove_file(&self, path: &Path) -> Result<(), DiskError> {
         let volume = Volume::of(path);
-        let removed = if volume.route(self.backend, Operation::ChangeDirectory) == Route::Lane {
-            volume.lane().remove_file(path).await
-        } else {
-            writing(path, |path| std::fs::remove_file(path)).await
+        let mut removed = None;
+        if volume.route(self.backend, Operation::ChangeDirectory) == Route::Lane {
+            removed = Some(volume.lane().remove_file(path).await);
+        }
+        let removed = match removed.filter(|it| !ring::is_refused(it)) {
+            Some(removed) => removed,
+            None => writing(path, |path| std::fs::remove_file(path)).await,
         };
         removed.map_err(|source| DiskError::new(DiskOp::Remove, path, source))
     }

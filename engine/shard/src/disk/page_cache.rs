@@ -1,16 +1,16 @@
-//! System calls that are served from the kernel's caches. Shards try these first, because for
-//! cached data they are much cheaper than a round trip through the ring or a thread.
+//! System calls that concern the kernel's caches. Shards may call only [`open`] and [`holds`].
+//!
+//! There is no way to read only what is cached. Even with `RWF_NOWAIT`, a miss submits a read, a hit
+//! can start read-ahead, and both wait while the device's queue is full.
 
 use hadal_env::ALIGN;
 use nix::sys::mman::{MapFlags, ProtFlags, mmap, munmap};
 use nix::unistd::{SysconfVar, sysconf};
 use rustix::fs::{Advice, CWD, Mode, OFlags, ResolveFlags, fadvise, openat2};
-use rustix::io::{ReadWriteFlags, preadv2};
-use std::io::{self, IoSliceMut};
+use std::io;
 use std::num::{NonZeroU64, NonZeroUsize};
 use std::ops::Range;
 use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
-use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 /// Opens an existing file if the kernel has cached every component of its path. Always fails
@@ -20,14 +20,8 @@ pub(crate) fn open(path: &Path, flags: OFlags) -> Option<OwnedFd> {
     openat2(CWD, path, flags, Mode::empty(), ResolveFlags::CACHED).ok()
 }
 
-/// Reads up to the first uncached byte, and returns the number of bytes read.
-pub(crate) fn read(file: BorrowedFd<'_>, buf: &mut [u8], offset: u64) -> usize {
-    let buf = &mut [IoSliceMut::new(buf)];
-    // The caller reads the rest through its backend, which also reports any real error.
-    preadv2(file, buf, offset, ReadWriteFlags::NOWAIT).unwrap_or(0)
-}
-
-/// Returns whether every page of `range` is cached.
+/// Returns whether every page of `range` is cached. The file must be open with `O_NOATIME`, or
+/// mapping it could wait for the file system's journal.
 pub(crate) fn holds(file: BorrowedFd<'_>, range: Range<u64>) -> bool {
     let page = sysconf(SysconfVar::PAGE_SIZE)
         .ok()
@@ -72,12 +66,6 @@ pub(crate) fn prefetch(file: &std::fs::File, range: Range<u64>) {
             let _ = fadvise(file, start, NonZeroU64::new(end - start), Advice::WillNeed);
         }
     }
-}
-
-/// Reads `range` into the page cache, blocking until it is loaded.
-pub(crate) fn load(file: OwnedFd, range: Range<u64>) -> io::Result<()> {
-    let mut bytes = vec![0; (range.end - range.start) as usize];
-    std::fs::File::from(file).read_exact_at(&mut bytes, range.start)
 }
 
 /// Starts writing the dirty pages of `range`. This can block while the device's queue is full.

@@ -4,7 +4,11 @@
 //! all of their operations in one system call. Completions are read from shared memory. tokio-uring
 //! does not suit this path: it enters the kernel whenever the thread parks, even with nothing to
 //! submit, and does not submit at all while the thread is busy.
+//!
+//! Every entry has `IOSQE_ASYNC`. The kernel would otherwise attempt it on the shard's thread, and
+//! that attempt can wait for read-ahead, for the file's extents or for the file system's journal.
 
+use hadal_types::Planted;
 use io_uring::squeue::{Entry, Flags};
 use io_uring::{IoUring, opcode, types};
 use nix::sys::resource::{Resource, getrlimit};
@@ -13,7 +17,7 @@ use std::any::Any;
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::io;
-use std::os::fd::{AsRawFd, RawFd};
+use std::os::fd::{AsRawFd, IntoRawFd, OwnedFd, RawFd};
 use std::rc::{Rc, Weak};
 use std::task::{Poll, Waker};
 use tokio::io::Interest;
@@ -28,12 +32,14 @@ const COMPLETION_ENTRIES: u32 = 4096;
 
 /// The key of an entry whose completion nobody waits for.
 const UNTRACKED: u64 = u64::MAX;
+/// The key of an entry that closes a descriptor.
+const CLOSING: u64 = u64::MAX - 1;
 
 thread_local! {
     static CURRENT: RefCell<Weak<Ring>> = const { RefCell::new(Weak::new()) };
 }
 
-/// The maximum number of kernel threads that run a shard's blocking file operations, such as syncs.
+/// The maximum number of kernel threads that run a shard's file operations.
 /// All disks share them, so there must be enough for every stream to be stuck on one disk. The
 /// kernel's default is at most four per CPU. A thread starts only when all others are blocked.
 const WORKERS_MAX: u32 = 16_384;
@@ -130,6 +136,8 @@ pub(crate) struct Ring {
     /// The operation of each entry that has not completed. This keeps an operation's resources
     /// alive if its caller is canceled.
     entries: RefCell<Slab<Rc<Operation<dyn Any>>>>,
+    /// The number of [`close`] operations that have not completed.
+    closing: Cell<usize>,
     /// The waker of the ring's task, unless that task is already due to run.
     task: Cell<Option<Waker>>,
 }
@@ -144,6 +152,7 @@ impl Ring {
         let ring = Rc::new(Self {
             uring: RefCell::new(uring),
             entries: RefCell::default(),
+            closing: Cell::new(0),
             task: Cell::new(None),
         });
         CURRENT.set(Rc::downgrade(&ring));
@@ -194,6 +203,10 @@ impl Ring {
     fn reap(&self) {
         let next = || self.uring.borrow_mut().completion().next();
         for done in std::iter::from_fn(next).filter(|it| it.user_data() != UNTRACKED) {
+            if done.user_data() == CLOSING {
+                self.closing.update(|count| count - 1);
+                continue;
+            }
             let operation = self.entries.borrow_mut().remove(done.user_data() as usize);
             let result = usize::try_from(done.result()).map_err(|_| -done.result());
             operation.outcome.update(|sum| Ok(sum? + result?));
@@ -233,7 +246,7 @@ impl AsRawFd for Ring {
 }
 
 impl Drop for Ring {
-    /// Waits until the kernel no longer uses any buffer.
+    /// Waits until the kernel no longer uses any buffer, and has closed the dropped files.
     fn drop(&mut self) {
         let keys: Vec<usize> = self.entries.get_mut().iter().map(|(key, _)| key).collect();
         for key in keys {
@@ -243,7 +256,7 @@ impl Drop for Ring {
             // SAFETY: A cancellation refers to no memory.
             unsafe { self.push(&[cancel]) };
         }
-        while !self.entries.get_mut().is_empty() {
+        while !self.entries.get_mut().is_empty() || self.closing.get() > 0 {
             self.enter(1);
             self.reap();
         }
@@ -256,6 +269,27 @@ pub(crate) fn reap() {
     if let Some(ring) = CURRENT.with_borrow(Weak::upgrade) {
         ring.reap();
     }
+}
+
+/// Closes `fd` in the background. Gives it back if this thread has no ring.
+pub(super) fn close(fd: OwnedFd) -> Result<(), OwnedFd> {
+    let current = CURRENT.try_with(|ring| ring.borrow().upgrade());
+    let Ok(Some(ring)) = current else {
+        return Err(fd);
+    };
+    let close = opcode::Close::new(types::Fd(fd.into_raw_fd())).build();
+    ring.closing.update(|count| count + 1);
+    // SAFETY: The entry refers only to the descriptor, which it now owns.
+    unsafe { ring.push(&[close.flags(Flags::ASYNC).user_data(CLOSING)]) };
+    Ok(())
+}
+
+/// Returns whether io_uring gave up on an operation that an ordinary system call would perform.
+/// That is `EAGAIN` if the kernel could not reissue a request, and `ECANCELED` if it could not start
+/// a worker or a chain was cut short. Neither stands for a lost write, so even a sync may be repeated.
+pub(super) fn is_refused<T>(result: &io::Result<T>) -> bool {
+    let errno = result.as_ref().err().and_then(io::Error::raw_os_error);
+    matches!(errno, Some(libc::EAGAIN | libc::ECANCELED))
 }
 
 /// Makes each entry wait for the one before it.
@@ -275,6 +309,10 @@ pub(crate) async unsafe fn run<T: 'static>(
     entries: &mut [Entry],
     resources: T,
 ) -> (io::Result<usize>, T) {
+    #[cfg(test)]
+    if let Err(refusal) = tests::admit() {
+        return (Err(refusal), resources);
+    }
     let operation = Rc::new(Operation {
         remaining: Cell::new(entries.len()),
         outcome: Cell::new(Ok(0)),
@@ -286,9 +324,13 @@ pub(crate) async unsafe fn run<T: 'static>(
             .with_borrow(Weak::upgrade)
             .expect("files are used on their own shard");
         link(entries);
+        let flags = match Planted::BlockShardOnDevice.is_on() {
+            true => Flags::empty(),
+            false => Flags::ASYNC,
+        };
         for entry in &mut *entries {
             let key = ring.entries.borrow_mut().insert(operation.clone());
-            *entry = entry.clone().user_data(key as u64);
+            *entry = entry.clone().flags(flags).user_data(key as u64);
         }
         // SAFETY: The ring holds `resources` until every entry has completed.
         unsafe { ring.push(entries) };
@@ -306,4 +348,69 @@ pub(crate) async unsafe fn run<T: 'static>(
         done.outcome.get().map_err(io::Error::from_raw_os_error),
         done.resources,
     )
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use super::*;
+    use crate::{IoBackend, ShardFile, ShardOptions, isolate_disk, run_on_this_thread};
+    use hadal_env::{Disk, File, OpenOptions, WriteAt};
+    use std::io::Write;
+    use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+
+    /// Makes every ring and lane of the process complete every operation with `EAGAIN`.
+    static REFUSES: AtomicBool = AtomicBool::new(false);
+    static REFUSED: AtomicUsize = AtomicUsize::new(0);
+
+    pub(in crate::disk) fn admit() -> io::Result<()> {
+        if !REFUSES.load(Relaxed) {
+            return Ok(());
+        }
+        REFUSED.fetch_add(1, Relaxed);
+        Err(io::Error::from_raw_os_error(libc::EAGAIN))
+    }
+
+    #[test]
+    fn every_operation_succeeds_although_io_uring_keeps_refusing_it() {
+        const BYTES: usize = 64 << 10;
+        if let Err(error) = probe() {
+            // The test harness would hide the output of `eprintln!`.
+            return writeln!(io::stderr(), "SKIPPED {error}").unwrap();
+        }
+        REFUSES.store(true, Relaxed);
+        let options = ShardOptions {
+            backend: Some(IoBackend::IoUring),
+            ..ShardOptions::new("test")
+        };
+        let test = async |shard: crate::ShardHandle| {
+            for has_siblings in [false, true] {
+                let (disk, dir) = (shard.disk(), tempfile::tempdir().unwrap());
+                isolate_disk(dir.path(), has_siblings).await;
+                let [old, new] = ["old", "new"].map(|name| dir.path().join(name));
+                let before = REFUSED.load(Relaxed);
+                let file = disk.open(&old, OpenOptions::create_new()).await.unwrap();
+                file.reserve(0, 3 * BYTES as u64).await.unwrap();
+                let mut buf = disk.buf(BYTES).await;
+                buf.as_mut().fill(7);
+                let (written, buf) = file.write_at(buf, 0..BYTES, 0).await;
+                written.unwrap();
+                let writes = [1, 2].map(|at| WriteAt {
+                    file: &file,
+                    range: 0..BYTES,
+                    offset: at * BYTES as u64,
+                });
+                ShardFile::write_in_order(buf, &writes).await.0.unwrap();
+                file.sync_data().await.unwrap();
+                let buf = disk.buf(3 * BYTES).await;
+                let (read, buf) = file.read_at(buf, 0..3 * BYTES, 0).await;
+                assert!(buf.as_ref()[..read.unwrap()] == [7; 3 * BYTES]);
+                disk.rename(&old, &new).await.unwrap();
+                disk.remove_file(&new).await.unwrap();
+                disk.sync_dir(dir.path()).await.unwrap();
+                assert!(!old.exists() && !new.exists());
+                assert!(REFUSED.load(Relaxed) - before >= 9);
+            }
+        };
+        run_on_this_thread(options, test).unwrap();
+    }
 }

@@ -8,7 +8,7 @@ const SHORT_WRITE_BYTES: usize = 32 << 10;
 /// A way to perform disk I/O.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Route {
-    /// The shard's own io_uring, which needs no handoff.
+    /// The shard's own io_uring, which hands every operation to a kernel worker.
     Ring,
     /// The io_uring of a thread that serves only this disk.
     Lane,
@@ -38,7 +38,7 @@ pub(super) enum Placement {
     Alone,
     /// The shards must continue to serve other disks.
     WithSiblings,
-    /// Any system call can wait for a server, even `open` of a cached path or `fstat`.
+    /// A network or FUSE file system.
     Remote,
 }
 
@@ -49,13 +49,12 @@ pub(super) enum Operation {
     Open,
     /// Creates, renames or removes a file.
     ChangeDirectory,
-    Read {
-        is_writable: bool,
-    },
+    Read,
     /// One or more ordered writes, with this many bytes in all.
     Write(usize),
     Allocate,
     Sync,
+    Close,
 }
 
 /// Returns the route of `operation`, such that a hung disk stalls only itself.
@@ -69,18 +68,14 @@ pub(super) fn route(backend: IoBackend, placement: Placement, operation: Operati
         // These are rare enough to afford the handoff.
         Operation::ChangeDirectory => Route::Lane,
         _ if placement == Placement::Alone => Route::Ring,
-        // The first read after a write updates the access time, which can make the submitting
-        // thread wait for the file system's journal.
-        Operation::Read { is_writable: true } => Route::Threads,
-        Operation::Read { is_writable: false } => Route::Ring,
-        // The kernel never attempts a sync on the submitting thread, and gives each its own worker.
-        Operation::Sync => Route::Ring,
+        // Each of these gets its own worker, so a cached read never queues behind a slow one.
+        Operation::Read | Operation::Sync | Operation::Close => Route::Ring,
         // A client is usually waiting for these. The lane would hand them to a kernel worker, and
         // that second handoff makes an unbuffered `hflush` cost a quarter more.
         Operation::Write(..=SHORT_WRITE_BYTES) => Route::Threads,
-        // The kernel attempts a write on the submitting thread, which can block. Otherwise it sorts
-        // the write into one of that thread's 64 queues by a hash of the inode, behind stuck writes
-        // to other disks. Only some kernels and file systems exempt direct writes.
+        // The kernel sorts a write into one of the submitting thread's 64 queues by a hash of the
+        // inode, behind stuck writes to other disks. Only some kernels and file systems exempt
+        // direct writes.
         Operation::Write(_) | Operation::Allocate => Route::Lane,
     }
 }
@@ -95,12 +90,12 @@ mod tests {
         for (operation, alone, with_siblings) in [
             (Operation::Open, Threads, Threads),
             (Operation::ChangeDirectory, Lane, Lane),
-            (Operation::Read { is_writable: false }, Ring, Ring),
-            (Operation::Read { is_writable: true }, Ring, Threads),
+            (Operation::Read, Ring, Ring),
             (Operation::Write(SHORT_WRITE_BYTES), Ring, Threads),
             (Operation::Write(SHORT_WRITE_BYTES + 1), Ring, Lane),
             (Operation::Allocate, Ring, Lane),
             (Operation::Sync, Ring, Ring),
+            (Operation::Close, Ring, Ring),
         ] {
             let placements = [Placement::Alone, Placement::WithSiblings, Placement::Remote];
             let routes = |backend| placements.map(|it| route(backend, it, operation));

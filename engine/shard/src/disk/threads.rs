@@ -58,7 +58,7 @@ impl Threads {
 }
 
 /// Waits for a task that is never aborted, and propagates its panic.
-pub(crate) async fn joined<T>(task: JoinHandle<T>) -> T {
+async fn joined<T>(task: JoinHandle<T>) -> T {
     task.await
         .unwrap_or_else(|error| resume_unwind(error.into_panic()))
 }

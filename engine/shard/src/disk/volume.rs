@@ -29,9 +29,9 @@ pub fn register_disk(dir: &Path) {
     }
 }
 
-/// Like [`register_disk`], but also keeps work off the shards and their rings if a hang could spread
-/// through them. `has_siblings` tells whether the shards serve other disks too. This waits for the
-/// disk.
+/// Like [`register_disk`], but also keeps work off the shards' rings if a hang could spread through
+/// them, and lets shards use the kernel's caches if that is safe. `has_siblings` tells whether the
+/// shards serve other disks too. This waits for the disk.
 pub async fn isolate_disk(dir: &Path, has_siblings: bool) {
     /// The `statfs` types of FUSE, NFS, CIFS, SMB2, Ceph, Lustre and 9P.
     const REMOTE: [u32; 7] = [
@@ -44,12 +44,13 @@ pub async fn isolate_disk(dir: &Path, has_siblings: bool) {
         0x0102_1997,
     ];
     register_disk(dir);
-    let is_remote = reading(dir, |dir| {
-        let found = dir.ancestors().find_map(|it| rustix::fs::statfs(it).ok());
-        found.is_some_and(|it| REMOTE.contains(&(it.f_type as u32)))
+    let kind = reading(dir, |dir| {
+        dir.ancestors().find_map(|it| rustix::fs::statfs(it).ok())
     });
-    let (is_remote, volume) = (is_remote.await, Volume::of(dir));
+    let (kind, volume) = (kind.await, Volume::of(dir));
+    let is_remote = kind.is_some_and(|it| REMOTE.contains(&(it.f_type as u32)));
     volume.is_remote.store(is_remote, Relaxed);
+    volume.is_local.store(kind.is_some_and(is_local), Relaxed);
     volume.has_siblings.store(has_siblings, Relaxed);
     let means = match volume.route(IoBackend::current(), Operation::Write(usize::MAX)) {
         Route::Ring => "the io_uring of each shard",
@@ -60,10 +61,34 @@ pub async fn isolate_disk(dir: &Path, has_siblings: bool) {
     tracing::info!("{} is written through {means}", dir.display());
 }
 
+/// Returns whether a file system is known to keep the inodes of cached paths and open files in
+/// memory. Network and cluster file systems may consult a server for any call.
+pub(crate) fn is_local(kind: rustix::fs::StatFs) -> bool {
+    /// ext4, XFS, Btrfs, ZFS, F2FS, tmpfs and overlayfs.
+    const LOCAL: [u32; 7] = [
+        0xef53,
+        0x5846_5342,
+        0x9123_683e,
+        0x2fc1_2fc1,
+        0xf2f5_2010,
+        0x0102_1994,
+        0x794c_7630,
+    ];
+    LOCAL.contains(&(kind.f_type as u32))
+}
+
+/// Closes a file that was opened for reading at `path`, without waiting for the disk. The last close
+/// of a deleted file frees its space.
+pub fn close_file(path: &Path, file: std::fs::File) {
+    if let Err(fd) = super::ring::close(file.into()) {
+        Volume::of(path).reads.spawn(move || drop(fd));
+    }
+}
+
 /// The bytes that have taken one route since the process started.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Traffic {
-    /// Bytes read. A shard takes cached data straight from the page cache, which is not counted.
+    /// Bytes read, except those sent straight from the page cache to a socket.
     pub read_bytes: u64,
     /// Bytes written, except by canceled or failed operations.
     pub written_bytes: u64,
@@ -96,6 +121,7 @@ pub(crate) struct Volume {
     /// Started on first use. Holds `None` if that failed.
     lane: OnceLock<Option<Arc<Lane>>>,
     is_remote: AtomicBool,
+    is_local: AtomicBool,
     has_siblings: AtomicBool,
     read_bytes: [AtomicU64; Route::ALL.len()],
     written_bytes: [AtomicU64; Route::ALL.len()],
@@ -109,6 +135,7 @@ impl Volume {
             turns: Threads::new(format!("{name} prefetch"), 1),
             turn_started: Mutex::new(None),
             is_remote: AtomicBool::new(false),
+            is_local: AtomicBool::new(false),
             has_siblings: AtomicBool::new(false),
             name: name.to_owned(),
             lane: OnceLock::new(),
@@ -177,7 +204,12 @@ impl Volume {
         self.is_remote.load(Relaxed)
     }
 
-    pub(super) fn placement(&self) -> Placement {
+    /// See [`is_local`]. A disk that has not been isolated is neither local nor remote.
+    pub(super) fn is_local(&self) -> bool {
+        self.is_local.load(Relaxed)
+    }
+
+    fn placement(&self) -> Placement {
         match (self.is_remote(), self.has_siblings.load(Relaxed)) {
             (true, _) => Placement::Remote,
             (false, true) => Placement::WithSiblings,

@@ -21,7 +21,8 @@ pub struct NamenodePeer {
 
 /// Reloads the NameNodes of the named nameservice for `dfsadmin -refreshNamenodes`. On failure,
 /// returns a description of the configuration error.
-pub type NamenodeList = std::rc::Rc<dyn Fn(&str) -> Result<Vec<NamenodePeer>, String>>;
+pub type NamenodeList =
+    std::rc::Rc<dyn Fn(String) -> LocalBoxFuture<'static, Result<Vec<NamenodePeer>, String>>>;
 
 /// What a DataNode needs from its process in order to manage its disks.
 pub trait DiskHost {
@@ -40,8 +41,11 @@ pub trait DiskHost {
     ///
     /// # Errors
     /// Describes what is wrong with the configuration.
-    fn reload(&self) -> Result<(Vec<DiskConfig>, Vec<SettingChange>), String>;
+    fn reload(&self) -> LocalBoxFuture<'_, Result<Reloaded, String>>;
 }
+
+/// The result of [`DiskHost::reload`].
+pub type Reloaded = (Vec<DiskConfig>, Vec<SettingChange>);
 
 /// Permission to use a data directory.
 #[derive(Default)]

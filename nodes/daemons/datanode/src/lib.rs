@@ -34,7 +34,8 @@ mod volumes;
 
 pub use common::streams::Lease;
 pub use config::{
-    Admission, DatanodeConfig, DiskConfig, DiskHost, NamenodeList, NamenodePeer, volume_dir,
+    Admission, DatanodeConfig, DiskConfig, DiskHost, NamenodeList, NamenodePeer, Reloaded,
+    volume_dir,
 };
 pub use error::{EXIT_EPOCH_RECORD, EXIT_REFUSED, EXIT_VOLUMES_FAILED, RunError};
 pub use frontends::local::LocalShard;

@@ -211,8 +211,13 @@ fn peers(config: &Config) -> Vec<NamenodePeer> {
 /// Returns a function that reloads a nameservice's NameNode list. The set of `served` nameservices
 /// cannot change at runtime, because each one has state on every thread.
 fn namenode_list(args: NodeArgs, served: Vec<String>) -> NamenodeList {
-    Rc::new(move |nameservice: &str| {
-        let config = load(&args).map_err(|error| format!("{error:#}"))?;
+    async fn list(
+        args: NodeArgs,
+        served: Vec<String>,
+        nameservice: String,
+    ) -> Result<Vec<NamenodePeer>, String> {
+        let config = crate::process::reload(&args).await;
+        let config = config.map_err(|error| format!("{error:#}"))?;
         let all = config.nameservice_views();
         // With a single nameservice, skip the name comparison, because the nameservice may have
         // been given a name since startup.
@@ -233,7 +238,8 @@ fn namenode_list(args: NodeArgs, served: Vec<String>) -> NamenodeList {
                 "nameservice {nameservice} is no longer in the configuration: restart this DataNode to stop serving it"
             )
         })
-    })
+    }
+    Rc::new(move |nameservice| Box::pin(list(args.clone(), served.clone(), nameservice)))
 }
 
 /// Builds the DataNode's settings for one nameservice. `view` is that nameservice's view of

@@ -1,12 +1,12 @@
 //! Checks a DataNode's disks without waiting for hung ones, and reloads `datanode.dirs`.
 
 use crate::data_dirs::data_dirs;
-use crate::process::{load, warn_about_unknown_nameservices};
+use crate::process::{reload, warn_about_unknown_nameservices};
 use crate::{NodeArgs, import};
 use anyhow::{Context, Result, ensure};
 use futures_util::future::LocalBoxFuture;
 use hadal_config::Config;
-use hadal_datanode::{Admission, DiskConfig, DiskHost};
+use hadal_datanode::{Admission, DiskConfig, DiskHost, Reloaded};
 use hadal_env::{DiskHealth, IoWatch};
 use hadal_migration::export::undone::UndoneExports;
 use hadal_migration::{Node, Role};
@@ -81,8 +81,8 @@ impl ProcessHost {
         Ok(host)
     }
 
-    fn try_reload(&self) -> Result<(Vec<DiskConfig>, Vec<SettingChange>)> {
-        let loaded = load(&self.args)?;
+    async fn try_reload(&self) -> Result<Reloaded> {
+        let loaded = reload(&self.args).await?;
         let (dirs, types) = data_dirs(&loaded.datanode)?;
         ensure!(
             !dirs.is_empty(),
@@ -162,7 +162,7 @@ impl DiskHost for ProcessHost {
         })
     }
 
-    fn reload(&self) -> Result<(Vec<DiskConfig>, Vec<SettingChange>), String> {
-        self.try_reload().map_err(|error| format!("{error:#}"))
+    fn reload(&self) -> LocalBoxFuture<'_, Result<Reloaded, String>> {
+        Box::pin(async { self.try_reload().await.map_err(|it| format!("{it:#}")) })
     }
 }

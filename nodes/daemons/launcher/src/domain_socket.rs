@@ -98,13 +98,13 @@ async fn send_descriptors(
     mut stream: UnixStream,
 ) -> Result<()> {
     let ticket = stream.read_u128_le().await?;
-    let [data, meta] = reads
+    let [path, meta] = reads
         .redeem(clock.now(), ticket)
         .context("its ticket is invalid or has expired")?;
     let open =
         |path: &Path| File::open(path).with_context(|| format!("cannot open {}", path.display()));
-    let (data, meta) =
-        hadal_shard::reading(&data, move |data| anyhow::Ok((open(data)?, open(&meta)?))).await?;
+    let opening = hadal_shard::reading(&path, move |it| anyhow::Ok((open(it)?, open(&meta)?)));
+    let (data, meta) = opening.await?;
     let sent = stream
         .async_io(tokio::io::Interest::WRITABLE, || {
             let files = [data.as_fd(), meta.as_fd()];
@@ -117,8 +117,11 @@ async fn send_descriptors(
             let byte = [IoSlice::new(&[1])];
             Ok(sendmsg(&stream, &byte, &mut control, SendFlags::NOSIGNAL)?)
         })
-        .await?;
-    ensure!(sent == 1, "the file descriptors were not sent");
+        .await;
+    for file in [data, meta] {
+        hadal_shard::close_file(&path, file);
+    }
+    ensure!(sent? == 1, "the file descriptors were not sent");
     Ok(())
 }
 

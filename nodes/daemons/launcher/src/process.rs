@@ -6,7 +6,7 @@ use crate::descriptors::raise_open_file_limit;
 use anyhow::{Context, Result, bail};
 use hadal_admission::Reloadable;
 use hadal_config::config::{Cluster, Config, DiskBackend, Member};
-use hadal_env::{Address, Env, Net};
+use hadal_env::{Address, Env, LookupPool, Net};
 use hadal_quic::{Identity, LaneSocket, QuicNet, TransportOptions, host};
 use hadal_shard::{
     IoBackend, NoticeSocket, Resources, Shard, ShardEnv, ShardHandle, ShardOptions, exit_within,
@@ -20,7 +20,7 @@ use std::num::NonZeroU8;
 use std::path::Path;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, mpsc};
+use std::sync::{Arc, LazyLock, mpsc};
 use std::time::Duration;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
@@ -43,6 +43,14 @@ pub(crate) fn load(args: &NodeArgs) -> Result<Config> {
     }
     hadal_shard::fit_allocator(config.memory.limit_bytes());
     Ok(config)
+}
+
+/// Like [`load`], for a running node. The file's disk may hang, so another thread reads it.
+pub(crate) async fn reload(args: &NodeArgs) -> Result<Config> {
+    static THREADS: LazyLock<LookupPool> = LazyLock::new(|| LookupPool::new("configuration"));
+    let (args, clock) = (args.clone(), hadal_shard::ShardClock::new());
+    let loading = THREADS.run_with_timeout(&clock, "operators", move || load(&args));
+    loading.await.context("cannot read the configuration")?
 }
 
 /// Returns the CPUs of this process, and its memory within `memory.limit`.

@@ -13,7 +13,6 @@ use hadal_hadoop::transfer::{
 use hadal_proto::transfer::{ReadBlock, ReadPurpose};
 use hadal_proto::{Fault, FaultClass};
 use std::io;
-use std::pin::pin;
 use store_replica::{CachedPart, ReadPart};
 
 /// Maximum amount of data per packet. HDFS uses 64 KiB packets, which take twice as many system
@@ -242,18 +241,18 @@ async fn send_cached<E: Sockets>(
         "sending from the page cache would bypass the connection's protection"
     );
     debug_assert_eq!(packets.position, part.range.start);
-    for checksums in part.checksums.chunks(packets.chunks_per_packet()) {
-        let (rest, length) = (
-            packets.position..part.range.end,
-            checksums.len() * packets.chunk,
-        );
+    let checksums = part.checksums.chunks(packets.chunks_per_packet());
+    let batch = checksums.map(|checksums| {
+        let (start, length) = (packets.position, checksums.len() * packets.chunk);
         let head = packets.head(length, checksums);
-        let sending = env.send_file(&client.stream, head, part.file.get_ref(), rest, length);
-        within(env, timeout_ms, pin!(sending))
-            .await
-            .ok_or(io::ErrorKind::TimedOut)??;
+        (head, start..start + length as u64)
+    });
+    let sending = env.send_file(&client.stream, part.file.get_ref(), batch.collect());
+    tokio::select! {
+        biased;
+        sent = within(env, timeout_ms, sending) => sent.ok_or(io::ErrorKind::TimedOut)?,
+        () = part.file.reads_hang() => Err(io::Error::other("the replica's volume is hung")),
     }
-    Ok(())
 }
 
 /// Builds the packets for one read.

@@ -26,7 +26,7 @@ use std::mem::MaybeUninit;
 use std::net::Ipv4Addr;
 use std::os::fd::AsFd;
 use std::os::unix::fs::{FileTypeExt, PermissionsExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 use store_replica::Loan;
@@ -151,10 +151,13 @@ impl<E: Sockets> Registry<E> {
             match operation {
                 Operation::RequestShortCircuitShm => return self.hold_segment(stream).await,
                 Operation::RequestShortCircuitFds(request) => match self.open(&request).await {
-                    Ok([data, checksums]) => {
+                    Ok((path, [data, checksums])) => {
                         let response = block_response(Status::Success, String::new());
-                        self.respond(stream, &response, &[&data, &checksums])
-                            .await?;
+                        let sent = self.respond(stream, &response, &[&data, &checksums]).await;
+                        for file in [data, checksums] {
+                            hadal_shard::close_file(&path, file);
+                        }
+                        sent?;
                     }
                     Err(fault) => {
                         // `ErrorUnsupported` affects one read, but the Java client never frees that
@@ -293,8 +296,11 @@ impl<E: Sockets> Registry<E> {
         }
     }
 
-    /// Opens a replica's data file and checksum file.
-    async fn open(&self, request: &OpRequestShortCircuitAccessProto) -> Result<[File; 2], Fault> {
+    /// Opens a replica's data file and checksum file. The path tells which disk they are on.
+    async fn open(
+        &self,
+        request: &OpRequestShortCircuitAccessProto,
+    ) -> Result<(PathBuf, [File; 2]), Fault> {
         request.header.check_single_block()?;
         let retry_fault = |message: String| Fault::new(FaultClass::Retry, message);
         if request.max_version < BLOCK_FORMAT_VERSION {
@@ -326,11 +332,11 @@ impl<E: Sockets> Registry<E> {
         let too_many = || retry_fault("too many replicas are open for short-circuit reads".into());
         let permits = self.reserve(&loan).ok_or_else(too_many)?;
         let opening = Arc::clone(&lease);
-        let files = self
-            .front_end
-            .env()
-            .blocking(move || opening.open(&loan, permits))
-            .await;
+        let path = match &loan {
+            Loan::Files([data, _]) => data.clone(),
+            Loan::Copies(_) => PathBuf::new(),
+        };
+        let files = hadal_shard::reading(&path, move |_| opening.open(&loan, permits)).await;
         let files = files.map_err(|error| retry_fault(format!("cannot open {block}: {error}")))?;
         if let Some(id) = request.slot_id
             && let Some(old) =
@@ -338,7 +344,7 @@ impl<E: Sockets> Registry<E> {
         {
             old.release();
         }
-        Ok(files)
+        Ok((path, files))
     }
 
     /// Reserves the descriptors and the memory that opening `loan` takes.

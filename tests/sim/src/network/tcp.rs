@@ -244,23 +244,24 @@ impl Sockets for SimEnv {
     async fn send_file(
         &self,
         stream: &SimStream,
-        head: Bytes,
         file: &SimFile,
-        cached: Range<u64>,
-        length: usize,
+        packets: Vec<(Bytes, Range<u64>)>,
     ) -> io::Result<()> {
-        let (read, buf) = file
-            .read_at(self.disk().buf(length).await, 0..length, cached.start)
-            .await;
-        if read.map_err(io::Error::other)? < length {
-            return Err(io::ErrorKind::UnexpectedEof.into());
-        }
-        // Release the buffer before waiting for a slow reader, because the real system call does
-        // not hold one.
-        let mut bytes = head.chain(Bytes::copy_from_slice(&buf.as_ref()[..length]));
-        drop(buf);
-        while bytes.has_remaining() {
-            stream.write(&mut bytes).await?;
+        for (head, range) in packets {
+            let length = (range.end - range.start) as usize;
+            let (read, buf) = file
+                .read_at(self.disk().buf(length).await, 0..length, range.start)
+                .await;
+            if read.map_err(io::Error::other)? < length {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+            // Release the buffer before waiting for a slow reader, because the real system call
+            // does not hold one.
+            let mut bytes = head.chain(Bytes::copy_from_slice(&buf.as_ref()[..length]));
+            drop(buf);
+            while bytes.has_remaining() {
+                stream.write(&mut bytes).await?;
+            }
         }
         Ok(())
     }
@@ -274,9 +275,5 @@ impl Sockets for SimEnv {
         // were down.
         !matches!(status, None | Some(Status::Up | Status::Paused))
             && !self.random_u64().is_multiple_of(4)
-    }
-
-    async fn blocking<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
-        work()
     }
 }

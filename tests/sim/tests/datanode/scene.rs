@@ -202,7 +202,8 @@ impl Scene {
                     let (plan, namenodes) = (plan.clone(), listed.borrow().clone());
                     let read = move || configs(&plan, index, &namenodes);
                     let listed = Rc::clone(&listed);
-                    let list: NamenodeList = Rc::new(move |_: &str| Ok(listed.borrow().clone()));
+                    let list: NamenodeList =
+                        Rc::new(move |_| Box::pin(std::future::ready(Ok(listed.borrow().clone()))));
                     let first = hadal_datanode::federated_shards(read()).0;
                     let first = first.with_host(ConfigFile(read));
                     let activity = first.activity();
@@ -344,6 +345,7 @@ impl Scene {
                 expected_length: 256 << 10,
                 token,
                 trace: None,
+                upstream: Vec::new(),
             };
             let (sender, acks) = open_append(&conn, TransferProtocol::ID, &header)
                 .await

@@ -32,8 +32,8 @@ pub(crate) fn start<E: Env>(service: &Rc<BlockPoolService<E>>, peer: NamenodePee
 
 /// Reloads the list of NameNodes (`dfsadmin -refreshNamenodes`). Starts serving new NameNodes and
 /// stops serving removed ones. The rest are unaffected.
-pub(crate) fn refresh<E: Env>(service: &Rc<BlockPoolService<E>>) -> Result<(), Fault> {
-    for peer in service.reread_namenodes()? {
+pub(crate) async fn refresh<E: Env>(service: &Rc<BlockPoolService<E>>) -> Result<(), Fault> {
+    for peer in service.reread_namenodes().await? {
         tracing::info!("NameNode {} was added to the configuration", peer.name);
         start(service, peer);
     }

@@ -208,7 +208,7 @@ async fn answer<E: Env>(
         admin::Request::RefreshNamenodes => {
             let mut outcome = Ok(admin::Response::Done);
             for service in service.all() {
-                if let Err(fault) = actors::refresh(&service) {
+                if let Err(fault) = actors::refresh(&service).await {
                     outcome = Err(fault);
                 }
             }
@@ -219,7 +219,7 @@ async fn answer<E: Env>(
             Ok(admin::Response::Done)
         }
         admin::Request::StartReconfiguration => {
-            reconfiguration::start(service)?;
+            reconfiguration::start(service).await?;
             Ok(admin::Response::Done)
         }
         admin::Request::GetReconfiguration => Ok(admin::Response::Reconfiguration {

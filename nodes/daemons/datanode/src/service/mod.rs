@@ -300,14 +300,15 @@ impl<E: Env> BlockPoolService<E> {
 
     /// Reloads the list of NameNodes, removes those that are no longer listed, and returns the new
     /// ones. Fails if the list is empty.
-    pub(crate) fn reread_namenodes(&self) -> Result<Vec<NamenodePeer>, Fault> {
+    pub(crate) async fn reread_namenodes(&self) -> Result<Vec<NamenodePeer>, Fault> {
         let read = self.namenodes.as_ref().ok_or_else(|| {
             Fault::new(
                 FaultClass::Unsupported,
                 "this DataNode has no configuration file to read its NameNodes from",
             )
         })?;
-        let configured = read(&self.config.nameservice)
+        let configured = read(self.config.nameservice.clone())
+            .await
             .map_err(|error| Fault::new(FaultClass::InvalidArgument, error))?;
         if configured.is_empty() {
             let message = "must pass at least one NameNode: cluster.namenodes is empty";

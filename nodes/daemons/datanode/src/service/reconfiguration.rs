@@ -15,15 +15,19 @@ use std::pin::pin;
 use std::rc::Rc;
 
 /// Reloads the configuration, and applies it in the background.
-pub(super) fn start<E: Env>(service: &Rc<BlockPoolService<E>>) -> Result<(), Fault> {
+pub(super) async fn start<E: Env>(service: &Rc<BlockPoolService<E>>) -> Result<(), Fault> {
     let invalid = |message: String| Fault::new(FaultClass::InvalidArgument, message);
-    let mut latest = service.reconfiguration.borrow_mut();
-    if latest.as_ref().is_some_and(|it| it.ended_ms.is_none()) {
-        return Err(invalid("Another reconfiguration task is running.".into()));
-    }
+    let check_idle = || match &*service.reconfiguration.borrow() {
+        Some(latest) if latest.ended_ms.is_none() => {
+            Err(invalid("Another reconfiguration task is running.".into()))
+        }
+        _ => Ok(()),
+    };
+    check_idle()?;
     let host = service.disks.host.as_ref();
     let host = host.ok_or_else(|| invalid("this DataNode has no configuration file".into()))?;
-    let (wanted, mut changes) = host.reload().map_err(invalid)?;
+    let (wanted, mut changes) = host.reload().await.map_err(invalid)?;
+    check_idle()?;
     for (index, disk) in wanted.iter().enumerate() {
         if wanted[..index].iter().any(|it| it.dirs == disk.dirs) {
             return Err(invalid(format!(
@@ -33,7 +37,7 @@ pub(super) fn start<E: Env>(service: &Rc<BlockPoolService<E>>) -> Result<(), Fau
         }
     }
     let started_ms = service.env.wall_ms();
-    *latest = Some(Reconfiguration {
+    *service.reconfiguration.borrow_mut() = Some(Reconfiguration {
         started_ms,
         ended_ms: None,
         changes: Vec::new(),
