@@ -184,6 +184,7 @@ fn header(info: &DatanodeInfo, peer: u32, shard: u16, port: u16) -> Result<Write
         expected_length: 4096,
         token: BlockToken::default(),
         trace: None,
+        upstream: Vec::new(),
     })
 }
 

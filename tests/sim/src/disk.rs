@@ -68,6 +68,7 @@ use futures_util::future::select;
 use hadal_env::{
     ALIGN, DirEntry, Disk, DiskError, File, Leftover, OpenOptions, Space, WriteBuffers,
 };
+use hadal_types::Planted;
 use op::{Reply, Request};
 use state::DiskState;
 use std::cell::{Cell, RefCell};
@@ -242,6 +243,22 @@ impl SimDisk {
             op: Some(op),
         }
         .await
+    }
+
+    /// Stops the whole node until the hang ends, if `path` is on a device with a full queue.
+    fn submit_on_this_thread(&self, path: &Path) {
+        let mut state = self.cell.state.borrow_mut();
+        let mut hangs = state.hangs.iter();
+        if hangs.any(|(dir, hang)| *hang == Hang::FullQueue && path.starts_with(dir)) {
+            state.blocked.push(self.node);
+            drop(state);
+            self.handle().pause(self.node);
+        }
+    }
+
+    fn handle(&self) -> Handle {
+        let shared = Rc::clone(&self.shared);
+        Handle { shared }
     }
 
     async fn done(&self, path: &Path, request: Request) -> Result<(), DiskError> {
@@ -558,6 +575,9 @@ impl File for SimFile {
         offset: u64,
     ) -> (Result<usize, DiskError>, SimBuf) {
         self.check("read", &buf, &range, offset);
+        if Planted::BlockShardOnDevice.is_on() {
+            self.disk.submit_on_this_thread(&self.path);
+        }
         let request = Request::Read {
             inode: self.inode,
             range,

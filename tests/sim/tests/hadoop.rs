@@ -4,6 +4,7 @@ mod careless_calls;
 mod fields;
 mod full_restart;
 mod hedged_calls;
+mod paused_disks;
 mod routers;
 mod rpc;
 mod sick_nodes;

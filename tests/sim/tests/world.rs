@@ -132,7 +132,7 @@ fn calls_succeed_while_one_node_is_dead_or_sick() {
 
 #[test]
 fn cluster_that_could_serve_does_serve() {
-    assert_sweep_passes("availability", 51, 1, &[]);
+    assert_sweep_passes("availability", 57, 1, &[]);
 }
 
 /// Each check must fail in its own right, not only after another one would have.
@@ -140,22 +140,24 @@ fn cluster_that_could_serve_does_serve() {
 #[test]
 fn planted_faults_trip_each_availability_check() {
     let scenario = find(Some("availability")).expect("the scenario exists");
-    // Every 51st seed has the same fault and layout as the first.
+    // Every 57th seed has the same fault and layout as the first.
     let cases = [
-        ("require-full-pipelines", 35, "failed to replace"),
+        ("require-full-pipelines", 39, "failed to replace"),
         ("wait-for-silent-namenode", 3, "takes longer than"),
         ("long-lease", 3, "has not been replaced"),
         ("step-down-on-lapse", 0, "hiccups caused elections"),
-        ("no-grace-for-silence", 17, "hiccups caused elections"),
+        ("no-grace-for-silence", 19, "hiccups caused elections"),
         ("keep-role-in-safe-mode", 15, "takes longer than"),
         ("never-probe", 5, "takes longer than"),
         ("ignore-silence", 1, "placement still chooses"),
         ("keep-silence", 3, "placement still avoids"),
         ("place-ignoring-zones", 0, "is badly spread"),
-        ("drop-recoveries", 50, "stayed open"),
+        ("drop-recoveries", 54, "stayed open"),
+        ("block-shard-on-device", 17, "takes longer than"),
+        ("evict-paused-pipeline", 56, "failed to replace"),
     ];
     let is_missed = |(bug, first, message): &(&str, u64, &str)| {
-        !(*first..).step_by(51).take(12).any(|seed| {
+        !(*first..).step_by(57).take(12).any(|seed| {
             let mut run = Run::new(scenario.name(), seed, 1, Some(bug));
             run_caught(scenario, &mut run).is_err_and(|it| it.detail.contains(message))
         })

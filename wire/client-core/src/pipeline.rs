@@ -369,6 +369,7 @@ impl<R: Runtime> Pipeline<R> {
             expected_length: self.expected_length,
             token: self.token.clone(),
             trace: hadal_trace::current(),
+            upstream: Vec::new(),
         };
         let address = self
             .dfs

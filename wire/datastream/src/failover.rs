@@ -202,6 +202,10 @@ impl Failover {
         if !fault.is_retriable() {
             return Verdict::GiveUp;
         }
+        if fault.is_paused_disks() {
+            let wait_ms = Fault::PAUSED_DISKS_WAIT_MS.min(self.options.mutation_window_ms);
+            self.deadline = self.deadline.max(self.started.after_ms(wait_ms));
+        }
         match (fault.class, hinted) {
             (FaultClass::Standby, Some(active)) if active != self.current => {
                 // Follow hints without delay only during the first round, because two standbys may

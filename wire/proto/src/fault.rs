@@ -197,6 +197,8 @@ impl Wire for Fault {
 const FORGOTTEN: &str = "forgotten call";
 /// The `value` that marks a [`FaultClass::Retry`] created by [`Fault::interrupted`].
 const INTERRUPTED: u64 = 1;
+/// The same for [`Fault::paused_disks`]. It also serves as the delay before a retry, in milliseconds.
+const PAUSED_DISKS: u64 = 250;
 /// The `hint` that marks a [`FaultClass::NotFound`] created by [`Fault::missing_bucket`].
 const BUCKET: &str = "bucket";
 
@@ -224,6 +226,22 @@ impl Fault {
     #[must_use]
     pub fn is_interrupted(&self) -> bool {
         self.class == FaultClass::Retry && self.value == INTERRUPTED
+    }
+
+    /// How long a writer retries after [`Self::paused_disks`], in milliseconds. On HDFS, it would wait
+    /// this long for a pipeline of three paused disks.
+    pub const PAUSED_DISKS_WAIT_MS: u64 = 75_000;
+
+    /// Creates the fault for a block that cannot be placed until hung disks respond again.
+    #[must_use]
+    pub fn paused_disks(message: impl Into<String>) -> Self {
+        Self::new(FaultClass::Retry, message).with_value(PAUSED_DISKS)
+    }
+
+    /// Whether this fault was created by [`Self::paused_disks`].
+    #[must_use]
+    pub fn is_paused_disks(&self) -> bool {
+        self.class == FaultClass::Retry && self.value == PAUSED_DISKS
     }
 
     /// Creates the fault for a mutation whose outcome may have been evicted from the retry cache.

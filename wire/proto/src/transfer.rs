@@ -11,6 +11,7 @@ use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 use bytes::Bytes;
+use core::net::SocketAddr;
 use hadal_types::{
     Block, BlockId, BlockPoolId, ClientId, CrcType, DatanodeUuid, GenerationStamp, NamespaceInfo,
     ReplicaState, StorageUuid, TraceContext, TxId, WriterCrc,
@@ -95,6 +96,19 @@ wire_struct! {
         pub token: BlockToken,
         /// The caller's span, if the write is traced.
         pub trace: Option<TraceContext>,
+        /// The pipeline from its first node to the sender, if that is a DataNode. Empty for
+        /// transfers, and if one of those nodes runs an older version.
+        @since(9, Vec::new()) pub upstream: Vec<PipelineNode>,
+    }
+}
+
+wire_struct! {
+    /// A DataNode in a pipeline.
+    pub struct PipelineNode {
+        /// The node ID, which matches the name in the DataNode's certificate.
+        pub name: String,
+        /// The address of the shard that owns the block.
+        pub address: SocketAddr,
     }
 }
 
@@ -274,6 +288,9 @@ wire_enum! {
         /// Returns the state of the DataNode and its volumes (HDFS's getDatanodeInfo and
         /// getVolumeReport).
         7 => GetDatanodeInfo,
+        /// Succeeds unless the disk that holds the replica has stalled or failed. Restricted to
+        /// DataNodes.
+        @since(9) 215 => CheckDisk { pool: BlockPoolId, id: BlockId },
         /// Returns HDFS's checksum of a striped group. Any DataNode serves this call, on the shard
         /// that owns the group's ID.
         8 => GetGroupChecksum {
@@ -295,6 +312,7 @@ impl Request {
         match self {
             Self::GetVisibleLength { pool, .. }
             | Self::GetChunkSize { pool, .. }
+            | Self::CheckDisk { pool, .. }
             | Self::InitReplicaRecovery { pool, .. }
             | Self::UpdateReplica { pool, .. }
             | Self::ReadPatch { pool, .. }
@@ -324,7 +342,7 @@ wire_enum! {
         2 => Updated { storage: StorageUuid },
         /// Response to `GetBlockChecksum` and `GetGroupChecksum`.
         3 => Checksum { checksum: BlockChecksum },
-        /// Response to `TransferReplica`, `ReplaceBlock` and `PatchReplica`.
+        /// Response to `TransferReplica`, `ReplaceBlock`, `CheckDisk` and `PatchReplica`.
         4 => Done,
         /// Response to `OpenLocal`.
         5 => Local { local: LocalReplica },

@@ -6,7 +6,7 @@ use super::page_cache;
 use super::volume::Volume;
 use crate::ShardBuf;
 use futures_util::future::{FutureExt, LocalBoxFuture, Shared};
-use hadal_env::{ALIGN, DiskBuf, DiskError, DiskOp, File, Prefetch, WriteAt, write_each};
+use hadal_env::{ALIGN, DiskError, DiskOp, File, Prefetch, WriteAt, write_each};
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::retry_on_intr;
 use std::cell::RefCell;

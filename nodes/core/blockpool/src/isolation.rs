@@ -298,6 +298,12 @@ impl Isolation {
     pub fn are_all_peers_hung(&self) -> bool {
         self.sample().next().is_some() && self.sample().all(|it| it.peer.has_hung_volume)
     }
+
+    /// Returns whether one of the sampled peers has a hung volume.
+    #[must_use]
+    pub fn is_any_peer_hung(&self) -> bool {
+        self.sample().any(|it| it.peer.has_hung_volume)
+    }
 }
 
 /// Ranks one side of a partition. Of two equal halves, the one with the lowest ID is stronger.

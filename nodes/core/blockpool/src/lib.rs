@@ -19,6 +19,7 @@ pub mod group;
 pub mod isolation;
 pub mod offer_service;
 pub mod opened;
+pub mod pauses;
 pub mod pending_reports;
 pub mod readiness;
 pub mod receiver;

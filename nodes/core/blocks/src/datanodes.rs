@@ -114,6 +114,8 @@ pub(crate) struct Datanode {
     pub(crate) adopted: Option<AdoptedReplicas>,
     /// The impairments in the last heartbeat.
     pub(crate) impairments: Vec<Impairment>,
+    /// Since when the node has reported a hung volume.
+    hung_since: Option<Tick>,
     /// Round-trip times to other DataNodes, as (node index, microseconds) pairs.
     round_trips: Vec<(u32, u32)>,
     /// The load from outstanding transfers that this node sends, in sixteenths of a full transfer.
@@ -411,6 +413,7 @@ impl Registry {
                     failed_volumes: 0,
                     adopted: None,
                     impairments: Vec::new(),
+                    hung_since: None,
                     round_trips: Vec::new(),
                     sending: 0,
                     receiving: 0,

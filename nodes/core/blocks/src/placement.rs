@@ -171,6 +171,18 @@ impl Placement {
                 });
             }
         }
+        if existing.is_empty()
+            && (1..safe_count).contains(&storages.len())
+            && nodes.has_paused_volume()
+        {
+            let refusal = NotEnoughTargets {
+                needed: safe_count,
+                ..self.refusal(nodes, request, &storages)
+            };
+            if refusal.awaits_hung_disks() {
+                return Err(refusal);
+            }
+        }
         if existing.is_empty() && storages.is_empty() && count > 0 {
             // A pipeline of one node works even if that node is isolated.
             storages.extend(demand.choices(nodes).find_map(|types| {

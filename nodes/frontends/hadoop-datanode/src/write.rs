@@ -57,6 +57,8 @@ struct Pipeline<'a, E: Sockets> {
     deferred: Cell<Option<(usize, Status)>>,
     /// Whether the pipeline has acknowledged anything since the watchdog's last check.
     has_progressed: Cell<bool>,
+    /// Whether the receiver is waiting for a packet. If not, the client's next one may lie unread.
+    is_reading: Cell<bool>,
     /// Held while sending to the client, so that partly sent messages do not interleave.
     sending: Mutex<()>,
 }
@@ -94,6 +96,7 @@ pub(crate) async fn write_block<E: Sockets>(
         phase: Cell::new(Phase::Setup),
         deferred: Cell::new(None),
         has_progressed: Cell::new(false),
+        is_reading: Cell::new(false),
         sending: Mutex::new(()),
     };
     pipeline.serve(&header, input, started).await?;
@@ -194,6 +197,12 @@ impl<E: Sockets> Pipeline<'_, E> {
         }
     }
 
+    /// Returns whether the client may be waiting for an ack. The receiver of an idle stream can get
+    /// stuck on the disk before it has read the next packet.
+    fn may_be_awaited(&self) -> bool {
+        !self.is_reading.get() || !self.framer.borrow().ack_tracker.is_empty()
+    }
+
     /// Sends heartbeat acks while a packet is stuck, so that the client waits to be told which node
     /// has failed. The Java client's timeout runs from the last ack, even while it has nothing to
     /// send, and it drops the first node when that timeout expires.
@@ -210,12 +219,13 @@ impl<E: Sockets> Pipeline<'_, E> {
                 drop(self.client.send(padding).await);
             }
             let oldest = self.framer.borrow().ack_tracker.oldest();
-            if oldest.is_some() && oldest == previous && self.phase.get() == Phase::Streaming {
+            let awaited = self.may_be_awaited().then_some(oldest);
+            if awaited.is_some() && awaited == previous && self.phase.get() == Phase::Streaming {
                 let ack = PipelineAckProto::new(HEARTBEAT, nodes);
                 // The receiver notices a broken connection too, and has a replica to close.
                 drop(self.client.send_message(&ack).await);
             }
-            previous = oldest;
+            previous = awaited;
         }
     }
 
@@ -250,8 +260,7 @@ impl<E: Sockets> Pipeline<'_, E> {
         let timeout_ms = ack_timeout_ms(options.stream_timeout_ms, targets.len() + 1);
         let mut silent_ms = 0;
         loop {
-            let was_waiting =
-                self.phase.get() == Phase::Setup || !self.framer.borrow().ack_tracker.is_empty();
+            let was_waiting = self.phase.get() == Phase::Setup || self.may_be_awaited();
             env.sleep_until(env.now().after_ms(PROBE_INTERVAL_MS)).await;
             if self.has_progressed.take() || !was_waiting {
                 silent_ms = 0;
@@ -373,9 +382,19 @@ struct PacketSource<'a, E: Sockets> {
     window: Option<usize>,
 }
 
+struct ClearOnDrop<'a>(&'a Cell<bool>);
+
+impl Drop for ClearOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.set(false);
+    }
+}
+
 impl<E: Sockets> FrameSource for PacketSource<'_, E> {
     async fn next_frame(&mut self, max_bytes: usize) -> Result<Arrival, PipelineError> {
         let phase = &self.pipeline.phase;
+        self.pipeline.is_reading.set(true);
+        let _reading = ClearOnDrop(&self.pipeline.is_reading);
         let mut read = pin!(self.read_frame(max_bytes));
         // This task is also the one that fails the pipeline, so it needs no wakeup.
         std::future::poll_fn(|cx| match phase.get() {
@@ -481,12 +500,18 @@ async fn translate<E: Sockets>(
         expected_length: known.length.max(acked),
         token: base.block_token(),
         trace: None,
+        upstream: Vec::new(),
     };
     // Close recovery does not need any existing data.
     let chunker = if is_new || matches!(stage, WriteStage::CloseRecovery { .. }) {
         Chunker::new(checksum, header.bytes_per_checksum, 0, Bytes::new())
     } else {
-        let end = Box::pin(replica_end(client, &header, old)).await;
+        let mut end = Box::pin(replica_end(client, &header, old)).await;
+        // A node that has rejected the token must not dial the targets.
+        let may_recover = matches!(&end, Err(fault) if fault.class == FaultClass::Retry);
+        if may_recover && Box::pin(front_end.shard.await_paused_disk(&header)).await {
+            end = Box::pin(replica_end(client, &header, old)).await;
+        }
         let (chunk, tail) = end.map_err(Failure::here)?;
         header.bytes_per_checksum = chunk;
         Chunker::new(checksum, chunk, acked, tail)

@@ -260,7 +260,7 @@ impl<E: Sockets> RpcCall<'_, E> {
             avoids_writer: has_flag(AddBlockFlag::NoLocalWrite),
         };
         let client = &args.client_name;
-        let deadline = env.now() + PLACEMENT_WINDOW;
+        let started = env.now();
         let added = loop {
             let added = retry_while!(
                 self.front_end.env,
@@ -270,6 +270,10 @@ impl<E: Sockets> RpcCall<'_, E> {
                     ..
                 })
             );
+            let deadline = match added.as_ref().is_err_and(Fault::is_paused_disks) {
+                true => started.after_ms(Fault::PAUSED_DISKS_WAIT_MS),
+                false => started + PLACEMENT_WINDOW,
+            };
             // A client without HA never retries, so wait for DataNodes on its behalf. Unless this
             // NameNode is active, that would only delay other clients' failover.
             let should_wait = matches!(&added, Err(fault) if fault.class == FaultClass::Retry)

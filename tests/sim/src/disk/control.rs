@@ -127,6 +127,11 @@ impl SimDisk {
             let (cell, delay_ns) = (Rc::clone(&self.cell), state.rng.range(1_000, 1_000_000));
             self.shared.arm_in(delay_ns, Fire::Disk { cell, op });
         }
+        let blocked = std::mem::take(&mut state.blocked);
+        drop(state);
+        for node in blocked {
+            self.handle().resume(node);
+        }
     }
 
     /// Makes all subsequent space reservations fail.

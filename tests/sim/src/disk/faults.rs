@@ -89,6 +89,9 @@ pub enum Hang {
     Reads,
     /// Every operation, as on an unresponsive network file system.
     Everything,
+    /// Every operation that needs the device, as when the device's queue is full. Cached metadata
+    /// is still served. A thread that submits a read itself blocks, even if it asks not to wait.
+    FullQueue,
 }
 
 /// Rates of random faults, per million operations.

@@ -112,9 +112,11 @@ impl Request {
         match (hang, self) {
             (Hang::Everything, _) => true,
             (Hang::Reads, request) => matches!(request, Self::Read { .. }),
-            (Hang::Writes, Self::Open { options, .. }) => options.create != Create::No,
+            (Hang::Writes | Hang::FullQueue, Self::Open { options, .. }) => {
+                options.create != Create::No
+            }
             (Hang::Writes, Self::Read { .. } | Self::ReadDir { .. }) => false,
-            (Hang::Writes, request) => request.is_fault_eligible(),
+            (Hang::Writes | Hang::FullQueue, request) => request.is_fault_eligible(),
         }
     }
 

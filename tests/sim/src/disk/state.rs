@@ -39,6 +39,8 @@ pub(super) struct DiskState {
     pub(super) dead: bool,
     /// The directories in which operations hang.
     pub(super) hangs: BTreeMap<PathBuf, Hang>,
+    /// The nodes whose threads wait for room in the device's queue.
+    pub(super) blocked: Vec<NodeId>,
     /// A file whose writes fail for lack of space.
     pub(super) full_file: Option<PathBuf>,
     /// The operations that are waiting for a hang to end, oldest first.
@@ -87,6 +89,7 @@ impl DiskState {
             slow: 1,
             dead: false,
             hangs: BTreeMap::new(),
+            blocked: Vec::new(),
             full_file: None,
             stuck: Vec::new(),
             reserves: true,

@@ -97,6 +97,7 @@ impl Client {
         self.calls += 1;
         let window_ms = match method {
             "getAdditionalDatanode" => HELD_CALL_WINDOW_MS,
+            "addBlock" if self.settings.is_some() => HELD_CALL_WINDOW_MS,
             _ => RETRY_WINDOW_MS,
         };
         let deadline = self.env.now().after_ms(window_ms);

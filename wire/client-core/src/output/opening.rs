@@ -9,9 +9,35 @@ use crate::input::DfsInputStream;
 use crate::options::{AppendOptions, CreateOptions, KeepStamp};
 use crate::pipeline::Pipeline;
 use crate::writers::OpenWriter;
+use bytes::Bytes;
 use hadal_datastream::{AvoidedNodes, Packetizer, Striper};
 use hadal_env::Runtime;
+use hadal_proto::Fault;
 use hadal_proto::client::{FileStatus, LocatedBlock, Request, Response};
+
+/// The pause between attempts to read the end of a block from hung disks.
+const RETRY_MS: u64 = 500;
+
+/// Returns whether a DataNode has reported a hung volume. The errors of a read keep only its text.
+fn is_hung(error: &ClientError) -> bool {
+    error.to_string().contains(" is hung")
+}
+
+/// Returns a block's chunk size, and the bytes after its last chunk boundary.
+async fn read_end<R: Runtime>(
+    reader: &mut DfsInputStream<R>,
+    located: &LocatedBlock,
+    is_readable: bool,
+) -> Result<(Option<u32>, Bytes), ClientError> {
+    let length = located.block.length;
+    if is_readable || length == 0 {
+        return reader.last_chunk().await;
+    }
+    // DataNodes skip the bytes that they already have, so zeros can stand in for them.
+    let chunk = reader.chunk_size(located).await?;
+    let zeros = vec![0; (length % u64::from(chunk)) as usize];
+    Ok((Some(chunk), zeros.into()))
+}
 
 impl<R: Runtime> DfsOutputStream<R> {
     pub(crate) async fn create(
@@ -135,14 +161,23 @@ impl<R: Runtime> DfsOutputStream<R> {
     ) -> Result<(), ClientError> {
         let length = located.block.length;
         let mut file = self.file.clone();
-        let mut reader = DfsInputStream::for_block(self.dfs.clone(), &file, located.clone());
-        let (chunk, tail) = if is_readable || length == 0 {
-            reader.last_chunk().await?
-        } else {
-            // DataNodes skip the bytes that they already have, so zeros can stand in for them.
-            let chunk = reader.chunk_size(&located).await?;
-            let zeros = vec![0; (length % u64::from(chunk)) as usize];
-            (Some(chunk), zeros.into())
+        let runtime = self.dfs.shared.runtime.clone();
+        let deadline = runtime.now().after_ms(Fault::PAUSED_DISKS_WAIT_MS);
+        let (chunk, tail) = loop {
+            let mut reader = DfsInputStream::for_block(self.dfs.clone(), &file, located.clone());
+            let error = match read_end(&mut reader, &located, is_readable).await {
+                Ok(end) => break end,
+                Err(error) => error,
+            };
+            // Unlike a reader, a writer waits for replicas whose disks have paused together. A read
+            // does not report the error of every replica, so ask them again.
+            let is_paused = is_hung(&error)
+                || (matches!(error, ClientError::BlockMissing { .. })
+                    && (reader.chunk_size(&located).await).is_err_and(|it| is_hung(&it)));
+            if !is_paused || runtime.now() >= deadline {
+                return Err(error);
+            }
+            runtime.sleep_until(runtime.now().after_ms(RETRY_MS)).await;
         };
         if let Some(chunk) = chunk {
             // Keep the chunk size that the block was written with.

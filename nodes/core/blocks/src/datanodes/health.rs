@@ -1,7 +1,7 @@
 //! Combines everything that is known about a DataNode into one [`Health`] value, and decides when a
 //! node is silent. All evidence comes from DataNodes, so no client can have a node avoided.
 
-use super::{Datanode, Health, Registry, Storage, slow_nodes};
+use super::{Datanode, Flag, Health, Registry, Storage, slow_nodes};
 use crate::api::BlockEvent;
 use crate::events::Events;
 use crate::schedule::{NODES_PER_STEP, Schedule};
@@ -30,6 +30,8 @@ const DRAWS_MAX: usize = 4;
 const DIVIDED_MS_MAX: u64 = 12_000;
 /// The maximum number of isolated nodes that a heartbeat response lists.
 const ISOLATED_LISTED_MAX: usize = 16;
+/// How long a hung volume is expected to return. This is less than writers wait for a placement.
+const PAUSE_MS_MAX: u64 = 65_000;
 
 /// How long a DataNode has been out of contact. Only a heartbeat or a registration lowers it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -243,6 +245,14 @@ impl Registry {
         self.storage(storage).unreadable_since.is_some()
     }
 
+    /// Returns whether a volume began to hang so recently that a writer should wait for it rather than
+    /// write a single copy.
+    pub(crate) fn has_paused_volume(&self) -> bool {
+        let hung = self.with_flag(Flag::HasHungVolume).iter();
+        let mut starts = hung.filter_map(|node| self.node(node).hung_since);
+        starts.any(|since| self.reception.last_heartbeat.ms_since(since) < PAUSE_MS_MAX)
+    }
+
     /// Returns whether the storage's replicas can be copied to other DataNodes.
     pub(crate) fn can_be_source(&self, storage: u32) -> bool {
         !self.is_unreadable(storage) && !self.owner(storage).is_isolated()
@@ -275,9 +285,10 @@ impl Registry {
         node: u32,
         heartbeat: &Heartbeat,
     ) -> Vec<StorageReport> {
-        self.node_mut(node)
-            .impairments
-            .clone_from(&heartbeat.impairments);
+        let entry = self.node_mut(node);
+        entry.impairments.clone_from(&heartbeat.impairments);
+        let since = entry.hung_since.unwrap_or(status.now());
+        entry.hung_since = entry.has_hung_volume().then_some(since);
         let mut reports = heartbeat.storages.clone();
         for report in &mut reports {
             let Some(storage) = self.find_storage(node, report.storage) else {

@@ -106,6 +106,12 @@ pub struct NotEnoughTargets {
 }
 
 impl NotEnoughTargets {
+    /// Returns whether a DataNode was passed over because of a hung volume.
+    #[must_use]
+    pub fn awaits_hung_disks(&self) -> bool {
+        self.skipped.iter().any(|it| it.reason == Reason::Hung)
+    }
+
     /// Returns whether waiting may help, because a DataNode may become available at any moment.
     #[must_use]
     pub fn is_transient(&self) -> bool {

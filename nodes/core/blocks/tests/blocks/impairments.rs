@@ -80,6 +80,21 @@ fn placement_failure_is_transient_if_volumes_hang() {
 }
 
 #[test]
+fn single_copy_is_placed_only_once_the_other_volumes_have_hung_for_a_minute() {
+    let mut w = World::active(config(), &["/a"; 3]);
+    hang(&mut w, 0);
+    assert_eq!(place(&mut w).unwrap(), ["dn1", "dn2"]);
+    hang(&mut w, 1);
+    for (elapsed_ms, waits) in [(60_000, true), (6_000, false)] {
+        w.now = w.now.after_ms(elapsed_ms);
+        (0..3).for_each(|dn| _ = w.heartbeat(dn));
+        let expected = if waits { Err(true) } else { Ok(1) };
+        let placed = place(&mut w).map(|it| it.len());
+        assert_eq!(placed.map_err(|it| it.awaits_hung_disks()), expected);
+    }
+}
+
+#[test]
 fn impaired_nodes_are_not_replication_sources() {
     for impair in [isolate, hang] {
         let mut w = World::active(config(), &["/a"; 3]);

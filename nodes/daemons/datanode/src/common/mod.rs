@@ -20,6 +20,7 @@ use hadal_proto::admin::ReportTimes;
 use hadal_types::StorageUuid;
 use links::Links;
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -72,6 +73,7 @@ pub(crate) struct Common {
     /// Set once the shutdown rejects new streams.
     pub(crate) is_closed: Arc<AtomicBool>,
     awaited: Mutex<AwaitedBlocks>,
+    address: Mutex<Option<SocketAddr>>,
 }
 
 impl Common {
@@ -97,6 +99,7 @@ impl Common {
             shutdown: Arc::default(),
             is_closed: Arc::default(),
             awaited: Mutex::default(),
+            address: Mutex::default(),
         })
     }
 
@@ -125,11 +128,17 @@ impl Common {
             shutdown: Arc::clone(&self.shutdown),
             is_closed: Arc::clone(&self.is_closed),
             awaited: Mutex::default(),
+            address: Mutex::default(),
         })
     }
 
     pub(crate) fn syncs(&self) -> MutexGuard<'_, BTreeMap<StorageUuid, RecentLatency>> {
         self.syncs.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the first shard's address, as last registered with a NameNode.
+    pub(crate) fn address(&self) -> MutexGuard<'_, Option<SocketAddr>> {
+        self.address.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn is_restarting(&self) -> bool {

@@ -2,6 +2,7 @@
 
 use crate::common::streams::Owner;
 use crate::common::tokens::KEY_WAIT_MS;
+use crate::shard::members::join_upstream;
 use crate::shard::notice::Notice;
 use crate::shard::pools::Pools;
 use crate::transfer::calls;
@@ -154,6 +155,18 @@ impl<E: Env> LocalShard<E> {
             Access::ANY_WRITE,
         )
         .await
+    }
+
+    /// Returns whether to repeat a failed [`Self::read_for_writer`], after waiting for a paused disk
+    /// that the pipeline of `header` cannot do without.
+    pub async fn await_paused_disk(&self, header: &WriteBlock) -> bool {
+        let shard = self.pools.of(&header.pool);
+        let header = WriteBlock {
+            upstream: join_upstream(shard, &self.caller, header),
+            ..header.clone()
+        };
+        let disk = shard.disk_of(header.block.id);
+        disk.await_reads(&header).await
     }
 
     /// Receives a block as the first node in its pipeline and reports the outcome to `acks`. This

@@ -82,6 +82,7 @@ pub(crate) async fn update<E: Env>(
     let Some(current) = find(service, namenode).await else {
         return slot.advertised.get().is_some();
     };
+    *service.common.address() = Some(current.data);
     let previous = slot.advertised.replace(Some(current));
     if previous == Some(current) {
         return true;

@@ -48,7 +48,7 @@ pub(super) async fn report<E: Env>(service: Rc<BlockPoolService<E>>, disk: Rc<Da
             service.each_actor(|actor, _| actor.push_error(disks.describe_hang(&disk)));
         }
         // Heartbeat responses show whether the peers also have hung disks. This DataNode must know
-        // that by the end of the grace period to decide whether to evict its writers.
+        // that by the end of the grace period to decide whether to evict striped writers.
         for _ in 0..GRACE_TICKS {
             service.each_actor(|actor, now| actor.heartbeat_now(now));
             if reported.is_none() || hang() != reported {

@@ -6,21 +6,23 @@
 //! is still in the kernel.
 
 use super::{Shard, ShardVolume};
+use crate::transfer::members::can_spare_this_node;
 use futures_util::FutureExt;
 use futures_util::future::{Either, select};
-use hadal_blockpool::Isolation;
 use hadal_env::{DiskHealth, Env};
+use hadal_proto::transfer::WriteBlock;
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{BlockId, StorageUuid};
 use std::future::pending;
 use std::path::Path;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
 
-/// How long writers wait for a hung disk, in hang detector ticks. During this time, the DataNode
-/// learns whether its peers' disks hang too. The peers may take a few ticks longer to detect a
-/// hang.
+/// How long writers wait for a hung disk in any case, in hang detector ticks. Disks that paused at
+/// the same time may take a few ticks longer to detect it.
 pub(crate) const GRACE_TICKS: u64 = 5;
+/// How many work timeouts a step may take on a hung disk. Together they outlast any ack timeout.
+const WORK_TIMEOUTS_MAX: usize = 4;
 
 /// The disk that holds a replica. If the replica does not exist, no hang is ever reported.
 pub(crate) struct ReplicaDisk<'a, E: Env> {
@@ -62,6 +64,23 @@ impl<E: Env> Shard<E> {
         }
     }
 
+    /// Applies [`Self::work_timeout_ms`] to a writer's `work`, but starts over if the block's disk is
+    /// hung meanwhile. [`ReplicaDisk::evicts_writer`] decides how long a writer waits for that.
+    pub(crate) async fn within_work_timeout<T>(
+        &self,
+        id: BlockId,
+        mut work: Pin<&mut impl Future<Output = T>>,
+    ) -> Option<T> {
+        let timeout_ms = self.work_timeout_ms();
+        for _ in 0..WORK_TIMEOUTS_MAX {
+            let output = self.within(timeout_ms, work.as_mut()).await;
+            if output.is_some() || !self.disk_of(id).was_hung_within(timeout_ms) {
+                return output;
+            }
+        }
+        None
+    }
+
     /// Returns the result of `work`, or cancels `work` if reads from the block's disk hang.
     pub(crate) async fn unless_reads_hang<T>(
         &self,
@@ -95,6 +114,31 @@ impl<E: Env> ReplicaDisk<'_, E> {
         }
     }
 
+    /// Fails unless the disk is in service and making progress.
+    pub(crate) fn check_responsive(&self) -> Result<(), Fault> {
+        match &self.volume {
+            Some(volume) if volume.device.watch.is_closed() => Err(self.closed_fault(&volume.dir)),
+            _ => self.check(DiskHealth::Stalled),
+        }
+    }
+
+    fn closed_fault(&self, dir: &Path) -> Fault {
+        let (name, dir) = (&self.shard.config.name, dir.display());
+        let message = format!("{name}: volume {dir} is out of service");
+        Fault::new(FaultClass::DiskFailed, message)
+    }
+
+    fn was_hung_within(&self, ms: u64) -> bool {
+        let hung_at = self.volume.as_ref().and_then(|it| *it.device.hung_at());
+        hung_at.is_some_and(|at| self.shard.env.now().ms_since(at) <= ms)
+    }
+
+    async fn sleep(&self, ticks: u64) {
+        let Shard { env, config, .. } = self.shard;
+        env.sleep_until(env.now().after_ms(ticks * config.disk_tick_ms()))
+            .await;
+    }
+
     /// Resolves once the disk's health is `threshold` or worse.
     pub(crate) async fn reaches(&self, threshold: DiskHealth) -> Fault {
         let Some(volume) = &self.volume else {
@@ -112,60 +156,92 @@ impl<E: Env> ReplicaDisk<'_, E> {
         self.shard.detach_on(hang, work).await
     }
 
-    /// Like [`Self::run`], but waits for a hung disk if the writer has no healthy DataNode to
-    /// continue with, as in [`Self::evicts_writer`].
+    /// Like [`Self::run`], but waits for a hung disk unless the pipeline can spare this DataNode.
     pub(crate) async fn run_for_writer<T>(
         &self,
-        is_only_node: bool,
+        header: &WriteBlock,
         work: impl Future<Output = T> + 'static,
     ) -> Result<T, Fault> {
         // Boxed, so that this future does not hold several copies of `work`, which can be large.
         let work = Box::pin(work);
-        if is_only_node || self.shard.common.links.get(Isolation::are_all_peers_hung) {
-            return Ok(work.await);
+        if let Err(fault) = self.check(DiskHealth::WritesHang)
+            && Box::pin(can_spare_this_node(self.shard, header)).await
+        {
+            return Err(fault);
         }
-        self.run(work).await
+        self.shard.detach_on(self.is_spared(header, 0), work).await
     }
 
-    /// Resolves once a writer should continue without this DataNode. The writer is better off
-    /// waiting if this is the only node in its pipeline (`is_only_node`), or if every DataNode has
-    /// the same problem.
-    pub(crate) async fn evicts_writer(&self, is_only_node: bool) -> Fault {
+    /// Like [`Self::run`], for a writer that may have no other replica to copy from. Waits for a hung
+    /// disk, including one whose reads hang, for up to the stream timeout.
+    pub(crate) async fn run_for_transfer<T>(
+        &self,
+        work: impl Future<Output = T> + 'static,
+    ) -> Result<T, Fault> {
+        let Shard { env, config, .. } = self.shard;
+        let deadline = env.now().after_ms(config.stream_timeout_ms);
+        let hang = async {
+            env.sleep_until(deadline).await;
+            self.reaches(DiskHealth::WritesHang).await
+        };
+        let output = self.shard.detach_on(hang, work).await?;
+        while self.check(DiskHealth::ReadsHang).is_err() && env.now() < deadline {
+            self.sleep(1).await;
+        }
+        Ok(output)
+    }
+
+    /// Waits for up to the stream timeout until reads no longer hang, unless the pipeline can spare
+    /// this DataNode. Returns whether they did hang, and work again.
+    pub(crate) async fn await_reads(&self, header: &WriteBlock) -> bool {
+        let is_hung = || self.check(DiskHealth::ReadsHang).is_err();
+        if !is_hung() {
+            return false;
+        }
+        let recovery = async {
+            while is_hung() {
+                self.sleep(1).await;
+            }
+        };
+        let (recovery, spared) = (pin!(recovery), pin!(self.is_spared(header, 0)));
+        let timeout_ms = self.shard.config.stream_timeout_ms;
+        let outcome = self.shard.within(timeout_ms, select(recovery, spared));
+        matches!(outcome.await, Some(Either::Left(_)))
+    }
+
+    /// Resolves once the writer of `header` should continue without this DataNode.
+    pub(crate) async fn evicts_writer(&self, header: &WriteBlock) -> Fault {
         let Some(volume) = &self.volume else {
             return pending().await;
         };
         // Even an idle writer must leave a closed disk, because its files prevent unmounting.
-        let closed = volume.device.watch.closed().map(|()| {
-            let (name, dir) = (&self.shard.config.name, volume.dir.display());
-            Fault::new(
-                FaultClass::DiskFailed,
-                format!("{name}: volume {dir} is out of service"),
-            )
-        });
-        select(pin!(closed), pin!(self.outlasts_grace(is_only_node)))
+        let closed = volume.device.watch.closed();
+        let closed = closed.map(|()| self.closed_fault(&volume.dir));
+        select(pin!(closed), pin!(self.is_spared(header, GRACE_TICKS)))
             .await
             .factor_first()
             .0
     }
 
-    async fn outlasts_grace(&self, is_only_node: bool) -> Fault {
-        if is_only_node {
-            return pending().await;
-        }
-        let Shard {
-            env,
-            config,
-            common,
-            ..
-        } = self.shard;
+    /// Resolves once the disk has been hung for `grace_ticks`, and the pipeline can do without it.
+    /// Until then, only the timeouts of the other nodes and of the writer end the wait.
+    async fn is_spared(&self, header: &WriteBlock, grace_ticks: u64) -> Fault {
         loop {
             self.reaches(DiskHealth::WritesHang).await;
-            let grace_ms = GRACE_TICKS * config.disk_tick_ms();
-            env.sleep_until(env.now().after_ms(grace_ms)).await;
-            if let Err(fault) = self.check(DiskHealth::WritesHang)
-                && !common.links.get(Isolation::are_all_peers_hung)
-            {
-                return fault;
+            self.sleep(grace_ticks).await;
+            let mut was_spared = true;
+            while self.check(DiskHealth::WritesHang).is_err() {
+                let is_spared = Box::pin(can_spare_this_node(self.shard, header)).await;
+                // Disks that paused together do not resume at the same instant, so the last one
+                // gets another grace period.
+                if is_spared
+                    && was_spared
+                    && let Err(fault) = self.check(DiskHealth::WritesHang)
+                {
+                    return fault;
+                }
+                was_spared = is_spared;
+                self.sleep(GRACE_TICKS).await;
             }
         }
     }

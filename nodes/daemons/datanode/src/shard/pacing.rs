@@ -74,7 +74,7 @@ impl<E: Env> Access<E> {
         turn.ticket = Some(ticket);
         let is_granted = queue.wait(&shard.env, ticket, deadline).await;
         turn.started = shard.env.now();
-        is_granted.then_some(turn)
+        (is_granted || self.device.is_hung()).then_some(turn)
     }
 }
 

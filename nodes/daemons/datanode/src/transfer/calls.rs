@@ -249,6 +249,16 @@ pub(crate) async fn transfer<E: Env>(
             shard.common.background.handle_client(now);
             Ok(Response::Local { local })
         }
+        Request::CheckDisk { pool, id } => {
+            require_datanode(caller.role, "CheckDisk")?;
+            shard.check_block(&pool, id)?;
+            if store?.is_on_failed_volume(id) {
+                let message = format!("{id} is on a failed volume");
+                return Err(Fault::new(FaultClass::DiskFailed, message));
+            }
+            shard.disk_of(id).check_responsive()?;
+            Ok(Response::Done)
+        }
         Request::GetDatanodeInfo => {
             let info = call_service(shard, |answer| Notice::Describe { answer }).await?;
             Ok(Response::DatanodeInfo { info })

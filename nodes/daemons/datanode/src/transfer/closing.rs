@@ -17,7 +17,6 @@ use std::rc::Rc;
 pub(crate) async fn close_recovery<E: Env>(
     shard: &Rc<Shard<E>>,
     header: &WriteBlock,
-    is_only_node: bool,
     old: GenerationStamp,
     length: u64,
     acks: &mut impl AckSink,
@@ -36,7 +35,7 @@ pub(crate) async fn close_recovery<E: Env>(
     let finish = async {
         let closing = store.clone();
         let close = async move { closing.recover_close(old_block, stamp).await };
-        let closed = shard.disk_of(id).run_for_writer(is_only_node, close).await;
+        let closed = shard.disk_of(id).run_for_writer(header, close).await;
         let block = closed
             .map_err(PipelineError::here)?
             .map_err(|error| PipelineError::here(fault_of(&error)))?;

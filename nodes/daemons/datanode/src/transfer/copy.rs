@@ -115,14 +115,14 @@ pub(crate) async fn copy_block<E: Env>(
     targets: &[ReplicaTarget],
 ) -> Result<(), CopyError> {
     let (store, disk) = (shard.store()?, shard.disk_of(id));
-    disk.check(DiskHealth::ReadsHang)?;
     if stage == WriteStage::TransferRbw {
         // The new node needs all acknowledged bytes, and some may still be in the local writer's
         // buffers.
         let store = store.clone();
-        let flushed = disk.run(async move { store.flush_open(id).await }).await?;
-        flushed.map_err(|error| fault_of(&error))?;
+        let flush = disk.run_for_transfer(async move { store.flush_open(id).await });
+        flush.await?.map_err(|error| fault_of(&error))?;
     }
+    disk.check(DiskHealth::ReadsHang)?;
     let info = store
         .get(id)
         .ok_or_else(|| fault_of(&StoreError::NotFound { id }))?;
@@ -256,6 +256,7 @@ pub(crate) fn copy_header<E: Env>(
         expected_length: block.length,
         token: Default::default(),
         trace: None,
+        upstream: Vec::new(),
     })
 }
 

@@ -36,13 +36,12 @@ pub(crate) fn earlier_attempt<E: Env>(shard: &Shard<E>, block: Block) -> Option<
 pub(crate) async fn open_with_timeout<E: Env>(
     shard: &Rc<Shard<E>>,
     header: &WriteBlock,
-    is_only_node: bool,
 ) -> Result<ReplicaWriter<VolumeDisk<E>>, PipelineError> {
     let (owner, request) = (Rc::clone(shard), header.clone());
     let open = Box::pin(async move { open_writer(&owner, &request).await });
     let disk = shard.disk_of(header.block.id);
-    let open = pin!(disk.run_for_writer(is_only_node, open));
-    let opened = shard.within(shard.work_timeout_ms(), open).await;
+    let open = pin!(disk.run_for_writer(header, open));
+    let opened = shard.within_work_timeout(header.block.id, open).await;
     let opened = opened.unwrap_or_else(|| Err(shard.busy(header.block)));
     let mut writer = opened.map_err(PipelineError::here)??;
     writer.plan_close(header.sync_on_close, shard.env.clone());

@@ -10,6 +10,7 @@ pub(crate) mod group;
 pub(crate) mod group_checksum;
 pub(crate) mod incoming;
 pub(crate) mod kept_stamp;
+pub(crate) mod members;
 pub(crate) mod read;
 mod read_memory;
 pub(crate) mod receive;

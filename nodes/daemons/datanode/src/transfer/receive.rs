@@ -8,6 +8,7 @@ use super::downstream::{NextNode, forget_downstream, open_downstream};
 use super::incoming::{
     discard_copy, earlier_attempt, is_copy, join_pipeline, keep_for_recovery, open_with_timeout,
 };
+use super::members::join_upstream;
 use super::reopening::{finalized_stamp, require_writable};
 use super::stages::{Stages, first};
 use super::upstream::{AckSink, FrameSource, NODE_FAILED};
@@ -92,6 +93,7 @@ pub(crate) async fn receive_from<E: Env>(
             true => hadal_token::unsigned(&Owner::of(caller, host, &header.token).user),
             false => header.token.clone(),
         },
+        upstream: join_upstream(shard, caller, header),
         ..header.clone()
     };
     let outcome = receive_block(shard, caller, host, header, window_bytes, &mut frames, acks)
@@ -178,25 +180,15 @@ async fn write_replica<E: Env>(
     frames: &mut impl FrameSource,
     acks: &mut impl AckSink,
 ) -> Result<(), PipelineError> {
-    // A striped writer can do without any one of its DataNodes.
-    let is_only_node = is_first && header.targets.is_empty() && !header.block.id.is_grouped();
     if let WriteStage::CloseRecovery { old, length } = header.stage {
-        return Box::pin(close_recovery(
-            shard,
-            header,
-            is_only_node,
-            old,
-            length,
-            acks,
-        ))
-        .await;
+        return Box::pin(close_recovery(shard, header, old, length, acks)).await;
     }
     let renewed = kept_stamp::begin(shard, header).await?;
     let kept = renewed.is_some().then_some(header.block);
     let header = renewed.as_ref().unwrap_or(header);
-    let (mut writer, downstream) = set_up(shard, header, is_only_node, kept, frames).await?;
+    let (mut writer, downstream) = set_up(shard, header, kept, frames).await?;
     let disk = shard.disk_of(header.block.id);
-    let mut hang = pin!(disk.evicts_writer(is_only_node).map(PipelineError::here));
+    let mut hang = pin!(disk.evicts_writer(header).map(PipelineError::here));
     let next_node = match &downstream {
         None => Downstream::None,
         Some(next) if next.established => Downstream::Ready,
@@ -308,13 +300,12 @@ async fn admit<E: Env>(
 async fn set_up<E: Env>(
     shard: &Rc<Shard<E>>,
     header: &WriteBlock,
-    is_only_node: bool,
     kept: Option<Block>,
     frames: &mut impl FrameSource,
 ) -> Result<(ReplicaWriter<VolumeDisk<E>>, Option<NextNode<E>>), PipelineError> {
     let (writer, downstream) = {
         // Set up the next node while this one opens its replica.
-        let open = pin!(open_with_timeout(shard, header, is_only_node));
+        let open = pin!(open_with_timeout(shard, header));
         let dial = pin!(async {
             let dial = pin!(open_downstream(shard, header));
             if !header.tolerates_pauses {

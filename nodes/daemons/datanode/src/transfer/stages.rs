@@ -316,7 +316,8 @@ impl<'a, E: Env> Stages<'a, E> {
         bytes: usize,
     ) -> Result<(), Stop> {
         let (shard, rank) = (self.shard, Rank::Frame(self.header.targets.len()));
-        let lease = shard.within(shard.work_timeout_ms(), self.stream.reserve(rank, bytes));
+        let lease = pin!(self.stream.reserve(rank, bytes));
+        let lease = shard.within_work_timeout(self.header.block.id, lease);
         let lease = self.wait(to, pin!(lease)).await?;
         let lease = lease.ok_or_else(|| self.busy())?;
         to.memory.handle_reserved(length, lease);
@@ -390,7 +391,7 @@ impl<'a, E: Env> Stages<'a, E> {
             *payload = writer.write_and_share(head.offset, payload, aux).await?;
             Ok(())
         };
-        let written = shard.within(shard.work_timeout_ms(), pin!(write)).await;
+        let written = shard.within_work_timeout(block.id, pin!(write)).await;
         written.ok_or_else(|| self.busy())?.map_err(failed_here)?;
         let bytes = u64::from(head.payload_length);
         shard.activity.update(|it| it.bytes_written += bytes);
@@ -457,9 +458,8 @@ impl<'a, E: Env> Stages<'a, E> {
             // Like a flush, this ends when the disk is declared hung, or when a peer gives up.
             Upkeep::WriteBehind => writer.write_behind().await,
             Upkeep::Rest if !Planted::SkipHflush.is_on() && !self.has_forwarded_all.get() => {
-                let rested = self
-                    .shard
-                    .within(self.shard.work_timeout_ms(), writer.rest());
+                let rest = pin!(writer.rest());
+                let rested = self.shard.within_work_timeout(self.header.block.id, rest);
                 rested.await.unwrap_or(Ok(()))
             }
             Upkeep::Rest | Upkeep::Check => Ok(()),

@@ -7,7 +7,7 @@ use crate::error::RunError;
 use futures_util::lock::Mutex;
 use hadal_env::{Disk, IoWatch, Notify, WatchedDisk};
 use hadal_proto::storage::StorageType;
-use hadal_types::{Epoch, StorageUuid};
+use hadal_types::{Epoch, StorageUuid, Tick};
 use std::cell::{Cell, RefCell};
 use std::path::PathBuf;
 use std::sync::{Arc, MutexGuard, OnceLock, PoisonError};
@@ -23,6 +23,8 @@ pub(crate) struct Device {
     /// Never reused, even if another disk takes this one's path.
     pub(crate) number: usize,
     pub(crate) watch: IoWatch,
+    /// When the disk was last found to be hung.
+    pub(super) hung_at: std::sync::Mutex<Option<Tick>>,
     pub(crate) queue: DiskQueue,
     /// Each shard holds a clone until it has released the write buffers of the closed disk.
     pub(crate) closing: Arc<()>,
@@ -36,6 +38,10 @@ impl Device {
         self.storage_type
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn hung_at(&self) -> MutexGuard<'_, Option<Tick>> {
+        self.hung_at.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn is_hung(&self) -> bool {

@@ -350,6 +350,9 @@ impl<E: Env> Disks<E> {
             env.sleep_until(env.now().after_ms(config.disk_tick_ms()))
                 .await;
             let (before, health) = (watch.health(), watch.tick());
+            if health.is_hung() {
+                *disk.device.hung_at() = Some(env.now());
+            }
             if health == before {
                 continue;
             }

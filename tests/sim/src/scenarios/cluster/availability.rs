@@ -38,7 +38,7 @@ const REPAIR_LIMIT: Duration = Duration::from_secs(420);
 const RUN_LIMIT: Duration = Duration::from_secs(900);
 
 /// The first [`MISCONFIGURATIONS`] only change settings, so every build has them.
-const PLANTED: [&str; 11] = [
+const PLANTED: [&str; 13] = [
     "require-full-pipelines",
     "wait-for-silent-namenode",
     "long-lease",
@@ -50,6 +50,8 @@ const PLANTED: [&str; 11] = [
     "ignore-silence",
     "keep-silence",
     "place-ignoring-zones",
+    "evict-paused-pipeline",
+    "block-shard-on-device",
 ];
 const MISCONFIGURATIONS: usize = 3;
 
@@ -87,8 +89,12 @@ struct Testbed {
     /// The machines of the clients that are still working.
     clients: RefCell<Vec<NodeId>>,
     must_stop: Cell<bool>,
+    /// The latest pipeline of one of the logs.
+    log_pipeline: RefCell<Vec<String>>,
     /// The nodes that the fault has silenced, even if it has ended since.
     silenced: RefCell<Vec<NodeId>>,
+    /// How long the fault pauses disks that writers must wait for.
+    pause: Cell<Duration>,
     /// What the run has done to the cluster, for violation messages.
     history: RefCell<String>,
 }
@@ -175,6 +181,8 @@ impl Scenario for Availability {
             clients: RefCell::default(),
             must_stop: Cell::new(false),
             silenced: RefCell::default(),
+            pause: Cell::default(),
+            log_pipeline: RefCell::default(),
             history: format!("\n  {fault:?}, with the DataNodes on {racks:?}").into(),
             cluster,
         });

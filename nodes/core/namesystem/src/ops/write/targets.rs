@@ -89,12 +89,14 @@ pub(super) fn choose_targets(
         note_pipeline(tx, open, nodes.len());
     }
     chosen.map_err(|error| {
-        let class = if error.is_transient() {
-            FaultClass::Retry
+        let message = format!("File {path} {error}");
+        if error.awaits_hung_disks() {
+            Fault::paused_disks(message)
+        } else if error.is_transient() {
+            Fault::new(FaultClass::Retry, message)
         } else {
-            FaultClass::NoDatanodes
-        };
-        Fault::new(class, format!("File {path} {error}"))
+            Fault::new(FaultClass::NoDatanodes, message)
+        }
     })
 }
 

@@ -48,7 +48,7 @@ impl<'a, E: Env> Target<'a, E> {
         let sink = match next.map_err(|error| error.fault)? {
             Some(next) => Sink::Remote(Box::new(next)),
             None => {
-                let opened = open_with_timeout(shard, &header, false).await;
+                let opened = open_with_timeout(shard, &header).await;
                 let writer = opened.map_err(|error| error.fault)?;
                 Sink::Own(writer, Box::new(RunningCrc::new(chunk)))
             }

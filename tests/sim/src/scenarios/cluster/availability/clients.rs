@@ -94,7 +94,7 @@ impl Application {
                 contacts.extend(call.first_node.clone());
                 let is_contact = |node: &&NodeId| contacts.contains(&bed.world.name(**node));
                 let silent = bed.silenced.borrow().iter().filter(is_contact).count();
-                let limit = WAIT_LIMIT.max(SILENT_NODE_LIMIT * silent as u32);
+                let limit = WAIT_LIMIT.max(SILENT_NODE_LIMIT * silent as u32) + bed.pause.get();
                 if bed.world.now() - call.started > limit {
                     self.violate(&format!(
                         "takes longer than {limit:?}; TCP peers: {contacts:?}"
@@ -185,6 +185,9 @@ impl Application {
             .await?;
         self.bed.lengths.borrow_mut()[id] += length;
         self.bed.world.count("operations acknowledged", 1);
+        if self.job == Job::Log {
+            self.bed.log_pipeline.replace(output.pipeline());
+        }
         if let [node] = &output.pipeline()[..] {
             self.violate(&format!("reached only {node}"));
         }

@@ -5,12 +5,14 @@ use super::super::model::content;
 use super::super::output::Outcome;
 use super::clients::{WAIT_LIMIT, native, path_of};
 use super::{Testbed, VOLUMES, domain_of};
+use crate::daemons::datanode_address;
 use crate::disk::Hang;
 use crate::nemesis::hiccup;
 use crate::node::{Crash, NodeId};
 use crate::rng::Rng;
 use futures_util::future::try_join_all;
 use hadal_client_core::CreateOptions;
+use hadal_proto::datanode::Impairment;
 use std::time::Duration;
 
 /// Longer than the stale interval, and than a call may wait for one silent DataNode.
@@ -46,10 +48,14 @@ pub(super) enum Fault {
     PauseInSafeMode,
     /// A host loses power, and takes a client with many open files with it.
     DeadWriter,
+    /// One volume's device stops with a full queue. Its DataNode must keep serving the other.
+    FullQueue,
+    /// The disks of two or all nodes of a pipeline pause for up to a minute, as shared storage does.
+    PausedPipeline,
 }
 
 impl Fault {
-    pub(super) const ALL: [Self; 17] = [
+    pub(super) const ALL: [Self; 19] = [
         Self::Hiccups,
         Self::Killed,
         Self::PowerFailure,
@@ -67,6 +73,8 @@ impl Fault {
         Self::HiccupsInSafeMode,
         Self::PauseInSafeMode,
         Self::DeadWriter,
+        Self::FullQueue,
+        Self::PausedPipeline,
     ];
 
     /// Injects the fault, and returns when it is time to heal. NameNode `active` has the role.
@@ -91,6 +99,8 @@ impl Fault {
                 world.resume(namenode);
             }
             Self::DeadWriter => bed.kill_writer(host).await?,
+            Self::FullQueue => return bed.fill_queue(host).await,
+            Self::PausedPipeline => return bed.pause_pipeline(rng).await,
             Self::HungLog => {
                 bed.note("the audit log hangs");
                 bed.hung_logs.replace(Some(world.name(namenode)));
@@ -237,6 +247,35 @@ impl Testbed {
         if !events.is_empty() {
             return Err(format!("hiccups caused {}", events.join(" and ")).into());
         }
+        Ok(())
+    }
+
+    async fn fill_queue(&self, host: usize) -> Outcome {
+        let (world, node) = (&self.world, self.cluster.datanodes[host]);
+        self.note(&format!("a full queue on {}", world.name(node)));
+        world.disk_of(node).hang(VOLUMES[0], Hang::FullQueue);
+        self.sleep_ms(HOLD_MS).await;
+        let info = self.dfs.datanode_info(datanode_address(host), None).await?;
+        match info.impairments[..] {
+            [Impairment::HungVolume { .. }] => Ok(()),
+            ref other => Err(format!("{} reports {other:?}", world.name(node)).into()),
+        }
+    }
+
+    async fn pause_pipeline(&self, rng: &mut Rng) -> Outcome {
+        let (world, mut names) = (&self.world, self.log_pipeline.borrow().clone());
+        rng.shuffle(&mut names);
+        names.truncate(rng.range(2, 3) as usize);
+        let pause = Duration::from_millis(rng.range(15_000, 60_000));
+        let hang = *rng.one_of(&[Hang::Writes, Hang::FullQueue, Hang::Everything]);
+        self.note(&format!("{hang:?} for {pause:?} on {names:?}"));
+        self.pause.set(pause);
+        for node in names.iter().filter_map(|it| world.node(it)) {
+            for volume in VOLUMES {
+                world.disk_of(node).hang(volume, hang);
+            }
+        }
+        world.sleep(pause).await;
         Ok(())
     }
 

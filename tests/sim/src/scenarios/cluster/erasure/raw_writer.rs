@@ -164,6 +164,7 @@ impl Owner {
                 expected_length: BLOCK_BYTES,
                 token: located.token.clone(),
                 trace: None,
+                upstream: Vec::new(),
             };
             let write = pin!(write_member(&env, &target, &header, bytes.into(), last));
             let reason = match select(write, pin!(world.sleep(WRITE_TIMEOUT))).await {
