@@ -9,6 +9,7 @@ from .combined import command as combined
 from .events import command as events
 from .experiment import Experiment
 from .faults import KINDS, Case, Target
+from .node import DATANODE
 from .system import WORK, HarnessError, log
 
 
@@ -126,6 +127,9 @@ def main() -> int:
     cluster = Cluster(
         host_names="address" in kinds, fake_clocks="clock" in kinds, has_kerberos=options.kerberos
     )
+    if "full-queue" in kinds:
+        for node in cluster.with_role(DATANODE):
+            node.disks[0].stack()
     if options.rolling:
         schedule, at_least = faults.rolling(cluster, options.seed), len(cluster.storage_nodes)
     else:

@@ -3,6 +3,7 @@
 import contextlib
 import errno
 import fcntl
+import mmap
 import os
 import shutil
 import struct
@@ -20,20 +21,52 @@ _EXT4_IOC_SHUTDOWN, _NO_LOG_FLUSH = 0x8004587D, 2
 SECTOR = 512
 #: A sector of random data is recognized by this many of its first bytes.
 KEY_BYTES = 16
+#: More requests than a loop device queues.
+_QUEUE_FILLERS = 300
 
 
 class Disk:
     """An ext4 file system in a sparse file. A node keeps its data in `directory`."""
 
-    def __init__(self, name: str):
+    def __init__(self, name: str, size: str = _SIZE):
         self._mount = WORK / "disks" / name
         self.directory = self._mount / "data"
         self._image = _IMAGES / name
+        self._below: Disk | None = None
         _IMAGES.mkdir(exist_ok=True)
         self._mount.mkdir(parents=True)
-        run("mkfs.ext4", "-q", "-m", 0, "-E", "lazy_journal_init", self._image, _SIZE)
-        self._attach()
-        self.directory.mkdir()
+        self._format(size)
+
+    def stack(self) -> None:
+        """Erases the disk, and moves its image to a file system of its own for `queue_full`."""
+        run("umount", self._mount)
+        self._below = Disk(f"{self._mount.name}-below", "3G")
+        self._image = self._below.directory / "image"
+        self._format(_SIZE)
+
+    @contextlib.contextmanager
+    def queue_full(self) -> Iterator[None]:
+        """Stops the device with a full queue, so that even submitting a request blocks."""
+        path = self._mount / "requests"
+        path.write_bytes(bytes(_QUEUE_FILLERS * 2 * mmap.PAGESIZE))
+        self.sync()
+        # The node's next reads must reach the device.
+        for parent, _, names in os.walk(self.directory):
+            for name in names:
+                with contextlib.suppress(FileNotFoundError), open(Path(parent, name), "rb") as file:
+                    os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+        descriptor = os.open(path, os.O_RDWR | os.O_DIRECT)
+
+        def write(number: int) -> None:
+            # The gaps keep the kernel from merging the requests.
+            os.pwrite(descriptor, mmap.mmap(-1, mmap.PAGESIZE), number * 2 * mmap.PAGESIZE)
+
+        with self._below.frozen():
+            writers = [spawn(lambda it=it: write(it)) for it in range(_QUEUE_FILLERS)]
+            yield
+        for writer in writers:
+            writer.join()
+        os.close(descriptor)
 
     @contextlib.contextmanager
     def frozen(self):
@@ -85,6 +118,11 @@ class Disk:
         self._attach()
         if canary.exists() and canary.read_bytes() == text:
             raise HarnessError(f"an unsynced write to {self._mount} survived the power loss")
+
+    def _format(self, size: str) -> None:
+        run("mkfs.ext4", "-q", "-m", 0, "-E", "lazy_journal_init", self._image, size)
+        self._attach()
+        self.directory.mkdir()
 
     def _attach(self) -> None:
         run("mount", "-o", "loop,noinit_itable", self._image, self._mount)
@@ -147,8 +185,9 @@ def release_all() -> None:
             raise HarnessError(f"still attached to loop devices: {' '.join(map(str, attached))}")
         for image in attached:
             # `mount` reuses the image's loop device, which detaches itself after the last unmount.
-            # Thawing fails harmlessly if the file system is not frozen.
-            thaw = 'mount -o loop "$1" "$2" && fsfreeze --unfreeze "$2"'
+            # Thawing fails harmlessly if the file system is not frozen, or has none stacked on it.
+            thaw = """mount -o loop "$1" "$2" || exit; fsfreeze --unfreeze "$2"
+                mount -o loop "$2/data/image" "$2" && fsfreeze --unfreeze "$2" """
             command = ["unshare", "--mount", "sh", "-c", thaw, "sh", image, WORK / "disks"]
             subprocess.run(command, capture_output=True)
         time.sleep(0.2)

@@ -77,6 +77,9 @@ class Experiment:
         for worker in self.workload.workers:
             client, seconds = worker.client, worker.longest_outage(start)
             outages[client.name] = max(outages.get(client.name, 0), seconds)
+            if fault.kind.spares_log and worker.activity == "flush":
+                errors = (it.error for it in worker.steps_since(start) if it.error)
+                self._report(title, [f"{worker.name} failed: {error}" for error in errors])
             if seconds > client.outage_limit:
                 self._report(title, [f"{worker.name} waited {seconds:.0f} s for service"])
         outcome = Outcome(fault, outages, repair, self.failed_calls(start))

@@ -17,7 +17,7 @@ from .cluster import Cluster
 from .disks import Disk
 from .network import Link
 from .node import DATANODE, GATEWAY, JOURNALNODE, NAMENODE, Node
-from .system import all_of, run
+from .system import HarnessError, all_of, run
 from .workload import WIDE_TREE
 
 
@@ -26,6 +26,7 @@ class Target(enum.Enum):
     STANDBY = "standby NameNode"
     JOURNALNODE = "JournalNode"
     DATANODE = "DataNode"
+    PIPELINES = "all DataNodes but one"
     GATEWAY = "S3 gateway"
     AUDIT = "active's audit disk"
     ALL = "all nodes"
@@ -40,6 +41,9 @@ class Target(enum.Enum):
                 return [rng.choice(cluster.with_role(JOURNALNODE))]
             case Target.DATANODE:
                 return [rng.choice(cluster.with_role(DATANODE))]
+            case Target.PIPELINES:
+                datanodes = cluster.with_role(DATANODE)
+                return rng.sample(datanodes, len(datanodes) - 1)
             case Target.GATEWAY:
                 return [rng.choice(cluster.with_role(GATEWAY))]
         return cluster.nodes
@@ -54,6 +58,8 @@ class Kind:
     restarts: bool = False
     #: Whether the node may exit in response. Any other exit fails the run.
     may_exit: bool = False
+    #: Whether the writer of the open log must survive.
+    spares_log: bool = False
 
 
 @dataclass(frozen=True)
@@ -162,6 +168,28 @@ def _frozen_disk(fault: Fault):
 
 
 @contextlib.contextmanager
+def _full_queue(fault: Fault) -> Iterator[str]:
+    node = fault.node
+    with node.disks[0].queue_full():
+        # Long enough for reads of the disk to arrive, and for the node to detect the hang.
+        time.sleep(15)
+        # The shards themselves supply this figure.
+        metrics = node.metrics()
+        if {metrics[it] for it in metrics if it.startswith("hadal_datanode_hung_volumes")} != {1}:
+            raise HarnessError(f"{node.name} does not report exactly one hung volume")
+        yield ""
+
+
+@contextlib.contextmanager
+def _paused_storage(fault: Fault) -> Iterator[str]:
+    """Every pipeline has at most one healthy disk, so only the writers' survival is tested."""
+    seconds = fault.rng.randint(15, 40)
+    with all_of(disk.frozen() for node in fault.nodes for disk in node.disks):
+        time.sleep(seconds)
+    yield f"paused for {seconds} s"
+
+
+@contextlib.contextmanager
 def _full_disk(fault: Fault):
     with all_of(disk.full() for disk in fault.choose_disks()):
         if fault.target is Target.JOURNALNODE:
@@ -238,6 +266,8 @@ KINDS = {
         Kind("loss", _loss, (*_NODES, Target.ALL)),
         Kind("delay", _delay, (*_NODES, Target.ALL)),
         Kind("frozen-disk", _frozen_disk, (*_NODES, Target.AUDIT), may_exit=True),
+        Kind("full-queue", _full_queue, (Target.DATANODE,)),
+        Kind("paused-storage", _paused_storage, (Target.PIPELINES,), spares_log=True),
         Kind("full-disk", _full_disk, (*_NODES, Target.AUDIT), may_exit=True),
         Kind("wiped-disk", _wiped_disk, _NODES, restarts=True),
         Kind("clock", _clock, _NODES),

@@ -503,7 +503,8 @@ section! {
         pub disk_kind: DiskKind = DiskKind::Auto,
         /// A volume is considered hung if a read, write or sync takes this long. On a busy disk
         /// that is making progress, it may take up to six times as long. A hung volume gets no new
-        /// replicas, and its writers continue on other DataNodes. The volume returns to service
+        /// replicas, and its writers continue on other DataNodes, or wait if fewer than two healthy
+        /// replicas would remain. The volume returns to service
         /// automatically, and does not count as failed. 0 disables the check.
         pub disk_timeout: Duration = Duration(5_000),
         /// How often a DataNode checks whether it can reach other DataNodes. If it cannot reach

@@ -1,5 +1,5 @@
 //! Counts the system calls of real DataNodes. Unlike times, the counts barely depend on the
-//! machine.
+//! machine. Also checks which calls the shards make.
 
 use crate::console::{expect, metric};
 use crate::kerberos::connection::Connection;
@@ -8,12 +8,12 @@ use hadal_client_core::CreateOptions;
 use hadal_hadoop::hdfs::LocatedBlockProto;
 use hadal_hadoop::transfer::{
     BaseHeaderProto, BlockConstructionStage, BlockOpResponseProto, ClientOperationHeaderProto,
-    DataChecksum, OpWriteBlockProto, Operation, PacketHeaderProto, PipelineAckProto, Status,
-    put_operation, put_packet_head, take_message,
+    DataChecksum, OpReadBlockProto, OpWriteBlockProto, Operation, PacketHeaderProto,
+    PipelineAckProto, Status, put_operation, put_packet_head, take_message,
 };
 use hadal_proto::client::{Request, Response};
 use harness::{TestClient, TestCluster, eventually, report_skipped, take_turn};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::path::PathBuf;
 use std::process::{Child, Command};
@@ -46,11 +46,12 @@ struct Traced {
 
 impl Traced {
     /// Restarts the node as a child of `strace`, because attaching to it may need privileges.
-    fn restart(cluster: &TestCluster, id: &str) -> Self {
+    fn restart(cluster: &TestCluster, id: &str, options: &[&str]) -> Self {
         cluster.dev(&["stop", id]).ok();
         let [trace, log] = ["trace", "log"].map(|kind| cluster.local(&format!("{id}.{kind}")));
         let strace = Command::new("strace")
-            .args(["-f", "-e", "raw=all", "-o"])
+            .args(options)
+            .args(["-f", "-o"])
             .arg(&trace)
             .arg(harness::hadal())
             .args(["datanode", "--id", id, "--config"])
@@ -193,10 +194,18 @@ fn hflush_costs_three_single_volume_datanodes_at_most_24_system_calls() {
     check_hflush(1, 24.0);
 }
 
-fn check_hflush(volumes: usize, calls_max: f64) {
+fn can_trace() -> bool {
     let probe = Command::new("strace").arg("true").output();
-    if !probe.is_ok_and(|it| it.status.success()) {
-        return report_skipped("strace is not installed, or ptrace is forbidden");
+    let can_trace = probe.is_ok_and(|it| it.status.success());
+    if !can_trace {
+        report_skipped("strace is not installed, or ptrace is forbidden");
+    }
+    can_trace
+}
+
+fn check_hflush(volumes: usize, calls_max: f64) {
+    if !can_trace() {
+        return;
     }
     let _turn = take_turn();
     let cluster = TestCluster::unstarted(1, 1, 3, &SETTINGS, &["--shards", "2"]);
@@ -209,7 +218,7 @@ fn check_hflush(volumes: usize, calls_max: f64) {
         let dirs = format!("{:?}", &cluster.volumes(id)[..volumes]);
         cluster.configure(id, &[("dirs", &dirs)]);
     }
-    let mut nodes = DATANODES.map(|id| Traced::restart(&cluster, id));
+    let mut nodes = DATANODES.map(|id| Traced::restart(&cluster, id, &["-e", "raw=all"]));
 
     let client = TestClient::new(&cluster);
     let (dfs, mut attempts) = (client.dfs(), 0);
@@ -267,4 +276,91 @@ fn check_hflush(volumes: usize, calls_max: f64) {
     // With several volumes, short writes such as headers use threads.
     let short_bytes_max = if volumes > 1 { content.len() / 8 } else { 0 };
     assert!(written("threads") - before[1] <= short_bytes_max as f64);
+}
+
+/// Reads a whole block as Hadoop's client does.
+fn read_block(block: &LocatedBlockProto, length: usize) {
+    let request = OpReadBlockProto {
+        header: ClientOperationHeaderProto {
+            base_header: BaseHeaderProto {
+                block: block.b.clone(),
+                token: Some(block.block_token.clone()),
+            },
+            client_name: "DFSClient_test".into(),
+        },
+        len: length as u64,
+        ..OpReadBlockProto::default()
+    };
+    let mut bytes = BytesMut::new();
+    put_operation(&mut bytes, &Operation::ReadBlock(Box::new(request)));
+    let mut connection = Connection::open(block.locs[0].id.xfer_port as u16);
+    connection.send(&bytes);
+    let received = connection.receive(|input| (input.len() > length).then_some(()));
+    received.unwrap();
+}
+
+/// `nodes/docs/architecture/threads.md` explains why these calls cannot wait for a device.
+#[test]
+fn shards_make_only_harmless_calls_on_the_files_of_a_volume() {
+    const HARMLESS: [(&str, &str); 7] = [
+        ("openat2", "RESOLVE_CACHED"),
+        ("fstat", ""),
+        ("newfstatat", "AT_EMPTY_PATH"),
+        ("mmap", "PROT_NONE"),
+        ("fadvise64", "POSIX_FADV_RANDOM"),
+        ("fcntl", ""),
+        ("flock", "LOCK_UN"),
+    ];
+    if !can_trace() {
+        return;
+    }
+    let _turn = take_turn();
+    let cluster = TestCluster::unstarted(1, 1, 1, &SETTINGS, &["--shards", "2"]);
+    cluster.up().ok();
+    let metrics = expect(&cluster, "dn1", "/metrics", 200, "hadal_disk_backend_info");
+    if metrics.contains(r#"hadal_disk_backend_info{backend="threads"} 1"#) {
+        return report_skipped("io_uring is unavailable");
+    }
+    let node = Traced::restart(&cluster, "dn1", &["-y", "-s", "0"]);
+    let started = node.trace.metadata().unwrap().len() as usize;
+    let client = TestClient::new(&cluster);
+    for (name, length) in [("small", 100), ("large", 3 << 20)] {
+        let path = format!("/{name}");
+        cluster.write_local(name, vec![7; length]);
+        cluster.dfs(&["-put", name, &path]).ok();
+        let located = client
+            .block_on(client.dfs().locations(&path, 0, 1))
+            .unwrap();
+        // The first reads bypass or fill the page cache.
+        for _ in 0..3 {
+            read_block(
+                &LocatedBlockProto::new(&located.pool, &located.blocks[0]),
+                length,
+            );
+        }
+        cluster.dfs(&["-appendToFile", name, &path]).ok();
+        cluster.dfs(&["-truncate", "-w", "50", &path]).ok();
+        cluster.dfs(&["-rm", "-skipTrash", &path]).ok();
+    }
+
+    let trace = fs::read_to_string(&node.trace).unwrap();
+    let lines = trace[started..].lines().skip(1);
+    let lines = lines.filter_map(|line| Some((line.split_once(' ')?.0, calls(line).next()?, line)));
+    let sockets = lines.clone().filter(|(_, name, _)| *name == "recvmmsg");
+    let shards: BTreeSet<&str> = sockets.map(|(thread, ..)| thread).collect();
+    assert!(!shards.is_empty(), "found no shard in the trace");
+    let volumes = cluster.volumes("dn1");
+    let is_on_volume = |line: &str| volumes.iter().any(|it| line.contains(it.to_str().unwrap()));
+    let mut elsewhere = BTreeSet::new();
+    for (thread, name, line) in lines.filter(|(.., line)| is_on_volume(line)) {
+        if shards.contains(thread) {
+            // `strace` prints the arguments that a call fills in, and those after them, at its end.
+            let is_cut = name == "newfstatat" && line.contains("unfinished");
+            let is_harmless = |it: &(&str, &str)| it.0 == name && (is_cut || line.contains(it.1));
+            assert!(HARMLESS.iter().any(is_harmless), "a shard called {line}");
+        } else {
+            elsewhere.insert(name);
+        }
+    }
+    assert!(elsewhere.contains("sendfile"), "{elsewhere:?}");
 }
