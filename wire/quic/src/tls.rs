@@ -14,7 +14,7 @@ use std::sync::Arc;
 /// Completing the handshake lets them report the versions that they support.
 const NO_COMMON_VERSION: &[u8] = b"hadal";
 
-/// Returns the ALPN protocols to offer and accept: `hadal/8`, `hadal/7`, and so on. The listener
+/// Returns the ALPN protocols to offer and accept: `hadal/9`, `hadal/8`, and so on. The listener
 /// picks the first protocol in its list that the dialer also offers.
 fn alpn(formats: FormatRange) -> Vec<Vec<u8>> {
     let versions = formats.newest_first().map(alpn_for);

@@ -45,7 +45,7 @@ impl Software {
 
     fn format(self) -> u16 {
         match self {
-            Previous => FormatVersion::V7.0,
+            Previous => FormatVersion::OLDEST.0,
             Current => FormatVersion::CURRENT.0,
             Next => FormatVersion::CURRENT.0 + 1,
         }

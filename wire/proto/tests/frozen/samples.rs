@@ -2,14 +2,16 @@
 //!
 //! A sample is a line with a type, the first and last format versions that it applies to, and the
 //! bytes in hex, which must never change. The indented line below each sample shows what it decodes
-//! to, which reveals reordered fields. After you add or rename a field, refresh those lines with
-//! `UPDATE_EXPECT=1`. If `FREEZE_FORMAT` is also set to [`NEWEST`], the samples of that version are
+//! to, which reveals reordered fields. It may lack fields that were added later. After you rename a
+//! field, refresh those lines with `UPDATE_EXPECT=1`.
+//!
+//! If `FREEZE_FORMAT` is also set to [`NEWEST`], the samples of that version are
 //! generated again, which is allowed only until it is released.
 
 extern crate alloc;
 extern crate std;
 
-use alloc::{format, string::String, vec, vec::Vec};
+use alloc::{collections::BTreeMap, format, string::String, vec, vec::Vec};
 use bytes::Bytes;
 use core::fmt::Debug;
 use data_encoding::HEXLOWER;
@@ -103,6 +105,26 @@ fn generate(prefix: &[u8], check: RoundTrip) -> Vec<u8> {
     }
 }
 
+/// Returns the indented lines below each sample.
+fn descriptions(file: &str) -> BTreeMap<&str, Vec<&str>> {
+    let (mut found, mut sample) = (BTreeMap::<_, Vec<_>>::new(), "");
+    for line in file.lines() {
+        match line.strip_prefix("  ") {
+            Some(description) => found.entry(sample).or_default().push(description),
+            None => sample = line,
+        }
+    }
+    found
+}
+
+/// Returns whether `new` has all names and values of `old`, in the same order. The round trip has
+/// already shown that the additional fields take no bytes.
+fn only_adds_fields(old: &str, new: &str) -> bool {
+    let mut new = new.split([' ', ',']);
+    old.split([' ', ','])
+        .all(|word| word.is_empty() || new.any(|it| it == word))
+}
+
 /// Checks that every sample round-trips, and returns the text that `file` should have.
 pub(crate) fn decode_all(file: &str, types: &[(&str, RoundTrip)]) -> String {
     let lines = file.lines().filter(|line| !line.starts_with(' '));
@@ -137,6 +159,7 @@ pub(crate) fn decode_all(file: &str, types: &[(&str, RoundTrip)]) -> String {
         }
     }
 
+    let descriptions = descriptions(if is_freezing { "" } else { file });
     let mut lines = Vec::new();
     for it in samples {
         let line = format!(
@@ -150,7 +173,9 @@ pub(crate) fn decode_all(file: &str, types: &[(&str, RoundTrip)]) -> String {
         for version in it.first..=it.last {
             let (value, encoded) = it.round_trip(version).expect(&line);
             assert_eq!(encoded, it.bytes, "version {version} of {line}");
-            lines.push(format!("  {value}\n"));
+            let recorded = descriptions.get(line.trim_end()).into_iter().flatten();
+            let kept = recorded.copied().find(|it| only_adds_fields(it, &value));
+            lines.push(format!("  {}\n", kept.unwrap_or(&value)));
         }
     }
     lines.dedup();

@@ -106,7 +106,7 @@ async fn listener_rejects_dialer_without_certificate() {
     let cluster = Cluster::new();
     let listening = listen(&cluster);
     let error = raw_dial(
-        raw_client(&cluster, None, b"hadal/7"),
+        raw_client(&cluster, None, b"hadal/8"),
         listening.local_addr(),
     )
     .await;
@@ -147,7 +147,7 @@ async fn listener_rejects_certificate_without_role() {
     };
     let custom_cluster = Cluster { ca };
     let custom_listener = listen(&custom_cluster);
-    let config = raw_client(&custom_cluster, Some(&roleless), b"hadal/7");
+    let config = raw_client(&custom_cluster, Some(&roleless), b"hadal/8");
     let error = raw_dial(config, custom_listener.local_addr()).await;
     let quinn::ConnectionError::ApplicationClosed(close) = error else {
         panic!("expected a rejection after chain verification, got: {error}")
@@ -176,7 +176,7 @@ async fn listener_rejects_invalid_dialers_with_a_reason() {
     );
     // This dialer trusts the cluster's CA but has a certificate from a different one.
     let foreign = other.issue(Role::Client, "mallory");
-    let config = raw_client(&cluster, Some(&foreign), b"hadal/7");
+    let config = raw_client(&cluster, Some(&foreign), b"hadal/8");
     let error = raw_dial(config, addr).await;
     let quinn::ConnectionError::ConnectionClosed(close) = error else {
         panic!("expected a TLS rejection, got: {error}")
@@ -296,7 +296,7 @@ async fn no_early_data_is_accepted() {
     let cluster = Cluster::new();
     let listening = listen(&cluster);
     let issued = cluster.issue(Role::Client, "alice");
-    let mut config = raw_client(&cluster, Some(&issued), b"hadal/7");
+    let mut config = raw_client(&cluster, Some(&issued), b"hadal/8");
     config.enable_early_data = true;
     let config = QuicClientConfig::try_from(config).unwrap();
     let config = quinn::ClientConfig::new(Arc::new(config));
