@@ -57,7 +57,7 @@ jobs:
         # it needs cgroup v1, which these runners lack.
         steps:
           - deny sweeps planted upgrades previous_release suites programs import
-          - crates fuzz ranger_engine operator benchmarks
+          - crates old_releases fuzz ranger_engine operator benchmarks
           - comparison import_comparison network_comparison backend_comparison
           - cluster_500 cluster_2000 cluster_2000_hdfs cluster_5000 large_ui fairness
           - faults faults_kerberos soak addresses packages image
@@ -68,7 +68,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
         with:
-          # `previous_release` builds an old commit.
+          # `previous_release` and `old_releases` build old commits.
           fetch-depth: 0
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
       - if: contains(matrix.steps, 's3')

@@ -41,10 +41,10 @@ impl NetError {
     /// other.
     #[must_use]
     pub fn no_common_version(ours: FormatRange, theirs: FormatRange) -> Self {
-        let remedy = match ours.check_not_too_old(theirs.newest) {
-            Err(too_old) if FormatRange::KNOWN.contains(theirs.newest) => too_old.to_string(),
-            Err(_) => "upgrade the peer".into(),
-            Ok(()) => "upgrade this side".into(),
+        let remedy = if theirs.newest < ours.oldest {
+            "upgrade the peer, or convert its whole cluster with `hadal namenode -upgrade`"
+        } else {
+            "upgrade this side"
         };
         Self::new(
             NetErrorKind::Incompatible,

@@ -583,8 +583,7 @@ wire_struct! {
         /// The DataNode that the balancer moved the replica from, or zero if there is none. If the
         /// block is now over-replicated, the replica on that DataNode should be deleted first.
         ///
-        /// A DataNode names itself to report that its replica is damaged. Release 0.4.0 takes that
-        /// for an ordinary hint, and learns of the damage from `ReportBadBlocks`.
+        /// A DataNode names itself to report that its replica is damaged.
         pub delete_hint: DatanodeUuid,
     }
 }

@@ -207,6 +207,9 @@ wire_enum! {
         /// `StartUpgrade` are dropped, and this edit takes their place. The fields match
         /// [`EditOp::KeepOlder`].
         49 => RollBack { epoch: Epoch, block: BlockId, generation_stamp: GenerationStamp },
+        /// Converts a namespace whose version is too old to run on, and leaves the upgrade open.
+        /// This edit and everything after it is stored in `version`.
+        @since(9) 120 => ConvertFormat { version: FormatVersion },
         /// Replaces an inode's ACL and permission bits. As in HDFS, `entries` omits the access
         /// entries that the bits represent: the owner, the mask and others.
         50 => SetAcl { inode: InodeId, permission: u16, entries: Vec<AclEntry> },

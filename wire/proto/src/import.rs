@@ -156,9 +156,6 @@ wire_enum! {
         /// The file's content or the directory's entries have changed, and would revert. Deleted
         /// and renamed entries appear only as a change to their directory.
         1 => Changed,
-        /// One of the file's blocks is only on DataNodes that hold nothing for HDFS. Only 0.3.0
-        /// reports this. Later releases list [`ImportedFile`]s, which allow an exact check.
-        2 => Stranded,
     }
 }
 

@@ -15,6 +15,17 @@ wire_struct! {
         /// The last block ID allocated before the upgrade started. A rollback needs only the blocks
         /// whose [`BlockId::serial`] is at most this.
         pub last_block: BlockId,
+        /// The version that a rollback restores, if the namespace has been converted since.
+        @since(9, None) pub converted_from: Option<FormatVersion>,
+    }
+}
+
+impl OpenUpgrade {
+    /// Returns the version to record in the directories of a namespace that has `version`. The
+    /// release that performs a rollback must still accept them.
+    #[must_use]
+    pub fn directory_format(open: Option<Self>, version: FormatVersion) -> FormatVersion {
+        open.and_then(|it| it.converted_from).unwrap_or(version)
     }
 }
 

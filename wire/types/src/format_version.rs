@@ -8,7 +8,7 @@ use core::fmt;
 pub struct FormatVersion(pub u16);
 
 impl FormatVersion {
-    /// The version of Hadal 0.3.0. No release created clusters with an earlier one.
+    /// The version of Hadal 0.3.0. Versions 2 to 5 were never released.
     pub const V6: Self = Self(6);
     /// The version of Hadal 0.4.0.
     pub const V7: Self = Self(7);
@@ -20,8 +20,8 @@ impl FormatVersion {
     /// The oldest version that this software speaks, and that a cluster can run on.
     pub const OLDEST: Self = Self::V8;
 
-    /// The oldest version of stored data that this software reads. Images, edits and volumes
-    /// outlive the upgrade of their cluster.
+    /// The oldest version of stored data that this software reads. A cluster that is older than
+    /// [`Self::OLDEST`] is converted before it runs. Never raise this.
     pub const OLDEST_READABLE: Self = Self::V6;
 
     /// The newest version that this software supports.
@@ -90,12 +90,23 @@ impl FormatRange {
     /// Checks a cluster's version against the start of the range.
     ///
     /// # Errors
-    /// Fails if an earlier release must upgrade the cluster first.
+    /// Fails if the cluster must be converted first.
     pub fn check_not_too_old(self, version: FormatVersion) -> Result<(), FormatTooOld> {
         if version < self.oldest {
             return Err(FormatTooOld(version));
         }
         Ok(())
+    }
+
+    /// Tells the operator what to do with stored data whose version is outside this range.
+    #[must_use]
+    pub fn remedy_for(self, found: FormatVersion) -> &'static str {
+        if found < self.oldest {
+            "first upgrade the cluster to Hadal 0.3.0 (commit 27a7a2cc) and finalize that upgrade, \
+             then convert it with this release's `hadal namenode -upgrade`"
+        } else {
+            "run the software version that wrote it"
+        }
     }
 
     /// Returns whether `version` is in the range.
@@ -145,11 +156,9 @@ impl fmt::Display for FormatTooOld {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "format version {} is too old for this release: first upgrade the cluster to version {} \
-             with Hadal 0.4.0 (`hadal dfsadmin -rollingUpgrade prepare`, then `finalize` once every \
-             node runs 0.4.0)",
-            self.0,
-            FormatVersion::OLDEST
+            "format version {} must be converted for this release: stop all nodes, start the \
+             JournalNodes with this release, and run `hadal namenode -upgrade` on one NameNode",
+            self.0
         )
     }
 }

@@ -75,7 +75,8 @@ pub struct StoreIdentity {
     pub datanode: DatanodeUuid,
     /// The namespace, cluster and block pool, as reported by the NameNode.
     pub namespace: NamespaceInfo,
-    /// The format versions that this DataNode runs on. A new volume gets the oldest.
+    /// The format versions that this DataNode runs on. A new volume gets the oldest readable
+    /// one until a NameNode names another, so that it does not stand in the way of a rollback.
     pub formats: FormatRange,
 }
 

@@ -10,7 +10,7 @@ use hadal_proto::client::BadReplica;
 use hadal_types::{Block, DatanodeUuid};
 
 /// Maximum number of corrupt replicas queued for one NameNode. Further reports are dropped, since
-/// only release 0.4.0 depends on them. Later ones learn of damage from incremental reports.
+/// an incremental report also flags a damaged replica, once it is finalized.
 const BAD_REPLICAS_MAX: usize = 1_000;
 /// Maximum number of queued transfer failures. Any more are dropped, since the transfers will time
 /// out on the NameNode.

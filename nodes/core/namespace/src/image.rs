@@ -59,7 +59,8 @@ pub enum Section {
     /// * Since format version 7, the last finalized upgrade, then a count and the bounds of each
     ///   skipped range of generation stamps ([`hadal_blocks::Lineage`]).
     /// * A presence flag and, if a rolling upgrade is open, the fields of
-    ///   [`hadal_proto::upgrade::OpenUpgrade`].
+    ///   [`hadal_proto::upgrade::OpenUpgrade`]. Its `converted_from` is stored since format version
+    ///   9, as 0 if absent.
     /// * The IDs of detached directories, which fill the rest of the chunk.
     Header = 1,
     /// (owner, group) pairs, ordered by owner number.
@@ -419,7 +420,7 @@ impl ImagePiece {
             }
         }
         records::put_history(out, history, format.version);
-        records::put_upgrade(out, format.upgrade);
+        records::put_upgrade(out, format.upgrade, format.version);
         records::put(out, u64::from(format.is_trash_opt_in));
         #[cfg(debug_assertions)]
         if format.version >= FormatVersion::NEXT {

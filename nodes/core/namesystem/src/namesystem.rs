@@ -452,7 +452,7 @@ impl Namesystem {
             namespace: Journaled::new(&mut self.state, &mut self.log, &mut self.barrier),
             blocks: &mut self.blocks,
             throttles: &mut self.throttles,
-            first_attempts: &mut self.first_attempts,
+            first_attempts: &self.first_attempts,
             backlog: &mut self.backlog,
             parked: &mut self.parked,
         };

@@ -72,6 +72,9 @@ impl EditLog {
             self.rollback_view = matches!(op, EditOp::StartUpgrade).then(|| state.view());
             self.last_upgrade_edit = state.counters().txid;
         }
+        if let EditOp::ConvertFormat { .. } = op {
+            self.last_upgrade_edit = state.counters().txid;
+        }
         // A verdict on the metadata's age is valid only if the journal accepts it in the same
         // epoch. A rollback image records the journal's digest, which covers the epoch.
         if let EditOp::StaleMetadata { .. }
@@ -124,7 +127,7 @@ pub(crate) struct Transaction<'a> {
     pub(crate) role: &'a Role,
     pub(crate) budget: &'a Budget,
     pub(crate) throttles: &'a mut Throttles,
-    pub(crate) first_attempts: &'a mut FirstAttempts,
+    pub(crate) first_attempts: &'a FirstAttempts,
     pub(crate) namespace: Journaled<'a>,
     pub(crate) blocks: &'a mut BlockManager,
     pub(crate) backlog: &'a mut Backlog,
@@ -147,17 +150,12 @@ impl Transaction<'_> {
         op: EditOp,
     ) -> TxId {
         // An older format drops the field, and the standby must apply the same edit.
-        let user = if self.edits_have_user() {
+        let user = if self.state().format().version >= FormatVersion::V8 {
             context.caller.user_hash() + u32::from(context.pins_outcome()) * Edit::PINNED
         } else {
             0
         };
         self.log(user, context.client(), context.call, option, op)
-    }
-
-    /// Returns whether the current format stores [`Edit::user`].
-    pub(crate) fn edits_have_user(&self) -> bool {
-        self.state().format().version >= FormatVersion::V8
     }
 
     pub(crate) fn committed(&self) -> TxId {
@@ -177,7 +175,10 @@ impl Transaction<'_> {
         let Journaled { state, log, .. } = &mut self.namespace;
         // Read the version before applying the edit, because the edit that finishes an upgrade is
         // itself stored in the old version.
-        let version = state.format().version;
+        let version = match op {
+            EditOp::ConvertFormat { version } => version,
+            _ => state.format().version,
+        };
         let edit = Edit {
             subject: subject_of(state.tree(), &op, option, &mut log.spare_subject),
             time_ms: self.wall_ms,

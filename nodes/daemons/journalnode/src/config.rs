@@ -3,7 +3,7 @@
 use hadal_env::{Address, Ballast, DiskError};
 use hadal_proto::election::Port;
 use hadal_proto::qjournal::HdfsJournal;
-use hadal_types::{FormatRange, FormatTooOld, FormatVersion};
+use hadal_types::{FormatRange, FormatVersion};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use store_journal::JournalError;
@@ -124,8 +124,9 @@ pub enum RunError {
     },
     /// The directory was written by software that is too new or too old.
     #[error(
-        "{dir} uses format version {found}, but this software supports {readable}: run the software version that wrote it",
-        dir = .dir.display()
+        "{dir} uses format version {found}, but this software supports {readable}: {remedy}",
+        dir = .dir.display(),
+        remedy = .readable.remedy_for(*.found)
     )]
     Version {
         /// The path of the data directory.
@@ -134,17 +135,6 @@ pub enum RunError {
         found: FormatVersion,
         /// The format versions that this software can read.
         readable: FormatRange,
-    },
-    /// The directory's format is too old, and no peer showed that the cluster has been upgraded.
-    #[error(
-        "{dir}: {reason}. If that was done while this node was down, start the other JournalNodes first",
-        dir = .dir.display()
-    )]
-    TooOld {
-        /// The path of the data directory.
-        dir: PathBuf,
-        /// The version of its newest edits.
-        reason: FormatTooOld,
     },
     /// The directory has segments but no promises file, which means that the file was deleted.
     #[error(

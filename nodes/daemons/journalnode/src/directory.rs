@@ -3,47 +3,20 @@
 //! shared between NameNodes.
 
 use crate::load::{edits_dir, options};
-use crate::records::{edits, first_version};
-use bytes::Bytes;
+use crate::records::edits;
+use crate::version::Version;
 use hadal_env::Disk;
 use hadal_env::Notify;
 use hadal_proto::encode_versioned;
 use hadal_proto::qjournal::{CommitMark, Edits};
 use hadal_qjournal::acceptor::{AcceptorRecord, FetchId, StoreOp};
-use hadal_types::{FormatRange, FormatVersion, TxId};
+use hadal_types::{FormatVersion, TxId};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use store_journal::{Batch, InstallAs, Journal, JournalError, SegmentCopy, Start};
 use store_record::Record;
-
-/// The directory's format version, which tracks the namespace's format version. Every edit starts
-/// with its format version, so the directory's version can be derived from the edits.
-#[derive(Clone, Copy)]
-pub(crate) struct Version {
-    present: FormatVersion,
-    /// The newest version that this software can write.
-    newest: FormatVersion,
-}
-
-impl Version {
-    pub(crate) fn new(present: FormatVersion, formats: FormatRange) -> Self {
-        Self {
-            present: present.max(formats.oldest),
-            newest: formats.newest,
-        }
-    }
-
-    /// Returns the newer of this version and the version of the first record in `records`.
-    fn raised_by(self, records: &Bytes) -> Self {
-        let found = first_version(records).map_or(self.present, |found| found.min(self.newest));
-        Self {
-            present: self.present.max(found),
-            ..self
-        }
-    }
-}
 
 /// An open data directory.
 pub struct Directory<D: Disk> {
@@ -84,7 +57,7 @@ impl<D: Disk> Directory<D> {
         journal: Option<Journal<D>>,
     ) -> Self {
         if let Some(journal) = &journal {
-            journal.set_version(version.present);
+            journal.set_version(version.present());
         }
         Self {
             version: Cell::new(version),
@@ -99,10 +72,10 @@ impl<D: Disk> Directory<D> {
         }
     }
 
-    /// Returns the namespace's format version, as derived from its edits.
+    /// Returns the format version of the directory's own files.
     #[must_use]
     pub fn version(&self) -> FormatVersion {
-        self.version.get().present
+        self.version.get().present()
     }
 
     /// Returns the journal, or `None` if the directory is not formatted.
@@ -256,6 +229,7 @@ impl<D: Disk> Directory<D> {
     }
 
     async fn store(&self, content: &AcceptorRecord) -> Result<(), String> {
+        self.version.set(self.version.get().fit_for(content));
         store_record(&self.record, &encode_versioned(content, self.version())).await?;
         if let Some(journal) = self.journal() {
             journal.note_committed(content.mark.txid);

@@ -20,7 +20,6 @@ mod config;
 mod directory;
 mod election;
 mod fetch;
-mod format_check;
 mod load;
 mod node;
 mod peers;
@@ -29,14 +28,14 @@ mod readiness;
 mod records;
 mod serve;
 mod store;
+mod version;
 mod witness;
 
 pub use admin::journal_reserve;
 pub use config::{DiskStatus, JournalnodeConfig, ProbeTarget, RunError};
 pub use directory::{Directory, store_record};
-pub use format_check::{is_journal_upgraded, stored_format};
 pub use load::{Opened, Promises, edits_dir, loaded, open_directory, promises, promises_path};
-pub use records::{edits, journal_fault, log_digest};
+pub use records::{edits, first_version, journal_fault, log_digest};
 pub use witness::Prober;
 
 use hadal_env::Env;
@@ -46,9 +45,6 @@ use std::rc::Rc;
 /// Exit code when the process stops because its disk failed. After a failed write, the durable
 /// state is unknown, so the node must stop responding.
 pub const EXIT_DISK_FAILED: i32 = 75;
-
-/// Exit code when a NameNode writes edits in a format that is too old.
-const EXIT_REFUSED: i32 = 76;
 
 /// Opens the data directory and serves it until the endpoint closes. An unformatted directory is
 /// served too, so that a NameNode can format it.
@@ -72,7 +68,6 @@ pub async fn run_with<E: Env>(
 ) -> Result<(), RunError> {
     let lock = load::lock(&env, &config).await?;
     config.ballast(env.disk()).release_if_full().await?;
-    format_check::check_directory(&env, &config).await?;
     let opened = load::open(&env, &config).await?;
     let lease_ttl_ms = config.lease_ttl_ms;
     let node = Rc::new(Node::new(env.clone(), config, opened, prober));

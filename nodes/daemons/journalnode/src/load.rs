@@ -1,7 +1,8 @@
 //! Opens the data directory.
 
 use crate::config::{JournalnodeConfig, RunError};
-use crate::directory::{Directory, Version};
+use crate::directory::Directory;
+use crate::version::Version;
 use bytes::Bytes;
 use hadal_env::{Disk, Env, Net};
 use hadal_proto::codec::peek_version;

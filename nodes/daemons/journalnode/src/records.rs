@@ -16,7 +16,8 @@ pub fn log_digest(before: LogDigest, first: TxId, records: &Bytes) -> Option<(Tx
 }
 
 /// Returns the format version of the first edit in `records`.
-pub(crate) fn first_version(records: &Bytes) -> Option<FormatVersion> {
+#[must_use]
+pub fn first_version(records: &Bytes) -> Option<FormatVersion> {
     let first = Records::new(records.clone()).next()?.ok()?;
     peek_version(&first.op).ok()
 }

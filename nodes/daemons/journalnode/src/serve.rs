@@ -1,7 +1,7 @@
 //! Serves connections, calls, and append streams.
 
 use crate::node::{AckQueue, NetConn, Node};
-use crate::{EXIT_REFUSED, admin, election, format_check};
+use crate::{admin, election};
 use bytes::{Bytes, BytesMut};
 use futures_util::future::{Either, select};
 use hadal_env::{Conn, Env, Net};
@@ -151,11 +151,6 @@ async fn read_frames<E: Env>(
                 (frame.head.sequence, span)
             }));
         let records = join(frame.payload);
-        if let Err(too_old) = format_check::check_batch(node.env.net().formats(), &records) {
-            let reason = format!("edit {}: {too_old}", head.first);
-            node.env.stop(EXIT_REFUSED, &reason);
-            return reason;
-        }
         let now = node.env.now();
         node.acceptor
             .borrow_mut()

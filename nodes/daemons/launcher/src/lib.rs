@@ -51,8 +51,8 @@ pub use security::{
 };
 pub use service_acls::read_policy;
 pub use startup_options::{
-    FormatArgs, bootstrap_standby, first_start, format, initialize_shared_edits, prompt, recover,
-    roll_back,
+    FormatArgs, bootstrap_standby, convert, first_start, format, initialize_shared_edits, prompt,
+    recover, roll_back,
 };
 
 use std::path::PathBuf;

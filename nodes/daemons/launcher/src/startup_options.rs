@@ -205,6 +205,28 @@ pub fn recover(args: &NodeArgs, force: bool, non_interactive: bool) -> Result<i3
     }
 }
 
+/// Runs `hadal namenode -upgrade`. `format_time` formats milliseconds since the Unix epoch.
+pub fn convert(args: &NodeArgs, format_time: fn(u64) -> String) -> Result<i32> {
+    let (node, settings) = OfflineNamenode::load(args)?;
+    let report = node.run("upgrade", async move |env| {
+        hadal_namenode::convert(env, settings).await
+    })??;
+    match report {
+        hadal_namenode::Converted::NotNeeded => {
+            println!("the cluster already has a format that this release runs on: start its nodes");
+        }
+        hadal_namenode::Converted::Done {
+            from,
+            to,
+            rollback_ms,
+        } => println!(
+            "the namespace was converted from format version {from} to {to}: start the NameNodes and DataNodes. Until you run `hadal dfsadmin -rollingUpgrade finalize`, the old release can roll it back to its state of {}",
+            format_time(rollback_ms)
+        ),
+    }
+    Ok(0)
+}
+
 /// Runs `hadal namenode -rollingUpgrade rollback`.
 pub fn roll_back(args: &NodeArgs) -> Result<i32> {
     let (node, settings) = OfflineNamenode::load(args)?;

@@ -30,7 +30,8 @@ pub enum RunError {
     },
     /// The directory was written by software that is too new or too old.
     #[error(
-        "{dir} uses format version {found}, but this software supports {readable}: run the software version that wrote it"
+        "{dir} uses format version {found}, but this software supports {readable}: {remedy}",
+        remedy = .readable.remedy_for(*.found)
     )]
     Version {
         /// The path of the NameNode's directory.
@@ -43,7 +44,7 @@ pub enum RunError {
     /// The directory's format is too old, and the journal did not show that the cluster has been
     /// upgraded.
     #[error(
-        "{dir}: {reason}. If that was done while this NameNode was down, start the JournalNodes first"
+        "{dir}: {reason}. If that has been done on another NameNode, start the JournalNodes first"
     )]
     NotUpgraded {
         /// The path of the NameNode's directory.
@@ -252,6 +253,14 @@ pub enum RollbackError {
         /// The path of the image directory.
         dir: String,
     },
+    /// The rollback image has a format that this release does not run on. Nothing was changed.
+    #[error(
+        "the rollback image has format version {found}, so the release that ran before the upgrade must restore it: install that release on all hosts, and run this command again"
+    )]
+    Converted {
+        /// The format version of the rollback image.
+        found: FormatVersion,
+    },
     /// Another NameNode has already performed the rollback. Nothing was changed.
     #[error(
         "the rolling upgrade was already rolled back on another NameNode: start that NameNode, then run `hadal namenode -bootstrapStandby -force` for this one"
@@ -265,6 +274,52 @@ pub enum RollbackError {
         "a new journal could not be started, and the old one may be gone: {0}; run this command again"
     )]
     JournalNotStarted(#[from] InitializeError),
+}
+
+/// An error from converting an old cluster. The conversion can be retried.
+#[derive(Debug, Error)]
+pub enum ConvertError {
+    /// The directory cannot be used, or the namespace cannot be loaded.
+    #[error(transparent)]
+    Run(#[from] RunError),
+    /// Another NameNode is running in the old format. Nothing was changed.
+    #[error(
+        "NameNode {name} is running: stop all nodes of the old release, then run this command again"
+    )]
+    Running {
+        /// The name of the running NameNode.
+        name: String,
+    },
+    /// Too few JournalNodes run this release, or the shared directory cannot be claimed.
+    #[error(
+        "the journal could not be claimed (see the log for details): start the JournalNodes with this release, then run this command again"
+    )]
+    NotClaimed,
+    /// A JournalNode runs an older release, which would spoil its directory for a rollback.
+    #[error(
+        "JournalNode {name} runs an older release: restart it with this one, then run this command again"
+    )]
+    OldJournalnode {
+        /// The name of the JournalNode.
+        name: String,
+    },
+    /// The journal did not commit an edit.
+    #[error("cannot write to the journal: {reason}; run this command again")]
+    NotCommitted {
+        /// Why the edit is not known to be committed.
+        reason: String,
+    },
+    /// The rollback image is missing. This run has not converted anything.
+    #[error(
+        "{dir} has no rollback image for the open upgrade: fix any error in the log and run this command again, or run it on another NameNode, or finalize that upgrade with the old release"
+    )]
+    NoRollbackImage {
+        /// The path of the image directory.
+        dir: String,
+    },
+    /// The namespace is converted, but has no image in the new format yet.
+    #[error("cannot save the converted namespace: {0}; run this command again")]
+    NotSaved(Fault),
 }
 
 /// An error from starting a new journal that continues from an image. After the error, the journal

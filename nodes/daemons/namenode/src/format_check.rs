@@ -4,9 +4,9 @@ use crate::config::NamenodeConfig;
 use crate::error::RunError;
 use crate::identity::{self, Identity};
 use crate::images::images_dir;
+use crate::journal::format::{is_journal_upgraded, stored_format};
 use crate::node::Node;
 use hadal_env::{Disk, Env, Net};
-use hadal_journalnode::{is_journal_upgraded, stored_format};
 use hadal_types::FormatVersion;
 use store_fsimage::{Image, newest_read};
 
@@ -16,11 +16,19 @@ pub(crate) async fn open_directory<E: Env>(
     env: &E,
     config: &NamenodeConfig,
 ) -> Result<(<E::Disk as Disk>::Lock, Identity), RunError> {
-    let dir = &config.dir;
-    let lock = identity::lock(env.disk(), dir).await?;
+    let lock = identity::lock(env.disk(), &config.dir).await?;
     check_format(env, config).await?;
+    Ok((lock, require_identity(env, config).await?))
+}
+
+/// Reads the identity of a locked directory, in any readable format.
+pub(crate) async fn require_identity<E: Env>(
+    env: &E,
+    config: &NamenodeConfig,
+) -> Result<Identity, RunError> {
+    let dir = &config.dir;
     match identity::read(env.disk(), dir, env.net().formats().readable()).await? {
-        Some(identity) => Ok((lock, identity)),
+        Some(identity) => Ok(identity),
         None => Err(RunError::NotFormatted {
             dir: dir.display().to_string(),
         }),
@@ -52,7 +60,7 @@ pub(crate) fn check<E: Env>(
 }
 
 /// Checks the cluster that a directory belongs to. An old identity does not settle this, because
-/// the NameNode may have been down when the upgrade was finalized.
+/// it outlasts a conversion until the upgrade is finalized.
 async fn check_cluster<E: Env>(
     env: &E,
     config: &NamenodeConfig,
@@ -67,10 +75,7 @@ async fn check_cluster<E: Env>(
     } else if let Some(dir) = &config.shared_edits_dir {
         stored_format(env.disk(), dir, namespace_id).await? >= Some(formats.oldest)
     } else {
-        let journalnodes: Vec<_> = (config.journalnodes.iter())
-            .map(|it| (it.name.clone(), it.address.clone()))
-            .collect();
-        is_journal_upgraded(env, &journalnodes, namespace_id).await
+        is_journal_upgraded(env, &config.journalnodes, namespace_id).await
     };
     is_upgraded.then_some(()).ok_or(RunError::NotUpgraded {
         dir: config.dir.display().to_string(),

@@ -44,8 +44,8 @@ pub(crate) async fn lock<D: Disk>(disk: &D, dir: &Path) -> Result<D::Lock, RunEr
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Identity {
     pub(crate) info: NamespaceInfo,
-    /// The namespace's format version. While an upgrade is being finalized, images and edits may
-    /// already use a newer one.
+    /// The namespace's format version. After a conversion, and while an upgrade is being finalized,
+    /// images and edits may already use a newer one.
     pub(crate) version: FormatVersion,
 }
 

@@ -63,8 +63,8 @@ pub use election::lease_keeper::LeaseKeeper;
 pub use election::peers::{PeerPort, PortCheck};
 pub use election::stop::GracefulStop;
 pub use error::{
-    BootstrapError, EXIT_REFUSED, FetchError, FormatError, InitializeError, RecoverError,
-    RollbackError, RunError,
+    BootstrapError, ConvertError, EXIT_REFUSED, FetchError, FormatError, InitializeError,
+    RecoverError, RollbackError, RunError,
 };
 pub use format_check::check_format;
 pub use frontends::local::LocalCalls;
@@ -84,6 +84,7 @@ pub use images::saving::ImageSaving;
 pub use journal::keeper::JournalKeeper;
 pub use setup::bootstrap::Bootstrapped;
 pub use setup::bootstrap::bootstrap_standby;
+pub use setup::convert::{Converted, convert};
 pub use setup::export::{FinalNamespace, ReadNamespaceError, final_namespace, recent_namespace};
 pub use setup::first_start::{FirstStart, FirstStartError, first_start};
 pub use setup::format::FormatOptions;

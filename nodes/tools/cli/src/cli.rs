@@ -21,6 +21,7 @@ use crate::admin::top::{self, TopArgs};
 use crate::common::console::Console;
 use crate::common::exit::USAGE;
 use crate::common::global::Global;
+use crate::common::humanize::report_time;
 use crate::common::unsupported;
 use crate::common::wait::WaitArg;
 use crate::dev::demo::{self, DemoArgs};
@@ -181,7 +182,7 @@ pub(crate) struct NodeOptions {
 }
 
 /// Hadoop daemon startup options that Hadal does not support.
-const DAEMON_OPTIONS: [&str; 9] = [
+const DAEMON_OPTIONS: [&str; 8] = [
     "backup",
     "checkpoint",
     "genclusterid",
@@ -189,7 +190,6 @@ const DAEMON_OPTIONS: [&str; 9] = [
     "metadataVersion",
     "regular",
     "rollback",
-    "upgrade",
     "upgradeOnly",
 ];
 
@@ -271,6 +271,16 @@ pub(crate) struct NamenodeArgs {
         conflicts_with_all = ["format", "bootstrap_standby", "initialize_shared_edits", "recover"]
     )]
     rolling_upgrade: Option<UpgradeStart>,
+    /// Convert a stopped cluster whose format is too old for a rolling upgrade, keep a rollback
+    /// image, and exit. Run it on one NameNode, after starting the JournalNodes. Safe to repeat
+    #[arg(
+        long,
+        conflicts_with_all = [
+            "first_start", "format", "bootstrap_standby", "initialize_shared_edits", "recover",
+            "rolling_upgrade", "cluster_id", "force"
+        ]
+    )]
+    upgrade: bool,
     /// Name of the cluster to format
     #[arg(long = "clusterid", alias = "cluster-id", value_name = "NAME")]
     cluster_id: Option<String>,
@@ -369,6 +379,9 @@ pub(crate) struct DevOptions {
     /// Delete the existing cluster first. An import that is still open is rolled back
     #[arg(long)]
     fresh: bool,
+    /// First convert a cluster whose format is too old, with `hadal namenode -upgrade`
+    #[arg(long, conflicts_with = "fresh")]
+    upgrade: bool,
     /// Do not create your home directory in a new cluster
     #[arg(long)]
     no_home: bool,
@@ -535,6 +548,9 @@ fn run_namenode(global: &Global, console: &Console, args: NamenodeArgs) -> Resul
         let keep = args.access_keys.map(|it| it == KeyAction::Keep);
         return hadal_launcher::initialize_shared_edits(&daemon, args.force, keep);
     }
+    if args.upgrade {
+        return hadal_launcher::convert(&daemon, report_time);
+    }
     if args.recover {
         return hadal_launcher::recover(&daemon, args.force, args.non_interactive);
     }
@@ -599,6 +615,7 @@ fn run_dev(global: &Global, args: DevArgs) -> Result<i32> {
                 .transpose()?,
             drop_unsupported: args.drop_unsupported,
             fresh: args.fresh,
+            upgrade: args.upgrade,
             detach: args.detach,
         }),
         DevCommand::Prepare { nodes } => {

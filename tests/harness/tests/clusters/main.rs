@@ -62,6 +62,7 @@ mod short_circuit;
 mod sick_nodes;
 mod stale_metadata;
 mod startup;
+mod stored_formats;
 mod system_calls;
 mod tail;
 mod terminal;

@@ -45,7 +45,8 @@ async fn both_sides_agree_on_a_version() {
         let versions = [dialer.unwrap().version(), listener.unwrap().version()];
         assert_eq!(versions, [FormatVersion(common); 2]);
     }
-    for (formats, older) in [(range(1, 1), "this side"), (range(4, 5), "the peer")] {
+    let peer = "the peer, or convert its whole cluster with `hadal namenode -upgrade`";
+    for (formats, older) in [(range(1, 1), "this side"), (range(4, 5), peer)] {
         let dialing = endpoint_supporting(Role::Client, "it", formats);
         let outcome = tokio::select! {
             outcome = dialing.connect(addr, &expect) => outcome,

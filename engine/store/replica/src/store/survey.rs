@@ -84,13 +84,6 @@ pub(super) async fn survey<D: Disk>(
     let postpone = |id, error| report.borrow_mut().postponed.push((id, error));
     let mut listing = names::repair_meta_names(volume, &survey.found.idle, postpone).await?;
     let others = std::mem::take(&mut listing.others);
-    for number in others.iter().filter_map(|it| index::parse_name(&it.name)) {
-        let synced = index::read(volume, number, |it| {
-            survey.add_indexed(it);
-        })
-        .await;
-        survey.synced = survey.synced.max(synced);
-    }
     survey.confirm_indexed(&mut listing).await?;
     survey.sort_out(&others).await?;
     // A removed index must be gone for good before any replica changes. Sync even if there was
@@ -170,7 +163,7 @@ impl<D: Disk> Survey<'_, D> {
         Ok(())
     }
 
-    /// Accepts a replica from an index. Returns `false` if its block or slot is listed twice, or
+    /// Accepts a replica from the index. Returns `false` if its block or slot is listed twice, or
     /// its slot does not exist.
     fn add_indexed(&mut self, mut replica: IdleReplica) -> bool {
         if self.found.idle.get(replica.block.id).is_some() {
@@ -243,9 +236,7 @@ impl<D: Disk> Survey<'_, D> {
             if let Some(trashed) = Trashed::in_file(&entry.name, entry.length, meta_length) {
                 self.add_trash(trashed);
             } else if entry.name.starts_with("del_") && !entry.is_dir {
-                if index::parse_name(&entry.name).is_none() {
-                    self.report.borrow_mut().removed += 1;
-                }
+                self.report.borrow_mut().removed += 1;
                 volume.check(volume.disk.remove_file(&path).await)?;
             } else if !entry.name.starts_with("bad_") {
                 self.report.borrow_mut().foreign.push(path);

@@ -122,7 +122,7 @@ impl<D: Disk> Volume<D> {
         // Recovery and replay can need space.
         ballast(disk, &spec.dir, &options).release_if_full().await?;
         let expected = VolumeIdentity {
-            format: identity.formats.oldest,
+            format: identity.formats.readable().oldest,
             datanode: identity.datanode,
             storage: spec.storage_if_new,
             namespace: identity.namespace.clone(),

@@ -68,7 +68,8 @@ impl Upgrades {
     /// Returns the format version that DataNodes should store replicas in.
     pub(crate) fn format_at(&self, committed: TxId) -> FormatVersion {
         let ending = self.ending_at(committed);
-        ending.map_or(self.format, |ended| ended.format)
+        let format = ending.map_or(self.format, |ended| ended.format);
+        OpenUpgrade::directory_format(self.upgrade_at(committed), format)
     }
 
     /// Returns whether a DataNode's trash still holds replicas from an upgrade that was rolled

@@ -21,6 +21,7 @@ fn trash_is_kept_until_upgrade_finalization_commits() {
         started_ms: 1,
         txid: TxId(w.txid + 1),
         last_block: BlockId(w.next_block - 1),
+        converted_from: None,
     };
     set_upgrade(&mut w, Some(upgrade));
     let new_block = w.stored_on(1, &[0]);
@@ -59,6 +60,7 @@ fn excess_replicas_are_not_moved_to_the_trash() {
         started_ms: 1,
         txid: TxId(w.txid + 1),
         last_block: BlockId(w.next_block - 1),
+        converted_from: None,
     };
     set_upgrade(&mut w, Some(upgrade));
     w.set_replication(block.id, 1);

@@ -623,7 +623,7 @@ fn read_header(input: &mut Reader<'_>, readable: FormatRange) -> Result<Header, 
         },
         history: input.history(version)?,
         format: Format {
-            upgrade: input.upgrade()?,
+            upgrade: input.upgrade(version)?,
             is_trash_opt_in: input.number48()? != 0,
             ..Format::new(version)
         },

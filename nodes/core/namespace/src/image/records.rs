@@ -187,11 +187,14 @@ pub(crate) fn put_history(out: &mut Vec<u8>, history: &History, version: FormatV
 }
 
 /// Appends the open rolling upgrade, if any.
-pub(crate) fn put_upgrade(out: &mut Vec<u8>, upgrade: Option<OpenUpgrade>) {
+pub(crate) fn put_upgrade(out: &mut Vec<u8>, upgrade: Option<OpenUpgrade>, version: FormatVersion) {
     put(out, u64::from(upgrade.is_some()));
     if let Some(upgrade) = upgrade {
         for value in [upgrade.started_ms, upgrade.txid.0, upgrade.last_block.0] {
             put(out, value);
+        }
+        if version >= FormatVersion::V9 {
+            put(out, upgrade.converted_from.map_or(0, |it| it.0.into()));
         }
     }
 }
@@ -446,16 +449,31 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads the open rolling upgrade, if any.
-    pub(crate) fn upgrade(&mut self) -> Result<Option<OpenUpgrade>, ImageError> {
+    pub(crate) fn upgrade(
+        &mut self,
+        version: FormatVersion,
+    ) -> Result<Option<OpenUpgrade>, ImageError> {
         match self.number()? {
             0 => Ok(None),
             1 => Ok(Some(OpenUpgrade {
                 started_ms: self.number()?,
                 txid: TxId(self.number()?),
                 last_block: BlockId(self.number()?),
+                converted_from: self.converted_from(version)?,
             })),
             _ => Err(self.malformed("upgrade")),
         }
+    }
+
+    fn converted_from(
+        &mut self,
+        version: FormatVersion,
+    ) -> Result<Option<FormatVersion>, ImageError> {
+        if version < FormatVersion::V9 {
+            return Ok(None);
+        }
+        let number = u16::try_from(self.number()?).map_err(|_| self.malformed("upgrade"))?;
+        Ok((number > 0).then_some(FormatVersion(number)))
     }
 
     /// Reads the lease of an open file. The caller has already read the inode ID.

@@ -30,7 +30,9 @@ impl State {
             EditOp::SetNodeState { names, record } => {
                 blocks.set_node_records(names.iter().map(|name| (name, *record)));
             }
-            EditOp::StartUpgrade => blocks.set_format(self.format.version, self.format.upgrade),
+            EditOp::StartUpgrade | EditOp::ConvertFormat { .. } => {
+                blocks.set_format(self.format.version, self.format.upgrade)
+            }
             EditOp::RollBack { .. } | EditOp::FinishUpgrade { .. } => {
                 self.announce_history(blocks);
                 blocks.set_format(self.format.version, self.format.upgrade);

@@ -69,7 +69,14 @@ impl State {
                     started_ms: time_ms,
                     txid,
                     last_block: self.counters.block,
+                    converted_from: None,
                 });
+            }
+            EditOp::ConvertFormat { version } => {
+                let upgrade = self.format.upgrade.as_mut();
+                let upgrade = upgrade.expect("a conversion is part of an upgrade");
+                upgrade.converted_from.get_or_insert(self.format.version);
+                self.format.version = *version;
             }
             EditOp::FinishUpgrade { version } => {
                 if let Some(upgrade) = self.format.upgrade

@@ -300,6 +300,7 @@ pub fn outcome_of(edit: &Edit) -> Option<Outcome> {
         | EditOp::StaleMetadata { .. }
         | EditOp::KeepOlder { .. }
         | EditOp::StartUpgrade
+        | EditOp::ConvertFormat { .. }
         | EditOp::FinishUpgrade { .. }
         | EditOp::RollBack { .. } => return None,
         #[cfg(debug_assertions)]

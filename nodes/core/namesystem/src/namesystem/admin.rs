@@ -211,7 +211,7 @@ impl Namesystem {
             limit: self.config.memory.limit as u64,
             namespace: footprint::total(self.state.tree()),
             namespace_budget: self.budget.bytes,
-            retry_cache: (self.state.retry().bytes() + self.first_attempts.bytes()) as u64,
+            retry_cache: self.state.retry().bytes() as u64,
         });
         stats.last_written = self.applied();
         stats.last_applied = self.applied();
@@ -298,6 +298,18 @@ impl Namesystem {
     /// (`namenode -rollingUpgrade rollback`).
     pub fn roll_back(&mut self, wall_ms: u64) -> TxId {
         roll_back(&mut self.transaction_at(wall_ms))
+    }
+
+    /// Starts the upgrade that `namenode -upgrade` converts the namespace in. Safe mode does not
+    /// matter, because no DataNode is running.
+    pub fn start_upgrade(&mut self, wall_ms: u64) {
+        crate::ops::upgrade::start_upgrade(&mut self.transaction_at(wall_ms));
+    }
+
+    /// Converts a namespace whose format is too old. The open upgrade's rollback image must be
+    /// durable.
+    pub fn convert_format(&mut self, wall_ms: u64) {
+        crate::ops::upgrade::convert_format(&mut self.transaction_at(wall_ms));
     }
 
     /// Takes the view captured right after the edit that started a rolling upgrade. Each view is

@@ -39,9 +39,8 @@ impl Namesystem {
         }
         self.parked
             .change_role(HaState::Active, &self.config.name, &mut self.barrier);
-        // Without peers there are no hedged calls, but a reload loses the record of retries.
-        let pins_suffice = self.config.alone && self.transaction(now, wall_ms).edits_have_user();
-        if !pins_suffice && self.state.retry().bytes() > 0 {
+        // Without peers there are no hedged calls.
+        if !self.config.alone && self.state.retry().bytes() > 0 {
             self.first_attempts
                 .inherit(now, self.applied(), &self.config);
         }

@@ -113,7 +113,7 @@ pub(crate) fn client_call(
 /// Rejects a call that has no cached outcome if it may have run before, or could run again.
 #[inline]
 fn check_at_most_once(
-    tx: &mut Transaction<'_>,
+    tx: &Transaction<'_>,
     context: Context<'_>,
     request: &Request,
 ) -> Result<(), Fault> {
@@ -126,7 +126,7 @@ fn check_at_most_once(
     } else {
         // A first attempt that cannot be late keeps its flag bit, and so exceeds every user's mark.
         let seen = ClientCall::as_first_attempt(context.seen)
-            .filter(|sent_after| tx.first_attempts.may_be_late(call, *sent_after))
+            .filter(|sent_after| tx.first_attempts.may_be_late(*sent_after))
             .unwrap_or(context.seen);
         cache.may_have_evicted(caller, call.0, call.1, seen)
     };
@@ -138,16 +138,7 @@ fn check_at_most_once(
             committed,
         ));
     }
-    if !context.pins_outcome() {
-        return Ok(());
-    }
-    let has_room = if tx.edits_have_user() {
-        cache.can_pin(caller, tx.state().tree())
-    } else {
-        tx.first_attempts
-            .record_retry(tx.now, caller.user_hash(), call, tx.config)
-    };
-    if !has_room {
+    if context.pins_outcome() && !cache.can_pin(caller, tx.state().tree()) {
         let (operation, user) = (request.name(), &caller.user);
         let message = format!(
             "this {operation} call was refused, because the retry cache has no room for more \

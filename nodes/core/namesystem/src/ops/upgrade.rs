@@ -44,8 +44,7 @@ pub(crate) fn rolling_upgrade(
                 tx.blocks.leave_safe_mode(tx.now);
             }
             reject_in_safe_mode(tx.reader(), "start")?;
-            cancel_encoding(tx);
-            tx.internal_edit(EditOp::StartUpgrade);
+            start_upgrade(tx);
             upgrade_status(tx.reader())
         }
         (UpgradeAction::Finalize, Some(upgrade)) => {
@@ -69,6 +68,20 @@ pub(crate) fn rolling_upgrade(
         }
     };
     Ok(Response::RollingUpgrade { status })
+}
+
+pub(crate) fn start_upgrade(tx: &mut Transaction<'_>) {
+    debug_assert!(tx.state().format().upgrade.is_none());
+    cancel_encoding(tx);
+    tx.internal_edit(EditOp::StartUpgrade);
+}
+
+/// Moves the namespace to the newest format at once. Unlike in a rolling upgrade, no older software
+/// can still be running.
+pub(crate) fn convert_format(tx: &mut Transaction<'_>) {
+    let version = tx.config.formats.newest;
+    debug_assert!(tx.state().format().version < tx.config.formats.oldest);
+    tx.internal_edit(EditOp::ConvertFormat { version });
 }
 
 fn reject_in_safe_mode(ns: Reader<'_>, operation: &str) -> Result<(), Fault> {

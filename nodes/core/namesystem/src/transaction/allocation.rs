@@ -6,7 +6,8 @@
 //! clock plays no part, because it may have been restored too.
 
 use hadal_namespace::state::State;
-use hadal_types::{BlockId, GenerationStamp, Planted, Random};
+use hadal_proto::upgrade::OpenUpgrade;
+use hadal_types::{BlockId, FormatVersion, GenerationStamp, Planted, Random};
 
 /// The part of a counter's range that skips may use.
 struct Budget {
@@ -26,6 +27,9 @@ const STAMPS: Budget = Budget {
     limit: 1 << 46,
     parts: 1 << 12,
 };
+/// Skips of about [`SPAN_MIN`], for as long as Hadal 0.3.0 may roll the namespace back. It takes
+/// anything that is more than 2^32 ahead for a sign of stale metadata.
+const SHORT: Budget = Budget { limit: 0, parts: 1 };
 /// The lower bound of [`Budget::span`].
 const SPAN_MIN: u64 = 1 << 20;
 
@@ -83,12 +87,20 @@ impl Allocator {
 
     /// Picks the next block ID and generation stamp at random.
     pub(crate) fn start_id_ranges(&mut self, state: &State) {
-        if Planted::ReuseIds.is_on() {
+        let format = state.format();
+        // Format 6 cannot record a skip. It is written only while a conversion begins.
+        if Planted::ReuseIds.is_on() || format.version < FormatVersion::V7 {
             return;
         }
+        let restored = OpenUpgrade::directory_format(format.upgrade, format.version);
+        let (blocks, stamps) = if restored < FormatVersion::V7 {
+            (SHORT, SHORT)
+        } else {
+            (BLOCKS, STAMPS)
+        };
         let (last, random) = (state.counters(), &mut self.random);
-        self.first_block = BlockId(BLOCKS.skip_from(last.block.0, random));
-        self.first_stamp = GenerationStamp(STAMPS.skip_from(last.generation_stamp.0, random));
+        self.first_block = BlockId(blocks.skip_from(last.block.0, random));
+        self.first_stamp = GenerationStamp(stamps.skip_from(last.generation_stamp.0, random));
     }
 
     /// Returns the next block ID to allocate.

@@ -17,8 +17,8 @@ use hadal_proto::staging::Condition;
 use hadal_proto::{FaultClass, encode_versioned};
 use hadal_types::FormatVersion;
 
-const V7: FormatVersion = FormatVersion::V7;
 const V8: FormatVersion = FormatVersion::V8;
+const V9: FormatVersion = FormatVersion::V9;
 
 fn world_on(format_version: FormatVersion) -> World {
     World::with(NamesystemConfig {
@@ -45,7 +45,7 @@ fn no_sequence_of_object_calls_removes_a_directory_with_attributes() {
         |it| drop(it.ok(Request::AllowSnapshot { path: "/d".into() })),
         |it| make_zone(it, "/d", "k"),
     ];
-    for format in [V7, V8] {
+    for format in [V8, V9] {
         for (index, set) in attributes.iter().enumerate() {
             let world = &mut world_on(format);
             world.mkdirs("/d");
@@ -70,7 +70,7 @@ fn no_sequence_of_object_calls_removes_a_directory_with_attributes() {
                 }
                 assert_eq!(world.stat("/d").map(|it| it.inode), Some(inode), "{index}");
                 let is_listed = keys(world, "/", "", "/").unwrap() == "d/";
-                assert_eq!(is_listed, has_marker || has_file || format == V7, "{index}");
+                assert_eq!(is_listed, has_marker || has_file, "{index}");
             }
             assert_replays(world);
             assert_eq!(reload(&world.ns).view().digest(), world.ns.view().digest());
@@ -85,7 +85,7 @@ fn no_sequence_of_object_calls_removes_a_directory_with_attributes() {
 #[test]
 fn table_from_a_file_system_client_can_be_dropped() {
     for (format, change) in [
-        (V7, None),
+        (V9, None),
         (V8, None),
         (V8, Some(chmod("/b/t/data", 0o775))),
         (V8, Some(chown("/b/t", "bob", ""))),
@@ -133,7 +133,7 @@ fn new_directories_get_what_mkdir_gives() {
         modify("/", "user:ann:rwx"),
         modify("/", "default:user:ann:rwx,default:other::---"),
     ] {
-        for (format, umask) in [(V7, 0o022), (V8, 0o022), (V8, 0o002), (V8, 0o076)] {
+        for (format, umask) in [(V9, 0o022), (V8, 0o022), (V8, 0o002), (V8, 0o076)] {
             let world = &mut world_on(format);
             world.ok(change.clone());
             world.ok(Request::Mkdirs {
@@ -181,7 +181,7 @@ fn new_directories_get_what_mkdir_gives() {
 
 #[test]
 fn marker_cleanup_keeps_a_users_directory_in_a_shared_parent() {
-    for (format, listed) in [(V7, "d/"), (V8, "")] {
+    for format in [V8, V9] {
         let world = &mut world_on(format);
         world.mkdirs("/d");
         world.ok(chown("/d", "bob", ""));
@@ -195,7 +195,7 @@ fn marker_cleanup_keeps_a_users_directory_in_a_shared_parent() {
             world.call_as(&bob(), 2, request).unwrap();
         }
         assert_eq!(world.names("/"), ["d"]);
-        assert_eq!(keys(world, "/", "", "/").unwrap(), listed);
+        assert_eq!(keys(world, "/", "", "/").unwrap(), "");
     }
 }
 
@@ -211,7 +211,7 @@ fn deleting_another_users_marker_keeps_the_directory() {
 
 #[test]
 fn another_users_shared_marker_is_removed_in_either_order() {
-    for format in [V7, V8] {
+    for format in [V8, V9] {
         for order in [["/d/e/", "/d/"], ["/d/", "/d/e/"]] {
             let world = &mut world_on(format);
             world.ok(chmod("/", 0o777));

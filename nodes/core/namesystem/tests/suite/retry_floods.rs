@@ -71,16 +71,14 @@ fn flood(format_version: FormatVersion, clients: u64, retry_cache_max: usize) {
                 Ok(answer) => assert_eq!(answer, *txid),
                 Err(fault) => {
                     assert!(fault.is_forgotten_call(), "{fault:?}");
-                    assert!(*user == "flooder" || format_version < FormatVersion::V8);
+                    assert!(*user == "flooder");
                     rejected += 1;
                 }
             }
         }
         assert!(rejected > 0);
-        if format_version >= FormatVersion::V8 {
-            let newcomer = client_call(u128::MAX, 1, chmod("/d", 0o777));
-            attempt(&mut world, "light", &newcomer).unwrap();
-        }
+        let newcomer = client_call(u128::MAX, 1, chmod("/d", 0o777));
+        attempt(&mut world, "light", &newcomer).unwrap();
     }
 }
 
@@ -89,7 +87,7 @@ fn no_call_runs_twice_and_only_the_flooder_is_rejected() {
     for clients in [3, 1 << 60] {
         flood(FormatVersion::CURRENT, clients, usize::MAX);
         flood(FormatVersion::CURRENT, clients, 100);
-        flood(FormatVersion::V7, clients, 100);
+        flood(FormatVersion::OLDEST, clients, 100);
     }
 }
 
@@ -172,29 +170,6 @@ fn assert_does_not_run(world: &mut World, call: &ClientCall) {
 }
 
 #[test]
-fn overtaken_attempt_does_not_run_before_outcomes_can_be_pinned() {
-    let mut world = small_cache(FormatVersion::V7);
-    let delayed = call(2, on_new_connection(&world));
-    attempt(&mut world, "u", &call(2, ClientCall::LATER_ATTEMPT)).unwrap();
-    flood_with_clients(&mut world);
-    assert_does_not_run(&mut world, &delayed);
-    attempt(&mut world, "u", &call(3, delayed.seen)).unwrap();
-}
-
-#[test]
-fn one_users_retries_leave_room_for_others_and_expire() {
-    let mut world = small_cache(FormatVersion::V7);
-    let retry = |client| ClientCall {
-        seen: ClientCall::LATER_ATTEMPT,
-        ..client_call(client, 1, mkdirs("/d"))
-    };
-    assert!((2..1_000).any(|client| attempt(&mut world, "u", &retry(client)).is_err()));
-    attempt(&mut world, "light", &retry(1_000)).unwrap();
-    world.advance(660_000);
-    attempt(&mut world, "u", &retry(1_001)).unwrap();
-}
-
-#[test]
 fn restarted_namenode_serves_a_user_whose_evicted_results_are_old() {
     let mut world = small_cache(FormatVersion::CURRENT);
     for client in 2..2_000 {
@@ -212,7 +187,7 @@ fn restarted_namenode_serves_a_user_whose_evicted_results_are_old() {
 #[test]
 fn attempt_that_was_sent_to_the_standby_does_not_run_after_a_failover() {
     let hedged = ClientCall::first_attempt(TxId(0));
-    for format_version in [FormatVersion::V7, FormatVersion::CURRENT] {
+    for format_version in [FormatVersion::OLDEST, FormatVersion::CURRENT] {
         for seen in [hedged, ClientCall::LATER_ATTEMPT] {
             for floods_first in [false, true] {
                 let mut world = small_cache(format_version);
@@ -230,20 +205,10 @@ fn attempt_that_was_sent_to_the_standby_does_not_run_after_a_failover() {
                 assert_does_not_run(&mut world, &call(2, accepted_late));
                 let new_call = call(3, on_new_connection(&world));
                 attempt(&mut world, "u", &new_call).unwrap();
-                if format_version >= FormatVersion::V8 {
-                    attempt(&mut world, "light", &call(4, hedged)).unwrap();
-                }
+                attempt(&mut world, "light", &call(4, hedged)).unwrap();
             }
         }
     }
-}
-
-#[cfg(planted_faults)]
-#[test]
-#[should_panic(expected = "a call ran twice")]
-fn planted_trust_in_an_overtaken_attempt_is_detected() {
-    let _planted = hadal_types::plant(&[hadal_types::Planted::TrustFirstAttempts]);
-    overtaken_attempt_does_not_run_before_outcomes_can_be_pinned();
 }
 
 #[cfg(planted_faults)]
@@ -279,7 +244,7 @@ fn routed(client: u128, number: u16) -> ClientCall {
 #[test]
 fn full_cache_runs_new_routed_calls_but_not_their_retries() {
     let round = |number| (2..100).map(move |client| routed(client, number));
-    for format_version in [FormatVersion::V7, FormatVersion::CURRENT] {
+    for format_version in [FormatVersion::OLDEST, FormatVersion::CURRENT] {
         let mut world = tiny_cache(format_version);
         for call in round(0).chain(round(1)) {
             attempt(&mut world, "u", &call).expect("a new call was rejected");

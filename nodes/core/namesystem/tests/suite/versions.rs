@@ -1,10 +1,11 @@
 //! Tests for rolling upgrades. Features of the next format version are unavailable until the
 //! upgrade is finalized.
 
+use crate::datanode::{register_nodes, written};
 use crate::support::{World, config, reload};
 use hadal_namesystem::NamesystemConfig;
 use hadal_proto::FaultClass;
-use hadal_proto::admin::{Request, Response};
+use hadal_proto::admin::{Request, Response, SafeModeAction};
 use hadal_proto::upgrade::{UpgradeAction, UpgradeStatus};
 use hadal_types::{FormatRange, FormatVersion};
 
@@ -83,4 +84,34 @@ fn upgrade_finalizes_to_the_newest_version_all_nodes_support() {
     world.ns.limit_format(FormatVersion::NEXT);
     let finalized = upgrade(&mut world, UpgradeAction::Finalize);
     assert_eq!(finalized.format, FormatVersion::NEXT);
+}
+
+/// Hadal 0.3.0's rollback discards only the 2^32 IDs and stamps that follow the rollback image's.
+#[test]
+fn conversion_from_format_6_stays_within_reach_of_the_old_rollback() {
+    let mut world = World::with(NamesystemConfig {
+        format_version: FormatVersion::V6,
+        ..config()
+    });
+    world.ns.start_upgrade(world.wall_ms);
+    world.ns.convert_format(world.wall_ms);
+    world.pump();
+    let status = world.ns.upgrade_status();
+    let converted_from = status.upgrade.and_then(|it| it.converted_from);
+    assert_eq!(converted_from, Some(FormatVersion::V6));
+    assert_eq!(world.replayed().upgrade_status(), status);
+
+    let mut blocks = Vec::new();
+    for epoch in 2..22 {
+        world = World::active(reload(&world.ns), epoch);
+        assert_eq!(world.ns.upgrade_status(), status);
+        let mut nodes = register_nodes(&mut world, 3);
+        world.safe_mode(SafeModeAction::Leave);
+        blocks.extend(written(&mut world, &mut nodes, &format!("/{epoch}"), &[1]).1);
+    }
+    let last = blocks.last().unwrap();
+    assert!(
+        last.id.0 < 1 << 32 && last.generation_stamp.0 < 1 << 32,
+        "{last}"
+    );
 }

@@ -4,7 +4,7 @@
 use super::heartbeat::{heartbeat, registration};
 use super::reports::{self, Round};
 use super::responses::{Outcome, handle_outcome};
-use super::{ActorSlot, BlockPoolService, advertised, fingerprints, format_check, notices};
+use super::{ActorSlot, BlockPoolService, advertised, fingerprints, notices};
 use crate::config::NamenodePeer;
 use futures_util::future::{LocalBoxFuture, select};
 use futures_util::stream::FuturesUnordered;
@@ -51,16 +51,11 @@ async fn run<E: Env>(service: Rc<BlockPoolService<E>>, slot: Rc<ActorSlot>) {
     while !slot.removed.get() && !service.first.eviction.is_shutting_down() {
         let dial = async {
             let conn = service.env.net().connect(&peer.address, &expect).await?;
-            // The NameNode accepts streams in order, so one that is not driven yet would block this.
-            if !format_check::admits(&service, &conn).await {
-                return Ok(None);
-            }
             let (client, driver) = CallClient::<DatanodeProtocol>::open(&conn).await?;
-            Ok::<_, NetError>(Some((conn, client, driver)))
+            Ok::<_, NetError>((conn, client, driver))
         };
         match dial.await {
-            Ok(None) => {}
-            Ok(Some((conn, client, driver))) => {
+            Ok((conn, client, driver)) => {
                 log.connected();
                 let namenode = conn.remote_addr();
                 slot.remote_addr.set(Some(namenode));

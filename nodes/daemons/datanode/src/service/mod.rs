@@ -8,7 +8,6 @@ pub(crate) mod commands;
 mod epoch_record;
 pub(crate) mod failed_volumes;
 mod fingerprints;
-mod format_check;
 pub(crate) mod heartbeat;
 pub(crate) mod hung_volumes;
 mod import;

@@ -93,7 +93,7 @@ async fn record_format<E: Env>(service: &Rc<BlockPoolService<E>>, format: Format
     let known = service.common.activity.flushes().format.replace(format);
     if known.is_none() && format < FormatVersion::V8 {
         tracing::info!(
-            "write buffers are off until format 8 is finalized, so hflush waits for a disk write"
+            "write buffers are off until the upgrade is finalized, so hflush waits for a disk write"
         );
     }
     let owner = Rc::clone(service);
@@ -228,6 +228,13 @@ async fn handle_response<E: Env>(
             let error = result.err();
             log_failure(slot, "registration", error.as_ref());
             match error.as_ref().and_then(CallError::fault) {
+                // The NameNode's message assumes that this DataNode is the older one.
+                Some(fault) if fault.class == FaultClass::IncorrectVersion => {
+                    let mut fault = fault.clone();
+                    fault.message +=
+                        ", or convert an older namespace with `hadal namenode -upgrade`";
+                    slot.actor.borrow_mut().handle_fault(now, &fault);
+                }
                 Some(fault) => slot.actor.borrow_mut().handle_fault(now, fault),
                 None => slot.actor.borrow_mut().handle_register_failed(now),
             }

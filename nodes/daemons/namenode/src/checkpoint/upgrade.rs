@@ -14,7 +14,7 @@ use futures_util::future::{join_all, select};
 use hadal_env::{Disk, Env, Net, within};
 use hadal_namesystem::Namesystem;
 use hadal_proto::admin::{AdminProtocol, Request, Response};
-use hadal_proto::upgrade::UpgradeAction;
+use hadal_proto::upgrade::{OpenUpgrade, UpgradeAction};
 use hadal_proto::{Fault, FaultClass};
 use hadal_qjournal::writer::Writer;
 use hadal_quic::Responder;
@@ -64,7 +64,8 @@ pub(crate) async fn run<E: Env>(node: Rc<Node<E>>) {
     }
 }
 
-async fn write<E: Env>(node: &Rc<Node<E>>, snapshot: Snapshot) {
+/// Writes the rollback image. A failure is logged, and leaves the snapshot in place.
+pub(crate) async fn write<E: Env>(node: &Rc<Node<E>>, snapshot: Snapshot) {
     let Snapshot {
         view,
         digest,
@@ -161,12 +162,13 @@ async fn reconcile_files<E: Env>(node: &Rc<Node<E>>) -> Result<(), String> {
     let images = list_rollback(disk, &dir).await.map_err(failed)?;
     node.upgrade.image.set(images.first().copied());
     let stored = node.upgrade.stored.get();
-    if stored.unwrap_or(node.config.namesystem.format_version) != version {
+    let wanted = OpenUpgrade::directory_format(upgrade, version);
+    if stored.unwrap_or(node.config.namesystem.format_version) != wanted {
         let info = &node.config.namesystem.info;
-        let written = identity::replace(disk, &node.config.dir, info, version).await;
+        let written = identity::replace(disk, &node.config.dir, info, wanted).await;
         written.map_err(|error| error.to_string())?;
-        node.upgrade.stored.set(Some(version));
-        tracing::info!("the namespace now uses format version {version}");
+        node.upgrade.stored.set(Some(wanted));
+        tracing::info!("the directory now uses format version {wanted}");
     }
     node.upgrade.known.set(Some((version, upgrade)));
     Ok(())

@@ -14,7 +14,7 @@ use crate::images::fetch::describe;
 use crate::images::images_dir;
 use crate::images::rollback::unfinished;
 use futures_util::future::join_all;
-use hadal_env::{Disk, Env, OpenOptions, within};
+use hadal_env::{Disk, Env, Net, OpenOptions, within};
 use hadal_namesystem::Namesystem;
 use hadal_quic::CallError;
 use hadal_types::{NamespaceInfo, TxId};
@@ -127,7 +127,10 @@ async fn find<E: Env>(
     let is_rollback_image = contents.namespace.namespace_id == info.namespace_id
         && upgrade.is_some_and(|upgrade| upgrade.txid == txid);
     if is_rollback_image {
-        format_check::check(env, "the rollback image", contents.view.format_version())?;
+        let found = contents.view.format_version();
+        if found < env.net().formats().oldest {
+            return Err(RollbackError::Converted { found });
+        }
         Ok((path, txid))
     } else {
         Err(no_image(images))

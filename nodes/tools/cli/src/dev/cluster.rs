@@ -94,6 +94,9 @@ pub(crate) fn up(args: &UpArgs) -> Result<i32> {
         );
     }
     let layout = super::import::prepare(args)?;
+    if args.upgrade {
+        convert(&layout)?;
+    }
     let is_new = layout.shape.hdfs.is_none() && !is_formatted(&layout, "nn1");
     if let Err(mut error) = launch(&layout).and_then(|()| wait_ready(&layout)) {
         let mut stopped = layout.nodes();
@@ -202,12 +205,29 @@ pub(super) fn launch(layout: &Layout) -> Result<()> {
     Ok(())
 }
 
+/// Converts each nameservice whose NameNodes are stopped, and leaves the JournalNodes running.
+fn convert(layout: &Layout) -> Result<()> {
+    for node in layout.nodes() {
+        if node.role == Role::Journalnode {
+            spawn(layout, &node)?;
+        }
+    }
+    for namenodes in layout.nameservices() {
+        let is_stopped = namenodes.iter().all(|it| pid_of(layout, &it.id).is_none());
+        let formatted = namenodes.iter().find(|it| is_formatted(layout, &it.id));
+        if let Some(node) = formatted.filter(|_| is_stopped) {
+            prepare_namenode(layout, &node.id, "-upgrade")?;
+        }
+    }
+    Ok(())
+}
+
 fn is_formatted(layout: &Layout, id: &str) -> bool {
     let dir = layout.dir.join("data").join(id);
     dir.join("VERSION").exists()
 }
 
-/// Runs `namenode -format` or `-bootstrapStandby` in a separate process, because a shard needs a
+/// Runs `namenode` with a startup option in a separate process, because a shard needs a
 /// thread with no other runtime on it.
 fn prepare_namenode(layout: &Layout, id: &str, flag: &str) -> Result<()> {
     let output = Command::new(std::env::current_exe()?)

@@ -522,10 +522,7 @@ impl Layout {
         std::fs::write(&draft, toml::to_string(config)?)?;
         let loaded = hadal_config::load(Some(draft.path()), [], &self.shape.settings)?;
         // Keep each list on one line, so that scripts can replace it.
-        let text = toml::to_string(&loaded.config)?
-            // Hadal 0.4.0 would reject these keys, so leave out their defaults.
-            .replace("write_buffer_dir = \"auto\"\n", "")
-            .replace("large_packets = true\n", "");
+        let text = toml::to_string(&loaded.config)?;
         write_atomically(path, &text)
     }
 }

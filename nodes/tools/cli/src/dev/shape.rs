@@ -37,6 +37,8 @@ pub(crate) struct UpArgs {
     pub(crate) drop_unsupported: bool,
     /// Delete the existing cluster.
     pub(crate) fresh: bool,
+    /// Convert a cluster whose format is too old.
+    pub(crate) upgrade: bool,
     /// Return once the cluster is ready.
     pub(crate) detach: bool,
     /// Create the user's home directory in a new cluster, unless it is imported.

@@ -8,7 +8,6 @@ mod steps;
 
 use crate::common::console::Console;
 use crate::common::global::Global;
-use crate::common::risk::Risk;
 use crate::common::step::StepArgs;
 use anyhow::Result;
 use clap::Subcommand;
@@ -56,9 +55,6 @@ pub(crate) enum Export {
         /// The version of HDFS that will run, for a development cluster
         #[arg(long, value_name = "VERSION")]
         hadoop: Option<Release>,
-        /// The name of `--accept-risk failed-disks` in Hadal 0.4.0
-        #[arg(long, hide = true)]
-        skip_failed_disks: bool,
         #[command(flatten)]
         step: StepArgs,
     },
@@ -88,14 +84,7 @@ pub(crate) fn run(global: &Global, console: &Console, command: Export) -> Result
             let dir = output_dir(dir)?;
             steps::prepare(it, &machine(id)?, &dir, hadoop)
         })),
-        Export::Host {
-            dir,
-            hadoop,
-            skip_failed_disks,
-            step,
-        } => Ok(step.report(console).run(|it| {
-            it.accepted
-                .extend(skip_failed_disks.then_some(Risk::FailedDisks));
+        Export::Host { dir, hadoop, step } => Ok(step.report(console).run(|it| {
             let dir = output_dir(dir)?;
             steps::export(it, &machine(None)?, &dir, hadoop)
         })),

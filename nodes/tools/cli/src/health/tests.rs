@@ -196,6 +196,7 @@ fn planned_work_is_a_notice() {
             started_ms: 0,
             txid: TxId(1),
             last_block: BlockId(1),
+            converted_from: None,
         });
     });
 }

@@ -7,7 +7,7 @@ use crate::common::global::Global;
 use crate::common::step::Report;
 use anyhow::Result;
 use hadal_client_core::Originals;
-use hadal_custody::{Command, Risk};
+use hadal_custody::Command;
 use hadal_proto::import::ImportPhase;
 use std::collections::BTreeSet;
 
@@ -15,14 +15,9 @@ pub(super) fn run(
     global: &Global,
     report: &mut Report<'_>,
     machine: &Machine,
-    mut written_off: Vec<String>,
+    written_off: &[String],
 ) -> Result<()> {
     let (console, mut host) = (report.console, machine.host());
-    // Hadal 0.4.0 took this risk for the name of a disk.
-    let risk = Risk::MissingBlocks;
-    if written_off.extract_if(.., |it| it == risk.name()).count() > 0 {
-        report.accepted.push(risk);
-    }
     with_cluster(global, console, |runtime, all| {
         let command = |unaccounted, missing| Command::FinalizeImport {
             cluster: verdict(all),
@@ -53,7 +48,7 @@ pub(super) fn run(
                     Some(fate.into())
                 }))?;
             }
-            for name in &written_off {
+            for name in written_off {
                 match unaccounted.contains(name) {
                     true => console.line(format!("written off: {name}")),
                     false => report.warn(format!(

@@ -126,7 +126,6 @@ pub(super) async fn list(
         let fate = match loss.kind {
             LossKind::Created => "be lost",
             LossKind::Changed => "revert",
-            LossKind::Stranded => "probably have missing blocks in HDFS",
         };
         console.entry(&format!("{will} {fate}: {}", loss.path));
     };

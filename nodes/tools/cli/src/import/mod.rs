@@ -252,7 +252,7 @@ pub(crate) fn run(global: &Global, console: &Console, command: Import) -> Result
         }
         Import::Finalize { write_off, step } => Ok(step
             .report(console)
-            .run(|it| finalize::run(global, it, &machine()?, write_off))),
+            .run(|it| finalize::run(global, it, &machine()?, &write_off))),
         Import::Rollback { offline, step } => Ok(step
             .report(console)
             .run(|it| rollback::run(global, it, &machine()?, offline))),

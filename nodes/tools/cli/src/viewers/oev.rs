@@ -361,6 +361,7 @@ fn fields(record: &Record, edit: &Edit) -> (&'static str, Fields) {
         }
         KeepOlder "OP_KEEP_OLDER" { epoch "NEWEST_EPOCH", block "BLOCK_ID", generation_stamp "GENSTAMP" }
         StartUpgrade "OP_ROLLING_UPGRADE_START" {}
+        ConvertFormat "OP_CONVERT_FORMAT" { version "FORMAT_VERSION" }
         FinishUpgrade "OP_ROLLING_UPGRADE_FINALIZE" { version "FORMAT_VERSION" }
         RollBack "OP_ROLLING_UPGRADE_ROLLBACK" { epoch "NEWEST_EPOCH", block "BLOCK_ID", generation_stamp "GENSTAMP" }
         SetAcl "OP_SET_ACL" { inode "INODEID", permission "MODE", entries "ENTRY" }

@@ -286,8 +286,7 @@ fn finalizing_notices_blocks_on_a_disk_that_the_survey_lacks() {
     hosts
         .run("dn1", finalize)
         .refused(&["--accept-risk missing-blocks"]);
-    // This is how 0.4.0 spelled it.
     hosts
-        .run("dn1", &format!("{finalize} --write-off missing-blocks"))
+        .run("dn1", &format!("{finalize} --accept-risk missing-blocks"))
         .ok();
 }

@@ -28,7 +28,7 @@ use hadal_proto::edit::EditOp;
 use hadal_proto::object::{HEADER_XATTR_PREFIX, Header, check_headers};
 use hadal_proto::staging::{Condition, DEFAULT_UMASK, Destination, DirectoryKind};
 use hadal_proto::{Fault, FaultClass};
-use hadal_types::{FormatVersion, InodeId, Planted};
+use hadal_types::{InodeId, Planted};
 
 pub(super) fn put_directory(
     tx: &mut Transaction<'_>,
@@ -98,12 +98,10 @@ pub(super) fn delete_object(
     condition: Condition,
     umask: u16,
 ) -> Result<Response, Fault> {
-    let can_retain = tx.state().format().version >= FormatVersion::V8;
     let planner = Planner {
         ns: tx.reader(),
         context,
         umask,
-        can_retain,
     };
     let Some(Plan { op, retained }) = planner.plan(path, condition)? else {
         check_condition(&tx.checker(context), path, condition, None)?;
@@ -146,8 +144,6 @@ struct Planner<'a> {
     ns: Reader<'a>,
     context: Context<'a>,
     umask: u16,
-    /// Whether the format has [`DirectoryKind::Retained`].
-    can_retain: bool,
 }
 
 impl Planner<'_> {
@@ -185,8 +181,8 @@ impl Planner<'_> {
         let is_shared = shared_write(target) != 0 && !excludes_writers(parent, target);
         let may_lose_owner = match kind(target) {
             DirectoryKind::Ordinary => false,
-            // A chown leaves a marker's kind as it is. Format 7 cannot delete only the key.
-            DirectoryKind::Marker => is_shared || !self.can_retain,
+            // A chown leaves a marker's kind as it is.
+            DirectoryKind::Marker => is_shared,
             DirectoryKind::Implicit | DirectoryKind::Retained => true,
         };
         let is_removable = is_plain && (keeps_owner || may_lose_owner);
@@ -200,10 +196,8 @@ impl Planner<'_> {
         let keeps_writers = is_shared || self.has_parents_writers(parent, target);
         let kind = if is_removable && keeps_writers {
             DirectoryKind::Implicit
-        } else if self.can_retain {
-            DirectoryKind::Retained
         } else {
-            DirectoryKind::Ordinary
+            DirectoryKind::Retained
         };
         let op = mark(target.id, kind, Some(Vec::new()));
         Ok(Some(Plan { op, retained: None }))
@@ -221,8 +215,7 @@ impl Planner<'_> {
                 break;
             }
             if !self.may_prune(resolved, parent, it) {
-                retained =
-                    (self.can_retain && kind(it) != DirectoryKind::Retained).then_some(it.id);
+                retained = (kind(it) != DirectoryKind::Retained).then_some(it.id);
                 break;
             }
             debug_assert_eq!(it.inode.child_count(), 1);
@@ -257,10 +250,8 @@ impl Planner<'_> {
             permission == it.inode.permission() && acl == it.inode.extras().acl
                 || Planted::PruneAnyMode.is_on()
         };
-        // Hadal 0.4.0 gave new directories their parent's mode. A marker may also have it from a
-        // chmod, so it is kept as soon as its key can be deleted without it.
-        let may_have_parents_mode = kind(it) == DirectoryKind::Implicit
-            || kind(it) == DirectoryKind::Marker && !self.can_retain;
+        // Hadal 0.4.0 gave new directories their parent's mode. A marker may have it from a chmod.
+        let may_have_parents_mode = kind(it) == DirectoryKind::Implicit;
         (results_from(mkdir_mode(self.ns, default_acl, self.umask))
             || may_have_parents_mode
                 && results_from(implicit_permission(parent.inode.permission())))

@@ -33,7 +33,6 @@ use hadal_proto::staging::{
     UploadId, UploadInfo, UploadMetadata, Written,
 };
 use hadal_proto::{Fault, FaultClass};
-use hadal_types::FormatVersion;
 
 /// How many blocks an upload may have beyond the limit for files. This allows for 5 TiB in blocks
 /// of 128 MiB, plus a partial block per part.
@@ -63,10 +62,6 @@ pub(super) fn create(
             created_ms: tx.wall_ms,
             destination: Destination {
                 condition: Condition::Any,
-                // An older edit has no room for it, and standbys must reach the same state.
-                umask: destination
-                    .umask
-                    .filter(|_| tx.state().format().version >= FormatVersion::V8),
                 ..destination
             },
             file: file_spec(tx.reader(), path, &resolved, options)?,

@@ -104,6 +104,7 @@ mod tests {
             started_ms: 1_000,
             txid: TxId(7),
             last_block: BlockId(3),
+            converted_from: None,
         });
         assert!(first(&status).starts_with("Preparing for upgrade."));
         status.has_image = true;

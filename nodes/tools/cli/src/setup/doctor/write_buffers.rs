@@ -72,7 +72,7 @@ pub(super) fn check(config: &Config, cluster: &Cluster) -> Finding {
             ),
             (Ok(true), Some(format)) if format < FormatVersion::V8 => Finding::good(
                 CHECK,
-                format!("off until format 8 is finalized, so {WAITS}"),
+                format!("off until the upgrade is finalized, so {WAITS}"),
             ),
             (Ok(true), Some(_)) => {
                 Finding::good(CHECK, format!("hflush uses those in {shown}{except}"))
