@@ -444,6 +444,7 @@ impl Fleet {
             length: block.length,
             nodes,
             delete: false,
+            rotted_bytes: 0,
             members: Vec::new(),
         }
     }

@@ -392,6 +392,13 @@ pub trait Disk: Clone + 'static {
         async { Ok(false) }
     }
 
+    /// Identifies the current mount of the file system that holds `dir`, if that is possible. The
+    /// number changes whenever completed writes may have been dropped with the page cache: at a
+    /// reboot, and when the file system is mounted anew.
+    fn mount_id(&self, _dir: &Path) -> impl Future<Output = Result<Option<u128>, DiskError>> {
+        async { Ok(None) }
+    }
+
     /// Takes an exclusive inter-process lock on a file, creating the file if necessary. The lock is
     /// held until the returned guard is dropped or the process exits. Fails immediately
     /// ([`DiskError::is_locked`]) if another process holds the lock.

@@ -173,6 +173,10 @@ impl<D: Disk> Disk for WatchedDisk<D> {
         track(&self.watch, IoClass::Read, self.disk.is_copy_on_write(path))
     }
 
+    fn mount_id(&self, dir: &Path) -> impl Future<Output = Result<Option<u128>, DiskError>> {
+        track(&self.watch, IoClass::Read, self.disk.mount_id(dir))
+    }
+
     fn lock(&self, path: &Path) -> impl Future<Output = Result<D::Lock, DiskError>> {
         track(&self.watch, IoClass::Write, self.disk.lock(path))
     }

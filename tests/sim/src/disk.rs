@@ -478,6 +478,10 @@ impl Disk for SimDisk {
         Ok(self.cell.state.borrow().config.rotational)
     }
 
+    async fn mount_id(&self, _: &Path) -> Result<Option<u128>, DiskError> {
+        Ok(Some(self.cell.state.borrow().mounts.into()))
+    }
+
     async fn lock(&self, path: &Path) -> Result<SimLock, DiskError> {
         match self
             .perform_op(

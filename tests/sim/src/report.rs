@@ -43,6 +43,8 @@ pub enum Invariant {
     P17,
     /// Under any single fault, applications see a pause of seconds and no error.
     P18,
+    /// Recovery ends, and leaves a file that can be appended to and has all its copies.
+    P19,
 }
 
 impl fmt::Display for Invariant {

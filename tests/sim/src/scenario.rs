@@ -178,7 +178,8 @@ impl Handle {
 pub fn registry() -> &'static [&'static dyn Scenario] {
     &[
         &crate::scenarios::cluster::WholeCluster,
-        &crate::scenarios::cluster::Overlap,
+        &crate::scenarios::cluster::Overlap::Everything,
+        &crate::scenarios::cluster::Overlap::Recovery,
         &crate::scenarios::cluster::StaleMetadata,
         &crate::scenarios::cluster::Year,
         &crate::scenarios::cluster::Liveness,

@@ -9,6 +9,7 @@ mod first_block;
 mod hot_swap;
 mod identity;
 mod kept_stamp;
+mod lease_recovery;
 mod pipelines;
 mod production_timers;
 mod reads;

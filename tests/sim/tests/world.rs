@@ -195,6 +195,11 @@ fn overlapping_faults_lose_no_intact_byte() {
 }
 
 #[test]
+fn recovery_ends_and_leaves_files_whole_and_redundant() {
+    assert_sweep_passes("recovery", 40, 1, &[]);
+}
+
+#[test]
 fn erasure_coded_files_survive_faults() {
     assert_sweep_passes("erasure", 12, 1, &[]);
 }

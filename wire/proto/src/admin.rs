@@ -605,9 +605,34 @@ wire_struct! {
         @since(8, None) pub zone_exposure: Option<u64>,
         /// The memory limit, and how much of it the namespace takes.
         @since(8, None) pub memory: Option<crate::activity::MemoryStats>,
+        /// What lease recoveries are waiting for, judging by a sample of their files.
+        @since(9, Vec::new()) pub awaited: Vec<AwaitedHolder>,
         /// The note attached to the namespace. Used only by upgrade tests.
         @since(FormatVersion::NEXT.0, String::new(), cfg(debug_assertions))
         pub note: String,
+    }
+}
+
+wire_struct! {
+    /// A DataNode or disk that may hold the end of an open file, but is unavailable.
+    pub struct AwaitedHolder {
+        /// The DataNode's node ID.
+        pub datanode: String,
+        /// What is unavailable.
+        pub absence: Absence,
+    }
+}
+
+wire_enum! {
+    /// Why a member of a pipeline cannot take part in a block recovery.
+    #[derive(Copy)]
+    pub enum Absence {
+        /// The DataNode is silent or dead, or has not registered.
+        0 => Datanode,
+        /// The replica's disk has failed or was removed. `storage` is `None` if it is unknown which.
+        1 => LostDisk { storage: Option<hadal_types::StorageUuid> },
+        /// One of the DataNode's disks hangs.
+        2 => HungDisk,
     }
 }
 

@@ -80,6 +80,16 @@ wire_enum! {
             delete: bool,
             /// Replaces `nodes` for a striped group, in which case `length` excludes parity.
             members: Vec<LocatedMember>,
+            /// The number of bytes after `length` that were stored, but have rotted on every replica.
+            @since(9, 0) rotted_bytes: u64,
+        },
+        /// Reports that a block recovery has ended without a result, so that the next attempt need
+        /// not wait for a timeout.
+        @since(9) 200 => RecoveryFailed {
+            block: BlockId,
+            recovery_id: GenerationStamp,
+            /// The DataNodes whose replica is on a disk that has failed or was removed.
+            lost_disks: Vec<DatanodeUuid>,
         },
         /// Reports that a transfer requested by [`Action::Transfer`] failed and will not be
         /// retried. This lets the NameNode pick another source or other targets immediately instead
@@ -138,12 +148,14 @@ wire_enum! {
 }
 
 impl Request {
-    /// Whether the request changes the namespace. Only the active NameNode serves such requests.
+    /// Whether the request changes the namespace, or the course of a lease recovery. Only the active
+    /// NameNode serves such requests.
     #[must_use]
     pub fn writes_edit(&self) -> bool {
         matches!(
             self,
             Self::CommitBlockSynchronization { .. }
+                | Self::RecoveryFailed { .. }
                 | Self::BeginAppend { .. }
                 | Self::ConfirmAppend { .. }
         )
@@ -663,7 +675,7 @@ wire_struct! {
         /// The targets, in pipeline order. If the only target is the source itself, the replica
         /// moves to that target's storage. If more targets follow the source itself, it repairs its
         /// replica by reading theirs. Only a DataNode that has reported damage through
-        /// [`ReplicaChange::delete_hint`] is told to do that.
+        /// [`ReplicaChange::delete_hint`], or whose replica is stale, is told to do that.
         pub targets: Vec<ReplicaTarget>,
     }
 }
@@ -697,6 +709,9 @@ wire_struct! {
         pub group: Option<Box<LocatedGroup>>,
         /// Replicas with these generation stamps are from an abandoned history and do not take part.
         @since(7, Vec::new()) pub foreign: Vec<StampRange>,
+        /// The last recorded pipeline, whose members every acknowledged byte has reached. `None` if
+        /// the NameNode is too old to say, and so to accept `RecoveryFailed` and `rotted_bytes`.
+        @since(9, None) pub pipeline: Option<Vec<DatanodeUuid>>,
     }
 }
 

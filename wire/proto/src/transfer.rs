@@ -27,6 +27,13 @@ impl Protocol for TransferProtocol {
     type Response = Response;
 }
 
+/// The [`crate::Fault::value`] with which `InitReplicaRecovery` fails if the replica is on a disk that
+/// has failed or was removed. The class is `DiskFailed`.
+pub const ON_LOST_DISK: u64 = 1;
+/// The [`crate::Fault::value`] with which a call fails while the DataNode is starting. The class is
+/// `Retry`.
+pub const STARTING: u64 = 2;
+
 /// How long an open connection is assumed to be alive after it last received anything. After a
 /// longer idle period, the peer must respond before a pipeline is set up over the connection,
 /// because it may have been killed and restarted in the meantime.
@@ -257,6 +264,16 @@ wire_enum! {
             start: u64,
             end: u64,
         },
+        /// Keeps the first `start` bytes of a replica, and continues it up to `end` with the bytes of
+        /// the replica on `source`. Both replicas must be under recovery.
+        @since(9) 200 => ExtendReplica {
+            pool: BlockPoolId,
+            id: BlockId,
+            recovery_id: GenerationStamp,
+            source: ReplicaTarget,
+            start: u64,
+            end: u64,
+        },
         /// The last step of block recovery. Sets the replica's new generation stamp and length.
         2 => UpdateReplica {
             pool: BlockPoolId,
@@ -317,6 +334,7 @@ impl Request {
             | Self::UpdateReplica { pool, .. }
             | Self::ReadPatch { pool, .. }
             | Self::PatchReplica { pool, .. }
+            | Self::ExtendReplica { pool, .. }
             | Self::GetBlockChecksum { pool, .. }
             | Self::GetGroupChecksum { pool, .. }
             | Self::TransferReplica { pool, .. }
@@ -336,13 +354,13 @@ wire_enum! {
         @since(7) 170 => ChunkSize { bytes_per_checksum: u32 },
         /// Response to `InitReplicaRecovery`. `info` is `None` if there is no such replica.
         1 => ReplicaInfo { info: Option<ReplicaInfo> },
-        /// Response to `ReadPatch`: whole chunks, and one little-endian CRC32C for each.
+        /// Response to `ReadPatch`: the chunks, and one little-endian CRC32C for each.
         @since(8) 190 => Patch { data: Bytes, checksums: Bytes },
         /// Response to `UpdateReplica`.
         2 => Updated { storage: StorageUuid },
         /// Response to `GetBlockChecksum` and `GetGroupChecksum`.
         3 => Checksum { checksum: BlockChecksum },
-        /// Response to `TransferReplica`, `ReplaceBlock`, `CheckDisk` and `PatchReplica`.
+        /// Response to `TransferReplica`, `ReplaceBlock`, `CheckDisk`, `PatchReplica` and `ExtendReplica`.
         4 => Done,
         /// Response to `OpenLocal`.
         5 => Local { local: LocalReplica },
@@ -535,6 +553,9 @@ wire_struct! {
         pub storage: StorageUuid,
         /// `None` if every byte matches its checksum.
         @since(8, None) pub damage: Option<ReplicaDamage>,
+        /// Whether the replica certainly reaches as far as every flush that its DataNode has
+        /// acknowledged. A restart preserves that, but a power failure does not.
+        @since(9, false) pub has_all_flushes: bool,
     }
 }
 

@@ -7,6 +7,7 @@ mod descriptor;
 mod directory;
 pub(crate) mod file;
 mod lane;
+mod mount;
 pub(crate) mod page_cache;
 pub(crate) mod ring;
 mod rotational;
@@ -202,6 +203,11 @@ impl Disk for ShardDisk {
     async fn is_copy_on_write(&self, path: &Path) -> Result<bool, DiskError> {
         let found = reading(path, is_copy_on_write).await;
         found.map_err(|source| DiskError::new(DiskOp::Directory, path, source))
+    }
+
+    async fn mount_id(&self, dir: &Path) -> Result<Option<u128>, DiskError> {
+        let found = reading(dir, mount::mount_id).await;
+        found.map_err(|source| DiskError::new(DiskOp::Directory, dir, source))
     }
 
     async fn lock(&self, path: &Path) -> Result<DirLock, DiskError> {

@@ -61,6 +61,8 @@ pub struct RecoveryInfo {
     /// State before the recovery. An RBW replica counts as RWR if it may lack bytes that another
     /// node has shown to readers.
     pub original_state: ReplicaState,
+    /// Whether the replica certainly reaches as far as every flush of it that has completed.
+    pub has_all_flushes: bool,
 }
 
 /// A token for a deleted replica whose space has not been reclaimed yet. The replica has been
@@ -160,6 +162,8 @@ pub struct StartupReport {
     pub corrupt: Vec<CorruptReplica>,
     /// FINALIZED replicas that are in the map, although some of their chunks have suffered bit rot.
     pub damaged: Vec<BlockId>,
+    /// Replicas with a torn or damaged write, which may have been their last one.
+    pub irregular: std::collections::BTreeSet<BlockId>,
     /// Number of slots with a corrupt header. It is unknown which blocks these slots hold.
     pub damaged_slots: usize,
     /// The extent path and byte offset of each slot whose header cannot be read. It is unknown

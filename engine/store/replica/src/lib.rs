@@ -65,6 +65,7 @@ pub use store::relocate::ReplicaMove;
 pub use store::repair::ReplicaRepair;
 pub use store::salvage::Damage;
 pub use store::upkeep::UPKEEP_INTERVAL_MS;
+pub use store::witness::distrust_volume;
 pub use store::writer::{ReplicaWriter, Visibility};
 pub use volume::loans::{Borrower, BorrowerKind, Loan};
 pub use volume::markers::release_claims;

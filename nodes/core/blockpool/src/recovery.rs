@@ -38,6 +38,15 @@ pub enum LocationResponse {
     /// The location did not respond or asked for a retry, so it may have a replica. The string
     /// gives the reason.
     Silent(String),
+    /// The location's replica is on a disk that has failed or was removed. The disk may come back,
+    /// so this counts as silence until the NameNode gives up on it.
+    OnLostDisk(String),
+}
+
+impl LocationResponse {
+    fn is_silent(&self) -> bool {
+        matches!(self, Self::Silent(_) | Self::OnLostDisk(_))
+    }
 }
 
 /// A replica that participates in the recovery.
@@ -45,20 +54,23 @@ pub enum LocationResponse {
 pub struct Participant {
     /// Index into [`locations`].
     pub location: usize,
-    /// The replica's length before recovery, in bytes.
+    /// The replica's length in bytes once it has been repaired and extended.
     pub old_length: u64,
     /// The replica's length after recovery. In a striped group, this depends on the index.
     pub new_length: u64,
     /// The repairs to make before the replica is updated.
     pub patches: Vec<Patch>,
+    /// Consecutive ranges that continue the replica after those repairs. The first one replaces
+    /// whatever the replica has from there on.
+    pub extensions: Vec<Patch>,
 }
 
-/// Damaged chunks of a participant that another replica has intact.
+/// Bytes that a participant lacks, and that another replica has intact.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Patch {
     /// The replica to copy from, as an index into [`locations`].
     pub source: usize,
-    /// The byte offsets of whole chunks.
+    /// The byte offsets in the block. A repair covers whole chunks.
     pub range: Range<u64>,
 }
 
@@ -66,12 +78,14 @@ pub struct Patch {
 type Replica<'a> = (usize, &'a ReplicaInfo);
 
 /// The primary's decision on how to recover the block.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Plan {
     /// New length of the block in bytes.
     pub length: u64,
     /// Replicas to update. If there are none, the block is empty and is deleted.
     pub participants: Vec<Participant>,
+    /// The number of bytes after `length` that were stored, but have rotted on every replica.
+    pub rotted_bytes: u64,
 }
 
 /// The result to send to the active NameNode (CommitBlockSynchronization).
@@ -87,7 +101,7 @@ pub struct Synchronization {
     pub delete: bool,
 }
 
-/// Why a recovery failed. The NameNode starts another recovery later.
+/// Why a recovery failed. The NameNode starts another one.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum RecoveryError {
     /// Another recovery superseded this one. This is normal when the NameNode retries.
@@ -200,26 +214,23 @@ fn join_reasons<'a>(
 /// Plans the recovery from the locations' responses, which must be in the same order as
 /// [`locations`]. The `striped` module has the rules for striped groups.
 ///
-/// A replica is a candidate if its generation stamp is at least the block's, it is not empty, and
-/// it was FINALIZED, RBW or RWR before the recovery. The best state among the undamaged candidates
-/// determines the outcome:
+/// A replica is a candidate if its generation stamp is at least the block's, and it was FINALIZED,
+/// RBW or RWR before the recovery. The best state among the undamaged candidates that are not empty
+/// determines the length:
 ///
-/// * FINALIZED: The block keeps the length of the finalized replicas. RBW replicas of that length
-///   also participate.
+/// * FINALIZED: The block keeps the length of the finalized replicas.
 /// * RBW: The shortest RBW replica sets the length, because each of them has every byte that was
-///   acknowledged or read. Every replica that has those bytes intact participates.
-/// * Otherwise, any replica may be missing data, so the block keeps as much as possible (see the
-///   `salvage` module). An unresponsive location may have more, so the recovery fails until that
-///   location responds or the NameNode declares it dead and excludes it. HDFS does not wait, and
-///   keeps only the shortest replica's bytes.
+///   acknowledged or read.
+/// * Otherwise, the block keeps as much as possible (see the `salvage` module). HDFS keeps only the
+///   shortest replica's bytes. An unresponsive location may have more, so unless the candidates
+///   provably have every acknowledged byte, the recovery fails until that location responds or the
+///   NameNode gives up on it.
 ///
-/// For a truncation, the length is given, and every replica in the best state that is long enough
-/// participates. Their lengths can differ, because an earlier attempt may have truncated some of
-/// them.
+/// For a truncation, the length is given. In every case, each candidate is repaired and extended from
+/// the others, so that recovery costs the block no copy.
 ///
-/// If there are no candidates, the block is deleted, but only if it is certain to be empty. That
-/// requires an empty RBW or FINALIZED replica, or a response from every location. An empty RWR
-/// replica proves nothing, because the pipeline may have continued without that node.
+/// If no candidate has any bytes, the block is deleted. That requires the same proof, or a response
+/// from every location.
 ///
 /// # Errors
 /// Can return any [`RecoveryError`] except [`RecoveryError::UpdatesFailed`].
@@ -236,44 +247,40 @@ pub fn plan(work: &RecoveryWork, responses: &[LocationResponse]) -> Result<Plan,
         .iter()
         .enumerate()
         .filter_map(|(index, response)| match response {
-            LocationResponse::Failed(reason) | LocationResponse::Silent(reason) => {
-                Some((index, reason.as_str()))
-            }
+            LocationResponse::Failed(reason)
+            | LocationResponse::Silent(reason)
+            | LocationResponse::OnLostDisk(reason) => Some((index, reason.as_str())),
             _ => None,
         })
         .collect();
     let reasons = || match join_reasons(work, failures.iter().copied()) {
-        reasons if reasons.is_empty() => "they have not registered with the NameNode".into(),
+        reasons if reasons.is_empty() => "the NameNode is waiting for them or their disks".into(),
         reasons => reasons,
     };
     if failures.len() == responses.len() {
         let reasons = reasons();
         return Err(RecoveryError::AllFailed { block, reasons });
     }
-    let mut replicas = usable_replicas(block, responses);
+    let replicas = usable_replicas(block, responses);
     if let Some(located) = &work.group {
         return striped::plan(work, located, responses, &replicas).ok_or_else(|| {
             let reasons = reasons();
             RecoveryError::Undecided { block, reasons }
         });
     }
-    let is_known_empty = replicas.iter().any(|it| it.1.state != ReplicaState::Rwr);
-    replicas.retain(|it| it.1.block.length > 0);
-    if replicas.is_empty() {
-        if !is_known_empty && (work.has_missing_member || !failures.is_empty()) {
+    let acknowledged = acknowledged_max(work, &replicas);
+    if replicas.iter().all(|it| it.1.block.length == 0) {
+        if acknowledged.is_none() && (work.has_missing_member || !failures.is_empty()) {
             let reasons = reasons();
             return Err(RecoveryError::Unknown { block, reasons });
         }
-        return Ok(Plan {
-            length: 0,
-            participants: Vec::new(),
-        });
+        return Ok(Plan::default());
     }
     let undamaged = || {
         replicas
             .iter()
             .map(|it| it.1)
-            .filter(|it| it.damage.is_none())
+            .filter(|it| it.damage.is_none() && it.block.length > 0)
     };
     let finalized: Vec<Block> = undamaged()
         .filter(|it| it.state == ReplicaState::Finalized)
@@ -284,28 +291,51 @@ pub fn plan(work: &RecoveryWork, responses: &[LocationResponse]) -> Result<Plan,
         .map(|it| it.block.length)
         .filter(|length| *length >= block.length)
         .min();
-    let is_silent = |response: &LocationResponse| matches!(response, LocationResponse::Silent(_));
-    if finalized.is_empty()
-        && shortest_complete.is_none()
-        && (work.has_missing_member || responses.iter().any(is_silent))
+    let finalized_length = match work.truncate_to {
+        // An earlier attempt may have truncated some of them.
+        Some(_) => finalized.first().map(|it| it.length),
+        None => finalized_length(block, &finalized)?,
+    };
+    let certain_length = finalized_length.or(shortest_complete);
+    let has_acknowledged = acknowledged.is_some_and(|it| it <= salvage::intact_length(&replicas))
+        && !Planted::AwaitDespiteProof.is_on();
+    if certain_length.is_none()
+        && !has_acknowledged
+        && (work.has_missing_member || responses.iter().any(LocationResponse::is_silent))
     {
         let reasons = reasons();
         return Err(RecoveryError::MayBeIncomplete { block, reasons });
     }
-    if let Some(wanted) = work.truncate_to {
-        return plan_truncation(block, wanted, &replicas);
-    }
-    let length = match finalized_length(block, &finalized)? {
-        Some(length) => {
-            replicas.retain(|(_, it)| it.state != ReplicaState::Rwr && it.block.length == length);
-            length
-        }
-        None => shortest_complete.unwrap_or_else(|| salvage::length(&replicas)),
+    let (length, rotted_bytes) = match work.truncate_to.or(certain_length) {
+        Some(length) => (length, 0),
+        None => salvage::length(&replicas, work.pipeline.is_some()),
     };
+    let participants = salvage::participants(length, &replicas);
+    if participants.is_empty() && work.truncate_to.is_some() {
+        let wanted = length;
+        return Err(RecoveryError::TooShort { block, wanted });
+    }
     Ok(Plan {
         length,
-        participants: salvage::participants(length, &replicas),
+        participants,
+        rotted_bytes,
     })
+}
+
+/// Returns a length that no acknowledged flush exceeds, if some replica proves one.
+fn acknowledged_max(work: &RecoveryWork, replicas: &[Replica<'_>]) -> Option<u64> {
+    // A transfer can leave a replica with the current stamp on a node that never joined the
+    // pipeline. The writer has continued without it.
+    let is_member = |location: usize| {
+        let mut members = work.pipeline.iter().flatten();
+        members.any(|it| *it == work.locations[location].datanode)
+    };
+    let is_proof = |(location, info): &&Replica<'_>| match info.state {
+        ReplicaState::Rwr => info.has_all_flushes && is_member(*location),
+        _ => true,
+    };
+    let lengths = replicas.iter().filter(is_proof).map(|it| it.1.block.length);
+    lengths.filter(|it| *it >= work.block.length).min()
 }
 
 /// Returns the length of the FINALIZED replicas, if there are any. Two interrupted recoveries may
@@ -353,33 +383,13 @@ fn usable_replicas(block: Block, responses: &[LocationResponse]) -> Vec<Replica<
     replicas.filter(|(_, info)| is_usable(info)).collect()
 }
 
-fn plan_truncation(
-    block: Block,
-    wanted: u64,
-    replicas: &[Replica<'_>],
-) -> Result<Plan, RecoveryError> {
-    let mut participants = salvage::participants(wanted, replicas);
-    let state = |it: &Participant| {
-        let replica = replicas.iter().find(|replica| replica.0 == it.location);
-        replica.map(|replica| replica.1.state)
-    };
-    let best = participants.iter().filter_map(state).max();
-    participants.retain(|it| state(it) == best);
-    if participants.is_empty() {
-        return Err(RecoveryError::TooShort { block, wanted });
-    }
-    Ok(Plan {
-        length: wanted,
-        participants,
-    })
-}
-
 fn participant((location, info): &Replica<'_>, new_length: u64) -> Participant {
     Participant {
         location: *location,
         old_length: info.block.length,
         new_length,
         patches: Vec::new(),
+        extensions: Vec::new(),
     }
 }
 
@@ -479,6 +489,7 @@ mod tests {
             source: None,
             foreign: Vec::new(),
             group: None,
+            pipeline: Some((0..locations).map(|it| target(it).datanode).collect()),
         }
     }
 
@@ -506,6 +517,7 @@ mod tests {
             state: Finalized,
             storage: StorageUuid(1),
             damage: None,
+            has_all_flushes: false,
         });
         let planned = plan(&work, &[foreign.clone(), replica(Rbw, N)]).unwrap();
         assert_eq!((planned.length, planned.participants.len()), (N, 1));
@@ -519,6 +531,7 @@ mod tests {
             state,
             storage: StorageUuid(1),
             damage: None,
+            has_all_flushes: false,
         })
     }
 
@@ -552,7 +565,7 @@ mod tests {
         assert_eq!(decide(&same), Ok((N, vec![0, 1])));
         for other in [M, N + 1] {
             let mismatched = [replica(Finalized, N), replica(Rbw, other)];
-            assert_eq!(decide(&mismatched), Ok((N, vec![0])));
+            assert_eq!(decide(&mismatched), Ok((N, vec![0, 1])));
         }
     }
 
@@ -560,10 +573,9 @@ mod tests {
     fn rwr_does_not_affect_the_length_when_better_replicas_exist() {
         for length in [M, N, N + 1] {
             let mixed = [replica(Rwr, length), replica(Finalized, N)];
-            assert_eq!(decide(&mixed), Ok((N, vec![1])));
+            assert_eq!(decide(&mixed), Ok((N, vec![0, 1])));
             let mixed = [replica(Rbw, N), replica(Rwr, length)];
-            let participants = if length < N { vec![0] } else { vec![0, 1] };
-            assert_eq!(decide(&mixed), Ok((N, participants)));
+            assert_eq!(decide(&mixed), Ok((N, vec![0, 1])));
         }
     }
 
@@ -575,7 +587,7 @@ mod tests {
         );
         assert_eq!(
             decide(&[replica(Rwr, N), replica(Rwr, M)]),
-            Ok((N, vec![0]))
+            Ok((N, vec![0, 1]))
         );
     }
 
@@ -596,8 +608,9 @@ mod tests {
             state: Finalized,
             storage: StorageUuid(1),
             damage: None,
+            has_all_flushes: false,
         });
-        assert_eq!(decide(&[replica(Finalized, N), later]), Ok((N, vec![0])));
+        assert_eq!(decide(&[replica(Finalized, N), later]), Ok((N, vec![0, 1])));
     }
 
     /// An unresponsive location may have all the flushed data. A location that rejects the request
@@ -612,7 +625,26 @@ mod tests {
         assert_eq!(decide(&[replica(Rwr, N), failed()]), Ok((N, vec![0])));
         for better in [Rbw, Finalized] {
             let responses = [replica(better, N), replica(Rwr, M), silent()];
-            assert_eq!(decide(&responses), Ok((N, vec![0])));
+            assert_eq!(decide(&responses), Ok((N, vec![0, 1])));
+        }
+    }
+
+    #[test]
+    fn restarted_replica_is_proof_only_within_the_recorded_pipeline() {
+        let mut restarted = replica(Rwr, M);
+        if let LocationResponse::Replica(info) = &mut restarted {
+            info.has_all_flushes = true;
+        }
+        let responses = [restarted, LocationResponse::OnLostDisk("gone".into())];
+        assert_eq!(decide(&responses), Ok((M, vec![0])));
+        let (mut outside, mut too_old, mut recorded) =
+            (work(2, None), work(2, None), work(2, None));
+        outside.pipeline = Some(vec![DatanodeUuid(1)]);
+        too_old.pipeline = None;
+        recorded.block.length = M + 1;
+        for work in [outside, too_old, recorded] {
+            let planned = plan(&work, &responses);
+            assert!(matches!(planned, Err(MayBeIncomplete { .. })), "{work:?}");
         }
     }
 
@@ -663,8 +695,8 @@ mod tests {
         }
         assert_eq!(
             decide(&[replica(Finalized, 0), replica(Rbw, N)]),
-            Ok((N, vec![1])),
-            "an empty replica is not a candidate"
+            Ok((N, vec![0, 1])),
+            "an empty replica does not set the length"
         );
     }
 
@@ -675,6 +707,7 @@ mod tests {
             state: Finalized,
             storage: StorageUuid(1),
             damage: None,
+            has_all_flushes: false,
         });
         assert_eq!(decide(&[old, replica(Rwr, M)]), Ok((M, vec![1])));
     }
@@ -713,7 +746,7 @@ mod tests {
             "an earlier attempt truncated one replica"
         );
         let short = [replica(Finalized, M - 1), replica(Finalized, N)];
-        assert_eq!(decide(&short), Ok((M, vec![1])));
+        assert_eq!(decide(&short), Ok((M, vec![0, 1])));
         assert!(matches!(
             decide(&[replica(Finalized, M - 1)]),
             Err(TooShort { .. })

@@ -65,7 +65,7 @@ pub enum RecoveryError {
     /// Every DataNode that may hold a replica is down or has a failed storage. Flushed data may
     /// exist only on those nodes, so recovery waits for one of them to return.
     #[error(
-        "no live DataNode holds a replica of {block}, but these may: {names}. Start one of them, or add any that are permanently lost to the exclude list"
+        "no live DataNode holds a replica of {block}, but these may: {names}. Start one of them or bring back its disk, or add any that are permanently lost to the exclude list"
     )]
     HoldersUnavailable {
         /// The block to recover.
@@ -81,12 +81,8 @@ pub enum RecoveryError {
         "the replicas of {0} were changed under newer metadata, so their contents cannot be trusted; start any DataNodes that are down, restore that metadata, or see namenode.salvage_open_files"
     )]
     Diverged(BlockId),
-    /// A pipeline member has not registered yet, and it may have the only complete replica. Each of
-    /// the other members has either restarted, possibly losing flushed data, or not reported a
-    /// replica.
-    #[error(
-        "a DataNode that may hold a longer replica of {0} has not registered yet; try again later"
-    )]
+    /// Every member of the pipeline seems to be permanently lost, but DataNodes are still joining.
+    #[error("a DataNode that may hold a replica of {0} has not registered yet; try again later")]
     AwaitsOthers(BlockId),
     /// Another recovery of the block is in progress and has not timed out.
     #[error("recovery {running} of {block} is in progress; try again later")]

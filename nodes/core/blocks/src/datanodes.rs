@@ -106,6 +106,10 @@ pub(crate) struct Datanode {
     /// The newest generation stamp when the node last registered. It may have restarted then, which
     /// breaks the streams that were opened with this stamp or an older one.
     pub(crate) registered_stamp: GenerationStamp,
+    /// When the node last registered, which it also does after adding or removing a disk.
+    pub(crate) registered_at: Tick,
+    /// When one of the node's storages was last found to have failed or been removed.
+    pub(crate) storage_lost_at: Tick,
     pub(crate) restart: Restart,
     pub(crate) streams: u32,
     /// The counters in the last heartbeat, if there has been one since the node registered.
@@ -153,6 +157,11 @@ impl Datanode {
     /// its replicas do not count toward replication.
     pub(crate) fn is_leaving(&self) -> bool {
         self.admin_state != AdminState::Normal
+    }
+
+    /// Returns whether the node has sent a heartbeat since it registered.
+    pub(crate) fn has_sent_heartbeat(&self) -> bool {
+        self.traffic.is_some()
     }
 
     /// Returns how this node's replica of the block with `key` counts toward replication.
@@ -408,6 +417,8 @@ impl Registry {
                     disconnected: false,
                     restart: Restart::default(),
                     registered_stamp: GenerationStamp(0),
+                    registered_at: now,
+                    storage_lost_at: Tick::default(),
                     streams: 0,
                     traffic: None,
                     failed_volumes: 0,
@@ -456,6 +467,7 @@ impl Registry {
         entry.has_replicas = true;
         entry.contact = Contact::Current;
         entry.last_heartbeat = now;
+        entry.registered_at = now;
         entry.disconnected = false;
         if has_restarted {
             entry.restart.note_return(now);
@@ -544,8 +556,13 @@ impl Registry {
 
     /// See [`crate::BlockManager::expects_datanodes`].
     pub(crate) fn expects_datanodes(&self, status: &Status) -> bool {
+        status.now() < self.expected_until(status)
+    }
+
+    /// Returns when [`Self::expects_datanodes`] ends, unless another DataNode joins.
+    pub(crate) fn expected_until(&self, status: &Status) -> Tick {
         let since = status.active_since().max(self.last_joined_at);
-        status.now().ms_since(since) < status.config().dead_interval_ms
+        since.after_ms(status.config().dead_interval_ms)
     }
 
     /// Iterates over the DataNodes that are part of the cluster, live or dead, with their indices.

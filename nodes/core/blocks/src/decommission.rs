@@ -18,11 +18,13 @@ use crate::editor::Editor;
 use crate::groups::{awaits_spare, group_awaits_zone, is_group_served};
 use crate::map::partition_at;
 use crate::reader::Reader;
+use crate::recovery::absent_members;
 use crate::reports::Reports;
 use crate::schedule::{Budget, NODES_PER_STEP, Space};
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::string::String;
 use alloc::vec::Vec;
+use hadal_proto::admin::Absence;
 use hadal_types::{BlockId, InodeId, mix, unmix};
 
 /// Maximum number of example blocks recorded for a DataNode that cannot leave service yet.
@@ -385,7 +387,7 @@ pub(crate) fn shortage(reader: Reader<'_>, leaving: &BTreeSet<u32>) -> Option<Sh
 /// The progress of [`crate::BlockManager::stranded_files`].
 #[derive(Debug, Default)]
 pub struct StrandedSearch {
-    down: BTreeSet<String>,
+    names: BTreeSet<String>,
     /// The live DataNodes as of the last step, in index order.
     alive: Vec<u32>,
     next: u64,
@@ -403,24 +405,27 @@ impl StrandedSearch {
     pub(crate) fn step(
         &mut self,
         reader: Reader<'_>,
-        down: BTreeSet<String>,
+        names: BTreeSet<String>,
         limit: usize,
     ) -> Option<BTreeMap<String, InodeId>> {
         let alive = reader.nodes.alive();
         // Any death can strand a block that the search has already passed.
-        if down != self.down
+        if names != self.names
             || self.alive.iter().any(|it| alive.binary_search(it).is_err())
-            || self.found.values().any(|it| !is_stranded(reader, *it))
+            || self
+                .found
+                .iter()
+                .any(|(name, id)| !needs(reader, *id, name))
         {
             *self = Self {
-                down,
+                names,
                 restarts: self.restarts + u32::from(self.next > 0),
                 ..Self::default()
             };
         }
         self.alive = alive.to_vec();
         for (count, (key, open)) in reader.map.open_blocks(self.next).enumerate() {
-            if self.found.len() == self.down.len() {
+            if self.found.len() == self.names.len() {
                 break;
             }
             if count == limit.max(1) {
@@ -428,7 +433,7 @@ impl StrandedSearch {
                 return None;
             }
             for member in open.pipeline.iter() {
-                if self.down.contains(&member.name) && is_stranded(reader, unmix(*key)) {
+                if self.names.contains(&member.name) && needs(reader, unmix(*key), &member.name) {
                     self.found.entry(member.name.clone()).or_insert(unmix(*key));
                 }
             }
@@ -439,15 +444,18 @@ impl StrandedSearch {
     }
 }
 
-/// Returns whether a block is open, and cannot be recovered from the live DataNodes.
-fn is_stranded(reader: Reader<'_>, id: BlockId) -> bool {
+/// Returns whether an open block has to wait for a DataNode that is down, or for one of its disks.
+fn needs(reader: Reader<'_>, id: BlockId, name: &str) -> bool {
+    let absent = absent_members(reader, id);
+    let Some(absent) = absent.iter().find(|it| it.member.name == name) else {
+        return false;
+    };
     let is_lost = |id: &BlockId| {
-        let open = reader.map.open(*id).into_iter();
-        !open
-            .flat_map(|it| it.pipeline.iter())
-            .any(|it| reader.nodes.is_member_alive(it))
+        let members = reader.map.open(*id).map_or(0, |it| it.pipeline.len());
+        absent_members(reader, *id).len() == members
     };
     let block = id.split().map_or(id, |(group, _)| group);
-    reader.map.open(id).is_some()
-        && reader.groups.entries_of(block).filter(is_lost).count() > reader.groups.parity_of(block)
+    // Decommissioning a running DataNode gives up nothing by itself, so any wait counts.
+    (absent.cause != Absence::Datanode && reader.map.recovery(block).is_some())
+        || reader.groups.entries_of(block).filter(is_lost).count() > reader.groups.parity_of(block)
 }

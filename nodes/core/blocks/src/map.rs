@@ -37,7 +37,7 @@ pub(crate) use redundancy::{
     BADLY_DISTRIBUTED, DRAINING, HIGHEST, LEVELS, LOW, MISPLACED, NO_LIVE, Pending, UPKEEP,
     VERY_LOW,
 };
-pub(crate) use under_construction::{OpenReported, Recovery};
+pub(crate) use under_construction::{Open, OpenReported, Outlook, Recovery};
 pub(crate) use view::{Context, Effect, View};
 
 use crate::datanodes::Registry;
@@ -49,7 +49,6 @@ use by_storage::Holdings;
 use hadal_types::{BlockId, DigestKey, PARTITION_COUNT, mix, partition_of};
 use partition::CorruptReplica;
 use remembered::Remembered;
-use under_construction::Open;
 
 /// The number of lookups whose cache misses are overlapped.
 const PREFETCH_BATCH: usize = 64;

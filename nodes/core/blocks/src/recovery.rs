@@ -1,13 +1,17 @@
 //! The NameNode's side of block recovery. The NameNode picks a primary DataNode and accepts only
 //! the result of the latest attempt.
 
+mod absence;
 mod striped;
 
+pub(crate) use absence::absent_members;
+
 use crate::api::RecoveryError;
-use crate::datanodes::Registry;
+use crate::datanodes::{PIPELINE_MAX, Registry};
 use crate::editor::Editor;
-use crate::map::{BlockMap, Entry, OpenReported, Recovery, View};
+use crate::map::{BlockMap, Entry, OpenReported, Outlook, Recovery, View};
 use crate::reader::Reader;
+use absence::Absent;
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::string::String;
@@ -15,12 +19,16 @@ use alloc::vec::Vec;
 use hadal_proto::datanode::{Action, RecoveryWork};
 use hadal_proto::edit::PipelineMember;
 use hadal_proto::erasure::LocatedGroup;
-use hadal_types::{Block, BlockId, GenerationStamp, ReplicaState, mix};
+use hadal_types::{Block, BlockId, DatanodeUuid, GenerationStamp, Tick, mix};
 use smallvec::SmallVec;
 use striped::plan_group_recovery;
 
 /// Maximum number of DataNodes named in an error message.
 const NAMED_MAX: usize = 8;
+/// The pause after an attempt has failed. It doubles with each further failure, up to
+/// [`RETRY_MAX_MS`], because every attempt reads all replicas.
+const RETRY_MS: u64 = 1_000;
+const RETRY_MAX_MS: u64 = 300_000;
 
 /// The information needed to start a recovery.
 pub(crate) struct Plan {
@@ -42,6 +50,17 @@ impl Plan {
     pub(crate) fn length(&self) -> u64 {
         self.known.length
     }
+
+    fn outlook(&self, nodes: &Registry) -> Outlook {
+        let owners = || self.candidates.iter().map(|it| nodes.owner(*it));
+        let registrations = owners().map(|it| it.registered_at);
+        Outlook {
+            candidates: self.candidates.len(),
+            responsive: owners().filter(|it| it.is_responsive()).count(),
+            has_missing_member: self.has_missing_member,
+            last_registered: registrations.max().unwrap_or_default(),
+        }
+    }
 }
 
 /// Plans a recovery, or returns the reason that one cannot start now.
@@ -60,9 +79,17 @@ pub(crate) fn plan_recovery(
         primary.is_responsive()
             || primary.alive && !candidates.any(|it| nodes.owner(*it).is_responsive())
     };
+    // A DataNode that has restarted has forgotten the attempt, and one that is back may decide it.
+    let is_outdated = |recovery: &Recovery| {
+        plan.as_ref().is_ok_and(|plan| {
+            let (then, now) = (recovery.outlook, plan.outlook(nodes));
+            now.last_registered > then.last_registered || (recovery.has_failed && now != then)
+        })
+    };
     if let Some(recovery) = reader.map.recovery(block)
-        && status.now().ms_since(recovery.started) < status.config().recovery_timeout_ms
+        && status.now() < recovery.expires
         && recovery.tried.last().is_some_and(keeps_role)
+        && !is_outdated(recovery)
     {
         return Err(RecoveryError::Running {
             block,
@@ -87,7 +114,6 @@ fn plan_attempt(
         let open = open.into_iter();
         open.flat_map(|open| open.replicas(known.generation_stamp.0))
     };
-    let finalized = reader.map.live_replicas(block);
 
     let tried = running.map_or_else(SmallVec::new, |recovery| recovery.tried.clone());
     if let Some(source) = source {
@@ -115,7 +141,10 @@ fn plan_attempt(
     if let Some(plan) = plan_group_recovery(reader, block, &tried)? {
         return Ok(plan);
     }
-    let (candidates, unavailable) = possible_holders(reader, block);
+    let (now, absent) = (reader.status.now(), absent_members(reader, block));
+    // While a disk is awaited, its DataNode is asked too, because it may have used another one.
+    let given_up = absent.iter().filter(|it| !it.is_awaited(now));
+    let (candidates, unavailable) = possible_holders(reader, block, given_up);
     if candidates.is_empty() {
         return Err(no_candidate_error(
             &reader.view(),
@@ -125,33 +154,24 @@ fn plan_attempt(
         ));
     }
     let lacks_member = if pipeline.is_empty() {
-        candidates.len()
-            < reader
-                .status
-                .presumed_pipeline_len(known, usize::from(entry.replication))
+        let presumed = reader
+            .status
+            .presumed_pipeline_len(known, usize::from(entry.replication));
+        candidates.len() < presumed && reader.nodes.expects_datanodes(reader.status)
     } else {
-        let mut members = pipeline.iter();
-        members.any(|it| !reader.nodes.is_member_alive(it) && !reader.nodes.is_permanently_lost(it))
+        // Only a heartbeat shows whether a DataNode has started without one of its disks.
+        let is_unclear = |storage: &u32| {
+            !reader.nodes.owner(*storage).has_sent_heartbeat()
+                && reported().all(|it| it.storage != *storage)
+        };
+        absent.iter().any(|it| it.is_awaited(now)) || candidates.iter().any(is_unclear)
     };
-    // A replica has all flushed data if its DataNode has not restarted, or if the replica has
-    // the committed length. If no available replica meets either condition, wait for the
-    // missing pipeline members. They may hold acknowledged data that recovery would otherwise
-    // lose. HDFS does not wait.
-    let has_all_data = |replica: &OpenReported| entry.is_final() && replica.block == known;
-    let usable = || reported().filter(|replica| reader.nodes.is_usable(replica.storage));
-    // A hung disk still has its data, however long it has been hanging.
-    let has_hung_member = pipeline
-        .iter()
-        .any(|it| reader.nodes.has_written_off_storage(it));
-    let has_missing_member = (has_hung_member
-        || lacks_member && reader.nodes.expects_datanodes(reader.status))
-        && !usable().any(has_all_data);
-    if has_missing_member
-        && usable().all(|replica| replica.state == ReplicaState::Rwr)
-        && !finalized.iter().any(|it| reader.nodes.is_usable(*it))
-    {
-        return Err(RecoveryError::AwaitsOthers(block));
-    }
+    // The missing members may hold acknowledged data. Unless a replica has the committed length,
+    // only the primary can tell whether the others have it too. HDFS does not wait.
+    let has_all_data = |replica: &OpenReported| {
+        entry.is_final() && replica.block == known && reader.nodes.is_usable(replica.storage)
+    };
+    let has_missing_member = lacks_member && !reported().any(has_all_data);
     Ok(Plan {
         known,
         candidates,
@@ -207,7 +227,11 @@ fn reported_holders(map: &BlockMap, block: BlockId) -> Vec<u32> {
 }
 
 /// Returns the usable and the unavailable storages that may have a replica of an open block.
-fn possible_holders(reader: Reader<'_>, block: BlockId) -> (Vec<u32>, Vec<u32>) {
+fn possible_holders<'a>(
+    reader: Reader<'_>,
+    block: BlockId,
+    excluded: impl Iterator<Item = &'a Absent<'a>>,
+) -> (Vec<u32>, Vec<u32>) {
     let open = reader.map.open(block);
     let mut candidates = reported_holders(reader.map, block);
     // Add each DataNode only once, even if it has several candidate storages. The DataNode
@@ -227,9 +251,10 @@ fn possible_holders(reader: Reader<'_>, block: BlockId) -> (Vec<u32>, Vec<u32>) 
     candidates.retain(|it| !foreign.contains(&reader.nodes.node_of(*it)));
     candidates.sort_unstable();
     candidates.dedup();
-    candidates
-        .into_iter()
-        .partition(|storage| reader.nodes.is_usable(*storage))
+    let excluded: Vec<_> = excluded.map(|it| it.member.datanode).collect();
+    candidates.into_iter().partition(|storage| {
+        reader.nodes.is_usable(*storage) && !excluded.contains(&reader.nodes.owner(*storage).uuid)
+    })
 }
 
 /// Returns one usable storage for each DataNode that has either `source` or one of the `copies`
@@ -315,6 +340,14 @@ pub(crate) fn send_recovery(
         // Every responsive candidate has been tried, so start over.
         plan.tried.clear();
     }
+    let outlook = plan.outlook(editor.nodes);
+    let (previous, open) = (editor.map().recovery(block), editor.map().open(block));
+    let failures = previous
+        .filter(|it| it.outlook == outlook)
+        .map_or(0, |it| it.failures);
+    let lost_disks = previous.map_or_else(Vec::new, |it| it.lost_disks.clone());
+    let members = open.into_iter().flat_map(|it| it.pipeline.iter());
+    let pipeline = Some(members.map(|it| it.datanode).collect());
     plan.tried.push(primary);
     let work = RecoveryWork {
         block: known,
@@ -330,6 +363,7 @@ pub(crate) fn send_recovery(
             .map(|upgrade| upgrade.txid),
         source: plan.source,
         group: plan.group,
+        pipeline,
         foreign: editor
             .status()
             .lineage()
@@ -339,13 +373,61 @@ pub(crate) fn send_recovery(
     editor.send(primary, Action::RecoverBlock { work });
     let recovery = Recovery {
         id: recovery_id,
-        started: editor.now(),
+        expires: editor.now().after_ms(editor.config().recovery_timeout_ms),
+        outlook,
+        failures,
+        has_failed: false,
+        lost_disks,
         tried: plan.tried,
     };
     editor.with(block, |partition, _| {
         partition.begin_recovery(key, recovery)
     });
     Ok(())
+}
+
+/// See [`crate::BlockManager::recovery_failed`].
+pub(crate) fn note_failure(
+    editor: &mut Editor<'_>,
+    block: BlockId,
+    recovery_id: GenerationStamp,
+    lost_disks: &[DatanodeUuid],
+) -> Result<Tick, RecoveryError> {
+    check_recovery(editor.map(), block, recovery_id)?;
+    let (reader, now) = (editor.reader(), editor.now());
+    let mut recovery = reader
+        .map
+        .recovery(block)
+        .cloned()
+        .expect("the check passed");
+    let absent = absent_holders(reader, block);
+    // If the NameNode already knows of a loss, the wait counts from the loss itself.
+    let is_known = |uuid: &DatanodeUuid| absent.iter().any(|it| it.member.datanode == *uuid);
+    let news = lost_disks
+        .iter()
+        .take(PIPELINE_MAX)
+        .filter(|it| !is_known(it));
+    for node in news.filter_map(|it| reader.nodes.find(*it)) {
+        recovery.lost_disks.retain(|it| it.0 != node);
+        recovery.lost_disks.push((node, now));
+    }
+    let ends = absent.iter().filter_map(|it| it.until);
+    let pause_ms = (RETRY_MS << recovery.failures.min(16)).min(RETRY_MAX_MS);
+    let retry_at = ends
+        .filter(|it| now < *it)
+        .fold(now.after_ms(pause_ms), Tick::min);
+    recovery.expires = recovery.expires.min(retry_at);
+    recovery.failures += u32::from(!core::mem::replace(&mut recovery.has_failed, true));
+    editor.with(block, |partition, _| {
+        partition.begin_recovery(mix(block), recovery)
+    });
+    Ok(retry_at)
+}
+
+/// Returns the absent members of a block's pipeline, or of all pipelines of a group.
+pub(crate) fn absent_holders(reader: Reader<'_>, block: BlockId) -> Vec<Absent<'_>> {
+    let entries = reader.groups.entries_of(block);
+    entries.flat_map(|it| absent_members(reader, it)).collect()
 }
 
 /// See [`crate::BlockManager::check_recovery`].

@@ -406,7 +406,9 @@ impl Namesystem {
                 BlockEvent::Completed { inode, .. } => {
                     self.backlog.lease_monitor.wake(*inode);
                 }
-                BlockEvent::Registered { .. } | BlockEvent::HealthChanged { .. } => {
+                BlockEvent::Registered { .. }
+                | BlockEvent::HealthChanged { .. }
+                | BlockEvent::Dead { .. } => {
                     self.backlog.lease_monitor.wake_all();
                 }
                 BlockEvent::ReportsDropped { .. } => self.limit_reached(Limit::QueuedReports, 1),

@@ -680,15 +680,25 @@ pub(crate) fn edit_for_datanode(
             nodes,
             delete,
             members,
+            rotted_bytes,
         } => synchronization::commit_synchronization(
             tx,
             block,
             recovery_id,
             length,
+            rotted_bytes,
             (nodes, members),
             delete,
         )
         .map(|()| datanode::Response::Done),
+        datanode::Request::RecoveryFailed {
+            block,
+            recovery_id,
+            lost_disks,
+        } => {
+            synchronization::note_failure(tx, block, recovery_id, &lost_disks);
+            Ok(datanode::Response::Done)
+        }
         datanode::Request::BeginAppend { block } => kept_stamp::begin_append(tx, block),
         datanode::Request::ConfirmAppend {
             block,

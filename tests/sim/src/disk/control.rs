@@ -203,6 +203,7 @@ impl SimDisk {
     /// Restores an older image of the disk. The node should be down.
     pub fn put_back(&self, image: &DiskImage) {
         let mut state = self.cell.state.borrow_mut();
+        state.mounts += 1;
         state.names = image.names.clone();
         state.inodes = image.inodes.clone();
         state.recount();

@@ -50,6 +50,8 @@ pub(super) struct DiskState {
     pub(super) used: u64,
     /// Whether the capacity has ever been lowered.
     pub(super) has_shrunk: bool,
+    /// How often the page cache has been lost.
+    pub(super) mounts: u64,
     pub(super) removals: u32,
     pools: BTreeMap<NodeId, (u32, Arc<Pool>)>,
     memories: BTreeMap<NodeId, WriteMemory>,
@@ -95,6 +97,7 @@ impl DiskState {
             reserves: true,
             used: 0,
             has_shrunk: false,
+            mounts: 0,
             removals: 0,
             pools: BTreeMap::new(),
             memories: BTreeMap::new(),
@@ -453,6 +456,7 @@ impl DiskState {
         let mut decision = Decision::new(loss, &mut rng);
         let mut tally = LossTally::default();
         self.counters.power_failures += 1;
+        self.mounts += 1;
         self.memories.values().for_each(WriteMemory::erase);
         self.names.power_failure(&mut decision);
         for entry in self.inodes.values_mut() {

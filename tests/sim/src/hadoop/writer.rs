@@ -8,7 +8,7 @@ use hadal_env::{Random, Runtime, pause};
 use hadal_hadoop::client::{
     AbandonBlockRequestProto, AddBlockRequestProto, AppendRequestProto, AppendResponseProto,
     CompleteRequestProto, CreateFlag, CreateRequestProto, EmptyProto, FileResponseProto, FlagProto,
-    GetAdditionalDatanodeRequestProto, LocatedBlockResponseProto,
+    FsyncRequestProto, GetAdditionalDatanodeRequestProto, LocatedBlockResponseProto,
     UpdateBlockForPipelineRequestProto, UpdatePipelineRequestProto,
 };
 use hadal_hadoop::hdfs::{
@@ -183,6 +183,18 @@ impl Writer<'_> {
             PacketAction::Flush
         })
         .await
+    }
+
+    /// Tells the NameNode the length, as Java's client does after the first flush of each block.
+    pub async fn record_length(&mut self) -> Result<(), Error> {
+        let request = FsyncRequestProto {
+            src: self.path.clone(),
+            client: self.client.name.clone(),
+            last_block_length: (!self.data.is_empty()).then_some(self.data.len() as i64),
+            file_id: self.file_id,
+        };
+        self.client.call::<EmptyProto>("fsync", &request).await?;
+        Ok(())
     }
 
     /// Closes the file.

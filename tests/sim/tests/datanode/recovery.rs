@@ -61,6 +61,7 @@ fn recover(
         source: None,
         foreign: Vec::new(),
         group: None,
+        pipeline: None,
     };
     let action = Action::RecoverBlock { work: vec![work] };
     scene.namenodes[namenode].queue_command("dn1", 1, sequence, action);
@@ -172,6 +173,7 @@ fn preempted_recovery_commits_nothing() {
         source: None,
         foreign: Vec::new(),
         group: None,
+        pipeline: None,
     };
     let action = Action::RecoverBlock { work: vec![work] };
     scene.namenodes[0].queue_command("dn2", 1, 1, action);
@@ -280,6 +282,7 @@ fn recover_copy(scene: &Scene, sequence: u64, recovery_id: u64, length: u64) {
         source: Some(block(SOURCE, 1, 70_000)),
         foreign: Vec::new(),
         group: None,
+        pipeline: None,
     };
     let action = Action::RecoverBlock { work: vec![work] };
     scene.namenodes[0].queue_command("dn1", 1, sequence, action);
@@ -443,17 +446,10 @@ fn recovery_keeps_every_byte_that_escaped_bit_rot_on_some_node() {
         (70_000, true),
     ] {
         let data = content(4, length);
-        for (offsets, kept) in [
-            (&[5_000][..], &[1, 2][..]),
-            (&[100, 5_000], &[2]),
-            (&[5_000, 100, 7_000], &[0, 1, 2]),
-        ] {
+        for offsets in [&[5_000][..], &[100, 5_000], &[5_000, 100, 7_000]] {
             let (scene, commit) = recover_after_rot(&data, offsets, restarts);
-            assert_eq!(
-                (commit.length, commit.nodes.len()),
-                (length as u64, kept.len())
-            );
-            assert_recovered(&scene, kept, 9, &data);
+            assert_eq!((commit.length, commit.nodes.len()), (length as u64, 3));
+            assert_recovered(&scene, &[0, 1, 2], 9, &data);
         }
     }
 }

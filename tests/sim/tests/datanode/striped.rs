@@ -123,6 +123,7 @@ fn recovery_truncates_members_to_whole_stripes() {
         source: None,
         foreign: Vec::new(),
         group: Some(Box::new(group)),
+        pipeline: None,
     }];
     scene.namenodes[0].queue_command("dn1", 1, 1, Action::RecoverBlock { work });
     scene.until("the recovery is committed", |scene| {

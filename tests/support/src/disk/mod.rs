@@ -49,6 +49,7 @@ struct DiskState {
     capacity: Option<u64>,
     is_rotational: bool,
     is_copy_on_write: bool,
+    mount: Option<u128>,
     operations: u64,
     bytes_read: u64,
     cold: Option<cold::ColdReads>,
@@ -173,6 +174,11 @@ impl MemDisk {
         self.state().is_copy_on_write = true;
     }
 
+    /// Sets what [`hadal_env::Disk::mount_id`] returns. No crash changes it.
+    pub fn set_mount(&self, mount: Option<u128>) {
+        self.state().mount = mount;
+    }
+
     /// Sets the capacity, beyond which reservations and writes fail.
     pub fn set_room(&self, bytes: u64) {
         self.state().capacity = Some(bytes);
@@ -200,6 +206,7 @@ impl MemDisk {
             jitter: state.jitter.clone(),
             is_rotational: state.is_rotational,
             is_copy_on_write: state.is_copy_on_write,
+            mount: state.mount,
             ..DiskState::default()
         })))
     }

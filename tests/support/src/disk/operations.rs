@@ -286,6 +286,10 @@ impl Disk for MemDisk {
         Ok(self.state().is_copy_on_write)
     }
 
+    async fn mount_id(&self, _: &Path) -> Result<Option<u128>> {
+        Ok(self.state().mount)
+    }
+
     async fn lock(&self, path: &Path) -> Result<MemLock> {
         let lock = |state: &mut DiskState| match state.locks.insert(path.to_owned()) {
             true => Ok(()),

@@ -45,14 +45,22 @@ fn try_decode<T: Wire + PartialEq + std::fmt::Debug>(bytes: &Bytes) -> Option<T>
 /// Decodes `count` random inputs and returns how many were valid.
 fn fuzz<T: Wire + PartialEq + std::fmt::Debug>(seed: u64, count: u64) -> u32 {
     let mut rng = Rng::new(seed);
-    let inputs = (0..count).map(|_| Bytes::from(plausible_bytes(&mut rng)));
+    let inputs = (0..count).map(|index| {
+        let mut bytes = plausible_bytes(&mut rng);
+        // Long messages need many valid bytes, and zero is the byte most likely to be valid.
+        if index % 4 == 0 {
+            bytes.resize(300, 0);
+        }
+        Bytes::from(bytes)
+    });
     let decoded = inputs.filter_map(|bytes| try_decode::<T>(&bytes));
     decoded.count() as u32
 }
 
 /// These variants contain textual addresses, which random bytes never produce.
-const WITH_ADDRESSES: [&str; 4] = [
+const WITH_ADDRESSES: [&str; 5] = [
     "Register",
+    "ExtendReplica",
     "PatchReplica",
     "ReplaceBlock",
     "TriggerBlockReportTo",

@@ -20,6 +20,8 @@ pub(crate) struct Candidate<D: Disk> {
     pub(crate) sequence: u64,
     pub(crate) settled: bool,
     pub(crate) intact: bool,
+    /// Whether everything that was written to this version passes verification, headers included.
+    pub(crate) is_regular: bool,
     /// Set if the header says FINALIZED, but the data may be torn.
     pub(crate) closed_at: Option<DataEnd>,
     pub(crate) durable: u64,
@@ -74,6 +76,11 @@ pub(crate) fn classify_file<D: Disk>(found: InspectedFile) -> Candidate<D> {
         // due to bit rot, so the replica is treated as settled (known to have been durable).
         settled: found.evidence.settled || found.evidence.header == Header::Unknown,
         intact: found.evidence.data == Data::All,
+        is_regular: matches!(found.evidence.header, Header::Valid(_) | Header::Empty)
+            && found.evidence.whole
+            && found.evidence.data == Data::All
+            && found.integrity.verified == found.integrity.reach
+            && !found.has_bad_record,
         closed_at: found.closed_at.filter(|_| decision != Decision::Finalized),
         durable: found.durable,
         integrity: found.integrity,

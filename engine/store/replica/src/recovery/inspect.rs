@@ -45,6 +45,8 @@ pub(crate) struct InspectedFile {
     /// See [`crate::replica::history::History::closed_at`].
     pub(crate) closed_at: Option<DataEnd>,
     pub(crate) last_sequence: u64,
+    /// Whether a header or a tail record fails verification, so that an older one may have been used.
+    pub(crate) has_bad_record: bool,
 }
 
 impl InspectedFile {
@@ -75,6 +77,7 @@ impl InspectedFile {
             last_tail: None,
             closed_at: None,
             last_sequence: 0,
+            has_bad_record: false,
         }
     }
 
@@ -136,9 +139,12 @@ pub(crate) async fn inspect<D: Disk>(
     let (result, buf) = file.read_at(buf, 0..HEADER_BYTES, 0).await;
     volume.check(result)?;
     let (start, mut newest, mut next_page) = (&buf.as_ref()[..HEADER_BYTES], None::<FileHeader>, 0);
+    let mut has_bad_record = false;
     for page in 0..2_u8 {
         let at = usize::from(page) * PAGE;
-        if let Found::Valid(header) = FileHeader::decode(&start[at..at + FILE_HEADER])
+        let decoded = FileHeader::decode(&start[at..at + FILE_HEADER]);
+        has_bad_record |= matches!(decoded, Found::Damaged(_));
+        if let Found::Valid(header) = decoded
             && newest.is_none_or(|newest| newest.sequence < header.sequence)
         {
             newest = Some(header);
@@ -185,6 +191,7 @@ pub(crate) async fn inspect<D: Disk>(
         last_tail: None,
         closed_at: None,
         last_sequence: header.map_or(0, |header| header.sequence),
+        has_bad_record,
     };
     if let (Some(header), Some(geometry)) = (header, geometry) {
         found.evidence.header = Header::Valid(header.state);
@@ -225,6 +232,7 @@ async fn read_tails<D: Disk>(
     buf.as_mut()[volume.check(count)?..bytes].fill(0);
     for (slot, stored) in (0..).zip(buf.as_ref()[..bytes].chunks(bytes / TAIL_SLOTS)) {
         let Some(record) = TailRecord::decode(geometry, &stored[..PAGE]) else {
+            found.has_bad_record |= stored[..PAGE].iter().any(|byte| *byte != 0);
             continue;
         };
         if record.id != found.id {
@@ -237,6 +245,14 @@ async fn read_tails<D: Disk>(
             header.sequence > record.sequence
                 && header.synced_length.checked_sub(start) == Some(record.bytes.into())
         });
+        let integrity = Integrity::default().add(
+            0,
+            geometry.bytes_per_checksum,
+            data,
+            &record.checksums,
+            |_, _, _| is_durable,
+        );
+        found.has_bad_record |= integrity.verified < u64::from(record.bytes);
         tails.push(InspectedTail {
             tail: TailRef {
                 slot,
@@ -245,13 +261,7 @@ async fn read_tails<D: Disk>(
                 bytes: record.bytes,
             },
             synced_length: record.synced_length,
-            integrity: Integrity::default().add(
-                0,
-                geometry.bytes_per_checksum,
-                data,
-                &record.checksums,
-                |_, _, _| is_durable,
-            ),
+            integrity,
         });
     }
     Ok(tails)

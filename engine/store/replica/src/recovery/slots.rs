@@ -231,6 +231,7 @@ pub(crate) async fn classify_slot<D: Disk>(
         sequence,
         settled,
         intact,
+        is_regular: intact && matches!(evidence.header, Header::Valid(_)),
         closed_at: overstated.then_some(end),
         durable,
         integrity,

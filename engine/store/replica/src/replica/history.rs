@@ -10,6 +10,8 @@ pub(crate) struct History {
     pub(crate) accepted: u64,
     /// Set while the replica may still lack what its pipeline received before it joined or resumed.
     pub(crate) is_catching_up: bool,
+    /// Set if startup has proven that an RWR replica lost no flushed bytes.
+    pub(crate) has_all_flushes: bool,
     /// After a restart, the offset from which a power failure may have torn the data.
     pub(crate) unsynced_from: Option<u64>,
     pub(crate) remnant: Option<Remnant>,

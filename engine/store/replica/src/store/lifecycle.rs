@@ -10,6 +10,7 @@ use super::replay::replay;
 use super::startup::{Loader, rank};
 use super::survey::survey;
 use super::upkeep::Upkeep;
+use super::witness::Witness;
 use crate::replica::Replica;
 use crate::replica::file::Access;
 use crate::replica::location::Location;
@@ -120,7 +121,10 @@ impl<D: Disk> ReplicaStore<D> {
 
     async fn recover(volume: Rc<Volume<D>>, report: &RefCell<StartupReport>) -> Self {
         let store = Self::new(0, vec![volume.clone()], volume.options);
-        let found = survey(&volume, 0, report).await;
+        let (witness, found) = match Witness::take(&volume).await {
+            Ok(witness) => (Some(witness), survey(&volume, 0, report).await),
+            Err(error) => (None, Err(error)),
+        };
         let mut updated = report.take();
         let mut loader = Loader::new(&store, &volume, &mut updated);
         let recovered = async {
@@ -130,6 +134,9 @@ impl<D: Disk> ReplicaStore<D> {
         let mut recovered = recovered.await;
         if recovered.is_ok() {
             recovered = Box::pin(replay(&store, &volume, &mut updated)).await;
+        }
+        if let (Ok(()), Some(witness)) = (&recovered, witness) {
+            recovered = witness.renew(&store, &volume, &updated).await;
         }
         Loader::new(&store, &volume, &mut updated).finish(recovered);
         report.replace(updated);

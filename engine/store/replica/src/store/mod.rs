@@ -15,6 +15,7 @@ pub(crate) mod startup;
 pub(crate) mod survey;
 pub(crate) mod trash;
 pub(crate) mod upkeep;
+pub(crate) mod witness;
 pub(crate) mod writer;
 
 use crate::layout::geometry::Geometry;

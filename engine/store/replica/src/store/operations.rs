@@ -441,7 +441,7 @@ impl<D: Disk> ReplicaStore<D> {
         recovery_id: GenerationStamp,
     ) -> Result<(Rc<Replica<D>>, RecoveryInfo), StoreError> {
         let replica = self.find_writable(id).await?;
-        let mut guard = self.lock(&replica).await?;
+        let guard = self.lock(&replica).await?;
         let (state, running) = {
             let meta = replica.meta.borrow();
             (meta.state, meta.recovery)
@@ -465,6 +465,26 @@ impl<D: Disk> ReplicaStore<D> {
                 wanted: recovery_id,
             });
         }
+        Self::stop_writer(&replica, guard, recovery_id).await?;
+        let (block, history) = (replica.block(), replica.meta.borrow().history);
+        let original_state = match state {
+            ReplicaState::Rbw if !history.is_complete(block.length) => ReplicaState::Rwr,
+            state => state,
+        };
+        let info = RecoveryInfo {
+            block,
+            original_state,
+            has_all_flushes: state == ReplicaState::Rbw || history.has_all_flushes,
+        };
+        Ok((replica, info))
+    }
+
+    /// Flushes what the writer has sent, and puts the replica under recovery.
+    pub(super) async fn stop_writer(
+        replica: &Replica<D>,
+        mut guard: BodyGuard<'_, D>,
+        recovery_id: GenerationStamp,
+    ) -> Result<(), StoreError> {
         replica.take_over();
         let volume = &replica.volume;
         if volume.is_exhausted() {
@@ -472,40 +492,21 @@ impl<D: Disk> ReplicaStore<D> {
             volume.check(Box::pin(volume.ballast().release_if_full()).await)?;
         }
         if let Some(body) = guard.as_mut()
-            && let Err(error) = body.flush(&replica).await
+            && let Err(error) = body.flush(replica).await
         {
             // If the disk is full, the replica joins the recovery with only the data that is
             // already on disk.
-            body.abandon(&replica).await;
+            body.abandon(replica).await;
             replica.check_present()?;
             if !matches!(error, StoreError::OutOfSpace { .. }) {
                 return Err(error);
             }
         }
         *guard = None;
-        let block = {
-            let mut meta = replica.meta.borrow_mut();
-            meta.recovery = Some(recovery_id);
-            meta.received = meta.on_disk;
-            Block {
-                id,
-                generation_stamp: meta.stamp,
-                length: meta.on_disk,
-            }
-        };
-        drop(guard);
-        let is_complete = replica.meta.borrow().history.is_complete(block.length);
-        let original_state = match state {
-            ReplicaState::Rbw if !is_complete => ReplicaState::Rwr,
-            state => state,
-        };
-        Ok((
-            replica,
-            RecoveryInfo {
-                block,
-                original_state,
-            },
-        ))
+        let mut meta = replica.meta.borrow_mut();
+        meta.recovery = Some(recovery_id);
+        meta.received = meta.on_disk;
+        Ok(())
     }
 
     /// Completes block recovery `recovery_id`. Before this returns, the replica is durably

@@ -1,7 +1,10 @@
-//! Lets block recovery use a damaged replica: finds its bad chunks, reads its good ones, and
-//! replaces bad ones with those of another replica.
+//! Mends a replica that is damaged, short or out of date, in place and with another replica's bytes.
+//!
+//! The replica is under recovery meanwhile, so nobody else reads or changes it. It keeps its old
+//! generation stamp until [`ReplicaStore::update_recovered`], and a crash before then leaves it RWR.
 
 use super::operations::check_recovery;
+use super::writer::abandon_writer;
 use crate::layout::damage::is_bit_rot;
 use crate::layout::format::encode_checksums;
 use crate::layout::geometry::PAGE;
@@ -43,13 +46,8 @@ impl<D: Disk> ReplicaStore<D> {
     ) -> Result<Option<(RecoveryInfo, Vec<Damage>)>, StoreError> {
         let frozen = async {
             let (replica, mut info) = self.freeze(id, stamp, recovery_id).await?;
-            let remnant = replica.meta.borrow().history.remnant;
-            if let Some(remnant) = remnant {
-                extend_to(&replica, remnant.end);
-            }
+            let damage = survey_frozen(&replica).await?;
             info.block = replica.block();
-            let damage = find_damage(&replica).await?;
-            replica.meta.borrow_mut().history.had_damage |= !damage.is_empty();
             Ok((info, damage))
         };
         self.unless_absent(id, frozen.await)
@@ -86,7 +84,8 @@ impl<D: Disk> ReplicaStore<D> {
             .is_ok_and(|it| it.meta.borrow().history.had_damage)
     }
 
-    /// Reads and verifies the first part of `range`, in a replica that is under recovery.
+    /// Reads and verifies the first part of `range`, in a replica that is under recovery. The range
+    /// starts at a chunk boundary.
     ///
     /// # Errors
     /// Fails if another recovery has taken over, or if the range is empty, missing or damaged.
@@ -98,7 +97,7 @@ impl<D: Disk> ReplicaStore<D> {
     ) -> Result<ReadPart, StoreError> {
         let replica = self.find(id)?;
         check_recovery(&replica, recovery_id)?;
-        check_chunks(&replica, &range)?;
+        check_chunks(&replica, &range, true)?;
         let mut reader = open(&replica, range).await?.without_read_ahead();
         Ok(reader
             .next_verified()
@@ -122,7 +121,7 @@ impl<D: Disk> ReplicaStore<D> {
         let _guard = self.lock(&replica).await?;
         check_recovery(&replica, recovery_id)?;
         let end = patch.offset.saturating_add(patch.data.len() as u64);
-        check_chunks(&replica, &(patch.offset..end))?;
+        check_chunks(&replica, &(patch.offset..end), false)?;
         if checksums_of(&patch.data, replica.geometry.bytes_per_checksum) != patch.checksums {
             return Err(StoreError::corrupt(id, "a patch was damaged in transit"));
         }
@@ -142,6 +141,132 @@ impl<D: Disk> ReplicaStore<D> {
             }
         }
     }
+
+    /// Puts a replica that is not yet `block` under recovery, with the block's generation stamp as the
+    /// recovery ID. Returns its length and its damage. Unless [`Self::update_recovered`] follows, call
+    /// [`Self::abandon_catch_up`].
+    ///
+    /// # Errors
+    /// Fails if the replica is current or newer, or is part of a later recovery.
+    pub async fn begin_catch_up(&self, block: Block) -> Result<(u64, Vec<Damage>), StoreError> {
+        let (id, stamp) = (block.id, block.generation_stamp);
+        let replica = self.find_writable(id).await?;
+        let guard = self.lock(&replica).await?;
+        let is_outdated = {
+            let meta = replica.meta.borrow();
+            // With the same stamp, an RBW replica has just joined the pipeline of an append.
+            let is_behind = meta.stamp < stamp || meta.state == ReplicaState::Rwr;
+            is_behind
+                && meta.state != ReplicaState::Temporary
+                && meta.stamp.max(meta.recovery.unwrap_or_default()) <= stamp
+        };
+        if !is_outdated {
+            return Err(StoreError::Fenced { id });
+        }
+        Self::stop_writer(&replica, guard, stamp).await?;
+        let damage = survey_frozen(&replica).await;
+        if damage.is_err() {
+            self.abandon_catch_up(block);
+        }
+        Ok((replica.block().length, damage?))
+    }
+
+    /// Ends what [`Self::begin_catch_up`] began, and leaves the replica out of date.
+    pub fn abandon_catch_up(&self, block: Block) {
+        let Ok(replica) = self.find(block.id) else {
+            return;
+        };
+        let mut meta = replica.meta.borrow_mut();
+        if meta
+            .recovery
+            .take_if(|it| *it == block.generation_stamp)
+            .is_some()
+            && meta.state == ReplicaState::Rbw
+        {
+            meta.state = ReplicaState::Rwr;
+        }
+    }
+
+    /// Keeps the first `kept` bytes of a replica that is under recovery, and continues it with the
+    /// rest of `part`, which starts in the chunk that has byte `kept`. The new bytes survive a crash
+    /// of the process.
+    ///
+    /// # Errors
+    /// Fails if another recovery has taken over, if `part` is damaged or does not continue the kept
+    /// bytes, or if the disk is full or fails.
+    pub async fn extend_recovering(
+        &self,
+        id: BlockId,
+        recovery_id: GenerationStamp,
+        kept: u64,
+        part: &ReadPart,
+    ) -> Result<(), StoreError> {
+        let replica = self.find(id)?;
+        let mut guard = self.lock(&replica).await?;
+        check_recovery(&replica, recovery_id)?;
+        let (length, chunk) = (replica.block().length, replica.geometry.bytes_per_checksum);
+        let (offset, end) = (part.offset, part.offset + part.data.len() as u64);
+        if kept > length || offset != kept - kept % chunk as u64 || end <= kept {
+            return Err(StoreError::Gap { id, offset, length });
+        }
+        if checksums_of(&part.data, chunk) != part.checksums {
+            return Err(StoreError::corrupt(id, "a patch was damaged in transit"));
+        }
+        let (state, had_damage) = {
+            let meta = replica.meta.borrow();
+            (meta.state, meta.history.had_damage)
+        };
+        if state == ReplicaState::Finalized {
+            let mut body = Box::new(Body::load_with(&replica, length, had_damage).await?);
+            persist(&replica, &mut body).await?;
+        } else if kept < length {
+            // Direct writes must be durable before the same pages are written through the cache.
+            replica.sync_data().await?;
+        }
+        let body = guard.insert(Box::new(Body::load_with(&replica, kept, had_damage).await?));
+        {
+            let mut meta = replica.meta.borrow_mut();
+            (meta.durable, meta.acked) = (meta.durable.min(kept), meta.acked.min(kept));
+            (meta.history.remnant, meta.history.closed_at) = (None, None);
+        }
+        let written = async {
+            let data = std::slice::from_ref(&part.data);
+            body.write(&replica, 0, offset, data, &part.checksums, false)
+                .await?;
+            // The cut is recorded only now, so that no crash leaves the replica shorter than it was.
+            match kept < length {
+                true => persist(&replica, body).await,
+                false => body.flush(&replica).await,
+            }
+        };
+        let written = written.await;
+        match written {
+            Ok(()) => *guard = None,
+            Err(_) => abandon_writer(&replica, &mut guard).await,
+        }
+        written
+    }
+}
+
+/// Durably stores the replica as open, with exactly the bytes in `body`, but without a writer.
+async fn persist<D: Disk>(replica: &Replica<D>, body: &mut Body<D>) -> Result<(), StoreError> {
+    let was_running = replica.meta.borrow().state == ReplicaState::Rbw;
+    body.persist_open(replica, replica.stamp()).await?;
+    if !was_running {
+        replica.meta.borrow_mut().state = ReplicaState::Rwr;
+    }
+    Ok(())
+}
+
+/// Makes a replica that is under recovery include all of its data, and lists its damage in order.
+async fn survey_frozen<D: Disk>(replica: &Rc<Replica<D>>) -> Result<Vec<Damage>, StoreError> {
+    let remnant = replica.meta.borrow().history.remnant;
+    if let Some(remnant) = remnant {
+        extend_to(replica, remnant.end);
+    }
+    let damage = find_damage(replica).await?;
+    replica.meta.borrow_mut().history.had_damage |= !damage.is_empty();
+    Ok(damage)
 }
 
 fn closed_end<D: Disk>(replica: &Replica<D>, block: Block) -> Option<DataEnd> {
@@ -165,13 +290,18 @@ fn extend_to<D: Disk>(replica: &Replica<D>, end: DataEnd) {
     }
 }
 
-/// Fails unless `range` is one or more whole chunks of the replica.
-fn check_chunks<D: Disk>(replica: &Replica<D>, range: &Range<u64>) -> Result<(), StoreError> {
+/// Fails unless `range` is one or more chunks of the replica, of which only the last `may_be_partial`.
+fn check_chunks<D: Disk>(
+    replica: &Replica<D>,
+    range: &Range<u64>,
+    may_be_partial: bool,
+) -> Result<(), StoreError> {
     let (chunk, length) = (
         replica.geometry.bytes_per_checksum as u64,
         replica.block().length,
     );
-    let is_aligned = range.start.is_multiple_of(chunk) && range.end.is_multiple_of(chunk);
+    let is_aligned =
+        range.start.is_multiple_of(chunk) && (may_be_partial || range.end.is_multiple_of(chunk));
     if range.is_empty() || range.end > length || !is_aligned {
         return Err(StoreError::OutOfRange {
             id: replica.id,

@@ -86,6 +86,9 @@ impl<'a, D: Disk> Loader<'a, D> {
         mut candidates: Vec<Candidate<D>>,
     ) -> Result<(), StoreError> {
         let volume = self.volume;
+        if !candidates.iter().all(|it| it.is_regular) {
+            self.report.irregular.insert(id);
+        }
         merge_versions(volume, &mut candidates).await?;
         let versions: Vec<Version> = candidates
             .iter()

@@ -277,6 +277,7 @@ fn only_a_newer_recovery_preempts_a_running_one() {
             let expected = Some(RecoveryInfo {
                 block: block(n, 10, LENGTH),
                 original_state,
+                has_all_flushes: original_state == ReplicaState::Rbw,
             });
             assert_eq!(
                 store.init_recovery(id(n), gs(10), gs(11)).await.unwrap(),

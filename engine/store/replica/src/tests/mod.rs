@@ -5,6 +5,7 @@ mod caching;
 mod cold_reads;
 mod crash;
 mod directory;
+mod extension;
 mod flow;
 mod frozen;
 mod full_disk;
@@ -20,6 +21,7 @@ mod shards;
 mod space;
 mod trash;
 mod unreadable;
+mod witness;
 mod write_buffers;
 mod writeback;
 

@@ -1,7 +1,7 @@
 //! Checks [`plan`] against every combination of faults on three replicas of a small block.
 
 use super::tests::work;
-use super::{LocationResponse, Participant, plan};
+use super::{LocationResponse, Participant, Patch, Plan, plan};
 use alloc::vec::Vec;
 use hadal_proto::transfer::{DamagedRange, ReplicaDamage, ReplicaInfo};
 use hadal_types::{Block, ReplicaState, StorageUuid};
@@ -14,7 +14,8 @@ const SENT: u64 = 5;
 enum Fate {
     /// The node has stored all that it forwarded. Any damage is bit rot.
     Running,
-    /// The node restarted or dropped its queue. Any damage is bit rot.
+    /// The node restarted or dropped its queue, and knows that it has kept what it flushed. Any
+    /// damage is bit rot.
     Interrupted,
     /// Any damage is from a torn write.
     LostPower,
@@ -74,6 +75,7 @@ impl Node {
             },
             state,
             storage: StorageUuid(1),
+            has_all_flushes: self.fate != Fate::LostPower,
             damage: (self.damaged != 0).then(|| ReplicaDamage {
                 bytes_per_checksum: CHUNK as u32,
                 ranges: ranges.collect(),
@@ -96,62 +98,116 @@ fn patched(nodes: &[Node], participant: &Participant) -> Node {
             node.damaged &= !(1 << (byte / CHUNK));
         }
     }
+    for Patch { source, range } in &participant.extensions {
+        let is_whole_chunk = range.start.is_multiple_of(CHUNK);
+        assert!(range.start == node.length || (range.start < node.length && is_whole_chunk));
+        assert!(
+            is_whole_chunk || node.has(range.start - 1),
+            "{nodes:?}: a damaged chunk was continued"
+        );
+        assert!(
+            range.clone().all(|it| nodes[*source].has(it)),
+            "{nodes:?}: damage was copied"
+        );
+        node.length = range.end;
+        node.damaged &= (1 << (range.start / CHUNK)) - 1;
+    }
+    assert_eq!(node.length, participant.old_length);
     node
 }
 
+/// Returns the length of the shortest replica with one of `fates`.
+fn shortest(nodes: &[Node], fates: &[Fate]) -> Option<u64> {
+    let chosen = nodes.iter().filter(|it| fates.contains(&it.fate));
+    chosen.map(|it| it.length).min()
+}
+
+/// Returns how many of the first `limit` bytes have an intact copy on `nodes`, without a gap.
+fn surviving(nodes: &[Node], limit: u64) -> u64 {
+    let survives = |byte: &u64| nodes.iter().any(|it| it.has(*byte));
+    (0..limit).take_while(survives).count() as u64
+}
+
+fn check_length(nodes: &[Node], plan: &Plan) {
+    // A byte can have been read only if every running node has stored it. Its flush can have been
+    // acknowledged only if the nodes that kept their page cache have it too.
+    let read = shortest(nodes, &[Fate::Running]).unwrap_or(SENT);
+    let acknowledged = shortest(nodes, &[Fate::Running, Fate::Interrupted]).unwrap_or(SENT);
+    let required = surviving(nodes, acknowledged).max(surviving(&responding(nodes), read));
+    assert!(plan.length >= required, "{nodes:?}: bytes were lost");
+    assert_eq!(plan.participants.is_empty(), plan.length == 0, "{nodes:?}");
+    assert!(
+        plan.length == 0 || nodes.iter().any(|it| it.has(plan.length - 1)),
+        "{nodes:?}: the block ends in lost bytes"
+    );
+}
+
+fn check_copies(nodes: &[Node], plan: &Plan) {
+    let survivors = responding(nodes);
+    if plan.length > 0 && surviving(&survivors, plan.length) == plan.length {
+        let copies = plan.participants.len();
+        assert_eq!(copies, survivors.len(), "{nodes:?}: a copy was dropped");
+    }
+    for participant in &plan.participants {
+        let node = patched(nodes, participant);
+        assert!(node.length >= plan.length);
+        for byte in (0..plan.length).filter(|it| !node.has(*it)) {
+            let chunk_end = (byte + 1).next_multiple_of(CHUNK).min(plan.length);
+            assert!(
+                !survivors.iter().any(|it| it.has(chunk_end - 1)),
+                "{nodes:?}: a repair was missed"
+            );
+            assert!(
+                nodes
+                    .iter()
+                    .any(|it| it.fate != Fate::LostPower && it.length > byte),
+                "{nodes:?}: a torn write was kept"
+            );
+        }
+    }
+}
+
+fn responding(nodes: &[Node]) -> Vec<Node> {
+    let all = nodes.iter().copied();
+    all.filter(|it| it.fate != Fate::Silent).collect()
+}
+
 #[test]
-fn recovery_keeps_every_acknowledged_or_read_byte_that_survives() {
+fn recovery_keeps_every_acknowledged_byte_and_every_copy_and_waits_only_if_it_must() {
     let (all, work) = (Node::all(), work(3, None));
     let count = all.len();
     let triples =
         (0..count).flat_map(|a| (0..=a).flat_map(move |b| (0..=b).map(move |c| [a, b, c])));
     for nodes in triples.map(|triple| triple.map(|index| all[index])) {
-        let Ok(plan) = plan(&work, &nodes.map(|it| it.respond(work.block))) else {
-            let is_complete =
-                |it: &Node| it.fate == Fate::Running && it.length > 0 && it.damaged == 0;
-            assert!(
-                nodes.iter().any(|it| it.fate == Fate::Silent) && !nodes.iter().any(is_complete),
-                "{nodes:?}: there is no reason to wait"
-            );
+        if let Ok(plan) = plan(&work, &nodes.map(|it| it.respond(work.block))) {
+            check_length(&nodes, &plan);
+            check_copies(&nodes, &plan);
             continue;
-        };
-        // A byte can have been acknowledged or read only if every running node has stored it.
-        let running = nodes.iter().filter(|it| it.fate == Fate::Running);
-        let observed = running.map(|it| it.length).min().unwrap_or(SENT);
-        let survives = |byte: &u64| nodes.iter().any(|it| it.has(*byte));
-        let required = (0..observed).take_while(survives).count() as u64;
-        assert!(plan.length >= required, "{nodes:?}: bytes were lost");
-        assert_eq!(plan.participants.is_empty(), plan.length == 0, "{nodes:?}");
-
-        for participant in &plan.participants {
-            let node = patched(&nodes, participant);
-            assert!(node.length >= plan.length);
-            for byte in (0..plan.length).filter(|it| !node.has(*it)) {
-                let chunk_end = (byte + 1).next_multiple_of(CHUNK).min(plan.length);
-                assert!(
-                    !survives(&(chunk_end - 1)),
-                    "{nodes:?}: a repair was missed"
-                );
-                assert!(
-                    nodes
-                        .iter()
-                        .any(|it| it.fate != Fate::LostPower && it.length > byte),
-                    "{nodes:?}: a torn write was kept"
-                );
-            }
         }
+        let survivors = responding(&nodes);
+        let proven = shortest(&nodes, &[Fate::Running, Fate::Interrupted]);
+        assert!(
+            survivors.len() < nodes.len() && proven.is_none_or(|it| surviving(&survivors, it) < it),
+            "{nodes:?}: there is no reason to wait"
+        );
     }
 }
 
 #[test]
-fn bit_rot_in_the_only_replica_does_not_shorten_the_block() {
-    let work = work(1, None);
+fn bit_rot_in_the_only_replica_costs_no_intact_byte_and_is_never_hidden() {
+    let mut work = work(1, None);
     for node in Node::all()
         .into_iter()
         .filter(|it| matches!(it.fate, Fate::Running | Fate::Interrupted))
     {
-        let planned = plan(&work, &[node.respond(work.block)]);
-        assert_eq!(planned.map(|it| it.length), Ok(node.length), "{node:?}");
+        let last_intact = (0..node.length).rfind(|it| node.has(*it));
+        let kept = last_intact.map_or(0, |it| it + 1);
+        for (pipeline, length) in [(Some(Vec::new()), kept), (None, node.length)] {
+            work.pipeline = pipeline;
+            let planned = plan(&work, &[node.respond(work.block)]).unwrap();
+            let lengths = (planned.length, planned.rotted_bytes);
+            assert_eq!(lengths, (length, node.length - length), "{node:?}");
+        }
     }
 }
 
@@ -171,9 +227,35 @@ fn bit_rot_does_not_shorten_a_finalized_replica() {
 }
 
 #[cfg(planted_faults)]
-#[test]
-#[should_panic(expected = "bytes were lost")]
-fn planted_choice_of_the_shortest_replica_is_detected() {
-    let _planted = hadal_types::plant(&[hadal_types::Planted::RecoverToShortest]);
-    recovery_keeps_every_acknowledged_or_read_byte_that_survives();
+mod planted {
+    use hadal_types::Planted;
+
+    fn check_with(fault: Planted) {
+        let _planted = hadal_types::plant(&[fault]);
+        super::recovery_keeps_every_acknowledged_byte_and_every_copy_and_waits_only_if_it_must();
+    }
+
+    #[test]
+    #[should_panic(expected = "bytes were lost")]
+    fn choice_of_the_shortest_replica_is_detected() {
+        check_with(Planted::RecoverToShortest);
+    }
+
+    #[test]
+    #[should_panic(expected = "a copy was dropped")]
+    fn dropping_of_shorter_replicas_is_detected() {
+        check_with(Planted::DropShorterReplicas);
+    }
+
+    #[test]
+    #[should_panic(expected = "the block ends in lost bytes")]
+    fn keeping_of_a_lost_tail_is_detected() {
+        check_with(Planted::KeepLostTail);
+    }
+
+    #[test]
+    #[should_panic(expected = "there is no reason to wait")]
+    fn needless_wait_is_detected() {
+        check_with(Planted::AwaitDespiteProof);
+    }
 }

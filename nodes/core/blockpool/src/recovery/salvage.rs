@@ -5,16 +5,17 @@
 //! them all.
 //!
 //! The exception is bit rot that no replica escaped, which is common if there is only one, or
-//! that hit a FINALIZED replica. Cutting the block there would destroy the intact bytes that follow,
-//! and hide the loss. As in HDFS, the block keeps those bytes and is reported as corrupt.
+//! that hit a FINALIZED replica. Cutting the block there would destroy the intact bytes that follow.
+//! As in HDFS, the block keeps those bytes and is reported as corrupt. If none follow, an open block
+//! ends before the rot, and its file is marked as having lost bytes.
 
 use super::{Participant, Patch, Replica, participant};
 use alloc::vec::Vec;
 use core::ops::Range;
 use hadal_proto::transfer::{DamagedRange, ReplicaInfo};
-use hadal_types::ReplicaState;
+use hadal_types::{Planted, ReplicaState};
 
-/// Longer damage is split, so that each patch finishes well within the timeout of a call.
+/// Longer ranges are split, so that each patch finishes well within the timeout of a call.
 const PATCH_BYTES_MAX: u64 = 8 << 20;
 
 fn damage(info: &ReplicaInfo) -> &[DamagedRange] {
@@ -40,12 +41,26 @@ fn best_source(replicas: &[Replica<'_>], offset: u64) -> Option<(u64, usize)> {
         .max()
 }
 
-/// Returns how many bytes the block can keep.
-pub(super) fn length(replicas: &[Replica<'_>]) -> u64 {
-    let keeps_rot = replicas.iter().all(|it| it.1.damage.is_some())
-        || replicas
+/// Returns the length of the prefix in which each chunk is intact on some replica.
+pub(super) fn intact_length(replicas: &[Replica<'_>]) -> u64 {
+    let mut offset = 0;
+    while let Some((end, _)) = best_source(replicas, offset) {
+        offset = end;
+    }
+    offset
+}
+
+/// Returns how many bytes the block keeps, and how many rotted bytes it loses after those.
+/// `can_report_rot` means that the NameNode would record that loss.
+pub(super) fn length(replicas: &[Replica<'_>], can_report_rot: bool) -> (u64, u64) {
+    let with_bytes = || {
+        replicas
             .iter()
-            .any(|it| it.1.state == ReplicaState::Finalized);
+            .map(|it| it.1)
+            .filter(|it| it.block.length > 0)
+    };
+    let was_closed = with_bytes().any(|it| it.state == ReplicaState::Finalized);
+    let keeps_rot = was_closed || with_bytes().all(|it| it.damage.is_some());
     let rot_end = |offset: u64| {
         let ranges = replicas.iter().filter_map(|it| next_damage(it.1, offset));
         let rot = ranges.filter(|it| keeps_rot && it.is_rot && it.start <= offset);
@@ -58,11 +73,15 @@ pub(super) fn length(replicas: &[Replica<'_>]) -> u64 {
         } else if let Some(end) = rot_end(offset) {
             offset = end;
         } else {
-            // Rot at the very end is kept only to make the loss visible. That must not cost the
-            // bytes of a shorter replica that ends inside the damaged chunk.
-            let is_aligned = verified.is_multiple_of(chunk_size(replicas));
-            return if is_aligned { offset } else { verified };
+            break;
         }
+    }
+    // Rot at the very end stays only as evidence, which must not cost the bytes of a shorter replica
+    // that ends inside the damaged chunk.
+    let is_evidence = was_closed || !can_report_rot || Planted::KeepLostTail.is_on();
+    match is_evidence && verified.is_multiple_of(chunk_size(replicas)) {
+        true => (offset, 0),
+        false => (verified, offset - verified),
     }
 }
 
@@ -72,39 +91,48 @@ fn chunk_size(replicas: &[Replica<'_>]) -> u64 {
     damage.map_or(1, |it| u64::from(it.bytes_per_checksum).max(1))
 }
 
-/// Returns the replicas whose first `length` bytes are intact. If there are none, returns those that
-/// can be repaired from the others.
+/// Returns the replicas that can be brought to `length` bytes, and how.
 pub(super) fn participants(length: u64, replicas: &[Replica<'_>]) -> Vec<Participant> {
-    let Some(last) = length.checked_sub(1) else {
+    if length == 0 {
         return Vec::new();
-    };
-    let intact: Vec<_> = replicas
-        .iter()
-        .filter(|it| intact_end(it.1, 0) >= Some(length))
-        .map(|it| participant(it, length))
-        .collect();
-    if !intact.is_empty() {
-        return intact;
     }
-    let chunk = chunk_size(replicas);
+    let prepared = replicas
+        .iter()
+        .filter_map(|it| prepare(it, length, replicas));
+    prepared
+        .filter(|it| it.extensions.is_empty() || !Planted::DropShorterReplicas.is_on())
+        .collect()
+}
+
+/// Returns `None` if the replica ends before a chunk that no replica has intact.
+fn prepare(replica: &Replica<'_>, length: u64, replicas: &[Replica<'_>]) -> Option<Participant> {
+    let (info, chunk) = (replica.1, chunk_size(replicas));
+    let mut kept = info.block.length.min(length);
     // A partial last chunk cannot be patched, and cannot get a new checksum unless it is intact.
-    let can_end = |info: &ReplicaInfo| {
-        length.is_multiple_of(chunk)
-            || intact_end(info, last).is_some()
-            || (info.block.length == length && best_source(replicas, last).is_none())
-    };
-    let repaired = |replica: &Replica<'_>| Participant {
-        patches: damage(replica.1)
+    if !kept.is_multiple_of(chunk) && intact_end(info, kept - 1).is_none() {
+        let is_beyond_repair =
+            info.block.length == length && best_source(replicas, length - 1).is_none();
+        if !is_beyond_repair {
+            kept -= kept % chunk;
+        }
+    }
+    let mut prepared = Participant {
+        patches: damage(info)
             .iter()
-            .flat_map(|it| patches(it.start..it.end.min(length), chunk, replicas))
+            .flat_map(|it| patches(it.start..it.end.min(kept), chunk, replicas))
             .collect(),
         ..participant(replica, length)
     };
-    replicas
-        .iter()
-        .filter(|it| it.1.block.length >= length && can_end(it.1))
-        .map(repaired)
-        .collect()
+    while kept < length {
+        let (end, source) = best_source(replicas, kept)?;
+        let end = end.min(length).min(kept.saturating_add(PATCH_BYTES_MAX));
+        prepared.extensions.push(Patch {
+            source,
+            range: kept..end,
+        });
+        (kept, prepared.old_length) = (end, end);
+    }
+    Some(prepared)
 }
 
 /// Covers as many whole chunks of `damaged` as the replicas have intact.

@@ -30,9 +30,10 @@ pub(super) fn plan(
         copies.map(|it| it.1.block.length).max().unwrap_or(0)
     };
     let possible = |index: u8| {
-        let is_silent = members.iter().zip(responses).any(|(member, response)| {
-            member.index == index && matches!(response, LocationResponse::Silent(_))
-        });
+        let is_silent = members
+            .iter()
+            .zip(responses)
+            .any(|(member, response)| member.index == index && response.is_silent());
         let is_missing = work.has_missing_member && members.iter().all(|it| it.index != index);
         if is_silent || is_missing {
             u64::MAX
@@ -62,6 +63,7 @@ pub(super) fn plan(
     Some(Plan {
         length,
         participants,
+        rotted_bytes: 0,
     })
 }
 

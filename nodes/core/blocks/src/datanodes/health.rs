@@ -9,7 +9,6 @@ use crate::status::Status;
 use alloc::vec::Vec;
 use core::iter::once;
 use hadal_proto::datanode::{Heartbeat, Impairment, PROBED_PEERS_MAX, Peer, StorageReport};
-use hadal_proto::edit::PipelineMember;
 use hadal_types::{BlockId, Planted, Tick, mix};
 
 /// The number of checks per heartbeat interval, which is also the unit of the limits below.
@@ -258,17 +257,9 @@ impl Registry {
         !self.is_unreadable(storage) && !self.owner(storage).is_isolated()
     }
 
-    /// Returns whether a pipeline member has a storage that is treated as lost only because it
-    /// hangs. All of the member's storages are checked, because the DataNode chooses where a
-    /// replica goes.
-    pub(crate) fn has_written_off_storage(&self, member: &PipelineMember) -> bool {
-        let node = self.find(member.datanode);
-        node.is_some_and(|node| self.node(node).alive && self.has_hidden_replicas(node))
-    }
-
     /// Returns whether a DataNode has a hung volume whose replicas are not in the block map, because
     /// it has hung for too long or since before the DataNode started.
-    fn has_hidden_replicas(&self, node: u32) -> bool {
+    pub(crate) fn has_hidden_replicas(&self, node: u32) -> bool {
         self.node(node).impairments.iter().any(|it| {
             matches!(it, Impairment::HungVolume { storage, .. }
                 if self.find_storage(node, *storage).is_none_or(|it| self.storage(it).lost))

@@ -25,12 +25,6 @@ impl Registry {
         self.storage_of(member.datanode, member.storage)
     }
 
-    /// Returns whether a member's DataNode is registered and alive.
-    pub(crate) fn is_member_alive(&self, member: &PipelineMember) -> bool {
-        let node = self.find(member.datanode);
-        node.is_some_and(|node| self.node(node).alive)
-    }
-
     /// Returns whether a DataNode has reported all of its working storages since it registered.
     pub(crate) fn has_reported(&self, node: u32) -> bool {
         let mut storages = self.node(node).storages.iter().map(|it| self.storage(*it));
@@ -65,16 +59,23 @@ impl Registry {
         }
     }
 
-    /// Returns whether a member is permanently lost, either because the operator removed it from
-    /// the cluster or because another DataNode has taken its name.
+    /// Returns whether whatever a member cannot offer now is permanently lost, either because the
+    /// operator removed it from the cluster or because another DataNode has taken its name.
     pub(crate) fn is_permanently_lost(&self, member: &PipelineMember) -> bool {
+        let is_declared = self.records.get(&member.name) == Some(&NodeRecord::Decommissioned);
         let Some(node) = self.find(member.datanode) else {
-            return self.hosts.exclude.contains(&member.name)
-                || self.records.get(&member.name) == Some(&NodeRecord::Decommissioned)
+            return is_declared
+                || self.hosts.exclude.contains(&member.name)
                 || self.find_name(&member.name).is_some();
         };
         let node = self.node(node);
-        !node.alive
-            && (node.admin_state == AdminState::Decommissioned || !self.hosts.admits(&node.aliases))
+        if node.alive {
+            return is_declared
+                || node
+                    .aliases
+                    .iter()
+                    .any(|it| self.hosts.exclude.contains(it));
+        }
+        node.admin_state == AdminState::Decommissioned || !self.hosts.admits(&node.aliases)
     }
 }

@@ -161,6 +161,9 @@ impl Registry {
         entry.lost = true;
         entry.has_unknown = false;
         entry.departures += 1;
+        // The registration or heartbeat that shows the loss has just arrived.
+        let node = self.node_mut(self.node_of(storage));
+        node.storage_lost_at = node.last_heartbeat;
         self.await_report(storage, true);
     }
 

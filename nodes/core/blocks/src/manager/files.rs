@@ -10,6 +10,7 @@ use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::net::IpAddr;
+use hadal_proto::admin::AwaitedHolder;
 use hadal_proto::client::{BlockToken, LocatedBlock, ReplicaTarget};
 use hadal_proto::edit::PipelineMember;
 use hadal_proto::erasure::{BlockGroup, EcPolicy, LocatedGroup, LocatedMember};
@@ -390,6 +391,34 @@ impl BlockManager {
         recovery_id: GenerationStamp,
     ) -> Result<(), RecoveryError> {
         check_recovery(&self.map, block, recovery_id)
+    }
+
+    /// Records that the latest recovery of a block has failed, and returns when to try again.
+    /// `lost_disks` names the DataNodes whose replica is on a failed or removed disk.
+    ///
+    /// # Errors
+    /// Same as [`Self::check_recovery`].
+    pub fn recovery_failed(
+        &mut self,
+        now: Tick,
+        block: BlockId,
+        recovery_id: GenerationStamp,
+        lost_disks: &[DatanodeUuid],
+    ) -> Result<Tick, RecoveryError> {
+        self.status.advance(now);
+        crate::recovery::note_failure(&mut self.editor(), block, recovery_id, lost_disks)
+    }
+
+    /// Returns the DataNodes that the recovery of a block may have to wait for, and why.
+    #[must_use]
+    pub fn awaited_holders(&self, block: BlockId) -> Vec<AwaitedHolder> {
+        let absent = crate::recovery::absent_holders(self.reader(), block);
+        let awaited = absent.iter().filter(|it| it.until.is_some());
+        let holders = awaited.map(|it| AwaitedHolder {
+            datanode: it.member.name.clone(),
+            absence: it.cause,
+        });
+        holders.collect()
     }
 
     /// Returns whether a missing DataNode might just be late. After this NameNode becomes active,

@@ -166,8 +166,7 @@ impl BlockManager {
         search: &mut StrandedSearch,
         limit: usize,
     ) -> Option<BTreeMap<String, InodeId>> {
-        let down = names.iter().filter(|it| self.alive_datanode(it).is_none());
-        search.step(self.reader(), down.cloned().collect(), limit)
+        search.step(self.reader(), names.iter().cloned().collect(), limit)
     }
 
     /// Returns examples of blocks that prevent a DataNode from leaving service, as of the last

@@ -129,6 +129,7 @@ impl BlockManager {
                 Ok(Response::Done)
             }
             Request::CommitBlockSynchronization { .. }
+            | Request::RecoveryFailed { .. }
             | Request::CheckWritable { .. }
             | Request::BeginAppend { .. }
             | Request::ConfirmAppend { .. } => Err(Fault::new(

@@ -7,7 +7,7 @@ use super::entry::Entry;
 use super::partition::{CorruptReason, CorruptReplica, Partition};
 use super::view::{Context, Effect, View};
 use alloc::vec::Vec;
-use hadal_types::{Block, Tick, mix};
+use hadal_types::{Block, Planted, Tick, mix};
 
 impl Partition {
     /// Returns the storages of a replicated block's damaged replicas. A member of a group is
@@ -38,16 +38,44 @@ impl Partition {
         })
     }
 
-    /// Returns the storages whose replicas of a block may be repaired in place.
+    /// Returns the storages of a replicated block's stale replicas that can catch up with it.
+    fn outdated(&self, entry: &Entry, view: &View<'_>) -> impl Iterator<Item = u32> {
+        let can_catch_up =
+            !entry.is_member() && self.live(entry) > 0 && !Planted::DeleteBeforeReplacement.is_on();
+        let corrupt = self.corrupt.get(&entry.key).filter(|_| can_catch_up);
+        let (stamp, upgrade) = (entry.stamp(), view.status.upgrades().open);
+        let is_behind = move |it: &CorruptReplica| {
+            let own = it.block.generation_stamp.0;
+            // A rollback may need the closed replica as it is. Its deletion only sets it aside.
+            let is_kept = upgrade.is_some_and(|upgrade| it.block.id.serial() <= upgrade.last_block);
+            match it.finalized {
+                true => own < stamp && !is_kept,
+                false => own <= stamp,
+            }
+        };
+        corrupt
+            .into_iter()
+            .flatten()
+            .filter(move |it| is_behind(it) && !view.status.is_foreign(&it.block))
+            .filter(|it| !view.status.newer().is_kept(&it.block))
+            .map(|it| it.storage)
+            .filter(|it| !view.nodes.owner(*it).is_leaving())
+    }
+
+    /// Returns the storages whose damaged or stale replicas of a block may be repaired in place.
     pub(crate) fn repairable(&self, key: u64, view: &View<'_>) -> Vec<u32> {
         let Some(entry) = self.table.get(key) else {
             return Vec::new();
         };
-        let unwritable = self.failed.get(&key).map_or(&[][..], |it| it.targets());
+        let unwritable = self
+            .failed
+            .get(&key)
+            .map_or(&[][..], |it| it.unrepairable());
         // Without a live replica, there is no alternative to trying again.
         let has_given_up =
             |storage| self.live(entry) > 0 && unwritable.contains(&view.nodes.node_of(storage));
         self.damaged(entry)
+            .chain(self.outdated(entry, view))
             .filter(|it| !view.is_deleting(key, *it) && !has_given_up(*it))
             .collect()
     }

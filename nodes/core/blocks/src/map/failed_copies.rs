@@ -18,6 +18,8 @@ pub(crate) struct FailedCopies {
     sources: SmallVec<[u32; 2]>,
     /// Targets that rejected the transfer or were unreachable.
     targets: SmallVec<[u32; 2]>,
+    /// DataNodes that cannot rewrite their replica, and have verified that the others suffice.
+    unrepairable: SmallVec<[u32; 2]>,
     repairs: Option<Repairs>,
 }
 
@@ -61,6 +63,14 @@ impl FailedCopies {
 
     pub(crate) fn note_target(&mut self, node: u32) {
         push_most_recent(&mut self.targets, node);
+    }
+
+    pub(crate) fn note_unrepairable(&mut self, node: u32) {
+        push_most_recent(&mut self.unrepairable, node);
+    }
+
+    pub(crate) fn unrepairable(&self) -> &[u32] {
+        &self.unrepairable
     }
 
     /// Returns the sources that have not failed. If all have failed, returns the source with the

@@ -423,6 +423,10 @@ impl Partition {
         }
         let failed = self.failed.entry(key).or_default();
         match target {
+            Some(target) if target == source => {
+                failed.note_target(target);
+                failed.note_unrepairable(target);
+            }
             Some(target) => failed.note_target(target),
             None => failed.note_source(source),
         }

@@ -241,17 +241,13 @@ impl Partition {
         true
     }
 
-    /// Deletes corrupt replicas once the block has its target number of good replicas. Two kinds
-    /// are deleted earlier, as soon as the block has minimum replication:
+    /// Deletes corrupt replicas once the block has its target number of good replicas. Until then,
+    /// they may hold the only other copy of most of the block, and the replicas that count as good may
+    /// be damaged. HDFS deletes them earlier. There are two exceptions:
     ///
-    /// * Stale replicas that were finalized, since a newer version exists. An open one may have
-    ///   been left out of a recovery, and hold the only other copy of most of the block.
-    /// * Replicas that prevent re-replication, since a DataNode with a corrupt replica cannot
-    ///   receive a good one. Only as many as necessary are deleted. HDFS deletes all of them at
-    ///   once (`hasMoreCorruptReplicas`). However, HDFS misses the case where the only remaining
-    ///   target holds the corrupt replica, and the block then stays one replica short forever.
-    ///   A replica that can be repaired in place is kept instead, because the ones that count as
-    ///   good may be damaged elsewhere.
+    /// * An outdated member of a group goes as soon as that member has a good replica.
+    /// * A DataNode with a corrupt replica cannot receive a good one. If no other target is left, and
+    ///   no replica can be repaired in place, one at a time is deleted to make room.
     ///
     /// Nothing is deleted while a good replica is on a content-stale storage, because a previous
     /// active may have told the DataNode to delete that replica.
@@ -274,6 +270,7 @@ impl Partition {
         let wanted = entry.target().max(minimum);
         let repairable = self.repairable(key, cx.view);
         let (stamp, is_member) = (entry.stamp(), entry.is_member());
+        let is_copying = entry.has_pending();
         let readable = self.readable(key, cx.view);
         let (nodes, replicas) = (cx.view.nodes, self.live_replicas(key));
         if readable < live {
@@ -293,7 +290,7 @@ impl Partition {
             return;
         };
         let is_older = |replica: &CorruptReplica| replica.block.generation_stamp.0 < stamp;
-        let is_obsolete = |it: &CorruptReplica| is_older(it) && (it.finalized || is_member);
+        let is_obsolete = |it: &CorruptReplica| is_older(it) && is_member;
         for it in corrupt.iter().filter(|it| it.deleting && is_older(it)) {
             let (storage, block) = (it.storage, it.block);
             // A DataNode has one pending deletion per block, so another may have displaced this.
@@ -306,12 +303,13 @@ impl Partition {
                 cx.effects.push(Effect::Report { storage });
             }
         }
-        let mut frees_target = placement_failed && corrupt.iter().all(|it| !it.deleting);
+        let mut may_make_room =
+            repairable.is_empty() && !is_copying && corrupt.iter().all(|it| !it.deleting);
         // A node that is leaving cannot be a target. Stop counting once there are clearly enough.
         let alive = cx.view.nodes.alive().iter();
         let staying = alive.filter(|node| !cx.view.nodes.node(**node).is_leaving());
         let nodes = staying.take(live + corrupt.len() + 1).count();
-        let mut kept = corrupt
+        let kept = corrupt
             .iter()
             .filter(|replica| !replica.deleting && !is_obsolete(replica))
             .count();
@@ -321,14 +319,11 @@ impl Partition {
         for replica in corrupt.iter_mut().filter(is_deletable) {
             // A DataNode with an unreadable replica cannot be a target either.
             let lacks_target =
-                (live < wanted && live + kept >= nodes) || (frees_target && is_older(replica));
-            let prevents_replication = has_min_replication
-                && (readable + kept > wanted || lacks_target)
-                && !repairable.contains(&replica.storage);
-            if readable >= wanted || is_obsolete(replica) || prevents_replication {
-                kept -= usize::from(!is_obsolete(replica));
+                (live < wanted && live + kept >= nodes) || (placement_failed && is_older(replica));
+            let makes_room = may_make_room && has_min_replication && lacks_target;
+            if readable >= wanted || is_obsolete(replica) || makes_room {
                 replica.deleting = true;
-                frees_target = false;
+                may_make_room = false;
                 cx.effects.push(Effect::Delete {
                     storage: replica.storage,
                     block: replica.block,

@@ -19,14 +19,32 @@ pub(crate) struct OpenReported {
 /// Replicas that turned out to be out of date when their block became COMPLETE.
 pub(crate) type ObsoleteReplicas = SmallVec<[OpenReported; 1]>;
 
-/// A block recovery in progress.
+/// The latest attempt to recover a block.
 #[derive(Clone, Debug)]
 pub(crate) struct Recovery {
     pub(crate) id: GenerationStamp,
-    pub(crate) started: Tick,
+    /// When another attempt may take this one's place.
+    pub(crate) expires: Tick,
+    /// What the NameNode knew when it planned this attempt.
+    pub(crate) outlook: Outlook,
+    /// How many attempts in a row have failed with that outlook.
+    pub(crate) failures: u32,
+    pub(crate) has_failed: bool,
+    /// The DataNodes that have lost their replica with a disk, and when an attempt found that out.
+    pub(crate) lost_disks: Vec<(u32, Tick)>,
     /// DataNodes that have already been tried as the primary. The next attempt prefers a different
     /// one.
     pub(crate) tried: SmallVec<[u32; 3]>,
+}
+
+/// The facts that decide whether a failed recovery is worth repeating at once.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Outlook {
+    pub(crate) candidates: usize,
+    pub(crate) responsive: usize,
+    pub(crate) has_missing_member: bool,
+    /// When one of the candidates last registered.
+    pub(crate) last_registered: Tick,
 }
 
 /// The side table data for a block that is not COMPLETE.
@@ -111,10 +129,15 @@ impl Open {
 
     /// Returns the storage on which the DataNode of `expected` has reported its replica, if any.
     pub(crate) fn actual_storage(&self, nodes: &Registry, expected: u32) -> Option<u32> {
+        self.actual_storage_on(nodes, nodes.node_of(expected))
+    }
+
+    /// Returns the usable storage on which a DataNode has reported its replica, if any.
+    pub(crate) fn actual_storage_on(&self, nodes: &Registry, node: u32) -> Option<u32> {
         let replicas = self.reported.iter().chain(&self.outdated);
         replicas
             .map(|it| it.storage)
-            .find(|it| nodes.node_of(*it) == nodes.node_of(expected) && nodes.is_usable(*it))
+            .find(|it| nodes.node_of(*it) == node && nodes.is_usable(*it))
     }
 
     /// Returns the storages that have reported a replica that is not stale, damaged or known to be

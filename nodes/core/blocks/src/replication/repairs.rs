@@ -1,4 +1,4 @@
-//! Has DataNodes repair their damaged replicas in place, from the intact chunks of the others.
+//! Has DataNodes repair their damaged or stale replicas in place, from the intact chunks of the others.
 //! Unlike a transfer, this needs neither a good replica nor a spare DataNode.
 
 use crate::editor::Editor;

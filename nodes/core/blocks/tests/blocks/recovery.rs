@@ -35,6 +35,40 @@ fn recovery_commands(w: &mut World) -> Vec<(usize, RecoveryWork)> {
     found
 }
 
+/// Starts an attempt and lets it fail. Returns whether it had to allow for a missing member.
+fn must_wait(w: &mut World, id: BlockId) -> bool {
+    let stamp = start(w, id).unwrap();
+    let (_, work) = recovery_commands(w).pop().unwrap();
+    w.m.recovery_failed(w.now, id, stamp, &[]).unwrap();
+    work.has_missing_member
+}
+
+#[test]
+fn failed_attempts_are_repeated_ever_more_slowly_until_a_datanode_registers() {
+    let mut w = World::active(config(), &[RACK; 3]);
+    let open = open_block_on(&mut w, &[0, 1, 2]);
+    for pause_ms in [1_000, 2_000, 4_000] {
+        let stamp = start(&mut w, open.id).unwrap();
+        let retry_at = w.m.recovery_failed(w.now, open.id, stamp, &[]).unwrap();
+        assert_eq!(retry_at, w.now.after_ms(pause_ms));
+        assert!(matches!(
+            start(&mut w, open.id),
+            Err(RecoveryError::Running { .. })
+        ));
+        w.pass(pause_ms, &[0, 1, 2]);
+    }
+    let superseded = start(&mut w, open.id).unwrap();
+    w.advance(1);
+    w.register(1);
+    let stamp = start(&mut w, open.id).unwrap();
+    assert!(
+        w.m.recovery_failed(w.now, open.id, superseded, &[])
+            .is_err()
+    );
+    let retry_at = w.m.recovery_failed(w.now, open.id, stamp, &[]).unwrap();
+    assert_eq!(retry_at, w.now.after_ms(1_000));
+}
+
 #[test]
 fn live_primary_receives_all_candidate_replicas() {
     let mut w = World::active(config(), &[RACK; 3]);
@@ -155,8 +189,7 @@ fn two_replicas_suffice_to_recover_a_block_that_hdfs_left_open() {
         state: ReplicaState::Rwr,
     };
     w.report_with(0, &[], vec![replica()]);
-    let refused = Err(RecoveryError::AwaitsOthers(open.id));
-    assert_eq!(start(&mut w, open.id), refused);
+    assert!(must_wait(&mut w, open.id));
     w.report_with(1, &[], vec![replica()]);
     start(&mut w, open.id).unwrap();
     assert!(!recovery_commands(&mut w)[0].1.has_missing_member);
@@ -178,34 +211,39 @@ fn recovery_waits_if_only_restarted_replicas_are_known() {
         (w, open)
     };
     let (mut w, open) = restarted();
-    let refused = Err(RecoveryError::AwaitsOthers(open.id));
-    assert_eq!(start(&mut w, open.id), refused);
+    assert!(must_wait(&mut w, open.id));
     w.report_with(1, &[], vec![replica(open, ReplicaState::Rbw, 9)]);
     start(&mut w, open.id).unwrap();
     assert_eq!(recovery_commands(&mut w)[0].1.locations.len(), 2);
 
     let (mut w, open) = restarted();
     w.report_with(1, &[], vec![replica(open, ReplicaState::Rwr, 9)]);
-    assert_eq!(start(&mut w, open.id), refused);
+    assert!(must_wait(&mut w, open.id));
     w.report_with(2, &[], vec![replica(open, ReplicaState::Rwr, 9)]);
-    start(&mut w, open.id).expect("all replicas have been reported");
+    assert!(
+        !must_wait(&mut w, open.id),
+        "all replicas have been reported"
+    );
 
     // Once the writer has committed the block, a replica with that length and generation stamp has
     // all the data.
     let (mut w, open) = restarted();
     let txid = w.next_txid();
     w.m.updated(txid, replica(open, ReplicaState::Rwr, 5).block);
-    assert_eq!(start(&mut w, open.id), refused, "not committed");
+    assert!(must_wait(&mut w, open.id), "not committed");
     w.m.committed(txid, replica(open, ReplicaState::Rwr, 5).block);
-    start(&mut w, open.id).unwrap();
+    assert!(!must_wait(&mut w, open.id));
 
     let (mut w, open) = restarted();
     w.advance(620_000);
     w.heartbeat(0);
-    assert_eq!(start(&mut w, open.id), refused);
+    assert!(must_wait(&mut w, open.id));
     w.advance(20_000);
     w.heartbeat(0);
-    start(&mut w, open.id).expect("DataNodes that never registered are now considered dead");
+    assert!(
+        !must_wait(&mut w, open.id),
+        "DataNodes that never registered are now dead"
+    );
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Tests for what writers are offered while DataNodes restart.
 
 use crate::digest::{Disk, digest, finalized, open};
+use crate::failed_copies::report_failure;
 use crate::world::{World, block, config, sorted_names};
 use hadal_blocks::PlacementRequest;
 use hadal_proto::datanode::{Action, ChangeKind};
@@ -128,9 +129,14 @@ fn node_that_left_a_pipeline_twice_gets_the_closed_block() {
                 for action in w.execute(2) {
                     match action {
                         Action::ReportNow => report(&mut w, &disk),
-                        Action::Invalidate { blocks } if blocks.contains(&rejoined) => {
+                        Action::Transfer { .. } if disk.is_empty() => {
+                            let own = w.dns[2].uuid;
+                            report_failure(&mut w, 2, closed, own);
+                        }
+                        Action::Transfer { .. } => {
+                            is_copied = true;
                             disk.clear();
-                            w.deleted(2, rejoined);
+                            w.received(2, closed);
                         }
                         _ => {}
                     }

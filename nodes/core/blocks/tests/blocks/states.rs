@@ -1,5 +1,6 @@
 //! Tests for how replica reports affect a block's state and its good and corrupt replicas.
 
+use crate::failed_copies::report_failure;
 use crate::world::{RACK, World, block, config, with_length};
 use hadal_blocks::{BlockConfig, BlockEvent};
 use hadal_proto::datanode::{ChangeKind, OpenReplica};
@@ -41,17 +42,12 @@ fn mismatched_replicas_are_deleted_once_good_replicas_exist() {
     w.received(0, b);
     assert!(!w.m.locate(b.id, None).unwrap().corrupt);
     assert_eq!(
-        w.deletions(2),
-        [stale],
-        "a stale replica is deleted once a newer one is safe"
-    );
-    assert_eq!(
-        w.deletions(3),
-        [],
-        "the short replica is kept until there are enough good ones"
+        (w.deletions(2), w.deletions(3)),
+        (vec![], vec![]),
+        "both are kept until there are enough good ones"
     );
     w.received(1, b);
-    assert_eq!(w.deletions(3), [short]);
+    assert_eq!((w.deletions(2), w.deletions(3)), (vec![stale], vec![short]));
     w.deleted(2, stale);
     w.deleted(3, short);
     let stats = w.m.stats();
@@ -132,10 +128,9 @@ fn replicas_with_old_stamp_are_dropped_on_update() {
 
 /// A DataNode restarts in the middle of a write, and the writer continues without it. The node
 /// reported its replica before the block got a new generation stamp, and its next report is hours
-/// away. The old replica must be deleted now, because the node cannot receive a good replica while
-/// it holds the old one.
+/// away. No other node can take a copy, so the old replica must catch up now.
 #[test]
-fn a_replica_that_missed_the_new_stamp_is_deleted_and_replaced() {
+fn a_replica_that_missed_the_new_stamp_catches_up() {
     for state in [ReplicaState::Finalized, ReplicaState::Rwr] {
         let mut w = World::active(config(), &[RACK; 3]);
         let open = w.allocate(3);
@@ -159,9 +154,10 @@ fn a_replica_that_missed_the_new_stamp_is_deleted_and_replaced() {
         w.complete(done);
         assert_eq!(w.deletions(1), [], "dn1's report is still in flight");
         w.received(1, done);
-        assert_eq!(w.deletions(2), [old], "{state}");
-        w.deleted(2, old);
-        assert_eq!(w.copies(2), 1);
+        w.round();
+        let (repaired, from) = w.transfers(2).remove(0);
+        assert_eq!((repaired, from[0].as_str()), (done, "dn2"), "{state}");
+        w.received(2, done);
         assert_eq!(w.locations(open.id), ["dn0", "dn1", "dn2"]);
         assert_eq!(w.m.stats().corrupt, 0);
         assert!(w.m.digests_are_consistent());
@@ -169,7 +165,7 @@ fn a_replica_that_missed_the_new_stamp_is_deleted_and_replaced() {
 }
 
 #[test]
-fn short_replica_is_kept_until_it_is_replaced_or_its_node_is_the_only_target() {
+fn short_replica_is_kept_until_it_is_replaced_or_cannot_be_repaired() {
     for is_spare_full in [false, true] {
         let mut w = World::active(config(), &[RACK; 3]);
         if is_spare_full {
@@ -190,6 +186,10 @@ fn short_replica_is_kept_until_it_is_replaced_or_its_node_is_the_only_target() {
         );
         assert_eq!(w.locations(recovered.id), ["dn0"]);
         if is_spare_full {
+            w.round();
+            assert_eq!(w.deletions(1).len() + w.transfers(0).len(), 0);
+            let own = w.dns[1].uuid;
+            report_failure(&mut w, 1, recovered, own);
             w.round();
         } else {
             assert_eq!(w.deletions(1), []);

@@ -479,6 +479,10 @@ impl State {
                 );
                 let last = self.tree.pop_block(*inode, false, effects);
                 assert_eq!(last.id, *block, "only the last block can be abandoned");
+                // A snapshot keeps the block, which nobody will ever close.
+                if last.length > 0 && self.tree.retained_blocks(*inode).any(|it| it.id == *block) {
+                    effects.push(Effect::Completed { block: last });
+                }
                 self.leases.set_pipeline(*inode, Pipeline::default());
                 self.tree.counters.set_between_blocks(*inode, true);
             }

@@ -19,6 +19,9 @@ const RETRY_MAX_MS: u64 = 300_000;
 /// Maximum number of files under recovery that the lease monitor checks per run.
 const FILES_PER_RUN: usize = 10_000;
 
+/// Maximum number of files under recovery that a status report examines.
+const SAMPLE_MAX: usize = 256;
+
 /// The retry state for recovering one file.
 #[derive(Clone, Copy, Debug)]
 struct Attempts {
@@ -141,6 +144,18 @@ impl LeaseMonitor {
     /// Counts a failed attempt and schedules the next one.
     pub(crate) fn back_off(&mut self, now: Tick, inode: InodeId) {
         self.attempts(now, inode).back_off(now);
+    }
+
+    /// Schedules the next attempt for a file whose block recovery has failed.
+    pub(crate) fn retry_at(&mut self, inode: InodeId, next: Tick) {
+        if let Some(attempts) = self.files.get_mut(&inode) {
+            attempts.next = next;
+        }
+    }
+
+    /// Returns the first of the files, as many as a status report may examine.
+    pub(crate) fn sample(&self) -> impl Iterator<Item = InodeId> {
+        self.files.keys().copied().take(SAMPLE_MAX)
     }
 
     /// Whether an earlier attempt failed and its backoff has expired.

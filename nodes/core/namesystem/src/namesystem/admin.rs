@@ -4,6 +4,7 @@ use super::Namesystem;
 use crate::budget::{Budget, Level};
 use crate::ops::admin::{check_stop, find_block, get_blocks, set_balancer_bandwidth};
 use crate::ops::history::{discard_newer_history, force_exit, roll_back};
+use crate::ops::recovery::awaited_holders;
 use crate::ops::shares::{change_share, effective_shares, list_shares};
 use crate::ops::unsupported;
 use crate::ops::upgrade::{rolling_upgrade, upgrade_status};
@@ -197,6 +198,7 @@ impl Namesystem {
         stats.inodes = self.inode_count();
         stats.open_files = self.state.leases().count();
         stats.leases_in_recovery = self.state.leases().recovering_count();
+        stats.awaited = awaited_holders(self.reader(), self.backlog.lease_monitor.sample());
         stats.delegation_tokens = self.state.tree().tokens().count() as u64;
         stats.encryption_zones = self.state.tree().zone_count() as u64;
         stats.grace_period_bytes = self.state.tree().retired().space();

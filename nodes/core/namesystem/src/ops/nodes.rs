@@ -116,8 +116,12 @@ fn next_record(
                 return Ok(Some(NodeRecord::Decommissioned));
             }
             (NodeAction::Decommission { force: false }, false) => {
+                let (problem, remedy) = match tx.blocks.alive_datanode(name) {
+                    Some(_) => ("has a disk that is out of service", "bring it back"),
+                    None => ("is down", "start it"),
+                };
                 return Err(invalid(format!(
-                    "{name} is down, and the open file {path} needs it: start it, or pass --force to give up that data"
+                    "{name} {problem}, and the open file {path} needs it: {remedy}, or pass --force to give up that data"
                 )));
             }
             // Without the record, lease recovery would wait for the node forever.

@@ -8,16 +8,23 @@ use super::held_recoveries::release_held_recovery;
 use crate::output::Event;
 use crate::transaction::Transaction;
 use crate::transaction::context::Context;
+use crate::transaction::reader::Reader;
 use alloc::format;
 use alloc::string::String;
+use alloc::vec::Vec;
 use hadal_blocks::RecoveryError;
 use hadal_namespace::access::authorizer::WRITE;
 use hadal_namespace::access::{Access, Intent};
 use hadal_namespace::lease::{IMPORT_HOLDER, NAMENODE_HOLDER, TRUNCATE_HOLDER, is_namenode};
-use hadal_proto::client::{RENEWED_FILES_MAX, Response};
+use hadal_proto::admin::AwaitedHolder;
+use hadal_proto::client::{RENEWED_FILES_MAX, Response, XAttr};
 use hadal_proto::edit::EditOp;
+use hadal_proto::xattr::LOST_BYTES_XATTR;
 use hadal_proto::{Fault, FaultClass, inode_path};
-use hadal_types::{Block, BlockId, BlockState, ClientId, InodeId};
+use hadal_types::{Block, BlockId, BlockState, ClientId, InodeId, Planted};
+
+/// Maximum number of DataNodes and disks that a status report names as awaited.
+const AWAITED_MAX: usize = 16;
 
 /// An operation that found the file open and may take over its lease (`RecoverLeaseOp` in HDFS).
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -251,7 +258,7 @@ fn recover_block(
             return Ok(false);
         }
         Err(RecoveryError::GivenUp(_)) => {
-            close_without_replicas(tx, inode, holder, last);
+            close_without_replicas(tx, inode, holder, last, last.length);
             return Ok(true);
         }
         // HDFS allocated the block, but no DataNode received it. Without a pipeline, there is
@@ -303,32 +310,42 @@ fn take_over(tx: &mut Transaction<'_>, inode: InodeId, holder: ClientId) {
     }
 }
 
-/// Closes a file whose last block has no replica on any DataNode.
+/// Closes a file without its last block, which had `lost_bytes`, but has no replica on any DataNode.
 pub(super) fn close_without_replicas(
     tx: &mut Transaction<'_>,
     inode: InodeId,
     holder: ClientId,
     last: Block,
+    lost_bytes: u64,
 ) {
-    if last.length == 0 {
-        drop_last(tx, inode, holder, last.id);
-    } else {
-        // The block did contain data, because a flush or a truncate recorded its length.
-        // Silently shortening the file would hide the loss, so keep the block and let it show
-        // up as missing.
-        report_loss(tx, inode, last.id, last.length);
+    record_loss(tx, inode, last.id, lost_bytes);
+    if last.length > 0 {
+        // A snapshot may keep the block, and safe mode must not wait for it then.
         tx.internal_edit(EditOp::WriteOff { block: last.id });
-        close(tx, inode, holder, Some(last));
+        if Planted::KeepLostTail.is_on() {
+            return close(tx, inode, holder, Some(last));
+        }
     }
+    drop_last(tx, inode, holder, last.id);
 }
 
-/// Has the driver log and count the loss of the last `bytes` bytes of a file.
-pub(super) fn report_loss(tx: &mut Transaction<'_>, inode: InodeId, block: BlockId, bytes: u64) {
+/// Marks a file that is about to lose its last `bytes` bytes, if any. What is left is healthy, so only
+/// this mark lets `fsck` show the loss. It is written first, so that no failover can separate a
+/// shortened file from its mark.
+pub(super) fn record_loss(tx: &mut Transaction<'_>, inode: InodeId, block: BlockId, bytes: u64) {
+    if bytes == 0 {
+        return;
+    }
+    let xattr = XAttr {
+        name: LOST_BYTES_XATTR.into(),
+        value: format!("{bytes} bytes at the end of {block}").into_bytes(),
+    };
+    tx.internal_edit(EditOp::SetXAttr { inode, xattr });
     let path = tx.tree().path_of(inode);
     tx.event(Event::BytesLost { path, block, bytes });
 }
 
-/// Drops an empty last block and closes the file.
+/// Drops the last block and closes the file.
 fn drop_last(tx: &mut Transaction<'_>, inode: InodeId, holder: ClientId, block: BlockId) {
     tx.internal_edit(EditOp::AbandonBlock { inode, block });
     close(tx, inode, holder, None);
@@ -364,6 +381,21 @@ pub(super) fn close(
     }
     tx.event(Event::LeaseRecovered { inode });
     release_held_recovery(tx, inode, true);
+}
+
+/// Returns what the recoveries of these files are waiting for.
+pub(crate) fn awaited_holders(
+    ns: Reader<'_>,
+    files: impl Iterator<Item = InodeId>,
+) -> Vec<AwaitedHolder> {
+    let blocks = files.filter_map(|inode| ns.tree().file(inode)?.blocks.last());
+    let mut awaited = Vec::new();
+    for holder in blocks.flat_map(|it| ns.blocks.awaited_holders(it.id)) {
+        if awaited.len() < AWAITED_MAX && !awaited.contains(&holder) {
+            awaited.push(holder);
+        }
+    }
+    awaited
 }
 
 fn in_progress(message: String) -> Fault {

@@ -1,18 +1,15 @@
 //! The `commitBlockSynchronization` operation. A DataNode reports the result of a block recovery,
 //! and the NameNode closes the file.
 
-use super::recovery::{close, close_without_replicas, report_loss};
+use super::recovery::{close, close_without_replicas, record_loss};
 use super::write::{ReportedTargets, Targets};
 use crate::transaction::Transaction;
 use alloc::format;
 use alloc::string::String;
 use hadal_namespace::inode::striping::capacity;
 use hadal_namespace::lease::TRUNCATE_HOLDER;
-use hadal_proto::client::XAttr;
-use hadal_proto::edit::EditOp;
-use hadal_proto::xattr::LOST_BYTES_XATTR;
 use hadal_proto::{Fault, FaultClass};
-use hadal_types::{Block, BlockId, GenerationStamp};
+use hadal_types::{Block, BlockId, DatanodeUuid, GenerationStamp};
 
 /// Applies the result of a block recovery. The caller has already checked that this NameNode is
 /// active. If the result reaches a standby instead, it is rejected, and the new active NameNode
@@ -22,6 +19,7 @@ pub(super) fn commit_synchronization(
     block: BlockId,
     recovery_id: GenerationStamp,
     length: u64,
+    rotted_bytes: u64,
     targets: ReportedTargets,
     delete: bool,
 ) -> Result<(), Fault> {
@@ -74,9 +72,10 @@ pub(super) fn commit_synchronization(
         ));
     }
     let holder = tx.state().leases().holder(inode).expect("the file is open");
+    let stored_length = last_block.length.max(length.saturating_add(rotted_bytes));
     // A group without a whole stripe has nothing to keep.
     if delete || (policy.is_some() && length == 0) {
-        close_without_replicas(tx, inode, holder, last_block);
+        close_without_replicas(tx, inode, holder, last_block, stored_length);
         return Ok(());
     }
     if holder == TRUNCATE_HOLDER && length != last_block.length {
@@ -88,17 +87,7 @@ pub(super) fn commit_synchronization(
             ),
         ));
     }
-    if length < last_block.length {
-        // What is left is healthy, so only this mark lets `fsck` show the loss. It is written first,
-        // so that no failover can separate a shortened file from its mark.
-        let bytes = last_block.length - length;
-        let xattr = XAttr {
-            name: LOST_BYTES_XATTR.into(),
-            value: format!("{bytes} bytes at the end of {block}").into_bytes(),
-        };
-        tx.internal_edit(EditOp::SetXAttr { inode, xattr });
-        report_loss(tx, inode, block, bytes);
-    }
+    record_loss(tx, inode, block, stored_length.saturating_sub(length));
     let recovered = Block {
         id: block,
         generation_stamp: recovery_id,
@@ -110,6 +99,22 @@ pub(super) fn commit_synchronization(
     tx.blocks.set_pipeline(block, pipeline.into());
     close(tx, inode, holder, Some(recovered));
     Ok(())
+}
+
+/// Schedules the next attempt after a block recovery has failed, unless it has been superseded.
+pub(super) fn note_failure(
+    tx: &mut Transaction<'_>,
+    block: BlockId,
+    recovery_id: GenerationStamp,
+    lost_disks: &[DatanodeUuid],
+) {
+    if let Ok(retry_at) = tx
+        .blocks
+        .recovery_failed(tx.now, block, recovery_id, lost_disks)
+        && let Some(stored) = tx.blocks.stored(block)
+    {
+        tx.backlog.lease_monitor.retry_at(stored.inode, retry_at);
+    }
 }
 
 fn stale(message: String) -> Fault {

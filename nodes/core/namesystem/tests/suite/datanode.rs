@@ -426,6 +426,7 @@ pub(crate) fn recovery_result(work: &RecoveryWork, length: u64) -> FromNode {
         recovery_id: work.recovery_id,
         length,
         nodes: work.locations.clone(),
+        rotted_bytes: 0,
         members: work
             .group
             .iter()
@@ -442,6 +443,7 @@ pub(crate) fn nothing_recovered(block: BlockId, work: &RecoveryWork) -> FromNode
         recovery_id: work.recovery_id,
         length: 0,
         nodes: Vec::new(),
+        rotted_bytes: 0,
         members: Vec::new(),
         delete: true,
     }

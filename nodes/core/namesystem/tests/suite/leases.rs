@@ -267,18 +267,20 @@ fn held_call_gets_a_reply_even_if_recovery_never_finishes() {
     }
 }
 
-/// Recovery waits for the whole pipeline, because the members that have registered may have lost
-/// data that the missing member still has.
+/// The members that have registered may be able to prove that they have every flushed byte. If they
+/// cannot, the missing member's return starts another attempt.
 #[test]
-fn recovery_waits_for_a_member_that_has_not_registered_yet() {
+fn recovery_starts_again_when_a_missing_member_registers() {
     let (mut world, _) = restarted_after_add_block(false);
     let mut nodes = Vec::from([1, 2, 4].map(|id| Node::register(id, &mut world)));
-    assert_eq!(world.call_as(&root(), 2, recover_lease("/f")).unwrap(), NO);
-    world.advance(25_000);
-    assert!(recoveries(&mut world, &nodes).is_empty());
+    world.send(&root(), 9, 1, recover_lease("/f"));
+    world.advance(5_000);
+    let (_, work) = recoveries(&mut world, &nodes).remove(0);
+    assert_eq!((work.locations.len(), work.has_missing_member), (2, true));
     nodes.push(Node::register(3, &mut world));
     world.advance(2_000);
-    let (_, work) = recoveries(&mut world, &nodes).remove(0);
+    let attempts = recoveries(&mut world, &nodes).into_iter();
+    let (_, work) = attempts.max_by_key(|it| it.1.recovery_id).unwrap();
     assert_eq!((work.locations.len(), work.has_missing_member), (3, false));
 }
 
@@ -408,6 +410,7 @@ fn lease_recovery_goes_through_block_recovery() {
         recovery_id,
         length: 321,
         nodes: found.locations.clone(),
+        rotted_bytes: 0,
         members: Vec::new(),
         delete,
     };
@@ -466,6 +469,7 @@ fn recovery_resumes_after_a_failover() {
             recovery_id: work.recovery_id,
             length: 77,
             nodes: found.locations.clone(),
+            rotted_bytes: 0,
             members: Vec::new(),
             delete: false,
         },

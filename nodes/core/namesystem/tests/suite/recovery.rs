@@ -151,10 +151,8 @@ fn recovery_that_finds_no_data_leaves_an_empty_file() {
     assert_replays(&world);
 }
 
-/// If an hsync recorded a length but no DataNode has the data anymore, the file is not silently
-/// truncated. It is closed, and its block is reported as missing.
 #[test]
-fn lost_hsynced_data_is_reported_as_a_missing_block() {
+fn file_whose_last_block_is_lost_is_shortened_and_marked() {
     let (mut world, mut nodes) = cluster();
     let block = start_block_write(&mut world, &mut nodes);
     world.ok(fsync("/f", Default::default(), Some(200)));
@@ -164,8 +162,9 @@ fn lost_hsynced_data_is_reported_as_a_missing_block() {
     let empty_result = nothing_recovered(block.id, &work);
     assert!(nodes[primary].ask(&mut world, empty_result).is_ok());
     let status = world.stat("/f").unwrap();
-    assert_eq!((status.length, status.under_construction), (200, false));
-    assert_eq!(world.ns.blocks().stats().missing, 1);
+    assert_eq!((status.length, status.under_construction), (0, false));
+    assert!(status.has_lost_bytes);
+    assert_eq!(world.ns.blocks().stats().missing, 0);
     assert_replays(&world);
 }
 
@@ -186,6 +185,22 @@ fn recovery_below_the_recorded_length_marks_the_file() {
         assert_eq!((status.length, status.has_lost_bytes), (found, found < 200));
         assert_replays(&world);
     }
+}
+
+#[test]
+fn rot_beyond_the_recorded_length_marks_the_file() {
+    let (mut world, mut nodes) = cluster();
+    start_block_write(&mut world, &mut nodes);
+    assert_eq!(world.ok(recover_lease("/f")), NO);
+    let (primary, work) = recoveries(&mut world, &nodes).remove(0);
+    let mut result = recovery_result(&work, 150);
+    if let FromNode::CommitBlockSynchronization { rotted_bytes, .. } = &mut result {
+        *rotted_bytes = 50;
+    }
+    nodes[primary].ask(&mut world, result).unwrap();
+    let status = world.stat("/f").unwrap();
+    assert_eq!((status.length, status.has_lost_bytes), (150, true));
+    assert_replays(&world);
 }
 
 #[test]
@@ -212,7 +227,7 @@ fn unwritten_blocks_of_recovered_files_do_not_prolong_safe_mode() {
         nodes[primary].ask(&mut world, result).unwrap();
         assert!(!world.stat(path).unwrap().under_construction);
     }
-    assert_eq!(world.ns.blocks().stats().missing, 6);
+    assert_eq!(world.ns.blocks().stats().missing, 3);
     assert!(leaves_safe_mode(&world, &[]));
 }
 

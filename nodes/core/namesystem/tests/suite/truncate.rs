@@ -265,7 +265,7 @@ fn a_replica_that_missed_the_truncate_is_stale() {
     assert!(
         commands.iter().any(|command| matches!(
             &command.action,
-            Action::Invalidate { blocks: stale } if stale[..] == [blocks[0]]
+            Action::Transfer { work } if work[0].block == target
         )),
         "{commands:?}"
     );

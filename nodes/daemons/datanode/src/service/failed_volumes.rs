@@ -1,6 +1,7 @@
 //! Detects failed volumes and takes them out of service.
 
 use super::{BlockPoolService, alive_storages};
+use crate::config::volume_dir;
 use crate::error::EXIT_VOLUMES_FAILED;
 use crate::volumes::DataDisk;
 use crate::volumes::dir::Stage;
@@ -9,9 +10,12 @@ use hadal_env::{Env, until};
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
+use store_replica::distrust_volume;
 
 /// How long a stopping DataNode waits for the NameNodes to acknowledge its final reports.
 const LAST_REPORT_MS: u64 = 1_000;
+/// How long a failed disk gets to record its own failure.
+const DISTRUST_WAIT_MS: u64 = 500;
 
 /// Monitors the volumes forever. A failed volume is reported in the next heartbeat, after which the
 /// NameNodes consider its replicas lost. The other volumes keep serving. If too many volumes fail,
@@ -30,6 +34,7 @@ pub(crate) async fn watch<E: Env>(service: Rc<BlockPoolService<E>>) {
                 }
             }
             if !new.is_empty() {
+                distrust_failed_disks(&service).await;
                 if let Err(error) = service.disks.check_tolerated(service.pool) {
                     return stop_process(&service, &error.to_string()).await;
                 }
@@ -44,6 +49,28 @@ pub(crate) async fn watch<E: Env>(service: Rc<BlockPoolService<E>>) {
         let woken = pin!(service.volumes_suspected.changed(mark));
         select(woken, pin!(service.env.sleep_until(deadline))).await;
     }
+}
+
+/// Keeps the open replicas of failed disks from passing as complete if those disks come back.
+async fn distrust_failed_disks<E: Env>(service: &BlockPoolService<E>) {
+    let disks = service.disks.list();
+    let failed = disks.iter().filter(|disk| {
+        let own = &disk.dirs[service.pool];
+        own.failure().is_some() && own.storage.get().is_some() && !disk.device.watch.is_closed()
+    });
+    let marks = failed.flat_map(|disk| &disk.dirs).map(|dir| {
+        let (disk, path) = (dir.disk.clone(), volume_dir(&dir.path));
+        let mark = async move {
+            if let Err(error) = distrust_volume(&disk, &path).await {
+                tracing::debug!("cannot record the failure in {}: {error}", path.display());
+            }
+        };
+        let deadline = service.env.now().after_ms(DISTRUST_WAIT_MS);
+        service
+            .first
+            .detach_on(service.env.sleep_until(deadline), mark)
+    });
+    join_all(marks).await;
 }
 
 fn report_failures<E: Env>(service: &BlockPoolService<E>, messages: &[String]) {

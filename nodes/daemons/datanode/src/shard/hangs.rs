@@ -5,8 +5,8 @@
 //! than canceled. The detached task keeps the replica locked, so nothing can overtake a write that
 //! is still in the kernel.
 
+use super::members::can_spare_this_node;
 use super::{Shard, ShardVolume};
-use crate::transfer::members::can_spare_this_node;
 use futures_util::FutureExt;
 use futures_util::future::{Either, select};
 use hadal_env::{DiskHealth, Env};

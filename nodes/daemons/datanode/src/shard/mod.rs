@@ -9,6 +9,7 @@ pub(crate) mod deletions;
 pub(crate) mod fingerprints;
 pub(crate) mod hangs;
 pub(crate) mod jobs;
+pub(crate) mod members;
 pub(crate) mod notice;
 pub(crate) mod pacing;
 pub(crate) mod pools;
@@ -121,6 +122,7 @@ fn not_connected_fault() -> Fault {
         FaultClass::Retry,
         "this DataNode has not connected to its NameNode yet; try again",
     )
+    .with_value(hadal_proto::transfer::STARTING)
 }
 
 impl<E: Env> Shard<E> {

@@ -6,7 +6,7 @@ use super::block_checksum::block_checksum;
 use super::group::converted_length;
 use super::group_checksum::group_checksum;
 use super::reopening::{finalized_stamp, require_writable};
-use super::{copy, recovery};
+use super::{copy, patches, recovery};
 use crate::common::streams::Owner;
 use crate::common::tokens::{check_pipeline, check_read_limit, require_datanode, require_operator};
 use crate::error::fault_of;
@@ -186,7 +186,7 @@ pub(crate) async fn transfer<E: Env>(
         } => {
             require_datanode(caller.role, "ReadPatch")?;
             shard.check_block(&pool, id)?;
-            recovery::read_patch(shard, id, recovery_id, start..end).await
+            patches::read_patch(shard, id, recovery_id, start..end).await
         }
         Request::PatchReplica {
             pool,
@@ -198,7 +198,7 @@ pub(crate) async fn transfer<E: Env>(
         } => {
             require_datanode(caller.role, "PatchReplica")?;
             shard.check_block(&pool, id)?;
-            Box::pin(recovery::patch_replica(
+            Box::pin(patches::patch_replica(
                 shard,
                 id,
                 recovery_id,
@@ -206,6 +206,20 @@ pub(crate) async fn transfer<E: Env>(
                 start..end,
             ))
             .await?;
+            Ok(Response::Done)
+        }
+        Request::ExtendReplica {
+            pool,
+            id,
+            recovery_id,
+            source,
+            start,
+            end,
+        } => {
+            require_datanode(caller.role, "ExtendReplica")?;
+            shard.check_block(&pool, id)?;
+            let extended = patches::extend_replica(shard, id, recovery_id, &source, start..end);
+            Box::pin(extended).await?;
             Ok(Response::Done)
         }
         Request::UpdateReplica {

@@ -3,6 +3,7 @@
 pub(crate) mod admission;
 pub(crate) mod block_checksum;
 pub(crate) mod calls;
+mod catch_up;
 pub(crate) mod closing;
 pub(crate) mod copy;
 pub(crate) mod downstream;
@@ -10,7 +11,7 @@ pub(crate) mod group;
 pub(crate) mod group_checksum;
 pub(crate) mod incoming;
 pub(crate) mod kept_stamp;
-pub(crate) mod members;
+mod patches;
 pub(crate) mod read;
 mod read_memory;
 pub(crate) mod receive;

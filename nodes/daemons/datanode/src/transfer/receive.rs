@@ -8,7 +8,6 @@ use super::downstream::{NextNode, forget_downstream, open_downstream};
 use super::incoming::{
     discard_copy, earlier_attempt, is_copy, join_pipeline, keep_for_recovery, open_with_timeout,
 };
-use super::members::join_upstream;
 use super::reopening::{finalized_stamp, require_writable};
 use super::stages::{Stages, first};
 use super::upstream::{AckSink, FrameSource, NODE_FAILED};
@@ -17,6 +16,7 @@ use crate::common::CounterGuard;
 use crate::common::streams::{Owner, Stream};
 use crate::common::tokens::{check_pipeline, require_datanode};
 use crate::error::fault_of;
+use crate::shard::members::join_upstream;
 use crate::shard::pacing::StreamPacer;
 use crate::shard::reservations::Reservation;
 use crate::shard::{Shard, VolumeDisk};
@@ -93,7 +93,10 @@ pub(crate) async fn receive_from<E: Env>(
             true => hadal_token::unsigned(&Owner::of(caller, host, &header.token).user),
             false => header.token.clone(),
         },
-        upstream: join_upstream(shard, caller, header),
+        upstream: match is_copy(header) {
+            true => Vec::new(),
+            false => join_upstream(shard, caller, header),
+        },
         ..header.clone()
     };
     let outcome = receive_block(shard, caller, host, header, window_bytes, &mut frames, acks)

@@ -7,8 +7,8 @@ use super::truncate_copy::init_copy;
 use crate::error::fault_of;
 use crate::shard::Shard;
 use crate::shard::copy_up::copy_up;
-use bytes::Bytes;
 use futures_util::future::{join_all, select};
+use hadal_blockpool::PipelineError;
 use hadal_blockpool::recovery::{
     LocationResponse, Participant, RecoveryError, conclude, locations, plan,
 };
@@ -16,17 +16,21 @@ use hadal_env::{Env, Expect};
 use hadal_proto::client::ReplicaTarget;
 use hadal_proto::datanode::{self, ChangeKind, RecoveryWork};
 use hadal_proto::transfer::{
-    DamagedRange, ReplicaDamage, ReplicaInfo, Request, Response, TransferProtocol,
+    DamagedRange, ON_LOST_DISK, ReplicaDamage, ReplicaInfo, Request, Response, STARTING,
+    TransferProtocol,
 };
 use hadal_proto::{Fault, FaultClass};
 use hadal_quic::CallClient;
 use hadal_types::{
     Block, BlockId, BlockPoolId, GenerationStamp, Planted, Role, StorageUuid, TxId, shard_of,
 };
-use std::ops::Range;
 use std::pin::pin;
 use std::rc::Rc;
-use store_replica::ReadPart;
+use store_replica::StoreError;
+
+/// How long to wait for a location that is starting. A silent one takes about as long to give up on.
+const STARTUP_WAIT_MS: u64 = 3_000;
+const STARTUP_POLL_MS: u64 = 100;
 
 /// Handles the RECOVERBLOCK command by coordinating the block's recovery in a separate task.
 pub(crate) fn recover<E: Env>(shard: &Rc<Shard<E>>, work: RecoveryWork) {
@@ -37,38 +41,56 @@ pub(crate) fn recover<E: Env>(shard: &Rc<Shard<E>>, work: RecoveryWork) {
     let primary = Rc::clone(shard);
     shard.env.spawn("datanode recovery", async move {
         while let Some(work) = next {
-            match coordinate_recovery(&primary, &work).await {
-                Ok(()) => primary.env.count_event("block recoveries"),
-                Err(Failure::Recovery(error @ RecoveryError::Preempted { .. })) => {
-                    tracing::info!("{error}");
-                }
-                Err(Failure::Recovery(error)) => tracing::warn!("{error}"),
-                Err(Failure::Commit(reason)) => tracing::warn!(
-                    "recovery {} of {} was not committed: {reason}",
-                    work.recovery_id,
-                    work.block
-                ),
-            }
+            coordinate_recovery(&primary, &work).await;
             next = primary.recoveries.borrow_mut().finish();
         }
     });
 }
 
-enum Failure {
-    Recovery(RecoveryError),
-    Commit(Fault),
-}
-
-async fn coordinate_recovery<E: Env>(
-    shard: &Rc<Shard<E>>,
-    work: &RecoveryWork,
-) -> Result<(), Failure> {
-    let locations = locations(work);
+async fn coordinate_recovery<E: Env>(shard: &Rc<Shard<E>>, work: &RecoveryWork) {
+    let (block, recovery_id, locations) = (work.block, work.recovery_id, locations(work));
     let queries = locations
         .iter()
         .map(|location| query_location(shard, work, *location));
     let responses = join_all(queries).await;
-    let plan = plan(work, &responses).map_err(Failure::Recovery)?;
+    match synchronize(shard, work, &responses).await {
+        // The NameNode rejects the result unless this is the latest recovery that it has started.
+        Ok((length, commit)) => match call_active(shard, commit).await {
+            Ok(_) => {
+                shard.env.count_event("block recoveries");
+                tracing::info!(
+                    "recovered {block} with length {length} and generation stamp {recovery_id}"
+                );
+            }
+            Err(PipelineError { fault, .. }) => {
+                tracing::warn!("recovery {recovery_id} of {block} was not committed: {fault}");
+            }
+        },
+        Err(error @ RecoveryError::Preempted { .. }) => tracing::info!("{error}"),
+        Err(error) => {
+            tracing::warn!("{error}");
+            let answers = locations.iter().zip(&responses);
+            let lost = answers.filter(|it| matches!(it.1, LocationResponse::OnLostDisk(_)));
+            let report = datanode::Request::RecoveryFailed {
+                block: block.id,
+                recovery_id,
+                lost_disks: lost.map(|((target, _), _)| target.datanode).collect(),
+            };
+            // Without the report, the NameNode tries again after a timeout.
+            if work.pipeline.is_some() {
+                drop(with_timeout(shard, shard.notices.call_active(report)).await);
+            }
+        }
+    }
+}
+
+/// Makes the replicas identical. Returns their length, and the request that commits them.
+async fn synchronize<E: Env>(
+    shard: &Rc<Shard<E>>,
+    work: &RecoveryWork,
+    responses: &[LocationResponse],
+) -> Result<(u64, datanode::Request), RecoveryError> {
+    let (locations, plan) = (locations(work), plan(work, responses)?);
     // All patches come first, because an updated replica can no longer be their source.
     let patches = plan
         .participants
@@ -86,7 +108,7 @@ async fn coordinate_recovery<E: Env>(
             tracing::warn!("recovery of {}: {name}: {reason}", work.block);
         }
     }
-    let done = conclude(work, &plan, &results).map_err(Failure::Recovery)?;
+    let done = conclude(work, &plan, &results)?;
     let commit = datanode::Request::CommitBlockSynchronization {
         block: work.block.id,
         recovery_id: work.recovery_id,
@@ -94,18 +116,9 @@ async fn coordinate_recovery<E: Env>(
         nodes: done.nodes,
         delete: done.delete,
         members: done.members,
+        rotted_bytes: plan.rotted_bytes,
     };
-    // The NameNode rejects the result unless this is the latest recovery that it has started itself.
-    call_active(shard, commit)
-        .await
-        .map_err(|error| Failure::Commit(error.fault))?;
-    tracing::info!(
-        "recovered {} with length {} and generation stamp {}",
-        work.block,
-        done.length,
-        work.recovery_id
-    );
-    Ok(())
+    Ok((done.length, commit))
 }
 
 /// Returns the result of `call`, or `None` after the stream timeout. An unresponsive DataNode must
@@ -156,7 +169,28 @@ pub(super) async fn call<E: Env>(
     }
 }
 
-fn pool_of<E: Env>(shard: &Rc<Shard<E>>) -> BlockPoolId {
+/// Like [`call`], but gives a DataNode that is starting a few seconds. DataNodes often restart
+/// together, and the first one to be ready must not close files without the others' copies.
+async fn call_once_started<E: Env>(
+    shard: &Rc<Shard<E>>,
+    target: &ReplicaTarget,
+    id: BlockId,
+    request: &Request,
+) -> Result<Response, Fault> {
+    let env = &shard.env;
+    let is_starting = |it: &Fault| (it.class, it.value) == (FaultClass::Retry, STARTING);
+    let deadline = env.now().after_ms(STARTUP_WAIT_MS);
+    loop {
+        match call(shard, target, id, request).await {
+            Err(fault) if is_starting(&fault) && env.now() < deadline => {
+                env.sleep_until(env.now().after_ms(STARTUP_POLL_MS)).await;
+            }
+            outcome => return outcome,
+        }
+    }
+}
+
+pub(super) fn pool_of<E: Env>(shard: &Rc<Shard<E>>) -> BlockPoolId {
     shard.identity().map(|it| it.pool).unwrap_or_default()
 }
 
@@ -193,7 +227,7 @@ async fn query_location<E: Env>(
             source,
             accepts_damage,
         };
-        match call(shard, target, block.id, &request).await {
+        match call_once_started(shard, target, block.id, &request).await {
             Ok(Response::ReplicaInfo { info }) => Ok(info),
             Ok(other) => Err(unexpected(&other)),
             Err(fault) => Err(fault),
@@ -203,6 +237,9 @@ async fn query_location<E: Env>(
         Ok(Some(info)) => LocationResponse::Replica(info),
         Ok(None) => LocationResponse::Absent,
         Err(fault) if fault.class == FaultClass::RecoveryInProgress => LocationResponse::Preempted,
+        Err(fault) if (fault.class, fault.value) == (FaultClass::DiskFailed, ON_LOST_DISK) => {
+            LocationResponse::OnLostDisk(fault.message)
+        }
         // None of these shows that the replica is useless. A disk may just be full, for example.
         Err(fault)
             if matches!(
@@ -219,7 +256,7 @@ async fn query_location<E: Env>(
     }
 }
 
-fn unexpected(response: &Response) -> Fault {
+pub(super) fn unexpected(response: &Response) -> Fault {
     let message = format!("unexpected response: {}", response.name());
     Fault::new(FaultClass::BadRequest, message)
 }
@@ -238,6 +275,17 @@ async fn patch_location<E: Env>(
             source: work.locations[patch.source].clone(),
             start: patch.range.start,
             end: patch.range.end,
+        };
+        call(shard, &work.locations[participant.location], id, &request).await?;
+    }
+    for extension in &participant.extensions {
+        let request = Request::ExtendReplica {
+            pool: pool_of(shard),
+            id,
+            recovery_id,
+            source: work.locations[extension.source].clone(),
+            start: extension.range.start,
+            end: extension.range.end,
         };
         call(shard, &work.locations[participant.location], id, &request).await?;
     }
@@ -308,7 +356,13 @@ pub(crate) async fn freeze_replica<E: Env>(
             let found = store.init_recovery(id, stamp, recovery_id).await;
             found.map(|it| it.zip(Some(Vec::new())))
         };
-        let Some((found, damage)) = found.map_err(|error| fault_of(&error))? else {
+        let found = found.map_err(|error| match error {
+            StoreError::OnFailedVolume { .. } => {
+                Fault::new(FaultClass::DiskFailed, error.to_string()).with_value(ON_LOST_DISK)
+            }
+            _ => fault_of(&error),
+        });
+        let Some((found, damage)) = found? else {
             if is_loading && !Planted::DenyUnloadedReplicas.is_on() {
                 let message = format!("{block} may be on a volume that has not been loaded yet");
                 return Err(Fault::new(FaultClass::Retry, message));
@@ -334,6 +388,7 @@ pub(crate) async fn freeze_replica<E: Env>(
             block: found.block,
             state: found.original_state,
             storage: replica.storage,
+            has_all_flushes: found.has_all_flushes,
             damage: (!damage.is_empty()).then(|| ReplicaDamage {
                 bytes_per_checksum: replica.bytes_per_checksum,
                 ranges: ranges.collect(),
@@ -341,68 +396,6 @@ pub(crate) async fn freeze_replica<E: Env>(
         }))
     };
     shard.disk_of(block.id).run(init).await?
-}
-
-/// Runs ReadPatch on this node.
-pub(crate) async fn read_patch<E: Env>(
-    shard: &Rc<Shard<E>>,
-    id: BlockId,
-    recovery_id: GenerationStamp,
-    range: Range<u64>,
-) -> Result<Response, Fault> {
-    let store = shard.store()?;
-    let read = async move { store.read_patch(id, recovery_id, range).await };
-    let part = shard
-        .disk_of(id)
-        .run(read)
-        .await?
-        .map_err(|error| fault_of(&error))?;
-    Ok(Response::Patch {
-        // Release the disk buffer, because the response may take a while to send.
-        data: Bytes::copy_from_slice(&part.data),
-        checksums: part.checksums,
-    })
-}
-
-/// Runs PatchReplica on this node.
-pub(crate) async fn patch_replica<E: Env>(
-    shard: &Rc<Shard<E>>,
-    id: BlockId,
-    recovery_id: GenerationStamp,
-    source: &ReplicaTarget,
-    range: Range<u64>,
-) -> Result<(), Fault> {
-    let Range { mut start, end } = range;
-    while start < end {
-        let request = Request::ReadPatch {
-            pool: pool_of(shard),
-            id,
-            recovery_id,
-            start,
-            end,
-        };
-        let patch = match call(shard, source, id, &request).await? {
-            Response::Patch { data, checksums } => ReadPart {
-                offset: start,
-                data,
-                checksums,
-            },
-            other => return Err(unexpected(&other)),
-        };
-        start += patch.data.len() as u64;
-        let store = shard.store()?;
-        let write = async move { store.write_patch(id, recovery_id, &patch).await };
-        shard
-            .disk_of(id)
-            .run(write)
-            .await?
-            .map_err(|error| fault_of(&error))?;
-    }
-    tracing::info!(
-        "repaired bytes {range:?} of {id} from the replica on {}",
-        source.name
-    );
-    Ok(())
 }
 
 /// Runs UpdateReplica on this node. Finalizes the replica with the new length and with the recovery

@@ -1,5 +1,6 @@
-//! Repairs a damaged replica, taking each chunk from any replica in which it is intact.
+//! Repairs a damaged or stale replica, taking each chunk from any replica in which it is intact.
 
+use super::catch_up::catch_up;
 use super::group::Source;
 use crate::error::fault_of;
 use crate::shard::notice::Notice;
@@ -8,8 +9,9 @@ use hadal_env::{DiskHealth, Env};
 use hadal_proto::client::ReplicaTarget;
 use hadal_proto::transfer::ReadPurpose;
 use hadal_proto::{Fault, FaultClass};
-use hadal_types::{Block, DatanodeUuid, GenerationStamp};
+use hadal_types::{Block, DatanodeUuid, GenerationStamp, ReplicaState};
 use std::ops::Range;
+use std::rc::Rc;
 use store_record::checksum::crc32c;
 use store_replica::{ReplicaRepair, StoreError, VerifyOutcome};
 
@@ -18,8 +20,8 @@ pub(super) const ANY_STAMP: GenerationStamp = GenerationStamp(0);
 /// How many bytes to hold in memory while checking the other replicas.
 const CHECK_BYTES: u64 = 1 << 20;
 
-enum RepairError {
-    /// Some chunk is not available from any replica.
+pub(super) enum RepairError {
+    /// Some chunk is not available from any replica, or the obstacle is temporary.
     Source(Fault),
     /// The local replica cannot be rewritten.
     Store(Fault),
@@ -33,7 +35,7 @@ impl From<StoreError> for RepairError {
 
 /// Repairs the replica on `own`, which is this DataNode, and reports the outcome.
 pub(super) async fn repair<E: Env>(
-    shard: &Shard<E>,
+    shard: &Rc<Shard<E>>,
     block: Block,
     own: &ReplicaTarget,
     sources: &[ReplicaTarget],
@@ -46,7 +48,15 @@ pub(super) async fn repair<E: Env>(
         block,
         holders,
     };
-    let (fault, target) = match replicas.rewrite(own).await {
+    let local = shard.store().ok().and_then(|it| it.get(block.id));
+    let local = local.filter(|it| it.storage == own.storage);
+    let repaired = match local.filter(|it| (it.block, it.state) != (block, ReplicaState::Finalized))
+    {
+        Some(_) => Box::pin(catch_up(shard, block, &mut replicas)).await,
+        None => replicas.rewrite(own).await,
+    };
+    let repaired = async { repaired.map(|()| verify(shard, block))?.await };
+    let (fault, target) = match repaired.await {
         Ok(()) => {
             shard.report_intact(own.storage, block.id).await;
             return shard.notices.send(Notice::Copied);
@@ -62,8 +72,19 @@ pub(super) async fn repair<E: Env>(
     shard.notices.send(Notice::CopyFailed { block, target });
 }
 
+async fn verify<E: Env>(shard: &Shard<E>, block: Block) -> Result<(), RepairError> {
+    let store = shard.store().map_err(RepairError::Store)?;
+    if let VerifyOutcome::Ok { .. } = store.verify(block.id).await? {
+        return Ok(());
+    }
+    // The replica looks current by now, so only a mark keeps it from counting as good.
+    shard.check_replica(block.id).await;
+    let message = "the rewritten replica failed verification";
+    Err(RepairError::Store(Fault::new(FaultClass::Corrupt, message)))
+}
+
 /// The replicas of a block, any of which may be damaged or stale.
-struct Replicas<'a, E: Env> {
+pub(super) struct Replicas<'a, E: Env> {
     shard: &'a Shard<E>,
     block: Block,
     /// Starts with the one that last supplied data, so that a dead one is rarely waited for.
@@ -85,14 +106,7 @@ impl<E: Env> Replicas<'_, E> {
             repair.abort().await?;
             return Err(error);
         }
-        repair.commit().await?;
-        match store.verify(id).await? {
-            VerifyOutcome::Ok { .. } => Ok(()),
-            _ => Err(RepairError::Store(Fault::new(
-                FaultClass::Corrupt,
-                "the rewritten replica failed verification",
-            ))),
-        }
+        Ok(repair.commit().await?)
     }
 
     async fn fill(
@@ -127,7 +141,11 @@ impl<E: Env> Replicas<'_, E> {
     }
 
     /// Extends `data`, which holds the beginning of `range`, to all of it.
-    async fn complete(&mut self, range: &Range<u64>, data: &mut Vec<u8>) -> Result<(), Fault> {
+    pub(super) async fn complete(
+        &mut self,
+        range: &Range<u64>,
+        data: &mut Vec<u8>,
+    ) -> Result<(), Fault> {
         while range.start + (data.len() as u64) < range.end {
             self.advance(range.start + data.len() as u64..range.end, data)
                 .await?;

@@ -8,7 +8,7 @@ use crate::common::humanize::{percent, plural, report_time};
 use hadal_config::{Config, dev_dir};
 use hadal_failover::stop_check::check_journalnodes;
 use hadal_proto::admin::{
-    DatanodeState, DatanodeStatus, MANUAL_SAFE_MODE, Problem, STALE_METADATA,
+    Absence, DatanodeState, DatanodeStatus, MANUAL_SAFE_MODE, Problem, STALE_METADATA,
 };
 use hadal_proto::client::FsStats;
 use hadal_proto::import::ImportPhase;
@@ -95,6 +95,7 @@ pub(crate) fn all(survey: &Survey, config: &Config) -> Vec<Finding> {
                 own.extend(import(report));
             }
         }
+        own.extend(awaited_holders(nameservice));
         own.extend(missing_standby(nameservice));
         own.extend(upgrade(nameservice));
         own.extend(elections(nameservice));
@@ -216,6 +217,27 @@ fn resources(nameservice: &Nameservice) -> impl Iterator<Item = Finding> {
             found.to_string(),
             it.resource.remedy(),
         )
+    })
+}
+
+/// Names the DataNodes and disks that keep abandoned files open.
+fn awaited_holders(nameservice: &Nameservice) -> impl Iterator<Item = Finding> {
+    let stats = nameservice.active().and_then(Node::stats);
+    stats.into_iter().flat_map(|it| &it.awaited).map(|it| {
+        let id = &it.datanode;
+        let (holder, fix) = match it.absence {
+            Absence::Datanode => (format!("{id}, which is down"), "start it"),
+            Absence::HungDisk => (format!("a hung disk of {id}"), "fix or remove the disk"),
+            Absence::LostDisk { storage } => {
+                let storage = storage.map(|it| format!(" ({it})")).unwrap_or_default();
+                let disk = format!("a failed or removed disk of {id}{storage}");
+                (disk, "bring the disk back")
+            }
+        };
+        let detail = format!("open files may have flushed bytes on {holder}");
+        let remedy =
+            format!("{fix}, or give up those bytes with `hadal nodes decommission {id} --force'; `hadal dfsadmin -listOpenFiles' lists the files");
+        Finding::new("lease recovery is waiting", Degraded, detail, remedy)
     })
 }
 

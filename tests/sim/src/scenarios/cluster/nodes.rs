@@ -20,8 +20,9 @@ use hadal_datanode::DatanodeConfig;
 use hadal_env::{Clock, Env, Random};
 use hadal_namenode::{AuditLog, AuditText, BootstrapError, KmsSettings, NamenodeConfig, OnFull};
 use hadal_types::{Planted, Role};
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -53,6 +54,8 @@ pub(in crate::scenarios) struct Settings {
     pub(super) tune_namenode: fn(&mut NamenodeConfig),
     /// If set, the next NameNode to start first rolls back the open upgrade.
     pub(super) must_roll_back: Rc<Cell<bool>>,
+    /// The data directories that DataNodes start without, each with the DataNode's index.
+    pub(super) removed_dirs: Rc<RefCell<BTreeSet<(usize, PathBuf)>>>,
     /// If set, each NameNode serves as if it had no peers. It takes no lease, so only the
     /// JournalNodes prevent concurrent writers.
     pub(in crate::scenarios) alone: bool,
@@ -71,6 +74,7 @@ impl Settings {
             tune_datanode: |_, _| {},
             tune_namenode: |_| {},
             must_roll_back: Rc::default(),
+            removed_dirs: Rc::default(),
             alone: false,
         }
     }
@@ -78,6 +82,7 @@ impl Settings {
     /// Describes a cluster with these settings and no DataNodes.
     pub(in crate::scenarios) fn builder(&self, namenodes: usize) -> ClusterBuilder {
         let (tempo, settings) = (self.tempo, self.clone());
+        let removed = Rc::clone(&self.removed_dirs);
         ClusterBuilder::default()
             .journalnodes(JOURNALNODES)
             .tune_journalnode(move |config| {
@@ -92,7 +97,13 @@ impl Settings {
             })
             .tune_datanode(move |_, config| tune_datanode(config, tempo))
             .tune_datanode(self.tune_datanode)
-            .datanode_process(|env, _, config| Box::pin(datanode(env, config)))
+            .datanode_process(move |env, index, mut config| {
+                let removed = removed.borrow();
+                config
+                    .dirs
+                    .retain(|it| !removed.contains(&(index, it.clone())));
+                Box::pin(datanode(env, config))
+            })
     }
 }
 
@@ -225,7 +236,7 @@ async fn drain_audit_log(env: SimEnv, name: String, log: AuditLog, hung_logs: Hu
 /// Runs a DataNode, picking a new random shard count at every startup.
 async fn datanode(env: SimEnv, mut config: DatanodeConfig) {
     env.world().count("datanode starts", 1);
-    if env.world().seed() % 4 == 3 && config.dirs.len() == 1 {
+    if env.world().seed() % 4 == 3 && config.dirs == [PathBuf::from("/data")] {
         daemons::use_all_storage_types(&mut config);
     }
     config.shards = 1 + (env.random_u64() % u64::from(DATANODE_SHARDS)) as u16;

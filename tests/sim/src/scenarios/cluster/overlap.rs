@@ -4,11 +4,13 @@
 //! (P4), and no read may return a wrong byte (P5). The [`ledger`] decides what was destroyed by
 //! looking at the disks, so the [`faults`] need not spare any replica.
 //!
-//! Each seed runs one combination of faults to its end, regardless of the run's duration.
+//! Each seed runs one combination of faults to its end, regardless of the run's duration. The
+//! `recovery` scenario is the same, but all of its combinations make lease recovery difficult.
 
 mod clients;
 mod faults;
 mod ledger;
+mod outcomes;
 mod replicas;
 
 use super::check::stats;
@@ -25,6 +27,8 @@ use faults::Injector;
 use hadal_datanode::DatanodeConfig;
 use ledger::{File, Ledger};
 use std::cell::{Cell, RefCell, RefMut};
+use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -37,8 +41,13 @@ const WARM_UP: Duration = Duration::from_secs(18);
 /// new disks is declared dead.
 const SETTLE_LIMIT: Duration = Duration::from_secs(900);
 
-/// The `overlap` scenario.
-pub(crate) struct Overlap;
+/// The scenarios, which differ in the faults that they draw.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Overlap {
+    Everything,
+    /// The writers die, and DataNodes or their disks go away.
+    Recovery,
+}
 
 /// The state that all tasks of a run share.
 struct Testbed {
@@ -48,8 +57,10 @@ struct Testbed {
     /// The client for tasks on the superuser's machine.
     dfs: Dfs,
     ledger: RefCell<Ledger>,
-    /// Set once all faults have ended.
-    is_healed: Cell<bool>,
+    scenario: Overlap,
+    removed_dirs: Rc<RefCell<BTreeSet<(usize, PathBuf)>>>,
+    /// When the last fault ended.
+    healed_at: Cell<Option<Duration>>,
 }
 
 fn tune_datanode<const RACKS: usize>(index: usize, config: &mut DatanodeConfig) {
@@ -74,14 +85,30 @@ fn tune_datanode<const RACKS: usize>(index: usize, config: &mut DatanodeConfig) 
 
 impl Scenario for Overlap {
     fn name(&self) -> &'static str {
-        "overlap"
+        match self {
+            Self::Everything => "overlap",
+            Self::Recovery => "recovery",
+        }
     }
 
     fn planted(&self) -> &'static [&'static str] {
-        crate::planted::built_in(&["recover-to-shortest", "forget-write-buffers"])
+        crate::planted::built_in(match self {
+            Self::Everything => &["recover-to-shortest", "forget-write-buffers"],
+            Self::Recovery => &[
+                "drop-shorter-replicas",
+                "delete-before-replacement",
+                "keep-lost-tail",
+                "await-failed-volume",
+                "await-despite-proof",
+                "trust-replicas-after-reboot",
+            ],
+        })
     }
 
     fn floors(&self) -> &'static [&'static str] {
+        if *self == Self::Recovery {
+            return &["replicas extended", "copies checked", "files appended to"];
+        }
         &[
             "open replicas damaged",
             "finalized replicas damaged",
@@ -111,7 +138,9 @@ impl Scenario for Overlap {
             racks,
             dfs: cluster.admin_dfs(&world),
             ledger: RefCell::new(Ledger::new(&world, &cluster.datanodes)),
-            is_healed: Cell::new(false),
+            scenario: *self,
+            removed_dirs: Rc::clone(&settings.removed_dirs),
+            healed_at: Cell::new(None),
             cluster,
         });
         let is_done = Rc::new(Cell::new(false));
@@ -133,6 +162,10 @@ impl Scenario for Overlap {
 impl Testbed {
     fn file(&self, id: usize) -> RefMut<'_, File> {
         RefMut::map(self.ledger.borrow_mut(), |ledger| &mut ledger.files[id])
+    }
+
+    fn is_healed(&self) -> bool {
+        self.healed_at.get().is_some()
     }
 
     fn file_ids(&self) -> std::ops::Range<usize> {
@@ -161,7 +194,7 @@ impl Testbed {
         started.expect("writes succeed before the first fault");
         self.world.sleep(WARM_UP).await;
         Injector::new(&self, active).run().await;
-        self.is_healed.set(true);
+        self.healed_at.set(Some(self.world.now()));
 
         self.wait_for("the file stays open", Ledger::find_open)
             .await;
@@ -171,6 +204,7 @@ impl Testbed {
             .await;
         self.read_back().await;
         self.ledger.borrow().count_outcomes();
+        self.append_to_all().await;
     }
 
     /// Waits until `find` returns no file.

@@ -45,6 +45,8 @@ struct Writer {
     node: NodeId,
     pace: Pace,
     is_java: bool,
+    /// The index of the last block whose length a Java writer has recorded.
+    recorded_block: Option<u64>,
     rng: Rng,
 }
 
@@ -91,7 +93,7 @@ impl Writer {
         if self.pace == Pace::Busy {
             bed.world.sleep(WARM_UP * 3 / 4).await;
         }
-        while !bed.is_healed.get() && bed.file(self.id).written < 3 * BLOCK_BYTES {
+        while !bed.is_healed() && bed.file(self.id).written < 3 * BLOCK_BYTES {
             self.step(&mut output, bytes_max).await?;
             let pause = self.rng.range(pause_ms.start, pause_ms.end);
             bed.sleep_ms(pause).await;
@@ -119,6 +121,12 @@ impl Writer {
             end_block: false,
         });
         output.flush(sync).await?;
+        let last = (bed.file(id).written - 1) / BLOCK_BYTES;
+        if let Output::Java(writer) = output
+            && self.recorded_block.replace(last) != Some(last)
+        {
+            writer.record_length().await?;
+        }
         bed.world.count("operations acknowledged", 1);
 
         let mut file = bed.file(id);
@@ -182,6 +190,7 @@ impl Testbed {
                     node,
                     pace,
                     is_java,
+                    recorded_block: None,
                     rng: rng.fork(),
                 };
                 world.spawn_on(node, "writer", writer.run());
@@ -198,9 +207,12 @@ impl Testbed {
     /// Recovers a file's lease once its writer is gone, and checks the resulting length.
     async fn recover(self: Rc<Self>, id: usize, mut rng: Rng) {
         let (path, waits_for_healing) = (path_of(id), rng.chance(1, 3));
-        while self.file(id).writer.is_some() || (waits_for_healing && !self.is_healed.get()) {
+        while self.file(id).writer.is_some() || (waits_for_healing && !self.is_settled()) {
             self.sleep_ms(rng.range(100, 2_000)).await;
         }
+        let (holders, is_settled) = (self.holders(id), self.is_settled());
+        let watch = Rc::clone(&self).expect_prompt_recovery(id);
+        self.world.spawn_on(self.cluster.admin, "deadline", watch);
         let mut pause_ms = 1_000;
         let length = loop {
             if let Ok(true) = self.dfs.recover_lease(&path).await
@@ -212,18 +224,25 @@ impl Testbed {
             self.sleep_ms(pause_ms).await;
             pause_ms = (2 * pause_ms).min(30_000);
         };
+        let had_all_nodes = is_settled || self.ledger.borrow().faulty.is_empty();
         let mut file = self.file(id);
         let is_short = length < file.flushed.max(file.seen);
-        if length > file.written || is_short && !file.may_end_at(length) {
+        // Once every flushed byte is accounted for, recovery waits for no other DataNode.
+        let is_excused = file.may_end_at(length) || (!had_all_nodes && length >= file.flushed);
+        if length > file.written || is_short && !is_excused {
             drop(file);
             return self.violate(Invariant::P4, id, &format!("closed with {length} bytes"));
         }
         self.world.count("permitted losses", is_short.into());
         file.close_at(length);
+        drop(file);
+        if had_all_nodes && (is_settled || self.ledger.borrow().faulty.is_empty()) {
+            self.check_copies(id, &holders);
+        }
     }
 
     async fn tail(self: Rc<Self>, id: usize, mut rng: Rng) {
-        while !self.is_healed.get() {
+        while !self.is_healed() {
             let seen = self.file(id).seen;
             let start = if rng.chance(1, 30) { 0 } else { seen };
             // Faults may prevent the read.
@@ -269,7 +288,7 @@ impl Testbed {
     }
 
     /// Reads the part of `range` that exists. Wrong bytes and an early end are violations.
-    async fn read(&self, id: usize, range: Range<u64>) -> Outcome {
+    pub(super) async fn read(&self, id: usize, range: Range<u64>) -> Outcome {
         let flushed = self.file(id).flushed;
         let stream = self.dfs.open(&path_of(id)).await?;
         let length = stream.length();

@@ -2,7 +2,7 @@
 
 use super::clients::path_of;
 use super::replicas::{PAGE, Replica};
-use super::{Testbed, VOLUMES};
+use super::{Overlap, Testbed, VOLUMES};
 use crate::disk::Hang;
 use crate::nemesis::repair_all;
 use crate::node::{Crash, NodeId};
@@ -32,8 +32,14 @@ enum Fault {
     Crash,
     PowerLoss,
     RackLoss,
-    /// A DataNode restarts with empty volumes.
+    /// A DataNode restarts with empty volumes, or without one of them.
     DiskLoss,
+    /// All DataNodes lose power, and one comes back without a volume. No replica can then prove that
+    /// it is complete. Only the `recovery` scenario draws this.
+    Blackout,
+    /// All DataNodes are killed, and one stays down. The others can prove that they are complete.
+    /// Only the `recovery` scenario draws this.
+    PartialRestart,
     Failover,
     /// Both NameNodes restart, and forget what the DataNodes have told them.
     NamenodeRestart,
@@ -70,6 +76,24 @@ fn combination(seed: u64) -> Vec<Fault> {
     members.map(|index| FAULTS[index]).collect()
 }
 
+/// Returns one or two faults that hit DataNodes, and the death of the writers.
+fn against_recovery(rng: &mut Rng) -> Vec<Fault> {
+    if rng.chance(2, 5) {
+        let fault = *rng.one_of(&[Fault::Blackout, Fault::PartialRestart]);
+        return vec![Fault::WriterDeath, fault];
+    }
+    let mut faults = vec![
+        Fault::Crash,
+        Fault::PowerLoss,
+        Fault::Silence,
+        Fault::DiskLoss,
+    ];
+    rng.shuffle(&mut faults);
+    faults.truncate(1 + rng.index(2));
+    faults.insert(0, Fault::WriterDeath);
+    faults
+}
+
 pub(super) struct Injector<'a> {
     bed: &'a Rc<Testbed>,
     rng: Rng,
@@ -96,7 +120,10 @@ impl<'a> Injector<'a> {
     /// Injects the seed's faults, lets them last for a while, and repairs the nodes one by one.
     pub(super) async fn run(mut self) {
         let bed = self.bed;
-        let mut faults = combination(bed.world.seed());
+        let mut faults = match bed.scenario {
+            Overlap::Everything => combination(bed.world.seed()),
+            Overlap::Recovery => against_recovery(&mut self.rng),
+        };
         if self.rng.chance(1, 2) {
             self.rng.shuffle(&mut faults);
         }
@@ -104,12 +131,20 @@ impl<'a> Injector<'a> {
         for fault in faults {
             self.note(&format!("{fault:?}"), &[]);
             self.inject(fault).await;
-            self.wait_up_to(&[0, 50, 1_000, 4_000]).await;
+            let pauses_ms: &[u64] = match bed.scenario {
+                Overlap::Everything => &[0, 50, 1_000, 4_000],
+                // Any longer, and most files would be recovered before the next fault.
+                Overlap::Recovery => &[0, 0, 50],
+            };
+            self.wait_up_to(pauses_ms).await;
         }
         self.wait_up_to(&[2_000, 15_000, 40_000, 120_000]).await;
         let mut nodes = bed.cluster.daemons();
         self.rng.shuffle(&mut nodes);
         self.note("repairing", &nodes);
+        let watch = Rc::clone(bed).watch_deletions();
+        bed.world.spawn_on(bed.cluster.admin, "deletions", watch);
+        self.return_disks();
         for node in nodes {
             repair_all(&bed.world, &[node]);
             self.wait_up_to(&[0, 0, 4_000]).await;
@@ -191,7 +226,18 @@ impl<'a> Injector<'a> {
                     false => self.crash(&rack, Crash::Power, false),
                 }
             }
+            Fault::DiskLoss if is_variant => self.remove_disk(victim),
             Fault::DiskLoss => self.lose_disks(victim),
+            Fault::Blackout => {
+                self.crash(&bed.cluster.datanodes, Crash::Power, is_variant);
+                self.remove_disk(victim);
+            }
+            Fault::PartialRestart => {
+                let mut others = bed.cluster.datanodes.clone();
+                others.retain(|it| *it != victim);
+                self.crash(&[victim], Crash::Process, false);
+                self.crash(&others, Crash::Process, true);
+            }
             Fault::Failover if is_variant => world.pause(self.active),
             Fault::Failover => world.crash(self.active, Crash::Process),
             Fault::NamenodeRestart => {
@@ -217,6 +263,7 @@ impl<'a> Injector<'a> {
 
     fn cut_off(&self, nodes: &[NodeId]) {
         self.mark_faulty("cutting off", nodes);
+        self.bed.ledger.borrow_mut().unproven.extend(nodes);
         self.bed.world.split(nodes);
     }
 
@@ -224,21 +271,63 @@ impl<'a> Injector<'a> {
         self.mark_faulty(&format!("stopping (briefly: {restarts_soon})"), nodes);
         let world = &self.bed.world;
         let before = self.bed.ledger.borrow_mut().survey();
+        let straggler = nodes.get(1).filter(|_| self.rng.chance(1, 2));
         for &node in nodes {
             world.crash(node, crash);
-            if restarts_soon {
+            if restarts_soon && straggler != Some(&node) {
                 let delay = Duration::from_millis(self.rng.range(10, 1_000));
                 world.at(delay, move |world| world.restart(node));
             }
         }
         let mut ledger = self.bed.ledger.borrow_mut();
         ledger.record_losses(&before, Some(crash));
+        if crash == Crash::Power {
+            ledger.unproven.extend(nodes);
+        }
+    }
+
+    /// Restarts a DataNode without one of its volumes, which may or may not come back.
+    fn remove_disk(&mut self, node: NodeId) {
+        let (bed, dir) = (self.bed, *self.rng.one_of(&VOLUMES));
+        let index = bed.cluster.datanodes.iter().position(|it| *it == node);
+        let index = index.expect("the victim is a DataNode");
+        bed.removed_dirs.borrow_mut().insert((index, dir.into()));
+        self.crash(&[node], Crash::Process, true);
+        let is_for_good = self.rng.chance(1, 2);
+        self.note(
+            &format!("removing {dir} (for good: {is_for_good}) from"),
+            &[node],
+        );
+        let mut ledger = bed.ledger.borrow_mut();
+        ledger.unproven.insert(node);
+        if is_for_good {
+            let before = ledger.survey();
+            ledger.discarded.insert((node, dir));
+            for ((id, index), replicas) in ledger.survey() {
+                let is_holder = |replicas: &[Replica]| replicas.iter().any(|it| it.node == node);
+                if is_holder(&before[&(id, index)]) && !is_holder(&replicas) {
+                    ledger.files[id].blocks[index].damaged.insert(node);
+                }
+            }
+            ledger.record_losses(&before, None);
+        }
+    }
+
+    /// Stops the DataNodes whose removed volumes come back, so that they restart with them.
+    fn return_disks(&mut self) {
+        let bed = self.bed;
+        if bed.ledger.borrow().discarded.is_empty() {
+            for (index, _) in bed.removed_dirs.take() {
+                self.crash(&[bed.cluster.datanodes[index]], Crash::Process, false);
+            }
+        }
     }
 
     fn lose_disks(&mut self, node: NodeId) {
         self.crash(&[node], Crash::Process, true);
         let mut ledger = self.bed.ledger.borrow_mut();
         let before = ledger.survey();
+        ledger.unproven.insert(node);
         self.bed.world.disk_of(node).wipe();
         for (&(id, index), replicas) in &before {
             if replicas.iter().any(|it| it.node == node) {

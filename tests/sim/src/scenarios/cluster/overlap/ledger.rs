@@ -136,6 +136,10 @@ pub(super) struct Ledger {
     pub(super) files: Vec<File>,
     /// The DataNodes that any fault other than bit rot has hit.
     pub(super) faulty: BTreeSet<NodeId>,
+    /// The DataNodes that are cut off, or cannot know that they have kept their flushed bytes.
+    pub(super) unproven: BTreeSet<NodeId>,
+    /// The volumes that have been removed for good.
+    pub(super) discarded: BTreeSet<(NodeId, &'static str)>,
     /// One line per event, for violation messages.
     pub(super) history: String,
     first_words: BTreeMap<Vec<u8>, Position>,
@@ -149,6 +153,8 @@ impl Ledger {
             datanodes: datanodes.to_vec(),
             files: Vec::new(),
             faulty: BTreeSet::new(),
+            unproven: BTreeSet::new(),
+            discarded: BTreeSet::new(),
             history: String::new(),
             first_words: BTreeMap::new(),
             positions: BTreeMap::new(),
@@ -174,9 +180,13 @@ impl Ledger {
     }
 
     /// Returns all replicas of each block, including stale ones.
-    fn scan(&mut self) -> Survey {
+    pub(super) fn scan(&mut self) -> Survey {
         let nodes = self.datanodes.iter();
-        let replicas: Vec<_> = nodes.flat_map(|it| scan(&self.world, *it)).collect();
+        let scan_node = |node: &NodeId| {
+            let discarded = self.discarded.iter().find(|it| it.0 == *node);
+            scan(&self.world, *node, discarded.map(|it| it.1))
+        };
+        let replicas: Vec<_> = nodes.flat_map(scan_node).collect();
         self.positions.extend(replicas.iter().filter_map(|replica| {
             let on_disk = replica.pages.first().map(|it| it.data.bytes());
             let word = on_disk

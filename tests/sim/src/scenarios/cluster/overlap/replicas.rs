@@ -9,7 +9,7 @@ use crate::world::Handle;
 use bytes::Bytes;
 use hadal_types::{BlockId, chunk_salt};
 use std::ops::Range;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use store_record::checksum::crc32c;
 use store_replica::{BufferLabel, Geometry, meta_path};
@@ -206,9 +206,13 @@ fn parse_files(node: NodeId, data: &Span, meta: &Span) -> Option<Replica> {
 }
 
 /// Adds the published write buffers of a node to its `replicas`.
-fn add_buffers(world: &Handle, node: NodeId, replicas: &mut Vec<Replica>) {
-    let disk = world.disk_of(node);
-    let (files, mut buffers) = (disk.files(), disk.write_memory().published());
+fn add_buffers(
+    world: &Handle,
+    node: NodeId,
+    files: &[(PathBuf, u64)],
+    replicas: &mut Vec<Replica>,
+) {
+    let mut buffers = world.disk_of(node).write_memory().published();
     let decode = |content| BufferLabel::decode(content).expect("a published label is valid");
     buffers.sort_by_key(|it| decode(it.label.content).offset);
     for buffer in buffers {
@@ -242,9 +246,11 @@ fn add_buffers(world: &Handle, node: NodeId, replicas: &mut Vec<Replica>) {
 }
 
 /// Returns the newest version of each replica on a node, including what is only in the page cache
-/// or in write buffers.
-pub(super) fn scan(world: &Handle, node: NodeId) -> Vec<Replica> {
+/// or in write buffers. The volume in the directory `ignored` is left out.
+pub(super) fn scan(world: &Handle, node: NodeId, ignored: Option<&str>) -> Vec<Replica> {
     let disk = world.disk_of(node);
+    let mut files = disk.files();
+    files.retain(|(path, _)| ignored.is_none_or(|dir| !path.starts_with(dir)));
     let read = |path: &Path| {
         let file = disk.peek(path).unwrap_or_default();
         Span {
@@ -254,7 +260,7 @@ pub(super) fn scan(world: &Handle, node: NodeId) -> Vec<Replica> {
         }
     };
     let mut replicas = Vec::new();
-    for (path, length) in disk.files() {
+    for (path, length) in files.iter().cloned() {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         match name.split_once('_') {
             Some(("blk", _)) if path.extension().is_none() => {
@@ -272,6 +278,6 @@ pub(super) fn scan(world: &Handle, node: NodeId) -> Vec<Replica> {
     }
     replicas.sort_by_key(|it| std::cmp::Reverse((it.id, it.stamp, it.is_finalized, it.length())));
     replicas.dedup_by_key(|it| it.id);
-    add_buffers(world, node, &mut replicas);
+    add_buffers(world, node, &files, &mut replicas);
     replicas
 }

@@ -1,7 +1,6 @@
 //! Finds out whether a pipeline can do without this DataNode.
 
-use super::incoming::is_copy;
-use crate::shard::Shard;
+use super::Shard;
 use futures_util::future::join_all;
 use hadal_blockpool::isolation::PROBE_TIMEOUT_MS;
 use hadal_blockpool::pauses::{Others, may_leave};
@@ -16,7 +15,7 @@ use std::net::SocketAddr;
 const NEIGHBORS_MAX: usize = 8;
 
 /// Returns the [`WriteBlock::upstream`] to forward, which ends with this node unless it is empty.
-pub(super) fn join_upstream<E: Env>(
+pub(crate) fn join_upstream<E: Env>(
     shard: &Shard<E>,
     caller: &Principal,
     header: &WriteBlock,
@@ -27,7 +26,7 @@ pub(super) fn join_upstream<E: Env>(
         true => &[][..],
         false => &header.upstream[header.upstream.len().saturating_sub(NEIGHBORS_MAX)..],
     };
-    let is_listed = !is_copy(header) && (is_first || !earlier.is_empty());
+    let is_listed = is_first || !earlier.is_empty();
     let Some(first_shard) = shard.common.address().filter(|_| is_listed) else {
         return Vec::new();
     };
@@ -40,7 +39,7 @@ pub(super) fn join_upstream<E: Env>(
 }
 
 /// Returns whether the writer of `header`, as forwarded by this node, should continue without it.
-pub(crate) async fn can_spare_this_node<E: Env>(shard: &Shard<E>, header: &WriteBlock) -> bool {
+pub(super) async fn can_spare_this_node<E: Env>(shard: &Shard<E>, header: &WriteBlock) -> bool {
     let others = ask_others(shard, header).await;
     shard.common.links.get(|peers| may_leave(others, peers))
 }
