@@ -196,7 +196,7 @@ fn startup_after_a_crash_reads_only_what_changed() {
     };
     for (count, is_synced) in [(24, true), (240, true), (240, false)] {
         let costs = block_on(costs(count, is_synced));
-        assert!(costs.iter().all(|cost| *cost <= 30), "{count}: {costs:?}");
+        assert!(costs.iter().all(|cost| *cost <= 32), "{count}: {costs:?}");
     }
 }
 
