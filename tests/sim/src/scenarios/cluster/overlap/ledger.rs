@@ -187,13 +187,17 @@ impl Ledger {
             scan(&self.world, *node, discarded.map(|it| it.1))
         };
         let replicas: Vec<_> = nodes.flat_map(scan_node).collect();
-        self.positions.extend(replicas.iter().filter_map(|replica| {
-            let on_disk = replica.pages.first().map(|it| it.data.bytes());
-            let word = on_disk
-                .unwrap_or(replica.intact_page(0))
-                .get(..WORD as usize)?;
-            Some((replica.id, *self.first_words.get(word)?))
-        }));
+        let position_of = |page: &[u8]| self.first_words.get(page.get(..WORD as usize)?).copied();
+        for replica in &replicas {
+            if let Some(position) = position_of(replica.intact_page(0)) {
+                self.positions.insert(replica.id, position);
+            } else if let Some(page) = replica.pages.first()
+                && let Some(position) = position_of(page.data.bytes())
+            {
+                // Only a guess, because a reused slot may still hold the start of another block.
+                self.positions.entry(replica.id).or_insert(position);
+            }
+        }
         let positions = self.first_words.values();
         let mut survey: Survey = positions.map(|it| (*it, Vec::new())).collect();
         for replica in replicas {
