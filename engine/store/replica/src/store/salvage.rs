@@ -1,4 +1,4 @@
-//! Mends a replica that is damaged, short or out of date, in place and with another replica's bytes.
+//! Repairs a damaged, short or outdated replica in place, with the bytes of another replica.
 //!
 //! The replica is under recovery meanwhile, so nobody else reads or changes it. It keeps its old
 //! generation stamp until [`ReplicaStore::update_recovered`], and a crash before then leaves it RWR.
