@@ -114,7 +114,11 @@ impl Scenario for StaleMetadata {
         let world = world_of(run);
         let mut rng = world.rng(Stream::Workload, 0);
         let namenodes = if run.seed.is_multiple_of(3) { 1 } else { 2 };
-        let settings = Settings::new(Images::no_checkpoints(), QUICK);
+        let mut settings = Settings::new(Images::no_checkpoints(), QUICK);
+        if run.seed % 2 == 1 {
+            // Each fork is written while only one DataNode is running.
+            settings.tune_namenode = |config| config.blocks.min_write_replicas = 1;
+        }
         let cluster = Cluster::start(&world, &mut rng, namenodes, &settings);
         let cluster = Rc::new(cluster);
         let scope = match rng.below(8) {
