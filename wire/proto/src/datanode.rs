@@ -426,6 +426,9 @@ wire_struct! {
         @since(8, 0) pub shares_digest: u64,
         /// Who uses the DataNode, and what it is short of.
         @since(8, None) pub usage: Option<Box<NodeUsage>>,
+        /// Whether the DataNode started without a volume that it had in its previous run, because
+        /// that volume is no longer configured.
+        @since(9, false) pub lacks_former_volume: bool,
     }
 }
 

@@ -317,6 +317,8 @@ faults! {
     DropShorterReplicas,
     /// Block recovery waits for a replica on a failed or removed disk without a limit.
     AwaitFailedVolume,
+    /// Block recovery overlooks a removed disk unless the replica on it has been reported.
+    OverlookRemovedVolume,
     /// Block recovery waits for silent DataNodes although a replica has every acknowledged byte.
     AwaitDespiteProof,
     /// A replica claims to have every acknowledged byte although its host has lost power.

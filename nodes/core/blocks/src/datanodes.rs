@@ -115,6 +115,8 @@ pub(crate) struct Datanode {
     /// The counters in the last heartbeat, if there has been one since the node registered.
     traffic: Option<Traffic>,
     pub(crate) failed_volumes: u32,
+    /// See [`hadal_proto::datanode::Heartbeat::lacks_former_volume`].
+    pub(crate) lacks_former_volume: bool,
     pub(crate) adopted: Option<AdoptedReplicas>,
     /// The impairments in the last heartbeat.
     pub(crate) impairments: Vec<Impairment>,
@@ -422,6 +424,7 @@ impl Registry {
                     streams: 0,
                     traffic: None,
                     failed_volumes: 0,
+                    lacks_former_volume: false,
                     adopted: None,
                     impairments: Vec::new(),
                     hung_since: None,

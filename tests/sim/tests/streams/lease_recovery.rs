@@ -13,6 +13,10 @@ const DIRS: [&str; 2] = ["/a", "/b"];
 
 /// Starts three DataNodes with two volumes each. dn1 leaves out the one that the cell names.
 fn start() -> (Cluster, Rc<Cell<Option<&'static str>>>) {
+    start_from(1)
+}
+
+fn start_from(seed: u64) -> (Cluster, Rc<Cell<Option<&'static str>>>) {
     let removed = Rc::new(Cell::new(None));
     let shared = Rc::clone(&removed);
     let builder = builder(3)
@@ -35,7 +39,7 @@ fn start() -> (Cluster, Rc<Cell<Option<&'static str>>>) {
                 run.await.unwrap();
             })
         });
-    (Cluster::start_with(1, &builder), removed)
+    (Cluster::start_with(seed, &builder), removed)
 }
 
 /// Leaves `/f` open with synced `data`. The writer renews no lease, but keeps its pipeline.
@@ -221,6 +225,60 @@ fn removed_disk_is_awaited_like_a_silent_datanode() {
                 assert_eq!(awaited_holders(&scene).await, []);
             });
         }
+    }
+}
+
+/// All DataNodes lose power before dn1 has reported its replica, and dn1 returns without that disk.
+/// Returns for how many of several seeds the file closes without the disk.
+fn closes_without_unreported_disk(forgets: &'static str) -> usize {
+    let closed = Rc::new(Cell::new(0));
+    // The pipeline names one of dn1's two volumes at random, which may be the right one by luck.
+    for seed in 1..=6 {
+        let ((cluster, removed), closed) = (start_from(seed), Rc::clone(&closed));
+        cluster.run(move |scene| async move {
+            let (world, data) = (scene.env.world(), content(20_000, 1));
+            world.cut(scene.datanodes[0], world.node("nn1").unwrap());
+            drop(abandon(&scene, 3, &data).await);
+            removed.set(Some(used_dir(&scene)));
+            restart_all(&scene, &scene.datanodes, Crash::Power);
+            if forgets == "nn1" {
+                restart_all(&scene, &[world.node("nn1").unwrap()], Crash::Power);
+            }
+            world.heal();
+            scene.wait(10_000).await;
+            if forgets == "dn1" {
+                restart_all(&scene, &scene.datanodes[..1], Crash::Process);
+            }
+            scene.wait(30_000).await;
+            if closes_within(&scene, 20_000).await {
+                return closed.set(closed.get() + 1);
+            }
+            if seed % 2 == 0 {
+                scene.wait(DEAD_INTERVAL_MS - 45_000).await;
+            } else {
+                removed.set(None);
+                reconfigure_dn1(&scene).await;
+            }
+            assert!(closes_within(&scene, 8_000).await, "{forgets}, {seed}");
+            assert!(scene.read("/f").await == data);
+        });
+    }
+    closed.get()
+}
+
+#[test]
+fn removed_disk_is_awaited_although_its_replica_was_never_reported() {
+    for forgets in ["nobody", "dn1", "nn1"] {
+        assert_eq!(closes_without_unreported_disk(forgets), 0, "{forgets}");
+    }
+}
+
+#[cfg(planted_faults)]
+#[test]
+fn planted_overlooked_disk_is_detected() {
+    let _planted = hadal_types::plant(&[hadal_types::Planted::OverlookRemovedVolume]);
+    for forgets in ["nobody", "dn1", "nn1"] {
+        assert!(closes_without_unreported_disk(forgets) > 0, "{forgets}");
     }
 }
 

@@ -74,6 +74,7 @@ impl Registry {
         entry.is_transferring = heartbeat.transfers > 0;
         entry.incoming.note_heartbeat();
         entry.failed_volumes = heartbeat.failed_volumes;
+        entry.lacks_former_volume = heartbeat.lacks_former_volume;
         entry.adopted = heartbeat.adopted;
         entry.acknowledged = heartbeat.acknowledged;
         entry.registered_epoch = heartbeat.registered_epoch;

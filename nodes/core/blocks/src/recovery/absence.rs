@@ -78,12 +78,9 @@ fn absence(
     let storage = match last_seen.filter(|it| !nodes.is_usable(*it)) {
         Some(lost) => Some(nodes.storage(lost).uuid),
         None if expected.is_none_or(|it| !nodes.is_usable(it)) => Some(member.storage),
-        // After a restart, the DataNode cannot know what is on a disk that it failed to load.
-        None if told_at.is_some()
-            || (entry.failed_volumes > 0 && entry.registered_stamp.0 >= stamp) =>
-        {
-            None
-        }
+        None if told_at.is_some() => None,
+        // After a restart, the DataNode cannot know what is on a disk that it has not loaded.
+        None if entry.registered_stamp.0 >= stamp && lacks_disk(reader, node) => None,
         None => return None,
     };
     let since = entry.storage_lost_at.max(entry.registered_at);
@@ -93,6 +90,18 @@ fn absence(
         false => since.after_ms(reader.status.config().dead_interval_ms),
     };
     Some((Absence::LostDisk { storage }, until))
+}
+
+/// Returns whether a DataNode is running without a disk that it had before.
+fn lacks_disk(reader: Reader<'_>, node: u32) -> bool {
+    let (nodes, entry) = (reader.nodes, reader.nodes.node(node));
+    // A DataNode forgets a removed disk when it restarts once more, and a NameNode when it restarts
+    // at all, so ask both. The NameNode also keeps storages that were replaced long ago.
+    let dead_interval_ms = reader.status.config().dead_interval_ms;
+    let is_loss_recent = reader.status.now() < entry.storage_lost_at.after_ms(dead_interval_ms)
+        && entry.storages.iter().any(|it| nodes.storage(*it).lost);
+    let is_removed = entry.lacks_former_volume || is_loss_recent;
+    entry.failed_volumes > 0 || (is_removed && !Planted::OverlookRemovedVolume.is_on())
 }
 
 /// Returns when an attempt learned that a DataNode has lost its replica with a disk, unless that

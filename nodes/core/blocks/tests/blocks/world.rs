@@ -230,6 +230,7 @@ impl World {
             transfers: it.transfers,
             streams: it.streams,
             failed_volumes: 0,
+            lacks_former_volume: false,
             is_restarting: it.is_restarting,
             acknowledged: it.acknowledged,
             wants_report: it.wants.clone(),

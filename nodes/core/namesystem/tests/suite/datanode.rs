@@ -130,6 +130,7 @@ impl Node {
             transfers: 0,
             streams: 0,
             failed_volumes: 0,
+            lacks_former_volume: false,
             is_restarting: false,
             acknowledged: world.ns.epoch(),
             wants_report: vec![StorageUuid(self.id)],

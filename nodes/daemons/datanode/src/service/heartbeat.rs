@@ -70,9 +70,11 @@ pub(crate) async fn heartbeat<E: Env>(
     let offer_service = service.offer_service.borrow();
     let acknowledged = offer_service.acknowledged();
     let activity = service.common.activity.total();
+    let known = &service.disks.pools[service.pool].known;
     Heartbeat {
         uuid: service.uuid,
         failed_volumes,
+        lacks_former_volume: known.lacks_former_volume(&service.dirs()),
         is_restarting: service.common.is_restarting(),
         impairments,
         unreachable: service.common.links.get(Isolation::unreachable),

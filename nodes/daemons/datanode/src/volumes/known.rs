@@ -7,7 +7,7 @@ use crate::config::{DatanodeConfig, volume_dir};
 use futures_util::lock::Mutex;
 use hadal_env::{Disk, DiskError, Env, File, OpenOptions, within};
 use hadal_types::{StorageUuid, shell_word};
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -95,6 +95,8 @@ impl KnownVolumes {
 #[derive(Default)]
 pub(crate) struct VolumeList {
     known: RefCell<KnownVolumes>,
+    /// The volumes that the list had at startup, but that were no longer configured.
+    left_out: OnceCell<Vec<StorageUuid>>,
     writing_state_file: Mutex<()>,
 }
 
@@ -165,18 +167,28 @@ impl VolumeList {
     pub(crate) fn update<D: Disk>(&self, dirs: &[Rc<DataDir<D>>]) {
         let known = &mut self.known.borrow_mut().0;
         let is_listed = |path: &PathBuf| dirs.iter().any(|dir| dir.path == *path);
+        let mut removed = Vec::new();
         for (path, storage) in known.extract_if(.., |path, _| !is_listed(path)) {
             if !is_present(storage, dirs) {
+                removed.push(storage);
                 tracing::warn!(
                     "{} is no longer in datanode.dirs, so the replicas on its volume {storage} will not be served",
                     path.display()
                 );
             }
         }
+        // The store remembers the replicas of a volume that is removed later.
+        self.left_out.get_or_init(|| removed);
         known.extend(
             dirs.iter()
                 .filter_map(|dir| Some((dir.path.clone(), dir.storage.get()?))),
         );
+    }
+
+    /// Returns whether this DataNode may have replicas that it knows nothing about.
+    pub(crate) fn lacks_former_volume<D: Disk>(&self, dirs: &[Rc<DataDir<D>>]) -> bool {
+        let mut left_out = self.left_out.get().into_iter().flatten();
+        left_out.any(|storage| !is_present(*storage, dirs))
     }
 
     pub(crate) async fn write_to<D: Disk>(&self, dir: &DataDir<D>) {
