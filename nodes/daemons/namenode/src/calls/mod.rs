@@ -15,7 +15,6 @@ pub(crate) mod outbox;
 pub(crate) mod queues;
 pub(crate) mod responses;
 pub(crate) mod tokens;
-pub(crate) mod top_users;
 pub(crate) mod usage;
 
 use crate::config::NamenodeConfig;
@@ -42,7 +41,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use top_users::TopUsers;
+use usage::operations::TopUsers;
 
 /// The responder for an outstanding call. Each such call is identified by a ticket number.
 pub(crate) enum Waiting {

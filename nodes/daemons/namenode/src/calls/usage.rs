@@ -1,6 +1,8 @@
 //! Counts recent calls by user, host and caller context, and joins them with open files and the
 //! DataNodes' reports for `hadal top`.
 
+pub(crate) mod operations;
+
 use hadal_proto::client::{ClientCall, Request, RouterFields};
 use hadal_proto::sharing::{
     StreamUsage, TopReport, USAGE_STEP_MS, USAGE_WINDOW_MS, Usage, UsageRow, shortened,
