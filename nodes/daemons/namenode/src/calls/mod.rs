@@ -41,7 +41,6 @@ use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use usage::operations::TopUsers;
 
 /// The responder for an outstanding call. Each such call is identified by a ticket number.
 pub(crate) enum Waiting {
@@ -89,7 +88,6 @@ pub(crate) struct Calls {
     pub(crate) queue: RefCell<CallQueue>,
     /// See [`CallQueueStats::waits`].
     pub(crate) waits: RefCell<Timing>,
-    pub(crate) top_users: RefCell<TopUsers>,
     pub(crate) queues: Arc<Queues>,
     pub(crate) limits: Limits,
     pub(crate) pauses: RefCell<Pauses>,
@@ -128,7 +126,6 @@ impl Calls {
             accounts,
             queue: RefCell::default(),
             waits: RefCell::default(),
-            top_users: RefCell::default(),
             queues: Arc::default(),
             limits: Limits::default(),
             pauses: RefCell::default(),

@@ -1,19 +1,22 @@
-//! Counts recent calls by user, host and caller context, and joins them with open files and the
-//! DataNodes' reports for `hadal top`.
+//! Counts recent calls by user, host, caller context and operation. For `hadal top`, joins them
+//! with open files and the DataNodes' reports.
 
-pub(crate) mod operations;
+mod operations;
 
 use hadal_proto::client::{ClientCall, Request, RouterFields};
 use hadal_proto::sharing::{
     StreamUsage, TopReport, USAGE_STEP_MS, USAGE_WINDOW_MS, Usage, UsageRow, shortened,
 };
+use hadal_proto::usage::{Load, LoadWindow};
 use hadal_types::{BlockId, InodeId, Tick, mix};
+use operations::Operations;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// The number of sources whose calls can be counted without a search or an allocation.
+/// The number of pairs of a source and an operation that can be counted without a search or an
+/// allocation.
 const SLOTS: usize = 1_024;
 /// The maximum number of rows in each table of each step of the window.
 const ROWS_MAX: usize = 256;
@@ -23,7 +26,7 @@ const LEADERS: usize = 20;
 const CREATORS_MAX: usize = 8_192;
 
 /// Where a call comes from.
-#[derive(Default)]
+#[derive(Default, PartialEq, Eq)]
 struct Source {
     user: Arc<str>,
     host: Option<IpAddr>,
@@ -31,12 +34,12 @@ struct Source {
     context: Arc<str>,
 }
 
-/// A source's calls that have yet to be added to the tables.
+/// A source's calls of one operation that have yet to be added to the tables.
 #[derive(Clone, Default)]
 struct Slot {
     source: Arc<Source>,
-    calls: u64,
-    busy_ns: u64,
+    operation: &'static str,
+    load: Load,
     /// Whether any call was not a lease renewal. Clients renew leases outside of any context.
     has_work: bool,
 }
@@ -88,17 +91,19 @@ impl Tables {
         }
     }
 
-    fn drain(&mut self, slot: &mut Slot) {
-        if slot.calls == 0 {
+    /// Moves a slot's calls to these tables and to `operations`.
+    fn drain(&mut self, slot: &mut Slot, operations: &mut Operations) {
+        let load @ Load { calls, busy_ns } = std::mem::take(&mut slot.load);
+        if calls == 0 {
             return;
         }
+        operations.add(&slot.source.user, slot.operation, load);
         let usage = Usage {
-            calls: slot.calls,
-            busy_ns: slot.busy_ns,
+            calls,
+            busy_ns,
             ..Usage::default()
         };
-        self.add(&slot.source, usage, slot.has_work);
-        (slot.calls, slot.busy_ns, slot.has_work) = (0, 0, false);
+        self.add(&slot.source, usage, std::mem::take(&mut slot.has_work));
         trim(&mut self.users, &self.total);
         trim(&mut self.hosts, &self.total);
         trim(&mut self.contexts, &self.total);
@@ -153,13 +158,14 @@ struct Creator {
     source: Arc<Source>,
 }
 
-/// The calls of the last minute, and the sources of open files. A report is built from a clone, on
-/// another thread.
-#[derive(Clone)]
+/// The recent calls, and the sources of open files.
 pub(crate) struct CallUsage {
     slots: Vec<Slot>,
     /// The slot of the call that is being evaluated.
     evaluating: usize,
+    /// When the slots must be drained, because a step or a bucket of `operations` ends.
+    due: Tick,
+    operations: Operations,
     current: Tables,
     current_since: Tick,
     /// The earlier steps of the window, oldest first, and when each began.
@@ -175,6 +181,8 @@ impl Default for CallUsage {
         Self {
             slots: vec![Slot::default(); SLOTS],
             evaluating: 0,
+            due: Tick(0),
+            operations: Operations::default(),
             current: Tables::default(),
             current_since: Tick(0),
             earlier: VecDeque::new(),
@@ -186,22 +194,37 @@ impl Default for CallUsage {
 
 impl CallUsage {
     /// Counts a call that is about to be evaluated. `peer` may be a node that relays it.
-    pub(crate) fn begin(&mut self, now: Tick, user: &str, peer: Option<IpAddr>, call: &ClientCall) {
+    pub(crate) fn begin(
+        &mut self,
+        now: Tick,
+        user: &str,
+        peer: Option<IpAddr>,
+        operation: &'static str,
+        call: &ClientCall,
+    ) {
         let client = call.proxied.as_ref().and_then(|it| it.client.as_ref());
         let mut context = call.context.as_ref().map_or("", |it| it.text());
         if client.is_some_and(|it| it.router.is_some()) {
             // The Router's fields would give every call a row of its own.
             context = RouterFields::split(context).rest;
         }
-        let slot = self.count(now, user, client.map(|it| it.address).or(peer), context);
+        let host = client.map(|it| it.address).or(peer);
+        let slot = self.count(now, user, host, context, operation);
         slot.has_work |= !matches!(
             call.request,
             Request::RenewLease { .. } | Request::RenewAllLeases
         );
     }
 
-    fn count(&mut self, now: Tick, user: &str, host: Option<IpAddr>, context: &str) -> &mut Slot {
-        if now >= self.current_since.after_ms(USAGE_STEP_MS) {
+    fn count(
+        &mut self,
+        now: Tick,
+        user: &str,
+        host: Option<IpAddr>,
+        context: &str,
+        operation: &'static str,
+    ) -> &mut Slot {
+        if now >= self.due {
             self.advance(now);
         }
         let (user, context, host) = (
@@ -220,13 +243,18 @@ impl CallUsage {
             None => 0,
         };
         self.evaluating = mix(BlockId(
-            address ^ (tail(user) << 16) ^ (tail(context) << 32),
+            address ^ (tail(operation) << 8) ^ (tail(user) << 16) ^ (tail(context) << 32),
         )) as usize
             % SLOTS;
         let slot = &mut self.slots[self.evaluating];
         let known = &slot.source;
-        if known.host != host || *known.user != *user || *known.context != *context {
-            self.current.drain(slot);
+        if known.host != host
+            || *known.user != *user
+            || *known.context != *context
+            || slot.operation != operation
+        {
+            self.current.drain(slot, &mut self.operations);
+            slot.operation = operation;
             let (user, context) = (user.into(), context.into());
             slot.source = Arc::new(Source {
                 user,
@@ -234,13 +262,13 @@ impl CallUsage {
                 context,
             });
         }
-        slot.calls += 1;
+        slot.load.calls += 1;
         slot
     }
 
     /// Records how long the call that began last took.
     pub(crate) fn end(&mut self, started: Tick, now: Tick) {
-        self.slots[self.evaluating].busy_ns += now.0.saturating_sub(started.0);
+        self.slots[self.evaluating].load.busy_ns += now.0.saturating_sub(started.0);
     }
 
     /// Records that the same call created the inodes after `previous`, up to `last`. `next_open`
@@ -254,7 +282,7 @@ impl CallUsage {
         let source = &self.slots[self.evaluating].source;
         if let Some(newest) = self.creators.last_mut()
             && newest.last == previous
-            && Arc::ptr_eq(&newest.source, source)
+            && newest.source == *source
         {
             newest.last = last;
             return;
@@ -279,26 +307,55 @@ impl CallUsage {
         self.creators.clear();
     }
 
+    /// Drains the slots, and ends the steps and buckets that are over.
     #[cold]
     fn advance(&mut self, now: Tick) {
-        let mut step = std::mem::take(&mut self.current);
-        self.slots.iter_mut().for_each(|slot| step.drain(slot));
-        self.earlier.push_back((self.current_since, Arc::new(step)));
+        for slot in &mut self.slots {
+            self.current.drain(slot, &mut self.operations);
+        }
+        self.operations.advance(now);
+        if now >= self.current_since.after_ms(USAGE_STEP_MS) {
+            let step = Arc::new(std::mem::take(&mut self.current));
+            self.earlier.push_back((self.current_since, step));
+            self.current_since = now;
+        }
         self.earlier
             .retain(|(since, _)| now.ms_since(*since) < USAGE_WINDOW_MS);
-        self.current_since = now;
+        let step_end = self.current_since.after_ms(USAGE_STEP_MS);
+        self.due = step_end.min(self.operations.bucket_end());
     }
 
+    /// Returns the rankings of users and operations for each window, shortest first.
+    pub(crate) fn top_users(&mut self, now: Tick) -> Vec<LoadWindow> {
+        self.advance(now);
+        self.operations.report()
+    }
+
+    pub(crate) fn snapshot(&mut self, now: Tick) -> UsageSnapshot {
+        self.advance(now);
+        let earlier = self.earlier.iter().map(|(_, it)| Arc::clone(it));
+        UsageSnapshot {
+            steps: earlier.chain([Arc::new(self.current.clone())]).collect(),
+            creators: self.creators.clone(),
+        }
+    }
+}
+
+/// The calls of the last minute, from which another thread builds a report.
+pub(crate) struct UsageSnapshot {
+    steps: Vec<Arc<Tables>>,
+    creators: Vec<Creator>,
+}
+
+impl UsageSnapshot {
     /// Builds the report. Each open file comes with its owner and its appender.
     pub(crate) fn report<'a>(
-        mut self,
-        now: Tick,
+        self,
         open_files: impl Iterator<Item = (InodeId, &'a str, Option<&'a str>)>,
         transfers: impl Iterator<Item = &'a StreamUsage>,
     ) -> TopReport {
-        self.advance(now);
         let mut sum = Tables::default();
-        for (_, step) in &self.earlier {
+        for step in &self.steps {
             sum.total += step.total;
             merge(&mut sum.users, &step.users);
             merge(&mut sum.hosts, &step.hosts);
@@ -369,26 +426,50 @@ mod tests {
     }
 
     #[test]
+    fn calls_leave_each_window_in_turn() {
+        let (mut usage, start) = (CallUsage::default(), Tick::from_ms(86_400_000));
+        usage.count(start, "ann", None, "", "create");
+        // This call shares the first one's step, but not its bucket.
+        usage.count(start.after_ms(7_000), "ann", None, "", "create");
+        for (seconds, expected) in [
+            (53, [2, 2, 2]),
+            (60, [1, 2, 2]),
+            (66, [0, 2, 2]),
+            (300, [0, 0, 2]),
+            (9_000, [0; 3]),
+        ] {
+            let report = usage.top_users(start.after_ms(seconds * 1_000));
+            let calls: Vec<_> = report.iter().map(|it| it.total.calls).collect();
+            assert_eq!(calls, expected, "after {seconds} s");
+        }
+    }
+
+    #[test]
     fn flood_of_sources_neither_grows_the_tables_nor_hides_a_busy_job() {
         let mut usage = CallUsage::default();
         for number in 0..5_000 {
-            usage.count(NOW, "ann", host(number), &format!("task{number}"));
-            usage.count(NOW, "etl", host(number), "nightly");
+            usage.count(NOW, "ann", host(number), &format!("task{number}"), "open");
+            usage.count(NOW, "etl", host(number), "nightly", "open");
             assert!(usage.current.hosts.len().max(usage.current.contexts.len()) <= ROWS_MAX);
         }
-        let report = usage.clone().report(NOW, empty(), empty());
+        let report = usage.snapshot(NOW).report(empty(), empty());
         assert_eq!(report.total.calls, 10_000);
         let first = &report.contexts[0];
         assert_eq!((&*first.name, first.usage.calls), ("nightly", 5_000));
         let later = NOW.after_ms(USAGE_WINDOW_MS);
-        assert_eq!(usage.report(later, empty(), empty()), TopReport::default());
+        assert_eq!(
+            usage.snapshot(later).report(empty(), empty()),
+            TopReport::default()
+        );
     }
 
     #[test]
     fn transfers_count_toward_a_context_only_if_their_host_has_no_other() {
         let mut usage = CallUsage::default();
         for (number, context) in [(1, "a"), (2, "b"), (2, "c")] {
-            usage.count(NOW, "ann", host(number), context).has_work = true;
+            usage
+                .count(NOW, "ann", host(number), context, "open")
+                .has_work = true;
         }
         let transfers = [1, 2].map(|number| StreamUsage {
             user: "ann".into(),
@@ -396,7 +477,7 @@ mod tests {
             streams: 5,
             traffic: Default::default(),
         });
-        let report = usage.report(NOW, empty(), transfers.iter());
+        let report = usage.snapshot(NOW).report(empty(), transfers.iter());
         assert_eq!(report.users[0].usage.streams, 10);
         let streams = report
             .contexts
@@ -409,14 +490,16 @@ mod tests {
     fn creators_are_remembered_only_for_open_files() {
         let (mut usage, open) = (CallUsage::default(), InodeId(7));
         for number in 1..1_000 {
-            usage.count(NOW, "ann", host(number), "");
+            usage.count(NOW, "ann", host(number), "", "create");
             let id = u64::from(number);
             usage.created(InodeId(id - 1), InodeId(id), |from| {
                 (from <= open).then_some(open)
             });
             assert!(usage.creators.len() <= ROWS_MAX);
         }
-        let report = usage.report(NOW, [(open, "ann", None)].into_iter(), empty());
+        let report = usage
+            .snapshot(NOW)
+            .report([(open, "ann", None)].into_iter(), empty());
         let first = &report.hosts[0];
         assert_eq!((&*first.name, first.usage.open_files), ("0.0.0.7", 1));
     }

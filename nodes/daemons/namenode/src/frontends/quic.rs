@@ -572,7 +572,7 @@ fn admin_call<E: Env>(
         }
         Request::Top => node.report_usage(responder),
         Request::TopUsers => {
-            let windows = node.calls.top_users.borrow_mut().report(node.env.now());
+            let windows = node.top_users();
             responder.answer(Ok(Response::TopUsers { windows }));
         }
         Request::RefreshUserToGroupsMappings => {

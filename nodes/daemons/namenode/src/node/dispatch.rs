@@ -246,8 +246,8 @@ impl<E: Env> Node<E> {
         }
         let operation = open.notes.user_operation().filter(|_| !is_state_query);
         let mut usage = self.sharing.calls.borrow_mut();
-        if operation.is_some() {
-            usage.begin(now, &caller.user, open.notes.address, &call);
+        if let Some(operation) = operation {
+            usage.begin(now, &caller.user, open.notes.address, operation, &call);
         }
         namesystem.handle_client(now, wall_ms, caller.at(open.notes.address), ticket, call);
         if let Some(trace) = trace.filter(|it| it.is_sampled && namesystem.applied() > before) {
@@ -260,14 +260,12 @@ impl<E: Env> Node<E> {
         let audited = self.config.audit.is_some();
         let audited = audited.then_some((&*namesystem, newest_before));
         open.notes.note_evaluated(now, evaluated, wall_ms, audited);
-        if let Some(operation) = operation {
+        if operation.is_some() {
             usage.end(now, evaluated);
             let newest = namesystem.newest_inode();
             if newest > newest_before {
                 usage.created(newest_before, newest, |it| namesystem.next_open_file(it));
             }
-            let mut top_users = self.calls.top_users.borrow_mut();
-            top_users.record(open.user(), operation, now, evaluated);
         }
         // The next call must find this response charged.
         if let Some((bytes, after)) = namesystem.reply_bytes(ticket) {

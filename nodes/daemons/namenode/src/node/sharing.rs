@@ -9,6 +9,7 @@ use hadal_namesystem::Namesystem;
 use hadal_proto::admin::{AdminProtocol, Response};
 use hadal_proto::datanode::Heartbeat;
 use hadal_proto::sharing::{NodeShortage, NodeUsage, Shortage, UserShares, shortened};
+use hadal_proto::usage::LoadWindow;
 use hadal_proto::{Fault, FaultClass};
 use hadal_quic::Responder;
 use hadal_types::{HaState, Tick};
@@ -136,6 +137,11 @@ impl<E: Env> Node<E> {
         )
     }
 
+    /// Returns the busiest users and operations.
+    pub(crate) fn top_users(&self) -> Vec<LoadWindow> {
+        self.sharing.calls.borrow_mut().top_users(self.env.now())
+    }
+
     /// Responds to `hadal top`. Another thread visits the open files and the DataNodes' rows.
     pub(crate) fn report_usage(self: &Rc<Self>, responder: Responder<AdminProtocol>) {
         let slot = self.namesystem.borrow();
@@ -157,10 +163,11 @@ impl<E: Env> Node<E> {
         let datanodes = self.sharing.datanodes.borrow();
         let datanodes = Vec::from_iter(datanodes.values().map(|(_, it)| Arc::clone(it)));
         let live = namesystem.namenode_stats().live_datanodes;
-        let (calls, view) = (self.sharing.calls.borrow().clone(), namesystem.view());
+        let calls = self.sharing.calls.borrow_mut().snapshot(now);
+        let view = namesystem.view();
         let built = self.env.compute(move || {
             let transfers = datanodes.iter().flat_map(|it| &it.rows);
-            let mut report = calls.report(now, view.open_file_users(), transfers);
+            let mut report = calls.report(view.open_file_users(), transfers);
             report.missing_datanodes = live.saturating_sub(datanodes.len() as u64);
             report
         });

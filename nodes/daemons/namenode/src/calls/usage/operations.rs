@@ -1,6 +1,5 @@
-//! Counts each user's recent calls by operation, like HDFS's `nntop`.
+//! Keeps each user's calls by operation for up to 25 minutes, like HDFS's `nntop`.
 
-use hadal_proto::sharing::shortened;
 use hadal_proto::usage::{CallCount, Load, LoadBreakdown, LoadWindow, RANKING_MAX};
 use hadal_types::Tick;
 use std::cmp::Reverse;
@@ -29,7 +28,7 @@ impl Counter {
 
 /// The calls in the last few minutes.
 #[derive(Default)]
-pub(crate) struct TopUsers {
+pub(super) struct Operations {
     users: BTreeMap<String, Vec<(&'static str, Counter)>>,
     /// The number of counters in `users`.
     counters: usize,
@@ -39,14 +38,12 @@ pub(crate) struct TopUsers {
     current: [usize; WINDOWS_MS.len()],
 }
 
-impl TopUsers {
-    /// Records a call that ran on the namespace's thread from `started` to `now`.
-    pub(crate) fn record(&mut self, user: &str, operation: &'static str, started: Tick, now: Tick) {
-        self.advance(now);
+impl Operations {
+    /// Adds calls to the current buckets.
+    pub(super) fn add(&mut self, user: &str, operation: &'static str, load: Load) {
         if self.counters == COUNTERS_MAX {
             self.evict();
         }
-        let user = shortened(user);
         let operations = match self.users.get_mut(user) {
             Some(operations) => operations,
             None => self.users.entry(user.to_owned()).or_default(),
@@ -58,14 +55,18 @@ impl TopUsers {
             operations.len() - 1
         });
         let (_, Counter(rings)) = &mut operations[at];
-        let busy_ns = now.0.saturating_sub(started.0);
         for (ring, current) in rings.iter_mut().zip(self.current) {
-            ring[current % BUCKETS] += Load { calls: 1, busy_ns };
+            ring[current % BUCKETS] += load;
         }
     }
 
+    /// Returns when the shortest current bucket ends.
+    pub(super) fn bucket_end(&self) -> Tick {
+        Tick::from_ms((self.current[0] as u64 + 1) * (WINDOWS_MS[0] / BUCKETS as u64))
+    }
+
     /// Clears the buckets that have left their windows.
-    fn advance(&mut self, now: Tick) {
+    pub(super) fn advance(&mut self, now: Tick) {
         for (window, length_ms) in WINDOWS_MS.into_iter().enumerate() {
             let due = (now.ms_since(Tick(0)) / (length_ms / BUCKETS as u64)) as usize;
             if due <= self.current[window] {
@@ -100,8 +101,7 @@ impl TopUsers {
     }
 
     /// Returns the rankings for each window, shortest first.
-    pub(crate) fn report(&mut self, now: Tick) -> Vec<LoadWindow> {
-        self.advance(now);
+    pub(super) fn report(&self) -> Vec<LoadWindow> {
         (0..WINDOWS_MS.len()).map(|it| self.window(it)).collect()
     }
 
@@ -179,35 +179,20 @@ fn sum(loads: impl IntoIterator<Item = Load>) -> Load {
 mod tests {
     use super::*;
 
-    #[test]
-    fn calls_leave_each_window_in_turn() {
-        let (mut top, start) = (TopUsers::default(), Tick::from_ms(86_400_000));
-        top.record("ann", "create", start, start);
-        for (seconds, expected) in [
-            (53, [1, 1, 1]),
-            (60, [0, 1, 1]),
-            (300, [0, 0, 1]),
-            (9_000, [0; 3]),
-        ] {
-            let report = top.report(start.after_ms(seconds * 1_000));
-            let users: Vec<_> = report.iter().map(|it| it.users.len()).collect();
-            assert_eq!(users, expected, "after {seconds} s");
-        }
-    }
-
     /// Guarantee: counting the busiest users takes bounded memory.
     #[test]
     fn flood_of_names_neither_grows_the_table_nor_hides_a_busy_user() {
-        let (mut top, now) = (TopUsers::default(), Tick(0));
+        let mut top = Operations::default();
+        let call = |busy_ns| Load { calls: 1, busy_ns };
         for number in 0..20_000 {
-            top.record(&format!("user{number}"), "open", now, now);
+            top.add(&format!("user{number}"), "open", call(0));
             if number >= 10_000 && number % 100 == 0 {
-                top.record("etl", "create", now, now);
+                top.add("etl", "create", call(0));
             }
             assert!(top.users.len() <= COUNTERS_MAX);
         }
-        top.record("with-one-slow-call", "listStatus", now, now.after_ms(5));
-        let LoadWindow { total, users, .. } = &top.report(now)[0];
+        top.add("with-one-slow-call", "listStatus", call(5_000_000));
+        let LoadWindow { total, users, .. } = &top.report()[0];
         assert_eq!(total.calls, 20_101);
         assert_eq!((&*users[0].name, users[0].top[0].calls), ("etl", 100));
         assert!(users.iter().any(|it| it.name == "with-one-slow-call"));
