@@ -26,6 +26,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use streams::Streams;
 use tokens::Keys;
+use tokio::sync::{Semaphore, SemaphorePermit};
 use usage::Usage;
 
 /// The maximum number of concurrent transfers requested by NameNodes, per data directory.
@@ -45,13 +46,14 @@ pub(crate) struct Common {
     /// explains why their stream was closed.
     pub(crate) writers: Counter,
     /// Transfers requested by a NameNode.
-    pub(crate) copies: Semaphore,
+    pub(crate) copies: Arc<Semaphore>,
+    copies_max: usize,
     /// Moves between this DataNode's volumes. Few run at a time, because each holds buffers.
-    pub(crate) relocations: Semaphore,
+    pub(crate) relocations: Arc<Semaphore>,
     /// Rebuilds of erasure coding groups. They also count as `copies`.
-    pub(crate) rebuilds: Semaphore,
+    pub(crate) rebuilds: Arc<Semaphore>,
     /// Parity checks. They also count as `copies`.
-    pub(crate) parity_checks: Semaphore,
+    pub(crate) parity_checks: Arc<Semaphore>,
     /// Balancer moves.
     pub(crate) moves: Counter,
     pub(crate) balance: Arc<BalanceBudget>,
@@ -78,13 +80,16 @@ pub(crate) struct Common {
 
 impl Common {
     pub(crate) fn new(config: &DatanodeConfig) -> Arc<Self> {
+        let disks = config.dirs.len().max(1);
+        let per_disk = |permits| Arc::new(Semaphore::new(permits * disks));
         Arc::new(Self {
             streams: Streams::new(config),
             writers: Counter::default(),
-            copies: Semaphore::new(COPIES_PER_DISK * config.dirs.len().max(1)),
-            relocations: Semaphore::new(config.dirs.len().max(1)),
-            rebuilds: Semaphore::new(GROUPS_PER_DISK * config.dirs.len().max(1)),
-            parity_checks: Semaphore::new(GROUPS_PER_DISK * config.dirs.len().max(1)),
+            copies: per_disk(COPIES_PER_DISK),
+            copies_max: COPIES_PER_DISK * disks,
+            relocations: per_disk(1),
+            rebuilds: per_disk(GROUPS_PER_DISK),
+            parity_checks: per_disk(GROUPS_PER_DISK),
             moves: Counter::default(),
             balance: Arc::new(BalanceBudget::new(config.balance_bytes_per_s)),
             background: Arc::new(Background::new(config.background_percent)),
@@ -103,6 +108,10 @@ impl Common {
         })
     }
 
+    pub(crate) fn running_copies(&self) -> u32 {
+        (self.copies_max - self.copies.available_permits()) as u32
+    }
+
     /// Creates the state for another nameservice, sharing everything except the keys and the links.
     /// Tokens do not identify the block pool, so sharing the keys would let a token from one
     /// nameservice grant access to another's blocks.
@@ -111,6 +120,7 @@ impl Common {
             streams: self.streams.clone(),
             writers: self.writers.clone(),
             copies: self.copies.clone(),
+            copies_max: self.copies_max,
             relocations: self.relocations.clone(),
             rebuilds: self.rebuilds.clone(),
             parity_checks: self.parity_checks.clone(),
@@ -196,38 +206,9 @@ impl Drop for CounterGuard {
     }
 }
 
-/// Limits how many tasks run at a time, across threads. Clones share the limit. Each running task
-/// occupies one slot in a bounded channel.
-#[derive(Clone)]
-pub(crate) struct Semaphore(async_channel::Sender<()>, async_channel::Receiver<()>);
-
-/// A guard that lets the next waiting task run when dropped.
-pub(crate) struct Permit<'a>(&'a Semaphore);
-
-impl Semaphore {
-    fn new(permits: usize) -> Self {
-        let (tx, rx) = async_channel::bounded(permits);
-        Self(tx, rx)
-    }
-
-    /// Returns the number of permits in use.
-    pub(crate) fn get(&self) -> u32 {
-        u32::try_from(self.0.len()).unwrap_or(u32::MAX)
-    }
-
-    /// Waits for a permit.
-    pub(crate) async fn acquire(&self) -> Permit<'_> {
-        let sent = self.0.send(()).await;
-        sent.expect("the semaphore holds the receiver");
-        Permit(self)
-    }
-}
-
-impl Drop for Permit<'_> {
-    fn drop(&mut self) {
-        let released = self.0.1.try_recv();
-        debug_assert!(released.is_ok(), "every permit has a place in the channel");
-    }
+/// Waits for a place under one of [`Common`]'s limits.
+pub(crate) async fn permit(limit: &Semaphore) -> SemaphorePermit<'_> {
+    limit.acquire().await.expect("the limits are never closed")
 }
 
 #[cfg(test)]

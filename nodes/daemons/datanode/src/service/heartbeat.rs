@@ -79,7 +79,7 @@ pub(crate) async fn heartbeat<E: Env>(
         impairments,
         unreachable: service.common.links.get(Isolation::unreachable),
         storages,
-        transfers: service.common.copies.get(),
+        transfers: service.common.running_copies(),
         streams: service.common.streams.count(),
         acknowledged,
         wants_report,

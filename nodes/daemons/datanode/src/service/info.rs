@@ -56,7 +56,7 @@ pub(crate) fn datanode_info<E: Env>(
         software: service.config.software.clone(),
         uptime_ms: service.env.now().ms_since(service.started),
         streams: service.common.streams.count(),
-        copies: service.common.copies.get(),
+        copies: service.common.running_copies(),
         volumes: volumes.into_values().collect(),
         failed: failed.into_values().collect(),
         namenodes,

@@ -4,6 +4,7 @@
 use super::relocate::relocate;
 use super::repair::repair;
 use crate::common::background::BackgroundTask;
+use crate::common::permit;
 use crate::error::fault_of;
 use crate::shard::notice::Notice;
 use crate::shard::timeouts::addresses_of;
@@ -80,7 +81,7 @@ pub(crate) async fn copy<E: Env>(shard: Rc<Shard<E>>, work: TransferWork) {
             _ => Box::pin(repair(&shard, work.block, target, sources)).await,
         };
     }
-    let _permit = shard.common.copies.acquire().await;
+    let _permit = permit(&shard.common.copies).await;
     let Block {
         id,
         generation_stamp: stamp,

@@ -1,6 +1,7 @@
 //! Moves a replica to a volume of another storage type on this DataNode.
 
 use super::copy::read_part;
+use crate::common::permit;
 use crate::error::fault_of;
 use crate::shard::notice::Notice;
 use crate::shard::{Shard, VolumeDisk};
@@ -35,8 +36,8 @@ async fn move_replica<E: Env>(
     target: StorageUuid,
 ) -> Result<(), Fault> {
     let permits = (
-        shard.common.relocations.acquire().await,
-        shard.common.copies.acquire().await,
+        permit(&shard.common.relocations).await,
+        permit(&shard.common.copies).await,
     );
     let (store, id) = (shard.store()?, block.id);
     shard.disk_of(id).check(DiskHealth::WritesHang)?;

@@ -2,6 +2,7 @@
 
 use super::catch_up::catch_up;
 use super::group::Source;
+use crate::common::permit;
 use crate::error::fault_of;
 use crate::shard::notice::Notice;
 use crate::shard::{Shard, VolumeDisk};
@@ -40,7 +41,7 @@ pub(super) async fn repair<E: Env>(
     own: &ReplicaTarget,
     sources: &[ReplicaTarget],
 ) {
-    let _permit = shard.common.copies.acquire().await;
+    let _permit = permit(&shard.common.copies).await;
     let mut holders: Vec<_> = sources.iter().collect();
     holders.sort_by_key(|it| it.datanode == own.datanode);
     let mut replicas = Replicas {

@@ -3,6 +3,7 @@
 use super::chunker::Chunker;
 use super::lockstep::Lockstep;
 use super::target::Target;
+use crate::common::permit;
 use crate::shard::Shard;
 use crate::shard::notice::Notice;
 use futures_util::future::join_all;
@@ -99,7 +100,7 @@ impl<E: Env> Worker<'_, E> {
             ReadPurpose::Check => &shard.common.parity_checks,
             _ => &shard.common.rebuilds,
         };
-        let _permits = (limit.acquire().await, shard.common.copies.acquire().await);
+        let _permits = (permit(limit).await, permit(&shard.common.copies).await);
         loop {
             let pass = match self.plan.next_pass() {
                 Ok(pass) => pass,
