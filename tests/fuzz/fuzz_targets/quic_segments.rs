@@ -1,7 +1,7 @@
 //! The segments of large QUIC packets, which are reassembled before they can be authenticated.
 #![no_main]
 
-#[path = "../../../wire/quic/src/large_packets/segments.rs"]
+#[path = "../../../wire/quic/src/endpoint/large_packets/segments.rs"]
 mod segments;
 
 use libfuzzer_sys::fuzz_target;

@@ -24,68 +24,34 @@
 //! `Send` as long as the transport's streams are.
 #![forbid(unsafe_code)]
 
-pub mod answers;
-pub mod append;
-mod cached_stream;
-mod call_frame;
-pub mod calls;
-mod certificate;
-pub mod code;
-mod congestion;
-mod conn;
-mod connection_counts;
-mod connections;
-mod credentials;
-mod dial_log;
-mod driver;
-pub mod host;
-mod https;
-pub mod identity;
-pub mod in_process;
-mod incoming;
-mod lane;
-mod large_packets;
-mod limit;
-mod listen;
-mod liveness;
-pub mod login;
-mod options;
-mod path_stats;
-pub mod pki;
-mod pool;
-pub mod read;
-mod reader;
-mod refusals;
-mod relay;
-mod reloader;
-mod renewal;
-mod revocation;
-mod route;
-mod stateless_reset;
-mod tls;
-pub mod transport;
+mod certificates;
+mod endpoint;
+mod streams;
 
-pub use answers::{CallRequests, CallStream, PendingWake, Responder};
-pub use append::{
+pub use certificates::identity::{Identity, IdentityError, WeakIdentity};
+pub use certificates::login::{AttestationError, LoginKey};
+pub use certificates::pki::{ClusterCa, IssuedCertificate, PkiError, Validity};
+pub use certificates::renewal::holders;
+pub use certificates::{identity, login, pki};
+pub use endpoint::conn::open_connections;
+pub use endpoint::connection_counts::{ConnectionCounts, CountedConnection};
+pub use endpoint::large_packets::{large_packet_bytes, large_packet_fallbacks};
+pub use endpoint::limit::{Limit, LimitUsage};
+pub use endpoint::path_stats::PathStats;
+pub use endpoint::route::{QuicConn, QuicRecv, QuicSend};
+pub use endpoint::transport::{LaneSocket, QuicNet, TransportError, TransportOptions};
+pub use endpoint::{host, in_process, transport};
+pub use streams::answers::{CallRequests, CallStream, PendingWake, Responder};
+pub use streams::append::{
     AckReceiver, AckSender, AppendReceiver, AppendSender, Frame, FrameReceiver, StreamError,
     open_append,
 };
-pub use cached_stream::CachedStream;
-pub use calls::{CallClient, CallError};
-pub use conn::open_connections;
-pub use connection_counts::{ConnectionCounts, CountedConnection};
-pub use dial_log::{DialLog, STARTUP_GRACE_MS};
-pub use identity::{Identity, IdentityError, WeakIdentity};
-pub use incoming::{Incoming, accept, admit, refused_streams};
-pub use large_packets::{large_packet_bytes, large_packet_fallbacks};
-pub use limit::{Limit, LimitUsage};
-pub use liveness::{Liveness, STALL_MS};
-pub use login::{AttestationError, LoginKey};
-pub use path_stats::PathStats;
-pub use pki::{ClusterCa, IssuedCertificate, PkiError, Validity};
-pub use pool::{ConnectionPool, OpenedPipeline, PEER_EVICTION_PERIOD_MS};
-pub use read::{ReadResponder, open_read};
-pub use relay::{Relayed, Requests};
-pub use renewal::holders;
-pub use route::{QuicConn, QuicRecv, QuicSend};
-pub use transport::{LaneSocket, QuicNet, TransportError, TransportOptions};
+pub use streams::cached_stream::CachedStream;
+pub use streams::calls::{CallClient, CallError};
+pub use streams::dial_log::{DialLog, STARTUP_GRACE_MS};
+pub use streams::incoming::{Incoming, accept, admit, refused_streams};
+pub use streams::liveness::{Liveness, STALL_MS};
+pub use streams::pool::{ConnectionPool, OpenedPipeline, PEER_EVICTION_PERIOD_MS};
+pub use streams::read::{ReadResponder, open_read};
+pub use streams::relay::{Relayed, Requests};
+pub use streams::{answers, append, calls, code, read};
