@@ -4,9 +4,10 @@ use crate::Notify;
 use core::future::{Future, poll_fn};
 use core::pin::pin;
 use core::task::{Context, Waker};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Wake;
 
 /// A disk is stalled after this many ticks without progress.
@@ -124,8 +125,7 @@ impl IoWatch {
     pub const TICKS_PER_TIMEOUT: u64 = 10;
 
     fn operations(&self) -> MutexGuard<'_, Operations> {
-        let operations = self.0.operations.lock();
-        operations.unwrap_or_else(PoisonError::into_inner)
+        self.0.operations.lock()
     }
 
     /// Advances time by one tick, and returns the disk's health.
@@ -252,7 +252,7 @@ struct OperationWaker {
 
 impl OperationWaker {
     fn task(&self) -> MutexGuard<'_, Waker> {
-        self.task.lock().unwrap_or_else(PoisonError::into_inner)
+        self.task.lock()
     }
 
     fn end_wait(&self) {

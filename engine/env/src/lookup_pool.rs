@@ -4,8 +4,9 @@
 use crate::{Clock, Notify, within};
 use async_channel::{Receiver, Sender};
 use futures_util::future::Either;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::{fmt, io};
 
 /// How long a request waits for a directory service.
@@ -64,7 +65,7 @@ impl Slots {
     }
 
     fn taken(&self) -> MutexGuard<'_, Taken> {
-        self.taken.lock().unwrap_or_else(PoisonError::into_inner)
+        self.taken.lock()
     }
 
     fn has_room(&self, taken: &Taken, caller: &str) -> bool {
@@ -115,7 +116,7 @@ struct Threads {
 impl Threads {
     /// Runs a job once there are at least `wanted` threads.
     fn submit(&self, wanted: usize, job: Job) -> Result<(), LookupError> {
-        let mut count = self.count.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut count = self.count.lock();
         while *count < wanted {
             let jobs = self.jobs.1.clone();
             let serve = move || {

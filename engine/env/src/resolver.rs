@@ -6,10 +6,11 @@ use futures_util::StreamExt;
 use futures_util::future::{Either, select};
 use futures_util::stream::FuturesUnordered;
 use hadal_types::Tick;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// How long the result of a lookup is reused, so that redials do not flood the DNS server.
 const FRESH_MS: u64 = 1_000;
@@ -91,7 +92,7 @@ impl Lookup {
 
 impl Resolver {
     fn names(&self) -> MutexGuard<'_, BTreeMap<String, Entry>> {
-        self.names.lock().unwrap_or_else(PoisonError::into_inner)
+        self.names.lock()
     }
 
     /// Implements [`Net::lookup`]. If a new lookup is due, it is passed to `start`, which must not

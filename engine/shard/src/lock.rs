@@ -2,12 +2,13 @@
 
 use crate::disk::volume::{Volume, is_local};
 use crate::panic::is_exiting;
+use parking_lot::Mutex;
 use std::fs::{self, File};
 use std::io;
 use std::os::fd::{AsRawFd, RawFd};
 use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 type HungDirs = Box<dyn Fn() -> Vec<PathBuf> + Send + Sync>;
 
@@ -32,7 +33,7 @@ impl DirLock {
         let file = Arc::new(options.open(path)?);
         file.try_lock()?;
         let is_local = rustix::fs::fstatfs(&file).is_ok_and(is_local);
-        let mut held = HELD.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut held = HELD.lock();
         held.retain(|(_, file)| file.strong_count() > 0);
         held.push((path.to_owned(), Arc::downgrade(&file)));
         Ok(Self {
@@ -83,7 +84,7 @@ extern "C" fn release() {
     if let Some(buffers) = crate::TmpfsBuffers::installed() {
         buffers.unlock();
     }
-    for (path, file) in HELD.lock().unwrap_or_else(PoisonError::into_inner).iter() {
+    for (path, file) in HELD.lock().iter() {
         if !hung.iter().any(|dir| path.starts_with(dir)) {
             drop(file.upgrade().map(|it| it.unlock()));
         }

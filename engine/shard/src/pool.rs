@@ -8,11 +8,12 @@ use crate::buf::{Lease, ShardBuf};
 use crate::region::{HUGE_BYTES, Region};
 use futures_util::future::{Either, select};
 use hadal_env::ALIGN;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeSet;
 use std::fmt;
 use std::pin::pin;
 use std::ptr::NonNull;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::sync::Semaphore;
 
 /// The number of extra pages, beyond the pool's bound, that are reserved for single-page buffers
@@ -294,7 +295,7 @@ impl Pool {
 
 impl PoolInner {
     fn slabs(&self) -> MutexGuard<'_, Slabs> {
-        self.slabs.lock().unwrap_or_else(PoisonError::into_inner)
+        self.slabs.lock()
     }
 }
 

@@ -1,7 +1,8 @@
 //! Detects and logs stuck shards. As long as no shard is stuck, it also pings systemd's watchdog.
 
 use crate::{Cores, allocator, systemd};
-use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError, Weak};
+use parking_lot::{Mutex, MutexGuard};
+use std::sync::{Arc, Once, Weak};
 use std::time::{Duration, Instant};
 
 /// The interval between a shard's heartbeats, and between checks.
@@ -72,14 +73,14 @@ impl WatchedShard {
     }
 
     fn last(&self) -> MutexGuard<'_, Beat> {
-        self.last.lock().unwrap_or_else(PoisonError::into_inner)
+        self.last.lock()
     }
 }
 
 /// Returns a snapshot of the running shards. The list is copied because holding its lock while
 /// logging would block any shard that is starting.
 fn shards() -> Vec<Arc<WatchedShard>> {
-    let shards = SHARDS.lock().unwrap_or_else(PoisonError::into_inner);
+    let shards = SHARDS.lock();
     shards.iter().filter_map(Weak::upgrade).collect()
 }
 
@@ -105,7 +106,7 @@ pub(crate) async fn beat(name: String) {
     });
     let watched = Arc::new(WatchedShard { name, last });
     {
-        let mut shards = SHARDS.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut shards = SHARDS.lock();
         shards.retain(|shard| shard.strong_count() > 0);
         shards.push(Arc::downgrade(&watched));
     }
@@ -166,7 +167,7 @@ mod tests {
 
         fn event(&self, _: &Event<'_>) {
             // Blocks forever if the list is already locked.
-            drop(SHARDS.lock().unwrap_or_else(PoisonError::into_inner));
+            drop(SHARDS.lock());
             self.0.fetch_add(1, Ordering::Relaxed);
         }
 
@@ -184,7 +185,7 @@ mod tests {
         });
         let name = "stuck".to_owned();
         let watched = Arc::new(WatchedShard { name, last });
-        let mut shards = SHARDS.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut shards = SHARDS.lock();
         shards.push(Arc::downgrade(&watched));
         drop(shards);
         let lines = Arc::new(AtomicUsize::new(0));

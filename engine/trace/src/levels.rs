@@ -1,7 +1,7 @@
 //! Changes log levels while the process runs.
 
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::{EnvFilter, Registry, reload};
 
@@ -18,7 +18,7 @@ struct Levels {
 }
 
 fn levels() -> MutexGuard<'static, Option<Levels>> {
-    LEVELS.lock().unwrap_or_else(PoisonError::into_inner)
+    LEVELS.lock()
 }
 
 /// Wraps the process's filter so that [`set_log_level`] can replace it. Disabled log statements

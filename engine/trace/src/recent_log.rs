@@ -1,7 +1,7 @@
 //! Keeps this process's most recent log lines in memory for the node's web UI.
 
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::Layer;
@@ -62,7 +62,7 @@ impl Lines {
 }
 
 fn lines() -> MutexGuard<'static, Lines> {
-    LINES.lock().unwrap_or_else(PoisonError::into_inner)
+    LINES.lock()
 }
 
 /// A layer that records every line that passes the filter.

@@ -5,8 +5,8 @@
 //! lines are dropped. `tracing-appender` does the same, but its shutdown path prints to the blocked
 //! stream.
 
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use std::io::{self, Write};
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 /// The maximum number of bytes waiting to be written.
@@ -40,7 +40,7 @@ pub fn log_status() -> LogStatus {
 /// Waits up to a second for queued log lines to be written. Call this before exiting the process.
 pub fn flush_log() {
     let is_busy = |state: &mut State| !state.text.is_empty() || state.writing_since.is_some();
-    drop((QUEUE.drained).wait_timeout_while(QUEUE.lock(), FLUSH_TIMEOUT, is_busy));
+    (QUEUE.drained).wait_while_for(&mut QUEUE.lock(), is_busy, FLUSH_TIMEOUT);
 }
 
 /// A writer that queues each line for standard error, and never blocks.
@@ -103,7 +103,7 @@ impl Queue {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     fn push(&self, line: &[u8]) {
@@ -119,8 +119,8 @@ impl Queue {
 
     /// Waits for lines and writes them to `stream`.
     fn write_next(&self, stream: &mut impl Write) {
-        let waited = (self.filled).wait_while(self.lock(), |state| state.text.is_empty());
-        let mut state = waited.unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.lock();
+        (self.filled).wait_while(&mut state, |state| state.text.is_empty());
         let text = std::mem::take(&mut state.text);
         let dropped = state.dropped - state.dropped_reported;
         state.dropped_reported = state.dropped;

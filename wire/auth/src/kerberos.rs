@@ -16,10 +16,11 @@ pub use hadal_gssapi::{
 };
 use hadal_gssapi::{ServiceKeys, ServiceName};
 use health::Health;
+use parking_lot::{Mutex, MutexGuard};
 use std::fmt;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The replay cache is locked for every login, so more threads would not help.
@@ -179,7 +180,7 @@ impl Logins {
     }
 
     fn waiting(&self) -> MutexGuard<'_, FairQueue<Job>> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        self.waiting.lock()
     }
 
     fn serve(&self, mut keys: ServiceKeys, woken: &Receiver<()>) {

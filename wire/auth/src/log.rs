@@ -2,11 +2,12 @@
 
 use crate::protection::WeakCipher;
 use hadal_types::{LogLimit, SuppressedCount, Tick};
+use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::fmt::{self, Display};
 use std::hash::{BuildHasher, Hash, RandomState};
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// This many kinds of refusal can have their own rate limit at a time.
 const LIMITS: usize = 256;
@@ -53,7 +54,7 @@ struct Limits {
 impl Limits {
     fn admit(&self, now: Tick, kind: impl Hash) -> Option<SuppressedCount> {
         let key = self.hasher.hash_one(kind);
-        let mut limits = self.refusals.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut limits = self.refusals.lock();
         if limits.len() == LIMITS && !limits.contains_key(&key) {
             limits.retain(|_, limit| !limit.is_idle(now));
             if limits.len() == LIMITS {
@@ -106,11 +107,7 @@ impl LoginLog {
             .limits
             .hasher
             .hash_one((address, cipher.name(), purpose));
-        let mut warned = self
-            .limits
-            .warned
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut warned = self.limits.warned.lock();
         if warned
             .get(&key)
             .is_some_and(|at| now.ms_since(*at) < WARNING_PERIOD_MS)

@@ -4,10 +4,11 @@
 //! as in a merge of many files. A stream without a reservation moves one packet at a time instead.
 //! The exception is a relayed, striped file, which has a task of its own.
 
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 /// A number of bytes that streams can reserve. Clones share it.
 #[derive(Clone)]
@@ -42,11 +43,7 @@ impl Budget {
 
     /// Returns a handle through which `user` can reserve three quarters of the budget.
     pub(crate) fn for_user(&self, user: &str) -> Self {
-        let mut shares = self
-            .pool
-            .shares
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut shares = self.pool.shares.lock();
         shares.retain(|_, share| share.strong_count() > 0);
         let share = shares.get(user).and_then(Weak::upgrade);
         let share = share.unwrap_or_else(|| Arc::new(AtomicUsize::new(self.pool.share_size())));

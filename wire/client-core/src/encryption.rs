@@ -15,9 +15,10 @@ use hadal_kms::{Kms, KmsError, Login, Zeroizing};
 use hadal_proto::client::{Request, Response};
 use hadal_proto::encryption::FileEncryption;
 use hadal_proto::{Fault, FaultClass, JavaException};
+use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// Unwraps the keys of files.
 pub trait KeyProvider: fmt::Debug + Send + Sync {
@@ -73,7 +74,7 @@ impl KmsProvider {
         let uri = uris.find(|uri| !uri.is_empty()).ok_or_else(|| {
             KmsError::Config("no KMS is configured; set kms.uri on the NameNodes".into())
         })?;
-        let mut client = self.client.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut client = self.client.lock();
         if let Some((_, kms)) = client.as_ref().filter(|(known, _)| known == uri) {
             return Ok(kms.clone());
         }

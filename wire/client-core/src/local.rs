@@ -18,10 +18,10 @@ use hadal_proto::FaultClass;
 use hadal_proto::client::{LocatedBlock, ReplicaTarget};
 use hadal_proto::transfer::{Request, Response};
 use hadal_types::{BlockId, BlockPoolId, DatanodeUuid, Role, Tick};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::ops::Range;
-use std::sync::{Mutex, PoisonError};
 
 /// The minimum size of a short-circuit read. Smaller reads are not worth the two extra round trips,
 /// and small replicas do not have their own file anyway.
@@ -48,12 +48,12 @@ pub(crate) struct SkipList(Mutex<BTreeMap<SocketAddr, Tick>>);
 
 impl SkipList {
     fn should_skip(&self, now: Tick, address: SocketAddr) -> bool {
-        let entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let entries = self.0.lock();
         entries.get(&address).is_some_and(|until| now < *until)
     }
 
     fn add(&self, now: Tick, address: SocketAddr) {
-        let mut entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut entries = self.0.lock();
         if entries.len() >= SKIP_LIST_MAX {
             entries.retain(|_, until| now < *until);
         }

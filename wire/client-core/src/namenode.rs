@@ -18,10 +18,11 @@ use hadal_proto::client::{
 use hadal_proto::{Fault, FaultClass, without_origin};
 use hadal_quic::{CachedStream, CallClient, ConnectionPool};
 use hadal_types::{CallId, ClientId, FormatVersion, HaState, Role, Tick, TxId};
+use parking_lot::{Mutex, MutexGuard};
 use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 /// The close code for a connection that the client no longer needs.
 pub(crate) const CLOSED: u64 = 0;
@@ -145,9 +146,7 @@ impl<R: Runtime> Namenodes<R> {
     }
 
     fn source_ip(&self) -> MutexGuard<'_, Option<IpAddr>> {
-        self.source_ip
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.source_ip.lock()
     }
 
     /// Returns the address of this client's host, if it is known. See [`ClientOptions::host`].

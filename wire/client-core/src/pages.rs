@@ -2,8 +2,9 @@
 
 use bytes::Bytes;
 use hadal_env::ALIGN;
+use parking_lot::Mutex;
 use rustix::io::Errno;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// The size of a pooled buffer. It is large enough for one group of a replica file, including the
 /// group's header.
@@ -59,11 +60,7 @@ impl Buffers {
     fn take(&self, length: usize) -> Pages {
         let pooled = (SMALL_BYTES..=POOLED_BYTES).contains(&length);
         let size = ALIGN + if pooled { POOLED_BYTES } else { length };
-        let idle = if pooled {
-            self.0.lock().unwrap_or_else(PoisonError::into_inner).pop()
-        } else {
-            None
-        };
+        let idle = if pooled { self.0.lock().pop() } else { None };
         let memory = idle.unwrap_or_else(|| vec![0; size]);
         let start = memory.as_ptr().align_offset(ALIGN);
         Pages {
@@ -98,7 +95,7 @@ impl AsMut<[u8]> for Pages {
 impl Drop for Pages {
     fn drop(&mut self) {
         let Some(pool) = &self.pool else { return };
-        let mut idle = pool.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut idle = pool.0.lock();
         if idle.len() < IDLE_MAX {
             idle.push(std::mem::take(&mut self.memory));
         }
@@ -185,7 +182,7 @@ mod tests {
                 .fill(0, 200_000, strict_pread(&content, usize::MAX))
                 .unwrap()
         };
-        let idle = || buffers.0.lock().unwrap().len();
+        let idle = || buffers.0.lock().len();
         let all = read();
         let part = all.slice(5..10);
         drop(all);

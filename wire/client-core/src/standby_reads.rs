@@ -94,10 +94,7 @@ impl<R: Runtime> Namenodes<R> {
     }
 
     fn with_observers<T>(&self, f: impl FnOnce(&mut Observers) -> T) -> T {
-        let mut observers = self
-            .observers
-            .lock()
-            .expect("the observers mutex is never poisoned");
+        let mut observers = self.observers.lock();
         f(&mut observers)
     }
 }

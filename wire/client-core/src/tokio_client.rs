@@ -28,7 +28,8 @@ use hadal_config::{Config, dev_dir};
 use hadal_kms::Login;
 use hadal_proto::client::ProxiedUser;
 use hadal_quic::{Identity, QuicNet};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use parking_lot::Mutex;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
 
@@ -141,8 +142,7 @@ impl Dfs {
     #[must_use]
     pub fn as_user(&self, user: &ProxiedUser) -> Self {
         let (endpoint, now) = (Arc::clone(&self.endpoint), Instant::now());
-        let sessions = self.endpoint.sessions.lock();
-        let mut sessions = sessions.unwrap_or_else(PoisonError::into_inner);
+        let mut sessions = self.endpoint.sessions.lock();
         sessions.retain(|(used, _)| now - *used < SESSION_IDLE_MAX);
         let known = sessions
             .iter()

@@ -9,10 +9,11 @@ use crate::pages::Buffers;
 use hadal_env::{Clock, Random, Runtime};
 use hadal_quic::{Identity, QuicNet, TransportOptions, host};
 use hadal_types::Tick;
+use parking_lot::Mutex;
 use socket2::{Domain, Socket, Type};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
-use std::sync::{Arc, LazyLock, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tokio::runtime::Handle;
 
@@ -131,7 +132,7 @@ impl Runtime for TokioRuntime {
     }
 
     fn is_local_address(&self, address: IpAddr) -> bool {
-        let mut cache = self.is_local.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cache = self.is_local.lock();
         if let Some(is_local) = cache.get(&address) {
             return *is_local;
         }

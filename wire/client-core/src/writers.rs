@@ -4,8 +4,9 @@
 use crate::namenode::Origin;
 use futures_channel::mpsc;
 use hadal_types::{InodeId, TxId};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 struct WriterTable {
     /// Maps each open file to the txid at which its newest stream was opened.
@@ -36,7 +37,7 @@ impl Writers {
     }
 
     fn state(&self) -> MutexGuard<'_, WriterTable> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Returns the open files, sorted by inode.

@@ -3,7 +3,7 @@
 use crate::error::Result;
 use futures_util::future::BoxFuture;
 use hadal_client_core::ClientError;
-use std::sync::{Mutex, PoisonError};
+use parking_lot::Mutex;
 use std::task::{Context, Poll, ready};
 
 type Outcome<T> = (Result<(), ClientError>, T);
@@ -48,7 +48,7 @@ impl<T> Polled<T> {
     /// Finishes the operation in progress, if any, and returns its result.
     pub(crate) fn poll_idle(&mut self, cx: &mut Context<'_>) -> Poll<Result<()>> {
         if let Some(operation) = &mut self.operation {
-            let operation = operation.get_mut().unwrap_or_else(PoisonError::into_inner);
+            let operation = operation.get_mut();
             let (result, stream) = ready!(operation.as_mut().poll(cx));
             *self = Self::new(stream);
             result?;

@@ -2,8 +2,8 @@
 
 use hadal_client::{File, Metadata};
 use object_store::path::Path;
+use parking_lot::Mutex;
 use std::collections::VecDeque;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 const FILES_MAX: usize = 256;
@@ -16,13 +16,13 @@ pub(crate) struct OpenFiles(Mutex<VecDeque<(Path, Instant, Metadata, File)>>);
 
 impl OpenFiles {
     pub(crate) fn get(&self, location: &Path) -> Option<(Metadata, File)> {
-        let files = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let files = self.0.lock();
         let (_, opened, status, file) = files.iter().find(|(known, ..)| known == location)?;
         (opened.elapsed() < AGE_MAX).then(|| (status.clone(), file.clone()))
     }
 
     pub(crate) fn insert(&self, location: Path, status: Metadata, file: File) {
-        let mut files = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut files = self.0.lock();
         files.truncate(FILES_MAX - 1);
         files.push_front((location, Instant::now(), status, file));
     }

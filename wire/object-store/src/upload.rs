@@ -7,9 +7,10 @@ use bytes::{Buf, Bytes};
 use hadal_client::StagedWriter;
 use object_store::path::Path;
 use object_store::{Error, MultipartUpload, PutPayload, PutResult, Result, UploadPart};
+use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use tokio::sync::Mutex as AsyncMutex;
 
 /// A multipart upload. Parts are stored in the order in which they were submitted. The caller may
@@ -75,7 +76,7 @@ impl Upload {
 
 impl Parts {
     fn next(&self) -> Option<Bytes> {
-        let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut queue = self.queue.lock();
         queue.pop_front()
     }
 
@@ -113,8 +114,7 @@ impl Parts {
 impl MultipartUpload for Upload {
     fn put_part(&mut self, data: PutPayload) -> UploadPart {
         self.length += data.content_length() as u64;
-        let queue = self.parts.queue.lock();
-        queue.unwrap_or_else(PoisonError::into_inner).extend(data);
+        self.parts.queue.lock().extend(data);
         let (parts, length) = (Arc::clone(&self.parts), self.length);
         let location = self.location.clone();
         Box::pin(async move {

@@ -1,20 +1,17 @@
 //! The threads that requests run on.
 
 use crate::error::Error;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use parking_lot::Mutex;
+use std::sync::Arc;
 use std::{future, io, thread};
 use tokio::runtime::{Builder, Handle};
 
 const THREAD_NAME: &str = "http client";
 
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// Returns the runtime that all clients share. If it cannot start, the next call tries again.
 pub(crate) fn runtime() -> Result<Handle, Error> {
     static RUNTIME: Mutex<Option<Handle>> = Mutex::new(None);
-    let mut slot = lock(&RUNTIME);
+    let mut slot = RUNTIME.lock();
     let handle = slot
         .take()
         .map_or_else(start, Ok)

@@ -1,17 +1,18 @@
 //! Requests, with their logins and timeouts.
 
-use crate::background::{BlockingLane, lock, runtime};
+use crate::background::{BlockingLane, runtime};
 use crate::error::Error;
 use crate::login::{Cookies, Login, basic};
 use crate::server::{Origin, Request, Server};
 use http_body_util::Full;
 use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, COOKIE, HOST, LOCATION, USER_AGENT};
 use hyper::{Method, StatusCode, Uri};
+use parking_lot::Mutex;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use zeroize::Zeroizing;
 
@@ -133,7 +134,7 @@ impl Session {
     fn server(&self, origin: Origin) -> Arc<Server> {
         let new =
             |origin: &Origin| Arc::new(Server::new(origin.clone(), self.options.ca_file.clone()));
-        Arc::clone(lock(&self.servers).entry(origin).or_insert_with_key(new))
+        Arc::clone(self.servers.lock().entry(origin).or_insert_with_key(new))
     }
 
     async fn send(&self, origin: Origin, mut request: Request) -> Result<Response, Error> {
@@ -145,7 +146,7 @@ impl Session {
             request.headers_mut().insert(AUTHORIZATION, header);
         }
         let mut with_cookies = request.clone();
-        if let Some(cookies) = lock(&server.cookies).header() {
+        if let Some(cookies) = server.cookies.lock().header() {
             with_cookies.headers_mut().insert(COOKIE, cookies);
         }
         let mut response = server.send(with_cookies, options.response_max).await?;
@@ -161,7 +162,7 @@ impl Session {
         // Not every server challenges an expired session. Some redirect to a login page or report
         // an error, and would do so for as long as they get the cookie.
         if !status.is_success() && status != StatusCode::NOT_MODIFIED {
-            *lock(&server.cookies) = Cookies::default();
+            *server.cookies.lock() = Cookies::default();
         }
         Ok(Response {
             status: status.as_u16(),

@@ -1,6 +1,6 @@
 //! The connections to one server.
 
-use crate::background::{BlockingLane, lock};
+use crate::background::BlockingLane;
 use crate::error::Error;
 use crate::login::Cookies;
 use crate::tls;
@@ -9,11 +9,11 @@ use hyper::Uri;
 use hyper::body::Bytes;
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use rustls_pki_types::ServerName;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
-use std::sync::Mutex;
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
@@ -97,7 +97,7 @@ impl Server {
     }
 
     fn take_idle(&self) -> Option<Connection> {
-        let mut idle = lock(&self.idle);
+        let mut idle = self.idle.lock();
         idle.retain(|(since, connection)| since.elapsed() < IDLE_MAX && !connection.is_closed());
         idle.pop().map(|(_, connection)| connection)
     }
@@ -111,7 +111,7 @@ impl Server {
         connection.ready().await.map_err(Error::connection)?;
         let response = connection.send_request(request).await;
         let (head, mut frames) = response.map_err(Error::connection)?.into_parts();
-        lock(&self.cookies).update(&head.headers);
+        self.cookies.lock().update(&head.headers);
         let mut body = Zeroizing::new(Vec::with_capacity(BODY_CAPACITY));
         while let Some(frame) = frames.frame().await {
             if let Some(data) = frame.map_err(Error::connection)?.data_ref() {
@@ -121,7 +121,7 @@ impl Server {
                 body.extend_from_slice(data);
             }
         }
-        lock(&self.idle).push((Instant::now(), connection));
+        self.idle.lock().push((Instant::now(), connection));
         Ok(Response::from_parts(head, body))
     }
 

@@ -8,13 +8,14 @@ use crate::Cores;
 use futures_util::future::LocalBoxFuture;
 use io_uring::squeue::Entry;
 use io_uring::{cqueue, opcode, types};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::ffi::CString;
 use std::os::fd::{FromRawFd, RawFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
+use std::sync::{Arc, mpsc};
 use std::{fmt, fs, io, thread};
 use tokio::sync::{Notify, Semaphore, oneshot};
 use tokio_uring::{OneshotOutputTransform, UnsubmittedOneshot};
@@ -74,7 +75,7 @@ impl Lane {
     }
 
     fn waiting(&self) -> MutexGuard<'_, BTreeMap<u64, Job>> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        self.waiting.lock()
     }
 
     async fn serve(&self) {

@@ -4,9 +4,10 @@ use super::lane::Lane;
 use super::route::{Operation, Placement, Route, route};
 use super::threads::{THREADS_MAX, Threads};
 use crate::{IoBackend, backend};
+use parking_lot::{Mutex, RwLock};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, LazyLock, Mutex, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::{Duration, Instant};
 
 /// After this long, a turn may be stuck on a bad sector, and readers stop queuing behind it.
@@ -22,7 +23,7 @@ static OTHER: LazyLock<Volume> = LazyLock::new(|| Volume::new("disk"));
 /// asking the kernel for its device could block. This covers the files of an imported HDFS volume,
 /// which are next to Hadal's directory.
 pub fn register_disk(dir: &Path) {
-    let mut disks = DISKS.write().unwrap_or_else(PoisonError::into_inner);
+    let mut disks = DISKS.write();
     if !dir.as_os_str().is_empty() && disks.iter().all(|(known, _)| known != dir) {
         let volume = Volume::new(&format!("disk{}", disks.len()));
         disks.push((dir.to_owned(), Box::leak(Box::new(volume))));
@@ -98,7 +99,7 @@ impl Traffic {
     /// Returns the sum over all disks.
     #[must_use]
     pub fn on(route: Route) -> Self {
-        let disks = DISKS.read().unwrap_or_else(PoisonError::into_inner);
+        let disks = DISKS.read();
         let mut sum = Self::default();
         for volume in disks.iter().map(|(_, it)| *it).chain([&*OTHER]) {
             sum.read_bytes += volume.read_bytes[route as usize].load(Relaxed);
@@ -180,22 +181,14 @@ impl Volume {
 
     /// Runs a turn where [`Self::is_turn_stuck`] can see it.
     pub(crate) fn time_turn(&self, turn: impl FnOnce()) {
-        let set = |started| {
-            *self
-                .turn_started
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner) = started
-        };
+        let set = |started| *self.turn_started.lock() = started;
         set(Some(Instant::now()));
         turn();
         set(None);
     }
 
     pub(crate) fn is_turn_stuck(&self) -> bool {
-        let started = self
-            .turn_started
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let started = self.turn_started.lock();
         started.is_some_and(|it| it.elapsed() > TURN_MAX)
     }
 
@@ -219,7 +212,7 @@ impl Volume {
 
     /// Returns the disk that holds `path`.
     pub(crate) fn of(path: &Path) -> &'static Self {
-        let disks = DISKS.read().unwrap_or_else(PoisonError::into_inner);
+        let disks = DISKS.read();
         closest(&disks, path).unwrap_or(&OTHER)
     }
 }

@@ -4,12 +4,13 @@ use super::claims::{self, CLAIMS_MAX, Claim};
 use super::format::{
     MAGIC, Record, SLABS_MAX, UNIT_BYTES, UNITS_PER_SLAB, buffer_offset, record_offset,
 };
-use super::{lock, orphan};
+use super::orphan;
 use crate::buf::{Lease, ShardBuf};
 use crate::pool::{CLASSES, Slabs};
 use crate::region::{HUGE_BYTES, Region};
 use bytes::Bytes;
 use hadal_env::{ALIGN, Label, Leftover};
+use parking_lot::Mutex;
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::retry_on_intr;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,8 +18,8 @@ use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, Mutex};
 
 pub(super) struct Arena {
     pub(super) path: PathBuf,
@@ -134,7 +135,7 @@ impl Arena {
     pub(super) fn check(&self) -> Result<(), Loss> {
         self.inspect().inspect_err(|loss| {
             self.is_intact.store(false, Relaxed);
-            lock(&self.allocator).is_closed = true;
+            self.allocator.lock().is_closed = true;
             if !matches!(loss, Loss::Missing(_)) {
                 // The labels of a copy are never retracted, so they could revive deleted replicas.
                 drop(fs::remove_file(&self.path));
@@ -143,7 +144,7 @@ impl Arena {
     }
 
     fn inspect(&self) -> Result<(), Loss> {
-        let expected = lock(&self.allocator).file_bytes();
+        let expected = self.allocator.lock().file_bytes();
         let (own, mut magic) = (self.file.metadata()?, [0; MAGIC.len()]);
         self.file.read_at(&mut magic, 0)?;
         if own.len() < expected || magic != MAGIC {
@@ -158,7 +159,7 @@ impl Arena {
     }
 
     pub(super) fn claim(&self, owner: u128) -> Option<u64> {
-        let mut allocator = Some(lock(&self.allocator)).filter(|it| !it.is_closed)?;
+        let mut allocator = Some(self.allocator.lock()).filter(|it| !it.is_closed)?;
         let is_free = |position: &usize| allocator.claims.iter().all(|it| it.position != *position);
         let nonce = rand::random::<u64>().max(1);
         // Buffers work without a claim. The next process then assumes that some are missing.
@@ -176,12 +177,12 @@ impl Arena {
     }
 
     pub(super) fn claims(&self) -> Vec<Claim> {
-        lock(&self.allocator).claims.clone()
+        self.allocator.lock().claims.clone()
     }
 
     pub(super) fn release(&self, owner: u128, nonce: u64) {
         let is_released = |it: &mut Claim| (it.owner, it.nonce) == (owner, nonce);
-        for claim in lock(&self.allocator).claims.extract_if(.., is_released) {
+        for claim in self.allocator.lock().claims.extract_if(.., is_released) {
             // A claim that remains only keeps the file until the next startup.
             drop(claim.erase(&self.file));
         }
@@ -197,7 +198,7 @@ impl Arena {
         let class = CLASSES
             .iter()
             .position(|size| *size >= capacity.max(UNIT_BYTES))?;
-        let mut allocator = Some(lock(&self.allocator)).filter(|it| !it.is_closed)?;
+        let mut allocator = Some(self.allocator.lock()).filter(|it| !it.is_closed)?;
         let (slab, slot, start) = allocator.slabs.take_mapped(class)?;
         allocator.used_bytes += CLASSES[class];
         drop(allocator);
@@ -218,25 +219,27 @@ impl Arena {
     /// Adds a slab for each one that holds leftovers. They may be the only copy of flushed bytes, so
     /// they stay until their disk is back, but must not take the other disks' buffers meanwhile.
     fn replace_leftovers(&self) {
-        let held: BTreeSet<_> = lock(&self.leftovers)
+        let held: BTreeSet<_> = self
+            .leftovers
+            .lock()
             .keys()
             .map(|unit| unit / UNITS_PER_SLAB)
             .collect();
         let slabs = (self.usable_slabs + held.len()).min(slabs_max(self.usable_slabs));
         // If tmpfs is full, more flushes wait for their disks.
-        drop(lock(&self.allocator).grow(&self.mapped, slabs));
+        drop(self.allocator.lock().grow(&self.mapped, slabs));
     }
 
     pub(super) fn capacity_bytes(&self) -> usize {
-        lock(&self.allocator).slab_count * HUGE_BYTES
+        self.allocator.lock().slab_count * HUGE_BYTES
     }
 
     pub(super) fn used_bytes(&self) -> usize {
-        lock(&self.allocator).used_bytes
+        self.allocator.lock().used_bytes
     }
 
     pub(super) fn leftovers(&self, owner: u128) -> Vec<Leftover> {
-        let all = lock(&self.leftovers);
+        let all = self.leftovers.lock();
         all.values()
             .filter(|it| it.label.owner == owner)
             .cloned()
@@ -245,14 +248,14 @@ impl Arena {
 
     pub(super) fn discard(&self, unit: usize) {
         // The label must be gone before the lease is dropped and the buffer is taken again.
-        if let Some(_leased) = lock(&self.leftovers).remove(&unit) {
+        if let Some(_leased) = self.leftovers.lock().remove(&unit) {
             self.record(unit).retract();
         }
     }
 
     pub(super) fn close(&self) {
         // A panic exits without unwinding, so this very thread may hold the lock.
-        let Ok(mut allocator) = self.allocator.try_lock() else {
+        let Some(mut allocator) = self.allocator.try_lock() else {
             return;
         };
         allocator.is_closed = true;
@@ -291,14 +294,17 @@ impl ArenaLease {
     /// Keeps `bytes`, which share this lease, until they are discarded.
     pub(crate) fn keep_as_leftover(&self, label: Label, bytes: Bytes) {
         let key = self.unit() as u64;
-        lock(&self.arena.leftovers).insert(self.unit(), Leftover { key, label, bytes });
+        self.arena
+            .leftovers
+            .lock()
+            .insert(self.unit(), Leftover { key, label, bytes });
         self.arena.replace_leftovers();
     }
 }
 
 impl Drop for ArenaLease {
     fn drop(&mut self) {
-        let mut allocator = lock(&self.arena.allocator);
+        let mut allocator = self.arena.allocator.lock();
         allocator.slabs.release(self.slab, self.slot, usize::MAX);
         allocator.used_bytes -= CLASSES[self.class];
     }

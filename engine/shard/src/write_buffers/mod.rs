@@ -19,12 +19,13 @@ use arena::{Arena, Loss};
 use hadal_env::{Leftover, WriteBuffers};
 use nix::sys::statfs::{TMPFS_MAGIC, statfs};
 use orphan::Orphan;
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, Metadata};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, UNIX_EPOCH};
 
 const EXTENSION: &str = "buffers";
@@ -203,7 +204,7 @@ impl TmpfsBuffers {
     /// Returns the directories that are searched for leftovers.
     #[must_use]
     pub fn dirs(&self) -> Vec<PathBuf> {
-        lock(&self.dirs).clone()
+        self.dirs.lock().clone()
     }
 
     /// Returns the files in which dead processes of `node` have left buffers.
@@ -231,7 +232,7 @@ impl TmpfsBuffers {
     pub fn skip_unreadable(&self) -> Vec<WriteBufferError> {
         let mut errors = Vec::new();
         while let Err(WriteBufferError::Unreadable { path, error }) = self.owners() {
-            lock(&self.skipped).push(path.clone());
+            self.skipped.lock().push(path.clone());
             errors.push(WriteBufferError::Unreadable { path, error });
         }
         errors
@@ -295,7 +296,7 @@ impl TmpfsBuffers {
             path: path.into(),
             error,
         };
-        let (dirs, skipped) = (self.dirs(), lock(&self.skipped).clone());
+        let (dirs, skipped) = (self.dirs(), self.skipped.lock().clone());
         let attempt = || -> Result<Vec<T>, WriteBufferError> {
             let (mut paths, mut found) = (BTreeSet::<PathBuf>::new(), Vec::new());
             for dir in dirs.iter().filter(|it| !skipped.contains(it)) {
@@ -318,7 +319,7 @@ impl TmpfsBuffers {
     }
 
     fn key(&self, path: &Path, unit: usize) -> u64 {
-        let mut orphans = lock(&self.orphans);
+        let mut orphans = self.orphans.lock();
         let position = orphans.iter().position(|it| it == path).unwrap_or_else(|| {
             orphans.push(path.into());
             orphans.len() - 1
@@ -357,7 +358,7 @@ impl WriteBuffers<ShardBuf> for TmpfsBuffers {
         let Some(position) = (key >> 32).checked_sub(1) else {
             return self.arena.iter().for_each(|arena| arena.discard(unit));
         };
-        let path = lock(&self.orphans)[position as usize].clone();
+        let path = self.orphans.lock()[position as usize].clone();
         if let Err(error) =
             Orphan::open(&path).and_then(|it| it.map_or(Ok(()), |it| it.discard(unit)))
         {
@@ -393,7 +394,7 @@ impl WriteBuffers<ShardBuf> for TmpfsBuffers {
     }
 
     fn search_also(&self, location: &Path) {
-        let mut dirs = lock(&self.dirs);
+        let mut dirs = self.dirs.lock();
         if !dirs.iter().any(|it| it == location) {
             dirs.push(location.into());
         }
@@ -493,8 +494,4 @@ fn is_ours(metadata: &Metadata) -> bool {
 
 fn is_private(metadata: &Metadata) -> bool {
     is_ours(metadata) && metadata.mode() & 0o077 == 0
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,7 +1,8 @@
 //! Connects a node to the limits of the front ends that run outside its shards.
 
 use hadal_proto::sharing::{Shortage, UserShares};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use parking_lot::Mutex;
+use std::sync::{Arc, Weak};
 
 /// A process runs one node.
 static RESOURCES: Mutex<Vec<Weak<dyn SharedResource>>> = Mutex::new(Vec::new());
@@ -18,14 +19,11 @@ pub trait SharedResource: Send + Sync {
 /// Adds a resource. Call this before the node starts, or it misses the current shares.
 pub fn register(resource: &Arc<impl SharedResource + 'static>) {
     let resource = Arc::downgrade(resource);
-    RESOURCES
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner)
-        .push(resource);
+    RESOURCES.lock().push(resource);
 }
 
 fn resources() -> Vec<Arc<dyn SharedResource>> {
-    let all = RESOURCES.lock().unwrap_or_else(PoisonError::into_inner);
+    let all = RESOURCES.lock();
     all.iter().filter_map(Weak::upgrade).collect()
 }
 

@@ -2,7 +2,8 @@
 
 use hadal_env::{Clock, LookupPool};
 use hadal_proto::{Fault, FaultClass};
-use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard};
+use parking_lot::{Mutex, RwLock, RwLockReadGuard};
+use std::sync::Arc;
 
 type Load<T> = Box<dyn Fn() -> Result<T, String> + Send>;
 
@@ -39,7 +40,7 @@ impl<T: Send + Sync + 'static> Reloadable<T> {
     }
 
     fn loaded(&self) -> RwLockReadGuard<'_, Loaded<T>> {
-        self.loaded.read().unwrap_or_else(PoisonError::into_inner)
+        self.loaded.read()
     }
 
     /// Returns the rules in force, without waiting for a reload.
@@ -57,13 +58,13 @@ impl<T: Send + Sync + 'static> Reloadable<T> {
     /// # Errors
     /// Returns the reason why the previous rules stay in force.
     pub fn reload_blocking(&self) -> Result<(), String> {
-        let load = self.load.lock().unwrap_or_else(PoisonError::into_inner);
+        let load = self.load.lock();
         let (rules, outcome) = match load() {
             Ok(rules) => (Arc::new(rules), Ok(())),
             Err(reason) => (self.current(), Err(self.log_failure(&reason))),
         };
         let problem = outcome.clone().err();
-        *self.loaded.write().unwrap_or_else(PoisonError::into_inner) = Loaded { rules, problem };
+        *self.loaded.write() = Loaded { rules, problem };
         outcome.inspect(|()| tracing::info!("reloaded {}", self.setting))
     }
 

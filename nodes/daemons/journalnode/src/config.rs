@@ -4,8 +4,9 @@ use hadal_env::{Address, Ballast, DiskError};
 use hadal_proto::election::Port;
 use hadal_proto::qjournal::HdfsJournal;
 use hadal_types::{FormatRange, FormatVersion};
+use parking_lot::Mutex;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use store_journal::JournalError;
 use store_record::RecordError;
 use thiserror::Error;
@@ -60,14 +61,11 @@ impl DiskStatus {
     /// Describes what is wrong with the disk, if anything.
     #[must_use]
     pub fn problem(&self) -> Option<String> {
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.0.lock().clone()
     }
 
     pub(crate) fn set(&self, problem: Option<String>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = problem;
+        *self.0.lock() = problem;
     }
 }
 

@@ -8,11 +8,12 @@ use crate::rack::{RackTable, normalized, run_script};
 use anyhow::{Context, Result};
 use hadal_config::Config;
 use hadal_proto::topology::ClientRacks;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::{HashMap, VecDeque};
 use std::net::IpAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 const HOSTS_MAX: usize = 65_536;
@@ -62,7 +63,7 @@ struct Resolver {
 
 impl Resolver {
     fn cache(&self) -> MutexGuard<'_, RackCache> {
-        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
+        self.cache.lock()
     }
 
     fn rack_of(&self, ip: IpAddr, queue: &SyncSender<IpAddr>) -> Option<Arc<str>> {

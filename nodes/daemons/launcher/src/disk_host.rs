@@ -11,11 +11,12 @@ use hadal_env::{DiskHealth, IoWatch};
 use hadal_migration::export::undone::UndoneExports;
 use hadal_migration::{Node, Role};
 use hadal_proto::admin::{DATA_DIRS_SETTING, SettingChange};
+use parking_lot::Mutex;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 /// Logs the reason and returns false if an import from HDFS forbids starting. This runs before the
@@ -72,7 +73,7 @@ impl ProcessHost {
         };
         let watches = Arc::clone(&host.watches);
         hadal_shard::release_at_exit(move || {
-            let watches = watches.lock().unwrap_or_else(PoisonError::into_inner);
+            let watches = watches.lock();
             let stuck = watches
                 .iter()
                 .filter(|(_, it)| it.health() >= DiskHealth::Stalled);
@@ -143,7 +144,7 @@ fn other_changes(running: &Config, loaded: &Config) -> Vec<SettingChange> {
 impl DiskHost for ProcessHost {
     fn admit(&self, dir: &Path, watch: &IoWatch) -> LocalBoxFuture<'_, Result<Admission, String>> {
         let (node, dir) = (self.node.borrow().clone(), dir.to_owned());
-        let mut watches = self.watches.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut watches = self.watches.lock();
         watches.insert(dir.clone(), watch.clone());
         Box::pin(async move {
             let roots = node.config.import.datanode_dirs.iter();

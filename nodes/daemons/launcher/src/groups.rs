@@ -12,12 +12,13 @@ use hadal_proto::access_key::GATEWAY_USER;
 use hadal_shard::Watch;
 use nix::errno::Errno;
 use nix::unistd::{Gid, Group, User, getgrouplist};
+use parking_lot::{Mutex, RwLock};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ffi::CString;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
 /// How long to cache a lookup from the operating system (`hadoop.security.groups.cache.secs` in
@@ -125,14 +126,14 @@ struct GroupsFile {
 
 impl GroupsFile {
     fn groups_for(&self, user: &str) -> Vec<String> {
-        let users = self.users.read().unwrap_or_else(PoisonError::into_inner);
+        let users = self.users.read();
         users.get(user).cloned().unwrap_or_default()
     }
 
     /// Reloads the file. On error, the previously loaded groups remain in effect.
     fn refresh(&self) -> Result<(), String> {
         let users = read(&self.path).map_err(|error| format!("{error:#}"))?;
-        *self.users.write().unwrap_or_else(PoisonError::into_inner) = users;
+        *self.users.write() = users;
         Ok(())
     }
 }
@@ -186,12 +187,9 @@ fn from_os() -> (GroupLookup, GroupRefresh) {
     let refreshes = Arc::new(AtomicU64::new(0));
     let (refreshed, refresh_count) = (Arc::clone(&cache), Arc::clone(&refreshes));
     let refresh = Arc::new(move || {
-        let mut cache = refreshed.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cache = refreshed.lock();
         cache.clear();
-        RESOLVED
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clear();
+        RESOLVED.lock().clear();
         refresh_count.fetch_add(1, Ordering::Relaxed);
         Ok::<(), String>(())
     });
@@ -205,7 +203,7 @@ fn from_os() -> (GroupLookup, GroupRefresh) {
             };
             (at.elapsed() < ttl).then(|| groups.clone())
         };
-        let locked = || cache.lock().unwrap_or_else(PoisonError::into_inner);
+        let locked = || cache.lock();
         let cached = get_cached(&locked());
         if let Some(groups) = cached {
             return Ok(groups);
@@ -278,7 +276,7 @@ fn find_entry<T>(
     // A source need not set `errno` when it fails, and an old value must not pass for "missing".
     Errno::clear();
     let outcome = lookup();
-    let mut resolved = RESOLVED.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut resolved = RESOLVED.lock();
     match &outcome {
         Err(Errno::ENOENT | Errno::ESRCH) if !resolved.contains(&key) => return Ok(None),
         Ok(None) if resolved.contains(&key) => return Err(Errno::ENOENT),

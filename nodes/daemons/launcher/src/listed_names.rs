@@ -6,11 +6,12 @@ use hadal_blocks::HostLists;
 use hadal_env::Address;
 use hadal_namenode::HostLookup;
 use hadal_quic::host;
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// The interval between lookups of each name.
@@ -42,8 +43,7 @@ fn split(entry: &str) -> Option<(String, Option<u16>)> {
 
 impl ListedNames {
     fn addresses(&self) -> MutexGuard<'_, Addresses> {
-        let addresses = self.addresses.lock();
-        addresses.unwrap_or_else(PoisonError::into_inner)
+        self.addresses.lock()
     }
 
     /// Adds the known addresses of each name to `lists`. Returns whether any name still awaits its
@@ -79,8 +79,7 @@ impl ListedNames {
 
     fn await_first_lookups(&self) {
         let is_pending = |known: &mut Addresses| known.values().any(Option::is_none);
-        let (known, looked_up) = (self.addresses(), &self.looked_up);
-        drop(looked_up.wait_timeout_while(known, FIRST_LOOKUP_WAIT, is_pending));
+        (self.looked_up).wait_while_for(&mut self.addresses(), is_pending, FIRST_LOOKUP_WAIT);
     }
 
     /// Looks up every name. A name that fails to resolve keeps its addresses, because otherwise a
@@ -178,10 +177,10 @@ mod tests {
     fn new_name_is_resolved_before_the_list_takes_effect() {
         let files = Arc::new(Mutex::new(HostLists::default()));
         let edited = Arc::clone(&files);
-        let read: HostLookup = Arc::new(move || Ok(files.lock().unwrap().clone()));
+        let read: HostLookup = Arc::new(move || Ok(files.lock().clone()));
         let files_changed: Changes = Arc::new(|| false);
         let (read, _) = resolving(read, Some(files_changed));
-        edited.lock().unwrap().include.insert("localhost".into());
+        edited.lock().include.insert("localhost".into());
         assert!(read().unwrap().include.contains("127.0.0.1"));
     }
 }

@@ -11,9 +11,10 @@ use hadal_namenode::{PolicySource, PolicyState};
 use hadal_namesystem::Ranger;
 use hadal_ranger::PolicySet;
 use hadal_shard::Watch;
+use parking_lot::{Mutex, MutexGuard};
 use std::fs;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
+use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::Duration;
 use store_hdfs::durable;
@@ -113,7 +114,7 @@ impl Published {
 }
 
 fn lock(published: &Mutex<Published>) -> MutexGuard<'_, Published> {
-    published.lock().unwrap_or_else(PoisonError::into_inner)
+    published.lock()
 }
 
 struct Loader {

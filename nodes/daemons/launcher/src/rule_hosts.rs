@@ -3,9 +3,10 @@
 
 use dns_lookup::{LookupErrorKind, getaddrinfo};
 use hadal_admission::Reloadable;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
@@ -19,7 +20,7 @@ pub(crate) struct RuleHosts(Mutex<BTreeMap<String, Answer>>);
 
 impl RuleHosts {
     fn answers(&self) -> MutexGuard<'_, BTreeMap<String, Answer>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Returns a host's addresses. May block on DNS.

@@ -19,9 +19,10 @@ use hadal_proto::sharing::TopReport;
 use hadal_proto::topology::availability_zone;
 use hadal_proto::usage::LoadWindow;
 use hadal_types::{HaState, Role};
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 use tokio::sync::Mutex as AsyncMutex;
 use tokio::task::spawn_blocking;
@@ -105,14 +106,10 @@ impl<T: Clone> PolledNode<T> {
     fn seen(&self) -> PollResult<T> {
         PollResult {
             member: self.member.clone(),
-            reply: lock(&self.reply).clone(),
-            diagnosis: lock(&self.diagnosis).clone(),
+            reply: self.reply.lock().clone(),
+            diagnosis: self.diagnosis.lock().clone(),
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The last known state of the local NameNode.
@@ -198,7 +195,7 @@ impl Watch {
                     &reply,
                     Ok(Response::Status { status }) if status.state == HaState::Active
                 );
-                *lock(&peer.reply) = match reply {
+                *peer.reply.lock() = match reply {
                     Ok(Response::Status { status }) => Ok(status.state),
                     // The peer is up but still loading its namespace.
                     Err(ClientError::Fault(fault)) if fault.class == FaultClass::Retry => {
@@ -219,7 +216,7 @@ impl Watch {
                 let reply = watch
                     .admin(Role::Journalnode, &node.member, &Request::JournalStats)
                     .await;
-                *lock(&node.reply) = match reply {
+                *node.reply.lock() = match reply {
                     Ok(Response::JournalStats { stats }) => Ok(stats),
                     other => Err(unexpected(other)),
                 };
@@ -245,11 +242,11 @@ impl Watch {
 
     /// Fetches a node's readiness and availability zone, if [`Snapshot::zone_outlook`] needs them.
     async fn diagnose<T>(&self, role: Role, node: &PolledNode<T>) {
-        let is_needed = lock(&self.known).local.as_ref().is_ok_and(|it| {
+        let is_needed = self.known.lock().local.as_ref().is_ok_and(|it| {
             it.status.state == HaState::Active
                 && (it.diagnosis.availability_zone.is_some() || it.stats.zone_exposure.is_some())
         });
-        let responds = lock(&node.reply).is_ok();
+        let responds = node.reply.lock().is_ok();
         let mut found = None;
         if is_needed
             && responds
@@ -258,7 +255,7 @@ impl Watch {
         {
             found = Some(diagnosis);
         }
-        *lock(&node.diagnosis) = found;
+        *node.diagnosis.lock() = found;
     }
 
     /// Fetches the details of the active NameNode's last promotion.
@@ -268,7 +265,7 @@ impl Watch {
         if let Ok(Response::NamenodeStats { stats }) = reply
             && let Some(last) = stats.promotions.last()
         {
-            let mut history = lock(&self.history);
+            let mut history = self.history.lock();
             history.note_promotion(wall_ms(), &member.name, last);
         }
     }
@@ -325,7 +322,7 @@ impl Watch {
         };
         let now_ms = wall_ms();
         let is_local = active == self.member.name;
-        let mut history = lock(&self.history);
+        let mut history = self.history.lock();
         history.note_active(now_ms, &active);
         if let Ok(local) = &local {
             history.note_calls(now_ms, &local.stats, Threads::now);
@@ -335,12 +332,12 @@ impl Watch {
         }
         drop(history);
         let is_active = !active.is_empty();
-        *lock(&self.known) = LastKnownState { local, active };
+        *self.known.lock() = LastKnownState { local, active };
         is_active
     }
 
     fn snapshot_with(&self, report: Arc<Report>) -> Snapshot {
-        let known = lock(&self.known);
+        let known = self.known.lock();
         Snapshot {
             member: self.member.clone(),
             profile: self.profile.clone(),
@@ -349,19 +346,19 @@ impl Watch {
             report,
             peers: self.peers.iter().map(PolledNode::seen).collect(),
             journalnodes: self.journalnodes.iter().map(PolledNode::seen).collect(),
-            changes: lock(&self.history).changes(),
+            changes: self.history.lock().changes(),
         }
     }
 
     async fn report(&self) -> Arc<Report> {
         let _fetching = self.fetching.lock().await;
-        if let Some((at, report)) = &*lock(&self.report)
+        if let Some((at, report)) = &*self.report.lock()
             && at.elapsed() < REPORT_TTL
         {
             return Arc::clone(report);
         }
         // A large report can take a while, but an unresponsive NameNode must not hold up a scrape.
-        let is_responsive = lock(&self.known).local.is_ok();
+        let is_responsive = self.known.lock().local.is_ok();
         let dfs = if is_responsive {
             &self.report_dfs
         } else {
@@ -389,7 +386,7 @@ impl Watch {
                 .filter(|it| it.state == ServiceState::Decommissioned);
             decommissioned.extend(done.map(|it| it.name));
         }
-        let mut known = lock(&self.report);
+        let mut known = self.report.lock();
         match reply {
             Ok(Response::Datanodes { stats, nodes }) => {
                 let report = Arc::new(Report {
@@ -415,7 +412,7 @@ impl Source for Arc<Watch> {
     async fn refresh(&self) {
         // Only the poll decides that the NameNode is unresponsive, so scrapes cannot fail probes.
         if let Ok(local) = self.query_local().await {
-            lock(&self.known).local = Ok(local);
+            self.known.lock().local = Ok(local);
         }
     }
 
@@ -424,7 +421,7 @@ impl Source for Arc<Watch> {
     }
 
     async fn quick_snapshot(&self) -> Snapshot {
-        let cached = lock(&self.report).clone();
+        let cached = self.report.lock().clone();
         let Some((at, report)) = cached else {
             return self.snapshot().await;
         };
@@ -440,7 +437,7 @@ impl Source for Arc<Watch> {
     }
 
     async fn local_state(&self) -> Result<LocalState, Unavailable> {
-        lock(&self.known).local.clone()
+        self.known.lock().local.clone()
     }
 
     fn transport(&self) -> TransportMetrics {
@@ -466,11 +463,11 @@ impl Source for Arc<Watch> {
     }
 
     fn samples(&self, period: Period, after_ms: u64) -> Vec<Sample> {
-        lock(&self.history).samples(period, after_ms)
+        self.history.lock().samples(period, after_ms)
     }
 
     fn work(&self) -> ThreadActivity {
-        lock(&self.history).work()
+        self.history.lock().work()
     }
 
     async fn send_query(
@@ -511,9 +508,9 @@ async fn keep_history(watch: Weak<Watch>, path: Arc<Path>) {
         // The lock is not held during I/O, so that a hung disk cannot block the health checks.
         let outcome = spawn_blocking(move || {
             if restores {
-                return history_file::load(&file).map(|it| lock(&known.history).restore(it));
+                return history_file::load(&file).map(|it| known.history.lock().restore(it));
             }
-            let samples = lock(&known.history).to_saved();
+            let samples = known.history.lock().to_saved();
             history_file::save(&file, &samples)
         });
         if let Ok(Err(error)) = outcome.await {

@@ -16,9 +16,10 @@ use futures_util::future::BoxFuture;
 use hadal_hadoop::exception::RETRIABLE;
 use hadal_proto::sharing::Resource;
 use hadal_quic::Limit;
+use parking_lot::Mutex;
 use std::io::{self, ErrorKind, IoSlice};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -134,7 +135,7 @@ impl Placement {
         let threads = &self.threads;
         let descriptor = threads.descriptors.try_acquire(CLIENT)?;
         let release = || {
-            *self.permit.lock().unwrap_or_else(PoisonError::into_inner) = None;
+            *self.permit.lock() = None;
             self.released.notify_one();
         };
         let slot = if let Some(slot) = threads.serving.try_take(user) {

@@ -4,10 +4,11 @@
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared};
 use hadal_env::{Address, LookupPool};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
-use std::sync::{LazyLock, Mutex, PoisonError};
+use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 const CACHE_TTL: Duration = Duration::from_secs(60);
@@ -38,7 +39,7 @@ impl ReverseDns {
     }
 
     fn lookup(&self, ip: IpAddr) -> Lookup {
-        let mut cache = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cache = self.0.lock();
         let previous: Option<String> = match cache.get(&ip) {
             Some((at, lookup)) if at.elapsed() < CACHE_TTL => return lookup.clone(),
             Some((_, lookup)) => lookup.peek().cloned().flatten(),

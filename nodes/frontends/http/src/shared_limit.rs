@@ -6,8 +6,9 @@ use bytes::Bytes;
 use hadal_admission::front_ends::{self, SharedResource};
 use hadal_fairness::{Pool, Turns};
 use hadal_proto::sharing::{Holder, Resource, SHORTAGE_MS, Shortage, UserShares};
+use parking_lot::{Mutex, MutexGuard};
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
@@ -77,7 +78,7 @@ impl SharedLimit {
     }
 
     fn ledger(&self) -> MutexGuard<'_, Ledger> {
-        self.ledger.lock().unwrap_or_else(PoisonError::into_inner)
+        self.ledger.lock()
     }
 
     /// Returns what all users hold together.

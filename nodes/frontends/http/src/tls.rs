@@ -2,6 +2,7 @@
 
 use hadal_env::text;
 use hadal_shard::Watch;
+use parking_lot::RwLock;
 use rustls::ServerConfig;
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::pem::PemObject;
@@ -10,7 +11,7 @@ use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use std::fmt;
 use std::path::Path;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use tokio_rustls::TlsAcceptor;
 
 /// Serves TLS 1.2 and 1.3 with a certificate that can change at any time.
@@ -82,19 +83,14 @@ impl Https {
             };
             match load() {
                 Ok(renewed) => {
-                    *current.write().unwrap_or_else(PoisonError::into_inner) = renewed;
+                    *current.write() = renewed;
                     tracing::info!("{section}.https_certificate has changed and was reloaded");
                 }
                 Err(error) => tracing::error!("{error}; keeping the previous certificate"),
             }
             true
         });
-        Ok(Self::new(move || {
-            current
-                .read()
-                .unwrap_or_else(PoisonError::into_inner)
-                .clone()
-        }))
+        Ok(Self::new(move || current.read().clone()))
     }
 
     /// Returns an acceptor that performs handshakes with these settings.

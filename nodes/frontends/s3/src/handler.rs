@@ -6,7 +6,7 @@ use crate::context::Context;
 use crate::encoding::escape_controls;
 use crate::guard::{self, Operation};
 use crate::head::{Domains, Head};
-use crate::limit::{Limit, WAIT_TIMEOUT, lock};
+use crate::limit::{Limit, WAIT_TIMEOUT};
 use crate::payload::Payload;
 use crate::{bucket, error, operations};
 use bytes::Bytes;
@@ -18,12 +18,13 @@ use hadal_types::GatewayMemory;
 use hyper::body::{Body as HttpBody, Frame, Incoming, SizeHint};
 use hyper::header::{CONNECTION, CONTENT_LENGTH, EXPECT, HeaderValue, SERVER};
 use hyper::{Method, Request, Response};
+use parking_lot::Mutex;
 use s3s::service::S3Service;
 use s3s::{Body, HttpResponse, S3Error, S3ErrorCode, S3Result, StdError};
 use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::task::{self, Poll, ready};
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -102,7 +103,7 @@ impl Site {
     /// Counts a connection against its user. That includes one that is refused, which would otherwise
     /// displace the connections of users who have yet to authenticate.
     async fn admit(&self, peer: &Peer, user: &Arc<str>) -> S3Result<()> {
-        let surplus = lock(&peer.surplus).take();
+        let surplus = peer.surplus.lock().take();
         let refusal = match self.connections.try_take(user, 1) {
             Ok(share) => {
                 peer.admitted.get_or_init(|| share);
@@ -112,7 +113,7 @@ impl Site {
             Err(refusal) => refusal,
         };
         if let Some(share) = surplus.or_else(|| self.surplus.try_take(user, 1)) {
-            *lock(&peer.surplus) = Some(share);
+            *peer.surplus.lock() = Some(share);
             peer.counted.notify_one();
             tokio::time::sleep(REFUSAL_DELAY).await;
         } else {
@@ -217,7 +218,7 @@ impl Handler {
         let mut memory = None;
         let outcome = self.run(peer, request, &mut record, &mut memory).await;
         let mut response = outcome.unwrap_or_else(|error| {
-            let error = lock(&record.progress.failure).take().unwrap_or(error);
+            let error = record.progress.failure.lock().take().unwrap_or(error);
             record.error = Some(error::describe(&error));
             error::into_response(error, &record.id)
         });

@@ -3,16 +3,11 @@
 use hadal_http::{Share, SharedLimit};
 use hadal_proto::sharing::Resource;
 use s3s::{S3Error, S3Result, s3_error};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How long a request waits for its turn. Shorter than the timeouts of the SDKs.
 pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
-
-/// Locks a mutex whose contents stay valid even if another request has panicked.
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 /// A number of connections or bytes, of which each user can hold three quarters.
 pub(crate) struct Limit {

@@ -4,7 +4,6 @@ use crate::chunked::{Decoder, SignatureChain, Trailer, malformed_trailer};
 use crate::error::custom;
 use crate::guard::unsupported;
 use crate::head::Head;
-use crate::limit::lock;
 use aws_lc_rs::digest::{self, SHA256};
 use bytes::{Bytes, BytesMut};
 use data_encoding::HEXLOWER_PERMISSIVE;
@@ -13,11 +12,12 @@ use http_body_util::{BodyExt, StreamBody};
 use hyper::StatusCode;
 use hyper::body::{Body as _, Frame, Incoming};
 use hyper::header::{CONTENT_ENCODING, CONTENT_LENGTH, HeaderValue};
+use parking_lot::Mutex;
 use s3s::{Body, S3Error, S3Result, s3_error};
 use std::io;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 /// Data is copied into pieces of this size. Otherwise, each byte from a slow client would keep one
@@ -246,7 +246,7 @@ impl Payload {
             match payload.next().await {
                 Ok(piece) => Ok(piece.map(|piece| (Frame::data(piece), payload))),
                 Err(error) => {
-                    *lock(&payload.progress.failure) = Some(error);
+                    *payload.progress.failure.lock() = Some(error);
                     Err(io::Error::from(io::ErrorKind::InvalidData))
                 }
             }

@@ -14,9 +14,10 @@ use hadal_fsck::{Event, Fsck, FsckArgs, Outcome};
 use hadal_http::exception::{AUTHORIZATION, RemoteException};
 use hadal_http::parameters::Parameters;
 use hadal_types::{one_field, one_line};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinHandle;
@@ -47,7 +48,7 @@ impl Servlet {
     }
 
     fn share_of(&self, user: &str) -> Arc<Semaphore> {
-        let mut shares = self.shares.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut shares = self.shares.lock();
         shares.retain(|_, share| Arc::strong_count(share) > 1);
         let new = || Arc::new(Semaphore::new(USER_CHECKS_MAX));
         Arc::clone(shares.entry(user.to_owned()).or_insert_with(new))

@@ -5,10 +5,10 @@ mod reader;
 
 use crate::disks::{self, Result, Volume, VolumeError, if_found, io_error};
 use hadal_types::Block;
+use parking_lot::Mutex;
 use reader::Reader;
 use std::cell::Cell;
 use std::path::PathBuf;
-use std::sync::{Mutex, PoisonError};
 use std::{fmt, fs, io};
 use store_replica::adopted::{
     FormatError, INDEX_COPY_FILE, INDEX_FILE, Index, TOMBSTONES_FILE, Tombstones,
@@ -92,7 +92,7 @@ pub fn verify(
     on_progress(start);
     let progress = Mutex::new(start);
     let advance = |replicas: u64, bytes: u64| {
-        let mut progress = progress.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut progress = progress.lock();
         progress.replicas += replicas;
         progress.bytes += bytes;
         on_progress(*progress);
@@ -231,7 +231,7 @@ mod tests {
         fs::remove_file(write("blk_6", &[])).unwrap();
 
         let last = Mutex::new(Progress::default());
-        let report = verify(&volumes, 1 << 30, |now| *last.lock().unwrap() = now).unwrap();
+        let report = verify(&volumes, 1 << 30, |now| *last.lock() = now).unwrap();
         let found: Vec<_> = report
             .damaged
             .iter()
@@ -251,7 +251,7 @@ mod tests {
             ),
             "{found:?}"
         );
-        let last = last.into_inner().unwrap();
+        let last = last.into_inner();
         assert_eq!((last.replicas, last.bytes), (8, report.bytes));
     }
 }

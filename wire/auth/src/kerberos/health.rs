@@ -3,7 +3,8 @@
 
 use super::Logins;
 use hadal_gssapi::check_replay_cache;
-use std::sync::{Mutex, MutexGuard, PoisonError, Weak};
+use parking_lot::{Mutex, MutexGuard};
+use std::sync::Weak;
 use std::time::{Duration, Instant};
 
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -23,7 +24,7 @@ struct Findings {
 
 impl Health {
     fn findings(&self) -> MutexGuard<'_, Findings> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Makes a library call, which counts as a problem if it hangs.

@@ -10,12 +10,12 @@ use hadal_datastream::{Hedging, ReplicaChoice};
 use hadal_env::{Runtime, within};
 use hadal_proto::client::{LocatedBlock, ReplicaTarget};
 use hadal_types::{BlockPoolId, DatanodeUuid};
+use parking_lot::{Mutex, MutexGuard};
 use std::future::poll_fn;
 use std::ops::Range;
 use std::pin::pin;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::Poll;
 
 /// The hedging state of a client.
@@ -29,7 +29,7 @@ pub(crate) struct SharedHedging {
 
 impl SharedHedging {
     pub(super) fn lock(&self) -> MutexGuard<'_, Hedging> {
-        self.hedging.lock().unwrap_or_else(PoisonError::into_inner)
+        self.hedging.lock()
     }
 }
 

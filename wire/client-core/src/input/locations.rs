@@ -2,8 +2,9 @@
 
 use hadal_proto::client::{LocatedBlock, LocatedBlocks};
 use hadal_types::{BlockId, DatanodeUuid};
+use parking_lot::Mutex;
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// The number of responses to keep. Each covers up to `locations_span` bytes of the file.
 const RESPONSES_MAX: usize = 32;
@@ -17,13 +18,13 @@ pub(super) struct LocationCache(Arc<Mutex<VecDeque<Arc<LocatedBlocks>>>>);
 
 impl LocationCache {
     pub(super) fn insert(&self, located: &Arc<LocatedBlocks>) {
-        let mut responses = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut responses = self.0.lock();
         responses.truncate(RESPONSES_MAX - 1);
         responses.push_front(Arc::clone(located));
     }
 
     pub(super) fn find(&self, position: u64) -> Option<Arc<LocatedBlocks>> {
-        let responses = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let responses = self.0.lock();
         let found = responses.iter().find(|it| block_at(it, position).is_some());
         found.cloned()
     }
@@ -35,7 +36,7 @@ pub(super) struct FailedReplicas(Arc<Mutex<Vec<(BlockId, DatanodeUuid)>>>);
 
 impl FailedReplicas {
     pub(super) fn insert(&self, block: BlockId, node: DatanodeUuid) {
-        let mut failed = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut failed = self.0.lock();
         failed.retain(|it| *it != (block, node));
         if failed.len() == FAILURES_MAX {
             failed.remove(0);
@@ -44,10 +45,7 @@ impl FailedReplicas {
     }
 
     pub(super) fn list(&self) -> Vec<(BlockId, DatanodeUuid)> {
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.0.lock().clone()
     }
 }
 

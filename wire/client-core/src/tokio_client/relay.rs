@@ -8,7 +8,8 @@ use crate::budget::Reservation;
 use crate::error::ClientError;
 use crate::local::CONGESTED_MS;
 use bytes::Bytes;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use parking_lot::{Mutex, MutexGuard};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -47,7 +48,7 @@ struct Pace {
 }
 
 fn lock(pace: &Mutex<Pace>) -> MutexGuard<'_, Pace> {
-    pace.lock().unwrap_or_else(PoisonError::into_inner)
+    pace.lock()
 }
 
 /// Takes the read-ahead away from a slow consumer. This needs a task, because a stalled consumer

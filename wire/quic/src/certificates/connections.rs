@@ -5,9 +5,10 @@ use crate::certificates::credentials::Credentials;
 use crate::endpoint::conn::{ConnectionInner, NetworkConn};
 use crate::endpoint::path_stats::PathStats;
 use hadal_types::Principal;
+use parking_lot::Mutex;
 use rustls::{CertificateError, Error};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::thread::sleep;
 use std::time::{Duration, SystemTime};
 
@@ -27,7 +28,7 @@ pub(crate) struct Connections {
 
 impl Connections {
     pub(crate) fn add(&self, conn: &NetworkConn) {
-        let mut tracked = self.tracked.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut tracked = self.tracked.lock();
         if tracked.len() == tracked.capacity() {
             tracked.retain(|connection| connection.strong_count() > 0);
             // Reserve room for twice the number of live connections, so that this cleanup is rare.
@@ -38,14 +39,14 @@ impl Connections {
     }
 
     fn snapshot(&self) -> Vec<Weak<ConnectionInner>> {
-        let mut tracked = self.tracked.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut tracked = self.tracked.lock();
         // A weak reference keeps its allocation, and with it a page that could be returned.
         tracked.retain(|connection| connection.strong_count() > 0);
         tracked.clone()
     }
 
     pub(crate) fn paths(&self) -> BTreeMap<Principal, PathStats> {
-        let mut previous = self.paths.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut previous = self.paths.lock();
         let mut paths = BTreeMap::<Principal, PathStats>::new();
         for connection in self.snapshot().iter().filter_map(Weak::upgrade) {
             if let Some((peer, sample)) = connection.sample() {

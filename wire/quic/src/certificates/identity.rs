@@ -15,10 +15,11 @@ use async_channel::WeakSender;
 use hadal_env::{Address, Expect};
 use hadal_types::FormatVersion;
 use hadal_types::Principal;
+use parking_lot::RwLock;
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
-use std::sync::{Arc, OnceLock, PoisonError, RwLock, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::thread::Thread;
 use std::time::SystemTime;
 use tokio::sync::watch;
@@ -267,11 +268,7 @@ impl Identity {
     }
 
     pub(crate) fn add_listener(&self, address: SocketAddr, accepted: WeakSender<QuicConn>) {
-        let mut listeners = self
-            .shared
-            .listeners
-            .write()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut listeners = self.shared.listeners.write();
         listeners.retain(|(_, accepted)| accepted.upgrade().is_some());
         listeners.push((address, accepted));
     }
@@ -287,11 +284,7 @@ impl Identity {
         if !self.stays_in_process || !expect.is_met_by(self.principal()) {
             return None;
         }
-        let listeners = self
-            .shared
-            .listeners
-            .read()
-            .unwrap_or_else(PoisonError::into_inner);
+        let listeners = self.shared.listeners.read();
         // A node's advertised address often differs from its bind address. If the caller asks for
         // this node by name, the port alone selects the listener.
         let (bound, accepted) = listeners.iter().find(|(bound, _)| match expect.name {

@@ -13,12 +13,13 @@ use crate::streams::code;
 use bytes::Bytes;
 use hadal_env::{Conn, NetError, NetErrorKind, RecvStream, SendStream};
 use hadal_types::{FormatVersion, LogLimit, Principal, Role};
+use parking_lot::Mutex;
 use quinn::{ConnectionError, Dir, StreamId, VarInt};
 use rustls_pki_types::CertificateDer;
 use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
 /// QUIC error codes in this range carry a TLS alert in their low byte (RFC 9001, 4.8).
@@ -94,7 +95,7 @@ impl ConnectionInner {
         if is_user(&self.principal) || self.connection.is_closed() {
             return None;
         }
-        let mut sampled = self.sampled.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut sampled = self.sampled.lock();
         let path = self.connection.inspect(|proto| proto.stats().path);
         let (sent, lost) = std::mem::replace(&mut *sampled, (path.sent_packets, path.lost_packets));
         let stats = PathStats {
@@ -114,12 +115,9 @@ impl ConnectionInner {
         credentials: &Arc<Credentials>,
         now: SystemTime,
     ) -> Option<rustls::Error> {
-        let mut accepted_by = self
-            .accepted_by
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut accepted_by = self.accepted_by.lock();
         let renewals = self.renewals.as_ref().map(|renewals| {
-            let mut renewals = renewals.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut renewals = renewals.lock();
             renewals.receive(&self.connection, credentials, now);
             renewals
         });

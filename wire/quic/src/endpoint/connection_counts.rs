@@ -1,9 +1,10 @@
 //! Tracks how many connections each user or host has open. Each connection uses memory, so the
 //! number is limited per owner.
 
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::HashMap;
 use std::hash::Hash;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// The number of open connections per owner. `K` identifies the owner, such as a user or a host.
 pub struct ConnectionCounts<K>(Arc<Mutex<HashMap<K, usize>>>);
@@ -22,7 +23,7 @@ impl<K> Default for ConnectionCounts<K> {
 
 impl<K> ConnectionCounts<K> {
     fn lock(&self) -> MutexGuard<'_, HashMap<K, usize>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -2,10 +2,11 @@
 
 use hadal_env::uptime;
 use hadal_types::LogLimit;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 static PUBLISHED: Mutex<Vec<Weak<LimitState>>> = Mutex::new(Vec::new());
@@ -78,7 +79,7 @@ impl Limit {
     /// Includes this limit in [`Self::all_published`] for as long as it exists. Call this only once.
     #[must_use]
     pub fn published(self) -> Self {
-        let mut all = PUBLISHED.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = PUBLISHED.lock();
         all.retain(|limit| limit.strong_count() > 0);
         all.push(Arc::downgrade(&self.0));
         self
@@ -88,7 +89,7 @@ impl Limit {
     /// that of the fullest one.
     #[must_use]
     pub fn all_published() -> BTreeMap<&'static str, LimitUsage> {
-        let all = PUBLISHED.lock().unwrap_or_else(PoisonError::into_inner);
+        let all = PUBLISHED.lock();
         let mut usages = BTreeMap::<_, LimitUsage>::new();
         for limit in all.iter().filter_map(Weak::upgrade).map(Self) {
             let usage = usages.entry(limit.0.name).or_default();

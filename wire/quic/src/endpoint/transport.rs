@@ -29,6 +29,7 @@ use bytes::Bytes;
 use futures_util::future::maybe_done;
 use hadal_env::{Address, Expect, Net, NetError, NetErrorKind, Resolver, uptime};
 use hadal_types::{FormatRange, LogLimit, Principal, Role};
+use parking_lot::RwLock;
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use quinn::{AsyncUdpSocket, ClientConfig, Dir, Runtime, ServerConfig, TransportConfig};
 use std::future::{Future, poll_fn};
@@ -36,7 +37,7 @@ use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::num::NonZeroU8;
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, LazyLock, PoisonError, RwLock};
+use std::sync::{Arc, LazyLock};
 use std::task::Poll;
 use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::oneshot;
@@ -207,7 +208,7 @@ impl PortState {
     pub(crate) fn configs(&self) -> Arc<Configs> {
         let credentials = self.identity.credentials();
         let cached = {
-            let cached = self.configs.read().unwrap_or_else(PoisonError::into_inner);
+            let cached = self.configs.read();
             Arc::clone(&cached)
         };
         if Arc::ptr_eq(&cached.credentials, &credentials) {
@@ -216,7 +217,7 @@ impl PortState {
         match Configs::new(credentials, &self.options) {
             Ok(configs) => {
                 let configs = Arc::new(configs);
-                let mut cached = self.configs.write().unwrap_or_else(PoisonError::into_inner);
+                let mut cached = self.configs.write();
                 *cached = Arc::clone(&configs);
                 configs
             }

@@ -11,10 +11,11 @@ use hadal_proto::codec::{NotInVersion, Wire};
 use hadal_proto::frame::{put_call_frame, put_outcome};
 use hadal_proto::{DecodeError, Fault, FaultClass, Protocol};
 use hadal_types::FormatVersion;
+use parking_lot::{Mutex, MutexGuard};
 use std::future::{Future, poll_fn};
 use std::marker::PhantomData;
 use std::mem;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use tokio::sync::oneshot;
 
@@ -394,7 +395,7 @@ struct QueueState {
 
 impl ResponseQueue {
     fn lock(&self) -> MutexGuard<'_, QueueState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Waits until another request may be read. Returns `false` if no more requests will be read.

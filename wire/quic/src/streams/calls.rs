@@ -11,12 +11,13 @@ use hadal_proto::codec::{Output, Wire};
 use hadal_proto::frame::{Answer, Prelude, StreamKind, put_call_frame};
 use hadal_proto::{DecodeError, Fault, FaultClass, Protocol};
 use hadal_types::FormatVersion;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::future::{Future, poll_fn};
 use std::marker::PhantomData;
 use std::mem;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use thiserror::Error;
 
@@ -281,7 +282,7 @@ enum Progress {
 
 impl CallTable {
     fn lock(&self) -> MutexGuard<'_, CallTableState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     fn poll_batch(&self, cx: &Context<'_>) -> Poll<Option<Bytes>> {

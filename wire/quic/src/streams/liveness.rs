@@ -8,10 +8,10 @@
 use futures_util::future::{Either, join, join_all, select};
 use hadal_env::{Address, Expect, Net, NetErrorKind, Runtime, until, within};
 use hadal_types::{Planted, Role, Tick};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::future::pending;
 use std::pin::pin;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// How long a stream waits before it starts to probe.
 pub const STALL_MS: u64 = 1_000;
@@ -97,7 +97,7 @@ impl<R: Runtime> Liveness<R> {
     }
 
     fn peers(&self) -> MutexGuard<'_, BTreeMap<Address, Probes>> {
-        self.peers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.peers.lock()
     }
 
     fn with_probes<T>(&self, address: &Address, f: impl FnOnce(&mut Probes) -> T) -> T {

@@ -7,9 +7,10 @@ use hadal_proto::Protocol;
 use hadal_proto::frame::Ack;
 use hadal_proto::transfer::{CONNECTION_TRUSTED_MS, TransferProtocol, WriteBlock};
 use hadal_types::Tick;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::ops::Bound;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// Callers that arrive within this time after a dial (connection attempt) starts share its result.
 /// If the dial fails, they all receive the same error. Later callers wait for the next dial
@@ -92,7 +93,7 @@ impl<R: Runtime, A: Default + Clone> ConnectionPool<R, A> {
     }
 
     fn peers(&self) -> MutexGuard<'_, Peers<R, A>> {
-        self.peers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.peers.lock()
     }
 
     /// Runs `f` on the entry for `address`, creating the entry if necessary.

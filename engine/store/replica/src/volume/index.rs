@@ -17,9 +17,9 @@ use crate::layout::geometry::PAGE;
 use futures_util::lock::Mutex as AsyncMutex;
 use hadal_env::{Disk, File, OpenOptions};
 use hadal_types::{Planted, StorageUuid};
+use parking_lot::{Mutex, MutexGuard};
 use std::cell::OnceCell;
 use std::path::PathBuf;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use store_record::checksum::{crc32c, crc32c_append};
 
 /// The name in the `replicas` directory. A release that does not maintain the index durably removes
@@ -109,12 +109,7 @@ pub(crate) struct Index<'a, D: Disk>(pub(crate) &'a Volume<D>);
 
 impl<D: Disk> Index<'_, D> {
     fn entries(&self) -> MutexGuard<'_, Entries> {
-        self.0
-            .shared
-            .index
-            .0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.0.shared.index.0.lock()
     }
 
     fn path(&self) -> PathBuf {

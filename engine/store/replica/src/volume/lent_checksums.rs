@@ -12,9 +12,9 @@ use crate::adopted::MetaHeader;
 use crate::layout::parse_block_name;
 use hadal_env::{Disk, DiskHealth, File, OpenOptions};
 use hadal_types::BlockId;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 const DIR: &str = "lent";
 /// The maximum number of files on a volume.
@@ -59,7 +59,7 @@ pub(crate) struct LentChecksums<'a, D: Disk>(pub(crate) &'a Volume<D>);
 impl<D: Disk> LentChecksums<'_, D> {
     fn files(&self) -> MutexGuard<'_, FileTable> {
         let files = &self.0.shared.lent.0;
-        files.lock().unwrap_or_else(PoisonError::into_inner)
+        files.lock()
     }
 
     pub(crate) fn path(&self, id: BlockId, usage: Usage) -> PathBuf {

@@ -11,13 +11,13 @@ use crate::adopted::{
 };
 use hadal_env::{Disk, DiskError, File, OpenOptions};
 use hadal_types::{Block, BlockId};
+use parking_lot::{Mutex, MutexGuard};
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// The limit for the index and for the log, which is enough for over 100 million replicas.
 pub(crate) const FILE_BYTES_MAX: u64 = 8 << 30;
@@ -108,7 +108,7 @@ impl LowerLayer {
     }
 
     fn garbage(&self) -> MutexGuard<'_, Garbage> {
-        self.garbage.lock().unwrap_or_else(PoisonError::into_inner)
+        self.garbage.lock()
     }
 
     /// Calls `read` with the deleted replicas whose files still exist, oldest first.

@@ -10,11 +10,12 @@ use crate::layout::geometry::SlotClass;
 use crate::space::{DiskSpace, subtract};
 use Backing::{Allocated, Hole, Unknown};
 use hadal_types::{BlockId, TxId};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, AtomicUsize};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 /// The shared state of one volume. The mutex is locked only when a small replica acquires or
 /// releases a slot, never per packet.
@@ -161,13 +162,11 @@ impl SharedVolumeState {
     }
 
     fn slots(&self) -> MutexGuard<'_, Slots> {
-        self.slots.lock().unwrap_or_else(PoisonError::into_inner)
+        self.slots.lock()
     }
 
     pub(crate) fn unreplayed(&self) -> MutexGuard<'_, BTreeSet<BlockId>> {
-        self.unreplayed
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.unreplayed.lock()
     }
 
     /// Whether the volume is treated as a spinning disk. This never changes while it is open.
@@ -454,7 +453,7 @@ impl SharedVolumeState {
     // ---- trash
 
     fn trash(&self) -> MutexGuard<'_, BTreeMap<TxId, Vec<Trashed>>> {
-        self.trash.lock().unwrap_or_else(PoisonError::into_inner)
+        self.trash.lock()
     }
 
     pub(crate) fn add_trash(&self, trashed: Trashed) {

@@ -6,10 +6,11 @@
 
 use futures_util::future::select;
 use hadal_env::Notify;
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::SeqCst};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 /// One volume's queue. Clones share it.
 #[derive(Clone, Default)]
@@ -48,7 +49,7 @@ impl QueueState {
 
 impl WriteQueue {
     fn with<T>(&self, action: impl FnOnce(&mut QueueState) -> T) -> T {
-        action(&mut self.state.lock().unwrap_or_else(PoisonError::into_inner))
+        action(&mut self.state.lock())
     }
 
     /// Registers a writer that will sync on close.

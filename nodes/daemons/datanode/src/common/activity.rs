@@ -1,7 +1,8 @@
 //! Counts a DataNode's work for monitoring.
 
 use hadal_proto::activity::{DatanodeActivity, FlushCounts};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use parking_lot::{Mutex, MutexGuard};
+use std::sync::Arc;
 
 /// One shard's counters. Only [`Activity::total`] competes with the shard for the lock.
 #[derive(Clone, Default)]
@@ -9,7 +10,7 @@ pub(crate) struct ShardActivity(Arc<Mutex<DatanodeActivity>>);
 
 impl ShardActivity {
     pub(crate) fn update(&self, change: impl FnOnce(&mut DatanodeActivity)) {
-        change(&mut lock(&self.0));
+        change(&mut self.0.lock());
     }
 }
 
@@ -23,23 +24,19 @@ pub(crate) struct Activity {
 impl Activity {
     pub(crate) fn add_shard(&self) -> ShardActivity {
         let shard = ShardActivity::default();
-        lock(&self.shards).push(shard.clone());
+        self.shards.lock().push(shard.clone());
         shard
     }
 
     pub(crate) fn flushes(&self) -> MutexGuard<'_, FlushCounts> {
-        lock(&self.flushes)
+        self.flushes.lock()
     }
 
     pub(crate) fn total(&self) -> DatanodeActivity {
         let mut total = DatanodeActivity::default();
-        for shard in lock(&self.shards).iter() {
-            total += *lock(&shard.0);
+        for shard in self.shards.lock().iter() {
+            total += *shard.0.lock();
         }
         total
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

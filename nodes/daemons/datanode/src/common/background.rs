@@ -7,9 +7,9 @@ use hadal_blockpool::{DiskTime, WorkClass};
 use hadal_env::Notify;
 use hadal_env::{Clock, until};
 use hadal_types::Tick;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// How long a client is considered active after it last transferred data.
 const CLIENT_ACTIVE_MS: u64 = 1_000;
@@ -79,7 +79,7 @@ impl Background {
     }
 
     fn disks(&self) -> MutexGuard<'_, BTreeMap<usize, Disk>> {
-        self.disks.lock().unwrap_or_else(PoisonError::into_inner)
+        self.disks.lock()
     }
 }
 

@@ -1,7 +1,7 @@
 //! Limits the bandwidth used by balancer transfers. Corresponds to HDFS's `DataTransferThrottler`.
 
 use hadal_types::Tick;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use parking_lot::{Mutex, MutexGuard};
 
 /// The maximum transfer time that a single charge may cover, in milliseconds. Charging in small
 /// steps lets a new rate take effect quickly.
@@ -26,7 +26,7 @@ impl BalanceBudget {
     }
 
     fn budget(&self) -> MutexGuard<'_, Budget> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub(crate) fn bytes_per_s(&self) -> u64 {

@@ -4,9 +4,10 @@
 use hadal_blockpool::disk_turns::{DiskTurns, Ticket, TurnKind};
 use hadal_env::{Clock, Notify, until};
 use hadal_types::{Planted, Tick};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// How long a user counts as present, and a disk as contended, after the last sign of it.
 const HOLD_MS: u64 = 3_000;
@@ -73,7 +74,7 @@ impl Schedule {
 
 impl DiskQueue {
     fn schedule(&self) -> MutexGuard<'_, Schedule> {
-        self.schedule.lock().unwrap_or_else(PoisonError::into_inner)
+        self.schedule.lock()
     }
 
     pub(crate) fn is_contended(&self, clock: &impl Clock) -> bool {

@@ -10,9 +10,9 @@ use hadal_proto::datanode::Peer;
 use hadal_proto::{Fault, FaultClass};
 use hadal_quic::Liveness;
 use hadal_types::{DatanodeUuid, Tick};
+use parking_lot::{Mutex, MutexGuard};
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// Peers share this many flags for acks. A collision can only excuse a failed probe.
 const ACK_FLAGS: usize = 1_024;
@@ -48,9 +48,7 @@ impl Links {
     }
 
     fn lock(&self) -> MutexGuard<'_, Isolation> {
-        self.isolation
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.isolation.lock()
     }
 
     pub(crate) fn get<T>(&self, read: impl FnOnce(&Isolation) -> T) -> T {

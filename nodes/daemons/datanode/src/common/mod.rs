@@ -19,11 +19,12 @@ use hadal_blockpool::drain::AwaitedBlocks;
 use hadal_proto::admin::ReportTimes;
 use hadal_types::StorageUuid;
 use links::Links;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use streams::Streams;
 use tokens::Keys;
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -143,12 +144,12 @@ impl Common {
     }
 
     pub(crate) fn syncs(&self) -> MutexGuard<'_, BTreeMap<StorageUuid, RecentLatency>> {
-        self.syncs.lock().unwrap_or_else(PoisonError::into_inner)
+        self.syncs.lock()
     }
 
     /// Returns the first shard's address, as last registered with a NameNode.
     pub(crate) fn address(&self) -> MutexGuard<'_, Option<SocketAddr>> {
-        self.address.lock().unwrap_or_else(PoisonError::into_inner)
+        self.address.lock()
     }
 
     pub(crate) fn is_restarting(&self) -> bool {
@@ -156,12 +157,11 @@ impl Common {
     }
 
     pub(crate) fn awaited(&self) -> MutexGuard<'_, AwaitedBlocks> {
-        self.awaited.lock().unwrap_or_else(PoisonError::into_inner)
+        self.awaited.lock()
     }
 
     pub(crate) fn report_times(&self) -> MutexGuard<'_, BTreeMap<String, ReportTimes>> {
-        let times = self.report_times.lock();
-        times.unwrap_or_else(PoisonError::into_inner)
+        self.report_times.lock()
     }
 }
 

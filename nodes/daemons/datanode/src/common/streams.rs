@@ -7,8 +7,9 @@ use hadal_blockpool::stream_budget::{Admission, Charge, Rank, StreamBudget, User
 use hadal_proto::client::BlockToken;
 use hadal_proto::sharing::Shortage;
 use hadal_types::{Planted, Principal, Role};
+use parking_lot::{Mutex, MutexGuard};
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// The user who is charged for copies, rebuilds and checks.
 const INTERNAL_USER: &str = "(cluster)";
@@ -64,7 +65,7 @@ impl Streams {
     }
 
     pub(crate) fn budget(&self) -> MutexGuard<'_, Budget> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub(crate) fn count(&self) -> u32 {

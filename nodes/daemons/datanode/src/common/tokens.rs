@@ -12,7 +12,7 @@ use hadal_proto::datanode::{BlockKey, KeySecret};
 use hadal_proto::{Fault, FaultClass};
 use hadal_token::{Access, Credential, Refusal, Verifier};
 use hadal_types::{BlockId, Principal, Role, Tick};
-use std::sync::{PoisonError, RwLock};
+use parking_lot::RwLock;
 
 /// How long a request waits for the key that signed its token. A NameNode starts sending clients to
 /// a DataNode as soon as it has processed the registration. Those clients can arrive before the
@@ -36,7 +36,7 @@ impl Keys {
     /// Adds the keys received from a NameNode.
     pub(crate) fn learn(&self, now: Tick, keys: &[BlockKey]) {
         if let Some(verifier) = &self.0 {
-            let mut verifier = verifier.write().unwrap_or_else(PoisonError::into_inner);
+            let mut verifier = verifier.write();
             verifier.learn(now, keys);
         }
     }
@@ -52,7 +52,7 @@ impl Keys {
         let Some(verifier) = &self.0 else {
             return Ok(());
         };
-        let verifier = verifier.read().unwrap_or_else(PoisonError::into_inner);
+        let verifier = verifier.read();
         verifier.verify(now, token, block, access, user)
     }
 
@@ -63,14 +63,14 @@ impl Keys {
         credential: &Credential,
     ) -> Result<KeySecret, Refusal> {
         let verifier = self.0.as_ref().ok_or(Refusal::UnknownKey)?;
-        let verifier = verifier.read().unwrap_or_else(PoisonError::into_inner);
+        let verifier = verifier.read();
         verifier.password(now, credential)
     }
 
     /// See [`Verifier::is_fresh`]. Always true if tokens are disabled.
     pub(crate) fn is_fresh(&self, now: Tick, token: &BlockToken) -> bool {
         self.0.as_ref().is_none_or(|verifier| {
-            let verifier = verifier.read().unwrap_or_else(PoisonError::into_inner);
+            let verifier = verifier.read();
             verifier.is_fresh(now, token)
         })
     }
@@ -87,7 +87,7 @@ impl Keys {
         let Some(verifier) = &self.0 else {
             return Ok(());
         };
-        let mut verifier = verifier.write().unwrap_or_else(PoisonError::into_inner);
+        let mut verifier = verifier.write();
         let verdict = verifier.admit_new(now, token, block, name);
         verdict.map_err(|refusal| fault(name, block, &refusal))
     }

@@ -2,10 +2,11 @@
 
 use hadal_proto::sharing::StreamUsage;
 use hadal_proto::usage::Traffic;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// Beyond this many meters, further hosts are reported as unknown. Beyond twice as many, further
 /// users are left out until the next heartbeat.
@@ -36,7 +37,7 @@ pub(crate) struct Usage(Mutex<Meters>);
 
 impl Usage {
     fn meters(&self) -> MutexGuard<'_, Meters> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Counts a stream until the result is dropped.

@@ -10,9 +10,10 @@ use hadal_blockpool::OpenedBlocks;
 use hadal_proto::transfer::LocalReplica;
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{Block, BlockId, StorageUuid, Tick};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use store_replica::LocalReplicaFile;
 use store_replica::adopted::MetaHeader;
 
@@ -58,7 +59,7 @@ impl LocalReads {
     }
 
     fn issued(&self) -> MutexGuard<'_, TicketTable> {
-        self.issued.lock().unwrap_or_else(PoisonError::into_inner)
+        self.issued.lock()
     }
 
     /// Returns the data file and the meta file for a ticket, or `None` if the ticket is unknown,

@@ -8,9 +8,10 @@ use futures_util::lock::Mutex;
 use hadal_env::{Disk, IoWatch, Notify, WatchedDisk};
 use hadal_proto::storage::StorageType;
 use hadal_types::{Epoch, GenerationStamp, StorageUuid, Tick};
+use parking_lot::MutexGuard;
 use std::cell::{Cell, RefCell};
 use std::path::PathBuf;
-use std::sync::{Arc, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use store_record::{Contents, Record, RecordError};
 use store_replica::{DiskSpace, StoreError, VolumeIdentity, read_identity};
 
@@ -54,24 +55,22 @@ pub(crate) struct Device {
     pub(crate) number: usize,
     pub(crate) watch: IoWatch,
     /// When the disk was last found to be hung.
-    pub(super) hung_at: std::sync::Mutex<Option<Tick>>,
+    pub(super) hung_at: parking_lot::Mutex<Option<Tick>>,
     pub(crate) queue: DiskQueue,
     /// Each shard holds a clone until it has released the write buffers of the closed disk.
     pub(crate) closing: Arc<()>,
     /// The [`Disk::file_system`] and the account of its space, once a volume has been opened.
     pub(super) space: OnceLock<(Option<u64>, DiskSpace)>,
-    pub(super) storage_type: std::sync::Mutex<StorageType>,
+    pub(super) storage_type: parking_lot::Mutex<StorageType>,
 }
 
 impl Device {
     pub(crate) fn storage_type(&self) -> MutexGuard<'_, StorageType> {
-        self.storage_type
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.storage_type.lock()
     }
 
     pub(crate) fn hung_at(&self) -> MutexGuard<'_, Option<Tick>> {
-        self.hung_at.lock().unwrap_or_else(PoisonError::into_inner)
+        self.hung_at.lock()
     }
 
     pub(crate) fn is_hung(&self) -> bool {

@@ -3,9 +3,10 @@
 use super::event::{AuditEvent, refused_login_line};
 use hadal_config::config::OnFull;
 use hadal_env::Notify;
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// How long the writer lets events accumulate between writes. On a busy NameNode this avoids having
@@ -133,8 +134,7 @@ impl AuditLog {
     }
 
     fn queue(&self) -> MutexGuard<'_, Queue> {
-        let queue = self.shared.queue.lock();
-        queue.unwrap_or_else(PoisonError::into_inner)
+        self.shared.queue.lock()
     }
 
     /// Records a refused login. This never waits for the writer, and can be called on any thread.
@@ -247,17 +247,13 @@ impl AuditLog {
         let shared = &*self.shared;
         let keep_batching =
             |queue: &mut Queue| queue.lines.count() <= shared.capacity / 2 && !queue.has_ended;
-        let waited = shared
-            .filled
-            .wait_timeout_while(self.queue(), BATCH_DELAY, keep_batching);
-        let (queue, _) = waited.unwrap_or_else(PoisonError::into_inner);
-        let waited = shared
-            .filled
-            .wait_timeout_while(queue, IDLE_CHECK, |queue| {
-                queue.writer_is_waiting = queue.lines.count() == 0 && !queue.has_ended;
-                queue.writer_is_waiting
-            });
-        let (queue, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        let keep_waiting = |queue: &mut Queue| {
+            queue.writer_is_waiting = queue.lines.count() == 0 && !queue.has_ended;
+            queue.writer_is_waiting
+        };
+        let (mut queue, filled) = (self.queue(), &shared.filled);
+        filled.wait_while_for(&mut queue, keep_batching, BATCH_DELAY);
+        filled.wait_while_for(&mut queue, keep_waiting, IDLE_CHECK);
         let is_done = queue.has_ended && queue.lines.count() == 0;
         drop(queue);
         (!is_done).then(|| self.take_now(written))

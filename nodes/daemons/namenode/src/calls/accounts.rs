@@ -8,11 +8,12 @@ use hadal_fairness::Pool;
 use hadal_proto::sharing::{Holder, Resource, SHORTAGE_MS, Shortage, UserShare, UserShares};
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{NamenodeMemory, Planted, Tick};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::mem;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU16, AtomicU64, AtomicUsize};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// A longer request must wait for [`Account::room_for_request`] before it is read.
 pub const SMALL_REQUEST_BYTES: usize = 2 << 10;
@@ -38,10 +39,6 @@ pub enum Purpose {
     Requests,
     /// Responses, until they have been sent.
     Responses,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 struct Budget {
@@ -70,12 +67,12 @@ impl Totals {
     }
 
     pub(crate) fn bytes(&self) -> u64 {
-        self.budgets.iter().map(|it| lock(&it.pool).used()).sum()
+        self.budgets.iter().map(|it| it.pool.lock().used()).sum()
     }
 
     /// Records a shortage, unless one of the same resource has yet to be reported.
     pub(crate) fn note_shortage(&self, resource: Resource, describe: impl FnOnce() -> Shortage) {
-        let mut shortages = lock(&self.shortages);
+        let mut shortages = self.shortages.lock();
         shortages.retain(|(it, reported)| it.resource != resource || reported.is_none());
         if shortages.iter().all(|(it, _)| it.resource != resource) {
             shortages.push((describe(), None));
@@ -83,7 +80,7 @@ impl Totals {
     }
 
     pub(crate) fn shortages(&self, now: Tick) -> Vec<Shortage> {
-        let mut shortages = lock(&self.shortages);
+        let mut shortages = self.shortages.lock();
         shortages.retain_mut(|(_, since)| now.ms_since(*since.get_or_insert(now)) < SHORTAGE_MS);
         shortages.iter().map(|(it, _)| it.clone()).collect()
     }
@@ -127,7 +124,7 @@ impl Accounts {
     }
 
     pub(crate) fn of(&self, user: &str) -> Arc<Account> {
-        let table = &mut *lock(&self.table);
+        let table = &mut *self.table.lock();
         if let Some(account) = table.by_name.get(user) {
             return Arc::clone(account);
         }
@@ -157,7 +154,7 @@ impl Accounts {
     }
 
     pub(crate) fn apply_shares(&self, shares: &UserShares) {
-        let mut table = lock(&self.table);
+        let mut table = self.table.lock();
         table.shares = shares.clone();
         for (user, account) in &table.by_name {
             account.set_share(shares.get(user));
@@ -221,7 +218,7 @@ impl Account {
         let budget = &self.totals.budgets[purpose as usize];
         let limit = self.limit_of(budget.capacity);
         (limit.is_none() && !budget.is_tight.load(Relaxed))
-            || self.has_room_in(&lock(&budget.pool), limit)
+            || self.has_room_in(&budget.pool.lock(), limit)
     }
 
     fn has_room_in(&self, pool: &Pool<Arc<str>>, limit: Option<usize>) -> bool {
@@ -284,7 +281,7 @@ impl Account {
     /// most of the pool is kept for new connections.
     pub(crate) fn may_grow_window(&self, bytes: usize) -> bool {
         let budget = &self.totals.budgets[Purpose::Connections as usize];
-        let used = lock(&budget.pool).used() as usize;
+        let used = budget.pool.lock().used() as usize;
         used + bytes <= budget.capacity / 8 && self.has_room(Purpose::Connections)
     }
 
@@ -318,7 +315,7 @@ impl Account {
     #[cold]
     fn update_pool(&self, purpose: Purpose) {
         let budget = &self.totals.budgets[purpose as usize];
-        let mut pool = lock(&budget.pool);
+        let mut pool = budget.pool.lock();
         // Read under the lock, so that the last of several racing updates is right.
         let new = (self.bytes[purpose as usize].load(Relaxed) / STEP_BYTES * STEP_BYTES) as u64;
         let old = pool.held(&self.user);

@@ -6,9 +6,10 @@
 
 use hadal_env::Notify;
 use hadal_types::TxId;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::VecDeque;
 use std::mem;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// The responses queued for one sending thread.
 pub(crate) struct Outbox<A> {
@@ -45,7 +46,7 @@ impl<A> Default for Outbox<A> {
 
 impl<A> Outbox<A> {
     fn lock(&self) -> MutexGuard<'_, OutboxState<A>> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Modifies the state and wakes the sending thread if more responses became ready.
@@ -147,7 +148,7 @@ impl<A> Default for Outboxes<A> {
 
 impl<A> Outboxes<A> {
     fn lock(&self) -> MutexGuard<'_, Registry<A>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Adds an outbox, which is notified of all past and future commits.

@@ -9,11 +9,12 @@ use hadal_proto::admin::{self, AdminProtocol};
 use hadal_proto::datanode::{self, DatanodeProtocol};
 use hadal_quic::Responder;
 use hadal_types::Principal;
+use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::convert::Infallible;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 /// How long a queue is served before its task yields.
@@ -107,10 +108,7 @@ impl Queues {
         let DatanodePeer {
             principal, origin, ..
         } = &*event.peer;
-        let mut registrations = self
-            .registrations
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut registrations = self.registrations.lock();
         // The block manager deals with calls from other addresses, which may come from a clone.
         if registrations
             .get(principal)

@@ -13,7 +13,7 @@ use hadal_proto::datanode::{self, Action};
 use hadal_proto::erasure::{LocatedGroup, LocatedMember};
 use hadal_token::{Access, Signer};
 use hadal_types::{BlockId, GenerationStamp, Tick};
-use std::sync::{PoisonError, RwLock};
+use parking_lot::RwLock;
 
 /// Signs block tokens from any thread. Holds `None` if tokens are disabled.
 pub(crate) struct Tokens(Option<RwLock<Signer>>);
@@ -111,12 +111,12 @@ impl Tokens {
         let signer = self.0.as_ref()?;
         let now = env.now();
         {
-            let signer = signer.read().unwrap_or_else(PoisonError::into_inner);
+            let signer = signer.read();
             if now < signer.rotates_at() {
                 return Some(f(now, &signer));
             }
         }
-        let mut signer = signer.write().unwrap_or_else(PoisonError::into_inner);
+        let mut signer = signer.write();
         signer.rotate(now, || env.random_u64());
         Some(f(now, &signer))
     }

@@ -9,9 +9,10 @@ use hadal_failover::{Controller, Output};
 use hadal_proto::election::Notice;
 use hadal_quic::STARTUP_GRACE_MS;
 use hadal_types::Tick;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::VecDeque;
 use std::ops::{Deref, DerefMut};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// The maximum number of commands queued for the serving shard. The controller normally issues a
 /// command only after the previous one has completed. The exception is a command that cancels the
@@ -67,7 +68,7 @@ impl SharedController {
     }
 
     fn lock(&self) -> MutexGuard<'_, ControllerState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Returns whether this NameNode has started recently and has yet to see an active one. Until

@@ -13,9 +13,10 @@ use hadal_proto::activity::Timing;
 use hadal_proto::qjournal::{BatchHead, LogDigest};
 use hadal_qjournal::writer::{AppendError, Batching, EditBatch, Event, Output, Writer};
 use hadal_types::{Epoch, Tick, TraceContext, TxId};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use store_journal::{BATCH_BYTES_MAX, Batch, RECORD_HEAD_LEN};
 
 /// The maximum number of events queued for the role loop. Each claim and each segment produces a
@@ -116,7 +117,7 @@ impl SharedWriter {
     }
 
     fn lock(&self) -> MutexGuard<'_, WriterState> {
-        lock(&self.state)
+        self.state.lock()
     }
 
     /// Modifies the state, routes the writer's outputs to the threads that execute them, and wakes
@@ -151,7 +152,7 @@ impl SharedWriter {
     pub(crate) fn start_claim(&self, now: Tick, above: Epoch) {
         self.change(|state| {
             // Events from an earlier claim must not be mistaken for events from this one.
-            lock(&self.front.inbox).events.clear();
+            self.front.inbox.lock().events.clear();
             state.writer.claim_above(above);
             state.writer.start_claim(now);
         });
@@ -167,8 +168,8 @@ impl SharedWriter {
         let mut state = self.lock();
         state.digest = digest;
         state.committed_digest = digest;
-        lock(&self.front.edits).clear();
-        lock(&self.front.traces).clear();
+        self.front.edits.lock().clear();
+        self.front.traces.lock().clear();
         state.edits.clear();
         state.in_flight.clear();
         state.sent_at.clear();
@@ -187,7 +188,7 @@ impl SharedWriter {
     /// Submits edits, starting at txid `first`.
     pub(crate) fn append(&self, first: TxId, records: Vec<Bytes>) {
         let end = first.0 + records.len() as u64;
-        lock(&self.front.edits).push((first, records));
+        self.front.edits.lock().push((first, records));
         if end >= self.front.batch_end.load(SeqCst) {
             self.keeper.notify();
         }
@@ -196,7 +197,7 @@ impl SharedWriter {
     /// Associates an edit with a trace, so that the JournalNodes' spans for the edit appear in that
     /// trace. Must be called before the edit is submitted.
     pub(crate) fn trace(&self, txid: TxId, trace: TraceContext) {
-        let mut traces = lock(&self.front.traces);
+        let mut traces = self.front.traces.lock();
         if traces.len() == TRACES_MAX {
             traces.pop_front();
         }
@@ -205,7 +206,7 @@ impl SharedWriter {
 
     /// Returns the traces that have an edit in this batch.
     pub(crate) fn traces_of(&self, head: &BatchHead) -> Vec<TraceContext> {
-        let traces = lock(&self.front.traces);
+        let traces = self.front.traces.lock();
         let from_first = traces.range(traces.partition_point(|(txid, _)| *txid < head.first)..);
         let in_batch = from_first.take_while(|(txid, _)| *txid <= head.last());
         in_batch.map(|(_, trace)| *trace).collect()
@@ -262,29 +263,25 @@ impl SharedWriter {
     /// Returns the newest committed edit if it has advanced since the last call. Later commits wake
     /// the role loop only if `is_awaited` is set.
     pub(crate) fn take_committed(&self, is_awaited: bool) -> Option<TxId> {
-        let mut inbox = lock(&self.front.inbox);
+        let mut inbox = self.front.inbox.lock();
         inbox.is_awaited = is_awaited;
         inbox.committed.take()
     }
 
     /// Takes the next event for the role loop.
     pub(crate) fn next_event(&self) -> Option<Event> {
-        lock(&self.front.inbox).events.pop_front()
+        self.front.inbox.lock().events.pop_front()
     }
 
     /// Returns the number of events queued for the role loop.
     pub(crate) fn events_waiting(&self) -> usize {
-        lock(&self.front.inbox).events.len()
+        self.front.inbox.lock().events.len()
     }
 
     /// Takes the next output for the keeper to execute.
     pub(crate) fn next_output(&self) -> Option<Output> {
         self.lock().outputs.pop_front()
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl WriterState {
@@ -298,7 +295,7 @@ impl WriterState {
 
     /// Moves the submitted edits into the send queue.
     fn enqueue_submitted(&mut self, front: &NamespaceQueues) {
-        for (first, records) in lock(&front.edits).drain(..) {
+        for (first, records) in front.edits.lock().drain(..) {
             self.edits.extend((first.0..).map(TxId).zip(records));
         }
     }
@@ -359,13 +356,13 @@ impl WriterState {
                     {
                         self.in_flight.pop_front();
                     }
-                    let mut inbox = lock(&front.inbox);
+                    let mut inbox = front.inbox.lock();
                     inbox.committed = inbox.committed.max(Some(mark.txid));
                     wakeups.committed = inbox.committed;
                     wakeups.server |= inbox.is_awaited;
                 }
                 Output::Event(event) => {
-                    lock(&front.inbox).events.push_back(event);
+                    front.inbox.lock().events.push_back(event);
                     wakeups.server = true;
                 }
                 output => self.outputs.push_back(output),

@@ -4,9 +4,9 @@ use super::bean;
 use hadal_proto::activity::{DatanodeActivity, Timing};
 use hadal_proto::admin::{CallTimes, Histogram, NamenodeStats, ReportTimes};
 use hadal_proto::transfer::DatanodeInfo;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 /// How often Hadoop starts a new average by default.
@@ -132,7 +132,7 @@ pub(super) fn datanode(
 /// Adds the two attributes of a Hadoop rate. Times are in milliseconds, unless `name` says otherwise.
 pub(super) fn add_rate(attributes: &mut Value, name: &str, timing: Timing) {
     static WINDOWS: Mutex<BTreeMap<String, Window>> = Mutex::new(BTreeMap::new());
-    let mut windows = WINDOWS.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut windows = WINDOWS.lock();
     let us = windows
         .entry(name.to_owned())
         .or_default()

@@ -2,13 +2,13 @@
 
 use super::Throttle;
 use crate::error::unknown_access_key;
-use crate::limit::lock;
 use hadal_client::{AccessKey, Gateway};
+use parking_lot::Mutex;
 use s3s::auth::{S3Auth, SecretKey};
 use s3s::{S3Error, S3Result, s3_error};
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
@@ -70,12 +70,12 @@ impl Secrets {
     }
 
     fn cached(&self, id: &str) -> Option<(AccessKey, Instant)> {
-        lock(&self.cache).get(id).cloned()
+        self.cache.lock().get(id).cloned()
     }
 
     async fn fetch(&self, id: &str) -> S3Result<AccessKey> {
         let found = self.gateway.look_up(id).await.map_err(|_| unavailable())?;
-        let mut cache = lock(&self.cache);
+        let mut cache = self.cache.lock();
         let Some(key) = found else {
             cache.remove(id);
             return Err(unknown_access_key());

@@ -1,9 +1,9 @@
 //! Makes an exported volume durable, and notices if its disk has lost a write.
 
+use parking_lot::Mutex;
 use std::fs::File;
 use std::io;
 use std::path::Path;
-use std::sync::{Mutex, PoisonError};
 
 /// The first Linux version whose `syncfs` reports failed writes.
 const REPORTING_VERSION: (u32, u32) = (5, 8);
@@ -41,7 +41,7 @@ impl Syncer {
         let Some(batch) = &self.batch else {
             return Ok(());
         };
-        let mut files = batch.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut files = batch.lock();
         files.push(file);
         let is_full = files.len() >= BATCH_FILES;
         drop(files);
@@ -55,7 +55,7 @@ impl Syncer {
         let Some(batch) = &self.batch else {
             return Ok(());
         };
-        let mut files = batch.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut files = batch.lock();
         files.drain(..).try_for_each(|it| it.sync_all())?;
         // This fails if the file system could not commit the new names to its journal.
         self.root.sync_all()

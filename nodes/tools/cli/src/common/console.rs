@@ -4,11 +4,11 @@ use super::vectored::write_pieces;
 use bytes::Bytes;
 use hadal_types::{is_unprintable, one_field, one_line};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use parking_lot::{Mutex, MutexGuard};
 use std::borrow::Cow;
 use std::fs::File;
 use std::io::{BufWriter, ErrorKind, IsTerminal, Write, stderr, stdout};
 use std::os::fd::AsFd;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// Size of the output buffer, in bytes.
@@ -97,9 +97,7 @@ impl Console {
     }
 
     fn transcript(&self) -> MutexGuard<'_, Option<Transcript>> {
-        self.transcript
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.transcript.lock()
     }
 
     /// Prints one or more lines of results. On a terminal, unprintable characters become `?`.
@@ -114,7 +112,7 @@ impl Console {
             return;
         }
         let text = self.sanitize(text.as_ref());
-        let mut out = self.out.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut out = self.out.lock();
         let written = out.write_all(text.as_bytes());
         exit_on_write_error(written.and_then(|()| out.write_all(b"\n")));
     }
@@ -152,13 +150,13 @@ impl Console {
 
     /// Writes raw bytes to standard output.
     pub(crate) fn bytes(&self, bytes: &[u8]) {
-        let mut out = self.out.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut out = self.out.lock();
         exit_on_write_error(out.write_all(bytes));
     }
 
     /// Like [`Console::bytes`] for each piece, but does not copy large amounts into the buffer.
     pub(crate) fn pieces(&self, pieces: &[Bytes]) {
-        let mut out = self.out.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut out = self.out.lock();
         exit_on_write_error(write_pieces(&mut *out, pieces));
     }
 
@@ -169,7 +167,7 @@ impl Console {
 
     /// Flushes all buffered output.
     pub(crate) fn flush(&self) {
-        let mut out = self.out.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut out = self.out.lock();
         exit_on_write_error(out.flush());
     }
 

@@ -18,10 +18,11 @@ use super::syntax::{Verb, VerbArgs};
 use crate::common::console::Console;
 use crate::common::exit::USAGE;
 use futures_util::{Stream, stream};
+use parking_lot::Mutex;
 use serde_json::Value;
 use std::str::FromStr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 /// Default number of files to process concurrently when `-t` is not given.
 const DEFAULT_THREADS: usize = 16;
@@ -140,13 +141,13 @@ impl Shell {
 
     /// Adds an entry to the JSON result.
     pub(crate) fn row(&self, value: Value) {
-        let mut rows = self.rows.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut rows = self.rows.lock();
         rows.push(value);
     }
 
     /// Takes the JSON result.
     pub(crate) fn take_rows(&self) -> Value {
-        let mut rows = self.rows.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut rows = self.rows.lock();
         Value::Array(std::mem::take(&mut *rows))
     }
 

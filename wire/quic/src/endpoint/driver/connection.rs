@@ -1,9 +1,9 @@
 //! A connection's handle, and the state that the handle shares with the endpoint task.
 
-use super::lock;
 use super::run_queue::RunQueue;
 use crate::endpoint::large_packets::LargePackets;
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use quinn::Runtime;
 use quinn_proto::{
     self as proto, ConnectionError, ConnectionHandle, Dir, Event, FinishError, StreamEvent,
@@ -11,7 +11,7 @@ use quinn_proto::{
 };
 use std::collections::BTreeMap;
 use std::mem;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Instant;
 use tokio::sync::Notify;
@@ -83,7 +83,7 @@ impl ConnectionState {
 
 impl SharedConnection {
     pub(super) fn lock(&self) -> MutexGuard<'_, ConnectionState> {
-        lock(&self.state)
+        self.state.lock()
     }
 
     /// Queues the connection so that the endpoint task sends its pending data.

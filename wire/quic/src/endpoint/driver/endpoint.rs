@@ -3,7 +3,7 @@
 use super::connection::Connection;
 use super::socket::respond;
 use super::table::{ConnectionTable, SharedEndpoint};
-use super::{lock, task};
+use super::task;
 use crate::endpoint::large_packets::LargePackets;
 use bytes::Bytes;
 use quinn::{AsyncUdpSocket, Runtime};
@@ -55,7 +55,7 @@ impl Endpoint {
             (SocketAddr::V4(v4), true) => (v4.ip().to_ipv6_mapped(), v4.port()).into(),
             _ => address,
         };
-        let table = &mut *lock(&self.shared.table);
+        let table = &mut *self.shared.table.lock();
         if table.is_closed {
             return Err(ConnectError::EndpointStopping);
         }
@@ -72,7 +72,7 @@ impl Endpoint {
     /// Closes every connection and refuses new ones.
     pub(crate) fn close(&self, code: VarInt, reason: &str) {
         let (now, reason) = (self.shared.runtime.now(), Bytes::from(reason.to_owned()));
-        let table = &mut *lock(&self.shared.table);
+        let table = &mut *self.shared.table.lock();
         table.is_closed = true;
         for connection in table.connections.values() {
             connection.close(now, code, reason.clone());
@@ -87,7 +87,7 @@ impl Endpoint {
 
     /// Waits until every datagram that can currently be sent has been handed to the kernel.
     pub(crate) async fn flush(&self) {
-        lock(&self.shared.table).is_flush_awaited = true;
+        self.shared.table.lock().is_flush_awaited = true;
         self.shared.run_queue.wake();
         self.wait_until(|table| !table.is_flush_awaited || table.connections.is_empty())
             .await;
@@ -96,7 +96,7 @@ impl Endpoint {
     async fn wait_until(&self, is_done: impl Fn(&ConnectionTable) -> bool) {
         loop {
             let progressed = self.shared.progressed.notified();
-            if is_done(&lock(&self.shared.table)) {
+            if is_done(&self.shared.table.lock()) {
                 return;
             }
             progressed.await;
@@ -106,7 +106,7 @@ impl Endpoint {
 
 impl Drop for Endpoint {
     fn drop(&mut self) {
-        let table = &mut *lock(&self.shared.table);
+        let table = &mut *self.shared.table.lock();
         table.is_closed = true;
         table.is_orphaned = true;
         table.proto.set_server_config(None);
@@ -146,7 +146,7 @@ impl Listener {
         loop {
             let changed = self.0.attempts_changed.notified();
             {
-                let mut table = lock(&self.0.table);
+                let mut table = self.0.table.lock();
                 let attempt = table.attempts.pop_front();
                 if attempt.is_some() || table.is_closed {
                     return attempt;
@@ -163,7 +163,7 @@ impl Listener {
         config: Arc<ServerConfig>,
         large: Option<Box<LargePackets>>,
     ) -> Result<Connection, ConnectionError> {
-        let table = &mut *lock(&self.0.table);
+        let table = &mut *self.0.table.lock();
         if table.is_closed {
             table.refuse(attempt, &*self.0.socket);
             return Err(ConnectionError::LocallyClosed);
@@ -185,26 +185,26 @@ impl Listener {
 
     /// Returns the number of attempts that are waiting for [`Self::next`].
     pub(crate) fn queued(&self) -> usize {
-        lock(&self.0.table).attempts.len()
+        self.0.table.lock().attempts.len()
     }
 
     /// Returns whether datagrams are arriving faster than the endpoint reads them.
     pub(crate) fn is_backlogged(&self) -> bool {
-        lock(&self.0.table).is_backlogged
+        self.0.table.lock().is_backlogged
     }
 
     /// Drops an attempt without a response. A peer that is still waiting sends it again.
     pub(crate) fn ignore(&self, attempt: proto::Incoming) {
-        lock(&self.0.table).proto.ignore(attempt);
+        self.0.table.lock().proto.ignore(attempt);
     }
 
     pub(crate) fn refuse(&self, attempt: proto::Incoming) {
-        lock(&self.0.table).refuse(attempt, &*self.0.socket);
+        self.0.table.lock().refuse(attempt, &*self.0.socket);
     }
 
     /// Sends a Retry packet, which makes the peer validate its address and try again.
     pub(crate) fn retry(&self, attempt: proto::Incoming) {
-        let (table, mut response) = (&mut *lock(&self.0.table), Vec::new());
+        let (table, mut response) = (&mut *self.0.table.lock(), Vec::new());
         if table.is_closed {
             return table.refuse(attempt, &*self.0.socket);
         }

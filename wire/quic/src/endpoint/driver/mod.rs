@@ -17,9 +17,3 @@ mod task;
 
 pub(crate) use connection::{Connection, Inbound, ReadError, WriteError};
 pub(crate) use endpoint::{Endpoint, Listener};
-
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}

@@ -1,9 +1,8 @@
 //! The queue of connections that have work for the endpoint task.
 
-use super::lock;
+use parking_lot::Mutex;
 use quinn_proto::ConnectionHandle;
 use std::collections::VecDeque;
-use std::sync::Mutex;
 use std::task::Waker;
 
 /// The connections that are waiting for the endpoint task. Each appears at most once, because a
@@ -30,7 +29,7 @@ impl RunQueue {
     }
 
     fn wake_after(&self, change: impl FnOnce(&mut Inner)) {
-        let mut inner = lock(&self.0);
+        let mut inner = self.0.lock();
         change(&mut inner);
         let task = inner.task.take();
         drop(inner);
@@ -40,17 +39,17 @@ impl RunQueue {
     }
 
     pub(super) fn pop(&self) -> Option<ConnectionHandle> {
-        lock(&self.0).connections.pop_front()
+        self.0.lock().connections.pop_front()
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        lock(&self.0).connections.is_empty()
+        self.0.lock().connections.is_empty()
     }
 
     /// Marks the start of a turn, that is, one poll of the endpoint task. This clears the task's
     /// waker, so that the task does not wake itself when it queues a connection.
     pub(super) fn begin_turn(&self) {
-        let mut inner = lock(&self.0);
+        let mut inner = self.0.lock();
         inner.task = None;
         inner.is_woken = false;
     }
@@ -58,7 +57,7 @@ impl RunQueue {
     /// Arranges for `task` to be woken as soon as there is work. Queued connections do not count as
     /// work while the socket is full.
     pub(super) fn end_turn(&self, task: &Waker, can_send: bool) {
-        let mut inner = lock(&self.0);
+        let mut inner = self.0.lock();
         if inner.is_woken || (can_send && !inner.connections.is_empty()) {
             drop(inner);
             task.wake_by_ref();

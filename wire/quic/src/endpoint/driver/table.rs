@@ -3,10 +3,11 @@
 use super::connection::SharedConnection;
 use super::run_queue::RunQueue;
 use super::socket::respond;
+use parking_lot::Mutex;
 use quinn::{AsyncUdpSocket, Runtime};
 use quinn_proto::{self as proto, ConnectionHandle};
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Instant;
 use tokio::sync::Notify;
 

@@ -2,7 +2,6 @@
 //! fires timers, each within a budget.
 
 use super::connection::{ConnectionState, SharedConnection};
-use super::lock;
 use super::socket::{Receiver, Sender, respond};
 use super::table::{ConnectionTable, SharedEndpoint};
 use quinn::AsyncTimer;
@@ -68,7 +67,7 @@ pub(super) fn run(endpoint: &Arc<SharedEndpoint>) -> impl Future<Output = ()> + 
 impl Task {
     fn turn(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let endpoint = Arc::clone(&self.endpoint);
-        let table = &mut *lock(&endpoint.table);
+        let table = &mut *endpoint.table.lock();
         endpoint.run_queue.begin_turn();
         // Send before receiving. Other tasks then get to run between this receive and the next
         // send, so acknowledgments can piggyback on their responses.
@@ -304,7 +303,7 @@ fn deliver(connection: &SharedConnection, events: &mut Vec<ConnectionEvent>) -> 
 impl Drop for Task {
     /// Fails all connections and wakes all waiters, since nothing more can be sent.
     fn drop(&mut self) {
-        let table = &mut *lock(&self.endpoint.table);
+        let table = &mut *self.endpoint.table.lock();
         table.is_closed = true;
         table.is_flush_awaited = false;
         let reason = ConnectionError::TransportError(TransportError {

@@ -1,12 +1,13 @@
 //! Congestion control that counts Ethernet frames. Cubic grows by packets, so a connection with
 //! large ones would otherwise crowd out all other traffic.
 
+use parking_lot::Mutex;
 use quinn::congestion::{Controller, ControllerFactory};
 use quinn_proto::{Connection, RttEstimator};
 use std::any::Any;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU16};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
 /// How many packets may exceed the window after a restart. quinn has forgotten the round-trip time,
@@ -54,18 +55,14 @@ impl Control {
         controller.frame = frame;
         controller.abandoned_probe = probe.map(|bytes| (now, bytes.into()));
         controller.large_acked = None;
-        *self.carried.lock().unwrap_or_else(PoisonError::into_inner) = Some(controller);
+        *self.carried.lock() = Some(controller);
         proto.path_changed(now);
     }
 }
 
 impl ControllerFactory for Control {
     fn build(self: Arc<Self>, now: Instant, mtu: u16) -> Box<dyn Controller> {
-        let carried = self
-            .carried
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
+        let carried = self.carried.lock().take();
         if let Some(mut controller) = carried {
             controller.resize(mtu);
             return controller;

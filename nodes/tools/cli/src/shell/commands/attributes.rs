@@ -9,9 +9,10 @@ use crate::shell::fs::path::PathData;
 use crate::shell::fs::system::Connection;
 use futures_util::StreamExt;
 use hadal_proto::admin::DatanodeState;
+use parking_lot::Mutex;
 use std::future::Future;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Maximum number of concurrent changes.
@@ -183,14 +184,13 @@ pub(crate) async fn setrep(shell: &Shell) -> Result<(), Failure> {
         }
         let line = format!("Replication {replication} set: {}", path.display_path);
         if should_wait {
-            let mut pending_files = pending_files.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut pending_files = pending_files.lock();
             pending_files.push(path);
         }
         Ok(Some(line))
     })
     .await;
-    let pending_files =
-        std::mem::take(&mut *pending_files.lock().unwrap_or_else(PoisonError::into_inner));
+    let pending_files = std::mem::take(&mut *pending_files.lock());
     for file in pending_files {
         if shell.should_stop() {
             break;

@@ -3,10 +3,11 @@
 
 use bytes::Bytes;
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
+use parking_lot::Mutex;
 use std::fs::{File, Metadata};
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::Path;
-use std::sync::{Arc, LazyLock, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock};
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 
@@ -38,7 +39,7 @@ impl AsRef<[u8]> for Piece {
 
 impl Drop for Piece {
     fn drop(&mut self) {
-        let mut pooled = self.pool.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pooled = self.pool.0.lock();
         if pooled.len() < POOL_SIZE {
             pooled.push(std::mem::take(&mut self.data));
         }
@@ -48,7 +49,7 @@ impl Drop for Piece {
 /// Reads the next piece, which is shorter than [`PIECE_BYTES`] only at the end of the file.
 fn next_piece(file: &mut impl Read) -> io::Result<Bytes> {
     let pooled = {
-        let mut pooled = BUFFERS.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pooled = BUFFERS.0.lock();
         pooled.pop()
     };
     let mut piece = Piece {

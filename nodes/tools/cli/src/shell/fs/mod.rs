@@ -17,8 +17,9 @@ use crate::common::paths::home_of;
 use crate::common::{session, uri};
 use hadal_config::Config;
 use hadal_config::config::Cluster;
+use parking_lot::Mutex;
 use path::{PathData, absolute};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use system::{Connection, FileSystem};
 
 /// Resolves path arguments to file systems. A nameservice is contacted only on first use, so a
@@ -66,7 +67,7 @@ impl FileSystems {
     }
 
     fn connect(&self, cluster: &Cluster) -> Result<Arc<Connection>, Failure> {
-        let mut clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut clients = self.clients.lock();
         let mut open = clients.iter();
         if let Some(client) = open.find(|it| it.config.cluster.nameservice == cluster.nameservice) {
             return Ok(Arc::clone(client));
@@ -85,8 +86,7 @@ impl FileSystems {
 
     /// Closes all connections.
     pub(crate) async fn close(&self) {
-        let clients =
-            std::mem::take(&mut *self.clients.lock().unwrap_or_else(PoisonError::into_inner));
+        let clients = std::mem::take(&mut *self.clients.lock());
         for client in clients {
             client.dfs.close().await;
         }
