@@ -1,4 +1,4 @@
-//! DataNode settings, which `nodes/daemons/launcher` builds from the configuration file.
+//! DataNode settings, which `nodes/launchers` builds from the configuration file.
 
 use futures_util::future::LocalBoxFuture;
 use hadal_admission::ServiceAcls;

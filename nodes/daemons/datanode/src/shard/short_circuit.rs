@@ -2,7 +2,7 @@
 //!
 //! The client requests a replica over QUIC, where its read access is checked, and receives a
 //! ticket. It then presents the ticket on this process's Unix socket and receives read-only file
-//! descriptors. The socket itself is implemented in `nodes/daemons/launcher`. Replicas that share a file
+//! descriptors. The socket itself is implemented in `nodes/launchers`. Replicas that share a file
 //! with other replicas are read over the network, because a descriptor would expose other users'
 //! blocks.
 
