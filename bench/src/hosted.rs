@@ -116,7 +116,7 @@ impl<'a> HostedCluster<'a> {
         let mut command = self.hosts.command(host, &self.binary);
         command.env("HADAL_CONFIG", self.config(host));
         command.env(
-            hadal_launcher::write_buffers::DIR_VARIABLE,
+            hadal_datanode_launcher::write_buffers::DIR_VARIABLE,
             &self.write_buffers,
         );
         command.envs(self.overrides.iter().copied());

@@ -98,14 +98,14 @@ async fn measure(
     let first_shard = SocketAddr::from((Ipv4Addr::LOCALHOST, config.datanode.address.port()));
     let options = TransportOptions {
         mtu: settings.datagram_bytes().filter(|mtu| *mtu > 0),
-        ..hadal_launcher::transport(&config.cluster)
+        ..hadal_launcher::process::transport(&config.cluster)
     };
     // The wildcard receives the datagrams for every loopback address.
     let (any, identity) = (
         (Ipv4Addr::UNSPECIFIED, 0).into(),
         cluster.identity(Role::Datanode, PEER)?,
     );
-    let net = hadal_launcher::endpoint(any, &identity, &options, true)?;
+    let net = hadal_launcher::process::endpoint(any, &identity, &options, true)?;
     tokio::spawn(end_pipelines(net.clone()));
     let before = sample(pid).await?;
     let info = describe(&net, first_shard).await?;

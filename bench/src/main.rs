@@ -511,7 +511,9 @@ fn run_goals(
 
 fn run(arguments: &Arguments, command: String) -> Result<ExitCode> {
     ensure!(arguments.has_enough_runs(), "--runs must be at least 3");
-    hadal_launcher::apply_disk_backend(&hadal_config::load(None, std::env::vars(), &[])?.config);
+    hadal_launcher::process::apply_disk_backend(
+        &hadal_config::load(None, std::env::vars(), &[])?.config,
+    );
     match &arguments.benchmark {
         BenchCommand::Hardware(options) => {
             let Options { settings, out, .. } = &arguments.options;

@@ -26,7 +26,7 @@ const EPOCH: Epoch = Epoch(1);
 
 thread_local! {
     /// A thread can join only one pool, so all runs share it.
-    static HELPERS: Arc<dyn Helpers> = hadal_launcher::helpers::start("bench", Cores.parallelism())
+    static HELPERS: Arc<dyn Helpers> = hadal_namenode_launcher::helpers::start("bench", Cores.parallelism())
         .expect("the helper threads should start");
 }
 

@@ -64,7 +64,7 @@ impl Links {
                 .cloned()
                 .map(namenode)
                 .collect(),
-            options: hadal_launcher::transport(&config.cluster),
+            options: hadal_launcher::process::transport(&config.cluster),
             tasks: HashMap::new(),
         })
     }

@@ -74,7 +74,8 @@ impl LocalNode {
             options.open(root.join(name))?.write_all(text.as_bytes())?;
         }
 
-        let address = hadal_launcher::bind_address(&echo_address(&setup.member), BindHost(None));
+        let address =
+            hadal_launcher::bind::bind_address(&echo_address(&setup.member), BindHost(None));
         let bound = udp::bind(address, udp::BUFFER_BYTES)
             .with_context(|| format!("cannot bind {address}; change --port-base"))?;
         let identity =

@@ -47,7 +47,7 @@ pub fn datanode_bind_address(config: &Config) -> SocketAddr {
 }
 
 /// Prepares the endpoints of a NameNode or JournalNode.
-pub(crate) fn member_endpoints(
+pub fn member_endpoints(
     config: &Config,
     member: &Member,
     bind_host: BindHost,
@@ -61,7 +61,7 @@ pub(crate) fn member_endpoints(
 
 /// Warns if a node listens on all interfaces although it is configured with one IP address, because
 /// that address may be a mistake.
-pub(crate) fn warn_if_widened(address: &Address, bind_host: BindHost, bind: SocketAddr) {
+pub fn warn_if_widened(address: &Address, bind_host: BindHost, bind: SocketAddr) {
     let is_specific = address.is_loopback() || (address.ip().is_some() && !address.is_wildcard());
     if !is_specific || bind_host.0.is_some() || !bind.ip().is_unspecified() {
         return;

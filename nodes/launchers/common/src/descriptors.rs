@@ -13,18 +13,18 @@ const RESERVED_MIN: usize = 256;
 const FILES_PER_STREAM: usize = 2;
 
 /// The descriptors that a process's clients may use.
-pub(crate) struct DescriptorBudget {
+pub struct DescriptorBudget {
     /// For the web UI, metrics and health checks.
     pub(crate) http_control: usize,
     /// For Hadoop RPC, data transfers, short-circuit reads and WebHDFS together.
-    pub(crate) clients: Limit,
+    pub clients: Limit,
     /// The number of block streams whose files fit in the rest.
-    pub(crate) streams: u32,
+    pub streams: u32,
 }
 
 impl DescriptorBudget {
     /// Returns the budget of this process, which runs one node.
-    pub(crate) fn of(config: &Config, role: Role) -> &'static Self {
+    pub fn of(config: &Config, role: Role) -> &'static Self {
         static BUDGET: OnceLock<DescriptorBudget> = OnceLock::new();
         BUDGET.get_or_init(|| {
             raise_open_file_limit();
@@ -57,7 +57,7 @@ impl DescriptorBudget {
     }
 
     /// Lowers a limit on connections to what the descriptors allow. 0 means no other limit.
-    pub(crate) fn fit(&self, setting: u32) -> usize {
+    pub fn fit(&self, setting: u32) -> usize {
         match setting {
             0 => self.clients.max(),
             _ => self.clients.max().min(setting as usize),

@@ -1,7 +1,7 @@
 //! Looks up users' groups in `cluster.static_groups`, and then in the `cluster.groups` file or
 //! through the operating system.
 
-use crate::hosts::QUOTES;
+use crate::lists::QUOTES;
 use anyhow::{Context, Result};
 use hadal_config::config::Cluster;
 use hadal_env::text;
@@ -108,7 +108,7 @@ fn from_file(file: &Path) -> Result<(GroupLookup, GroupRefresh)> {
 
 /// Looks up one user's groups without caching. DataNodes use this because they rarely need groups
 /// and must start even if their host has no `cluster.groups` file.
-pub(crate) fn read_now(cluster: &Cluster, user: &str) -> Result<Vec<String>, String> {
+pub fn read_now(cluster: &Cluster, user: &str) -> Result<Vec<String>, String> {
     resolve(cluster, user, || {
         if cluster.groups.as_os_str().is_empty() {
             return os_groups(user);

@@ -10,7 +10,7 @@ use std::net::{IpAddr, ToSocketAddrs};
 const HOST_NAME_FILE: &str = "/proc/sys/kernel/hostname";
 
 /// Returns the host name to use for a node that advertises `address`.
-pub(crate) fn for_address(address: &Address) -> String {
+pub fn for_address(address: &Address) -> String {
     if let Some(name) = address.name() {
         return name.into();
     }
@@ -21,7 +21,7 @@ pub(crate) fn for_address(address: &Address) -> String {
 }
 
 /// Returns the host name that a DataNode registers. May block on DNS.
-pub(crate) fn for_datanode(section: &Datanode) -> Result<String> {
+pub fn for_datanode(section: &Datanode) -> Result<String> {
     let (configured, address) = (&section.hostname, &section.address);
     if !configured.is_empty() {
         ensure!(

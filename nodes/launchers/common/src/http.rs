@@ -3,188 +3,25 @@
 
 use crate::descriptors::DescriptorBudget;
 use crate::hadoop::{access, cannot_listen, superuser_check};
-use crate::security::{NodeSecurity, datanode_login, namenode_login};
+use crate::security::NodeSecurity;
 use crate::{host_names, https};
 use anyhow::{Context, Result};
-use hadal_client_core::{ClientOptions, KeySource, NamenodeAddress, ReadFrom};
+use hadal_client_core::{ClientOptions, KeySource, ReadFrom};
 use hadal_config::config::{Config, Member};
 use hadal_config::hadoop_site;
 use hadal_hadoop::access::Access;
 use hadal_http::{ConnectionLimits, Kerberos, Server, ServerMemory};
 use hadal_kms::Login;
-use hadal_namenode::ViewBorrower;
-use hadal_proto::topology::ClientRacks;
 use hadal_quic::Identity;
-use hadal_types::{DatanodeMemory, JournalnodeMemory, Role};
-use hadal_webhdfs::{DataPath, Limits};
+use hadal_webhdfs::Limits;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-const CANNOT_SERVE: &str = "cannot serve WebHDFS and the web UI (set hadoop.enabled = false and console.enabled = false to run without them)";
+/// The context for any failure to start the server.
+pub const CANNOT_SERVE: &str = "cannot serve WebHDFS and the web UI (set hadoop.enabled = false and console.enabled = false to run without them)";
 
-/// Serves WebHDFS and the web UI for a NameNode.
-pub(crate) fn start_for_namenode(
-    config: &Config,
-    member: &Member,
-    identity: &Identity,
-    security: &NodeSecurity,
-    views: ViewBorrower,
-    client_racks: ClientRacks,
-) -> Result<()> {
-    let (hadoop, console) = (config.hadoop.enabled, config.console.enabled);
-    let Some(http) = member.http.as_ref().filter(|_| hadoop || console) else {
-        return Ok(());
-    };
-    let access = access(config);
-    let ui = console_options(config, identity, &access, security)?;
-    let cluster = hadal_console::Cluster {
-        namenodes: members(config, &config.cluster.namenodes),
-        journalnodes: members(config, &config.cluster.journalnodes),
-        history_file: config.namenode.dir.join("charts.json"),
-        profile: hadal_console::Profile {
-            nameservice: config.cluster.nameservice.clone(),
-            kerberos: config.security.kerberos,
-            superuser: (!config.security.kerberos).then(|| config.cluster.superuser.clone()),
-        },
-    };
-    let local_member = console_member(config, member);
-    let memory = memory(config, identity);
-    let mut web = web(
-        config,
-        identity,
-        access,
-        security,
-        &namenode_login(config, member),
-        &Limits::new(memory.requests),
-        memory.streams,
-    )?;
-    let nameservices = std::slice::from_ref(&web);
-    let mut server = bind(config, http.port(), identity, security, nameservices)?;
-    let namenode = NamenodeAddress {
-        name: member.id.clone(),
-        address: member.address.clone(),
-    };
-    let data = if config.hadoop.proxy {
-        DataPath::Namenode
-    } else {
-        DataPath::Datanodes
-    };
-    if hadoop {
-        let images = hadal_console::image_transfer(ui.clone(), namespace_source(views));
-        server.data_routes(move |authenticator| {
-            web.authenticator = authenticator;
-            Ok(hadal_webhdfs::namenode(web, namenode, data, client_racks)?.merge(images))
-        });
-    }
-    if console {
-        server.control_routes(|| hadal_console::namenode(ui, local_member, cluster));
-    }
-    server.start(&member.id).map(drop).context(CANNOT_SERVE)
-}
-
-fn namespace_source(views: ViewBorrower) -> hadal_console::NamespaceSource {
-    Box::new(move || {
-        let (contents, loan) = views.view()?;
-        Ok(hadal_console::BorrowedNamespace {
-            info: contents.namespace,
-            view: contents.view,
-            is_revoked: Box::new(move || loan.is_revoked()),
-        })
-    })
-}
-
-/// Serves WebHDFS and the web UI for a DataNode.
-pub(crate) fn start_for_datanode(
-    config: &Config,
-    id: &str,
-    identity: &Identity,
-    activity: hadal_console::ActivitySource,
-    flushes: hadal_console::FlushSource,
-    security: &NodeSecurity,
-) -> Result<()> {
-    let (hadoop, console) = (config.hadoop.enabled, config.console.enabled);
-    if !hadoop && !console {
-        return Ok(());
-    }
-    let section = &config.datanode;
-    let access = access(config);
-    let ui = console_options(config, identity, &access, security)?;
-    let namenodes = config
-        .cluster
-        .all_namenodes()
-        .map(|member| console_member(config, member))
-        .collect();
-    let local_member = hadal_console::Member {
-        name: id.to_owned(),
-        address: section.address.clone(),
-        http: Some(section.http.clone()),
-        https: config.security.https,
-    };
-    let nameservices = config.nameservice_views();
-    let login = datanode_login(config);
-    let memory = memory(config, identity);
-    let (limits, streams) = (
-        Limits::new(memory.requests),
-        memory.streams / nameservices.len(),
-    );
-    let web: Result<Vec<_>> = nameservices
-        .iter()
-        .map(|view| {
-            web(
-                view,
-                identity,
-                access.clone(),
-                security,
-                &login,
-                &limits,
-                streams,
-            )
-        })
-        .collect();
-    let mut web = web?;
-    let mut server = bind(config, section.http.port(), identity, security, &web)?;
-    if hadoop {
-        server.data_routes(move |authenticator| {
-            for options in &mut web {
-                options.authenticator.clone_from(&authenticator);
-            }
-            hadal_webhdfs::datanode(web)
-        });
-    }
-    if console {
-        let host_name = host_names::for_datanode(section)?;
-        server.control_routes(|| {
-            hadal_console::datanode(ui, local_member, host_name, namenodes, activity, flushes)
-        });
-    }
-    server.start(id).map(drop).context(CANNOT_SERVE)
-}
-
-/// Serves the web UI and metrics for a JournalNode.
-pub(crate) fn start_for_journalnode(
-    config: &Config,
-    member: &Member,
-    identity: &Identity,
-    disk_problem: hadal_console::DiskProblemSource,
-    security: &NodeSecurity,
-) -> Result<()> {
-    let Some(http) = member.http.as_ref().filter(|_| config.console.enabled) else {
-        return Ok(());
-    };
-    let ui = console_options(config, identity, &access(config), security)?;
-    let (local_member, namenodes) = (
-        console_member(config, member),
-        members(config, &config.cluster.namenodes),
-    );
-    let nameservice = config.cluster.nameservice.clone();
-    let mut server = bind(config, http.port(), identity, security, &[])?;
-    server.control_routes(|| {
-        hadal_console::journalnode(ui, local_member, namenodes, nameservice, disk_problem)
-    });
-    server.start(&member.id).map(drop).context(CANNOT_SERVE)
-}
-
-fn console_member(config: &Config, member: &Member) -> hadal_console::Member {
+/// Describes a node to the web UI.
+pub fn console_member(config: &Config, member: &Member) -> hadal_console::Member {
     hadal_console::Member {
         name: member.id.clone(),
         address: member.address.clone(),
@@ -193,14 +30,16 @@ fn console_member(config: &Config, member: &Member) -> hadal_console::Member {
     }
 }
 
-fn members(config: &Config, members: &[Member]) -> Vec<hadal_console::Member> {
+/// Applies [`console_member`] to each of `members`.
+pub fn members(config: &Config, members: &[Member]) -> Vec<hadal_console::Member> {
     members
         .iter()
         .map(|member| console_member(config, member))
         .collect()
 }
 
-fn console_options(
+/// Builds the web UI's settings.
+pub fn console_options(
     config: &Config,
     identity: &Identity,
     access: &Access,
@@ -225,7 +64,8 @@ fn console_options(
     })
 }
 
-fn web(
+/// Builds the WebHDFS settings for one nameservice's view of the configuration.
+pub fn web(
     config: &Config,
     identity: &Identity,
     access: Access,
@@ -269,25 +109,15 @@ fn web(
     })
 }
 
-fn memory(config: &Config, identity: &Identity) -> ServerMemory {
-    match identity.principal().role {
-        Role::Namenode if config.hadoop.proxy => {
-            ServerMemory::new(crate::namenode::memory(config).http)
-        }
-        Role::Namenode => ServerMemory::for_redirects(crate::namenode::memory(config).http),
-        Role::Datanode => ServerMemory::new(DatanodeMemory::new(config.memory.limit_bytes()).http),
-        _ => ServerMemory::new(JournalnodeMemory::new(config.memory.limit_bytes()).http),
-    }
-}
-
-/// Callers start the node only after this returns, so a port conflict aborts startup instead of
-/// stopping a running node.
-fn bind(
+/// Binds the HTTP port. Callers start the node only after this returns, so a port conflict aborts
+/// startup instead of stopping a running node.
+pub fn bind(
     config: &Config,
     port: u16,
     identity: &Identity,
     security: &NodeSecurity,
     nameservices: &[hadal_webhdfs::Options],
+    memory: ServerMemory,
 ) -> Result<Server> {
     let kerberos = config.security.kerberos.then(|| Kerberos {
         acceptor: security.http.clone(),
@@ -308,7 +138,7 @@ fn bind(
         control: budget.http_control,
         data: config.hadoop.http_connections_max.max(1) as usize,
         descriptors: budget.clients.clone(),
-        memory: memory(config, identity),
+        memory,
     };
     Server::bind(
         address,

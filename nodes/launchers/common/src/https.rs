@@ -6,7 +6,7 @@ use hadal_http::Https;
 use hadal_quic::Identity;
 
 /// Returns a node's HTTPS settings, or `None` if it serves plain HTTP.
-pub(crate) fn for_node(config: &Config, identity: &Identity) -> Result<Option<Https>> {
+pub fn for_node(config: &Config, identity: &Identity) -> Result<Option<Https>> {
     let settings = &config.security;
     if !settings.https {
         if settings.kerberos {
@@ -27,7 +27,7 @@ pub(crate) fn for_node(config: &Config, identity: &Identity) -> Result<Option<Ht
 }
 
 /// Loads `security.https_certificate`, if it is in use.
-pub(crate) fn from_files(config: &Config) -> Result<Option<Https>> {
+pub fn from_files(config: &Config) -> Result<Option<Https>> {
     let settings = &config.security;
     if !settings.https || settings.https_certificate.as_os_str().is_empty() {
         return Ok(None);

@@ -29,7 +29,7 @@ use tokio::sync::watch;
 const MEMORY_LIMIT_MIN: u64 = 64 << 20;
 
 /// Loads the configuration and applies overrides from the environment and the command line.
-pub(crate) fn load(args: &NodeArgs) -> Result<Config> {
+pub fn load(args: &NodeArgs) -> Result<Config> {
     restrict_umask();
     exit_on_early_signals().context("cannot install signal handlers")?;
     let config = hadal_config::load(args.config.as_deref(), std::env::vars(), &args.set)?.config;
@@ -40,7 +40,7 @@ pub(crate) fn load(args: &NodeArgs) -> Result<Config> {
 }
 
 /// Checks the settings that apply to every role.
-pub(crate) fn check_settings(config: &Config) -> Result<()> {
+pub fn check_settings(config: &Config) -> Result<()> {
     let limit = config.memory.limit.0;
     if (1..MEMORY_LIMIT_MIN).contains(&limit) {
         bail!(
@@ -52,7 +52,7 @@ pub(crate) fn check_settings(config: &Config) -> Result<()> {
 }
 
 /// Like [`load`], for a running node. The file's disk may hang, so another thread reads it.
-pub(crate) async fn reload(args: &NodeArgs) -> Result<Config> {
+pub async fn reload(args: &NodeArgs) -> Result<Config> {
     static THREADS: LazyLock<LookupPool> = LazyLock::new(|| LookupPool::new("configuration"));
     let (args, clock) = (args.clone(), hadal_shard::ShardClock::new());
     let loading = THREADS.run_with_timeout(&clock, "operators", move || load(&args));
@@ -60,7 +60,7 @@ pub(crate) async fn reload(args: &NodeArgs) -> Result<Config> {
 }
 
 /// Returns the CPUs of this process, and its memory within `memory.limit`.
-pub(crate) fn resources(config: &Config) -> Resources {
+pub fn resources(config: &Config) -> Resources {
     Resources {
         memory_bytes: config.memory.limit_bytes(),
         ..Resources::available()
@@ -78,7 +78,7 @@ pub fn apply_disk_backend(config: &Config) {
 
 /// Like [`load`], but returns the configuration for this NameNode's nameservice. The ID is looked
 /// up among NameNodes only, because a node with another role may use the same ID.
-pub(crate) fn load_for_namenode(args: &NodeArgs) -> Result<Config> {
+pub fn load_for_namenode(args: &NodeArgs) -> Result<Config> {
     let config = load(args)?;
     Ok(match &args.id {
         Some(id) => config.view_for_namenode(id),
@@ -87,7 +87,7 @@ pub(crate) fn load_for_namenode(args: &NodeArgs) -> Result<Config> {
 }
 
 /// Warns about data in a node's directory that belongs to no configured nameservice.
-pub(crate) fn warn_about_unknown_nameservices(cluster: &Cluster, dir: &Path) {
+pub fn warn_about_unknown_nameservices(cluster: &Cluster, dir: &Path) {
     for unknown_dir in cluster.unknown_nameservice_dirs(dir) {
         tracing::warn!(
             "{} belongs to a nameservice that is not listed in cluster.nameservices; if the nameservice was renamed, stop this node and rename the directory to match",
@@ -104,7 +104,7 @@ fn restrict_umask() {
 }
 
 /// Loads the node's certificate. It must match this role and ID, or peers would reject it.
-pub(crate) fn identity(config: &Config, role: Role, id: &str) -> Result<Identity> {
+pub fn identity(config: &Config, role: Role, id: &str) -> Result<Identity> {
     let tls = &config.tls;
     let path = tls.certificate_path(id);
     let identity = Identity::load(&tls.ca_path(), &path, &tls.key_path(id))?;
@@ -125,11 +125,7 @@ pub(crate) fn identity(config: &Config, role: Role, id: &str) -> Result<Identity
 }
 
 /// Returns the member with this ID or, if no ID is given, the only member.
-pub(crate) fn member<'a>(
-    members: &'a [Member],
-    id: Option<&str>,
-    role: &str,
-) -> Result<&'a Member> {
+pub fn member<'a>(members: &'a [Member], id: Option<&str>, role: &str) -> Result<&'a Member> {
     match id {
         Some(id) => members
             .iter()
@@ -178,18 +174,19 @@ pub(crate) fn rpc_transport(cluster: &Cluster) -> TransportOptions {
 /// The settings a node needs to create endpoints for its threads. Each endpoint is created on the
 /// thread that uses it.
 #[derive(Clone)]
-pub(crate) struct Endpoints {
+pub struct Endpoints {
     /// The address to listen on.
     address: SocketAddr,
     /// The address to bind for outgoing connections.
     wildcard: IpAddr,
-    pub(crate) identity: Identity,
+    /// The node's certificate, which all of its endpoints present.
+    pub identity: Identity,
     transport: TransportOptions,
 }
 
 impl Endpoints {
     /// Prepares the endpoints of a node that advertises `address` and listens on `bind`.
-    pub(crate) fn new(
+    pub fn new(
         address: &Address,
         bind: SocketAddr,
         identity: Identity,
@@ -204,7 +201,7 @@ impl Endpoints {
     }
 
     /// Creates an endpoint that listens on the configured port plus `port_offset`.
-    pub(crate) fn listening(&self, port_offset: u16) -> Result<QuicNet> {
+    pub fn listening(&self, port_offset: u16) -> Result<QuicNet> {
         let (ip, port) = (self.address.ip(), self.address.port());
         let port = port.checked_add(port_offset).with_context(|| {
             format!(
@@ -218,13 +215,13 @@ impl Endpoints {
     }
 
     /// Binds sockets for `count` threads that all listen on the configured port.
-    pub(crate) fn bind_lanes(&self, count: NonZeroU8) -> Result<Vec<udp::Bound>> {
+    pub fn bind_lanes(&self, count: NonZeroU8) -> Result<Vec<udp::Bound>> {
         let bound = udp::bind_lanes(self.address, udp::BUFFER_BYTES, count);
         bound.with_context(|| cannot_listen(self.address))
     }
 
     /// Like [`Self::bind_lanes`], but also receives notices on that port, if the kernel can.
-    pub(crate) fn bind_lanes_with_notices(
+    pub fn bind_lanes_with_notices(
         &self,
         count: NonZeroU8,
         advertised: &Address,
@@ -244,7 +241,7 @@ impl Endpoints {
     }
 
     /// Prepares an endpoint on each socket from [`Self::bind_lanes`].
-    pub(crate) fn lanes(&self, bound: Vec<udp::Bound>) -> Result<Vec<LaneSocket>> {
+    pub fn lanes(&self, bound: Vec<udp::Bound>) -> Result<Vec<LaneSocket>> {
         log_small_buffers(&bound[0]);
         let address = bound[0].socket.local_addr()?;
         let sockets = bound.into_iter().map(|bound| bound.socket).collect();
@@ -258,7 +255,7 @@ impl Endpoints {
     }
 
     /// Creates an endpoint for outgoing connections only.
-    pub(crate) fn dialing(&self) -> Result<QuicNet> {
+    pub fn dialing(&self) -> Result<QuicNet> {
         // The wildcard lets the kernel choose the source address, even after that address changes.
         let any = (self.wildcard, 0).into();
         endpoint(any, &self.identity, &self.transport, false)
@@ -303,7 +300,7 @@ fn log_small_buffers(bound: &udp::Bound) {
 
 /// An additional shard that runs on its own thread. Dropping it notifies the shard's peers and
 /// waits for the thread to exit.
-pub(crate) struct SideShard {
+pub struct SideShard {
     stop: Option<watch::Sender<()>>,
     shard: Option<Shard<()>>,
 }
@@ -319,7 +316,7 @@ impl Drop for SideShard {
 
 /// Runs a daemon component on a shard with a dedicated thread, and creates the component's endpoint
 /// on that thread. Returns once the endpoint has been created.
-pub(crate) fn spawn_side_shard<F>(
+pub fn spawn_side_shard<F>(
     shard: ShardOptions,
     endpoint: impl FnOnce() -> Result<QuicNet> + Send + 'static,
     component: impl FnOnce(ShardEnv<QuicNet>) -> F + Send + 'static,
@@ -350,14 +347,14 @@ where
 }
 
 /// Buffer pool size for shards that do no disk I/O, in bytes.
-pub(crate) const DISKLESS_POOL_BYTES: usize = 1 << 20;
+pub const DISKLESS_POOL_BYTES: usize = 1 << 20;
 /// How long a thread keeps running after it closes its connections.
 const CLOSE_WAIT: Duration = Duration::from_millis(10);
 
 static IS_STOPPING: AtomicBool = AtomicBool::new(false);
 
 /// Returns whether any shard in this process has started closing its connections.
-pub(crate) fn is_stopping() -> bool {
+pub fn is_stopping() -> bool {
     IS_STOPPING.load(Ordering::Relaxed)
 }
 
@@ -383,7 +380,7 @@ async fn refresh_on(mut hangup: Signal, identity: &Identity) -> Infallible {
 }
 
 /// Reloads `rules` on every SIGHUP. Must be called on a shard.
-pub(crate) fn reload_on_hangup<T: Send + Sync + 'static>(
+pub fn reload_on_hangup<T: Send + Sync + 'static>(
     env: &impl Env,
     rules: &Arc<Reloadable<T>>,
 ) -> Result<()> {
@@ -435,7 +432,7 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Runs a daemon's future on a shard until it completes or the process receives SIGTERM or SIGINT.
 /// After a signal, the daemon keeps running until `before_exit` completes.
-pub(crate) fn run_daemon<F>(
+pub fn run_daemon<F>(
     shard: ShardOptions,
     identity: &Identity,
     endpoint: impl FnOnce() -> Result<QuicNet>,

@@ -1,6 +1,6 @@
 //! Determines a DataNode's rack from `datanode.rack_script`, `rack_table` or `rack`.
 
-use crate::{host_names, hosts};
+use crate::{host_names, lists};
 use anyhow::{Context, Error, Result, anyhow, ensure};
 use hadal_config::{Config, Network};
 use hadal_quic::host;
@@ -48,13 +48,14 @@ pub fn datanode_rack(config: &Config) -> Result<String> {
     Ok(normalized(&rack))
 }
 
-pub(crate) fn normalized(rack: &str) -> String {
+/// Returns a rack name with one leading slash and no trailing one.
+pub fn normalized(rack: &str) -> String {
     format!("/{}", rack.trim_matches('/'))
 }
 
 /// Returns the availability zone of this host's NameNodes and JournalNodes. They only report it, so
 /// a failed lookup must not keep them from starting.
-pub(crate) fn host_zone(config: &Config) -> Option<String> {
+pub fn host_zone(config: &Config) -> Option<String> {
     let rack = datanode_rack(config)
         .inspect_err(|error| tracing::warn!("this host's availability zone is unknown: {error:#}"))
         .ok()?;
@@ -82,7 +83,7 @@ fn own_ip(config: &Config) -> Result<IpAddr> {
 
 /// The contents of `datanode.rack_table`. As in Hadoop, the last entry for a host wins.
 #[derive(Default, PartialEq)]
-pub(crate) struct RackTable {
+pub struct RackTable {
     names: HashMap<String, Arc<str>>,
     addresses: HashMap<IpAddr, Arc<str>>,
     /// Keyed by first address and prefix length. Kubernetes has a subnet for every host.
@@ -91,8 +92,9 @@ pub(crate) struct RackTable {
 }
 
 impl RackTable {
-    pub(crate) fn read(path: &Path) -> Result<Self> {
-        let text = hosts::read("datanode.rack_table", path).map_err(Error::msg)?;
+    /// Reads the file that `datanode.rack_table` names.
+    pub fn read(path: &Path) -> Result<Self> {
+        let text = lists::read("datanode.rack_table", path).map_err(Error::msg)?;
         Self::parse(&text).with_context(|| format!("in datanode.rack_table {}", path.display()))
     }
 
@@ -130,11 +132,13 @@ impl RackTable {
         Ok(table)
     }
 
-    pub(crate) fn has_names(&self) -> bool {
+    /// Returns whether any entry is a host name, which takes a reverse lookup to match.
+    pub fn has_names(&self) -> bool {
         !self.names.is_empty()
     }
 
-    pub(crate) fn by_address(&self, ip: IpAddr) -> Option<Arc<str>> {
+    /// Returns the rack of the entry for exactly this address.
+    pub fn by_address(&self, ip: IpAddr) -> Option<Arc<str>> {
         self.addresses.get(&ip).cloned()
     }
 
@@ -143,7 +147,7 @@ impl RackTable {
     }
 
     /// May block on DNS.
-    pub(crate) fn by_reverse_lookup(&self, ip: IpAddr) -> Option<Arc<str>> {
+    pub fn by_reverse_lookup(&self, ip: IpAddr) -> Option<Arc<str>> {
         self.by_name(
             &self
                 .has_names()
@@ -153,7 +157,7 @@ impl RackTable {
     }
 
     /// The longest matching prefix wins.
-    pub(crate) fn by_subnet(&self, ip: IpAddr) -> Option<Arc<str>> {
+    pub fn by_subnet(&self, ip: IpAddr) -> Option<Arc<str>> {
         self.prefix_lengths.iter().rev().find_map(|&length| {
             let mask = !u128::MAX.unbounded_shr(length.into());
             let first = match ip {
@@ -165,7 +169,8 @@ impl RackTable {
     }
 }
 
-pub(crate) fn run_script(script: &Path, ip: IpAddr) -> Result<String> {
+/// Asks `datanode.rack_script` for the rack of `ip`. Blocks until it answers or times out.
+pub fn run_script(script: &Path, ip: IpAddr) -> Result<String> {
     let child = Command::new(script)
         .arg(ip.to_string())
         .process_group(0)

@@ -16,7 +16,7 @@ type Answer = Result<BTreeSet<IpAddr>, String>;
 
 /// The latest answer for each name. A failed lookup does not replace a successful one.
 #[derive(Default)]
-pub(crate) struct RuleHosts(Mutex<BTreeMap<String, Answer>>);
+pub struct RuleHosts(Mutex<BTreeMap<String, Answer>>);
 
 impl RuleHosts {
     fn answers(&self) -> MutexGuard<'_, BTreeMap<String, Answer>> {
@@ -24,7 +24,7 @@ impl RuleHosts {
     }
 
     /// Returns a host's addresses. May block on DNS.
-    pub(crate) fn resolve(&self, host: &str) -> Result<Vec<IpAddr>, String> {
+    pub fn resolve(&self, host: &str) -> Result<Vec<IpAddr>, String> {
         self.record(host, look_up(host)).map(Vec::from_iter)
     }
 
@@ -48,7 +48,7 @@ impl RuleHosts {
     }
 
     /// Keeps `rules` up to date for as long as they are in use.
-    pub(crate) fn follow<T: Send + Sync + 'static>(self: Arc<Self>, rules: &Arc<Reloadable<T>>) {
+    pub fn follow<T: Send + Sync + 'static>(self: Arc<Self>, rules: &Arc<Reloadable<T>>) {
         let rules = Arc::downgrade(rules);
         let follow = move || {
             loop {

@@ -13,23 +13,20 @@ use std::path::Path;
 
 /// What a node's front ends need to authenticate users. Without Kerberos, there are no acceptors.
 #[derive(Clone, Default)]
-pub(crate) struct NodeSecurity {
+pub struct NodeSecurity {
     /// Accepts tickets on Hadoop RPC.
-    pub(crate) rpc: Option<Acceptor>,
+    pub rpc: Option<Acceptor>,
     /// Accepts tickets on WebHDFS and the web UI.
-    pub(crate) http: Option<Acceptor>,
-    pub(crate) log: LoginLog,
+    pub http: Option<Acceptor>,
+    /// Records refused logins.
+    pub log: LoginLog,
     /// Off until the node sets them. JournalNodes serve no users, and have none.
-    pub(crate) service_acls: ServiceAcls,
+    pub service_acls: ServiceAcls,
 }
 
 impl NodeSecurity {
     /// Fails if Kerberos is on and a keytab is unusable, because no user could log in.
-    pub(crate) fn for_namenode(
-        config: &Config,
-        member: &Member,
-        audit: Option<AuditLog>,
-    ) -> Result<Self> {
+    pub fn for_namenode(config: &Config, member: &Member, audit: Option<AuditLog>) -> Result<Self> {
         let log = audit.map_or_else(LoginLog::default, |audit| {
             LoginLog::with_audit(move |login| {
                 let wall_ms = chrono::Utc::now().timestamp_millis().max(0).unsigned_abs();
@@ -62,14 +59,14 @@ impl NodeSecurity {
     }
 
     /// Starts checking the acceptors, and returns a function that says why users cannot log in.
-    pub(crate) fn watch(&self) -> Result<impl Fn() -> Option<String> + use<>> {
+    pub fn watch(&self) -> Result<impl Fn() -> Option<String> + use<>> {
         let acceptors: Vec<Acceptor> = self.rpc.iter().chain(&self.http).cloned().collect();
         acceptors.iter().try_for_each(Acceptor::watch)?;
         Ok(move || acceptors.iter().find_map(Acceptor::problem))
     }
 
     /// A DataNode serves blocks to the holders of tokens, so it can run without a keytab.
-    pub(crate) fn for_datanode(config: &Config) -> Self {
+    pub fn for_datanode(config: &Config) -> Self {
         let datanode = &config.datanode;
         let rpc = optional(config, "Hadoop's dfsadmin", || datanode_acceptor(config));
         Self {
@@ -79,7 +76,7 @@ impl NodeSecurity {
     }
 
     /// Sets up a node on which only the web UI needs a keytab.
-    pub(crate) fn for_web_ui(config: &Config, http: &Address, address: &Address) -> Self {
+    pub fn for_web_ui(config: &Config, http: &Address, address: &Address) -> Self {
         let http = optional(config, "the web UI", || {
             http_acceptor(config, reachable(http, address))
         });
@@ -113,7 +110,8 @@ pub fn reachable<'a>(http: &'a Address, node: &'a Address) -> &'a Address {
     }
 }
 
-pub(crate) fn datanode_acceptor(config: &Config) -> Result<Acceptor> {
+/// Loads the keytab with which a DataNode accepts tickets on Hadoop RPC.
+pub fn datanode_acceptor(config: &Config) -> Result<Acceptor> {
     let security = &config.security;
     let keytab = security.keytab_or_default(&security.datanode_keytab);
     acceptor(
@@ -123,7 +121,8 @@ pub(crate) fn datanode_acceptor(config: &Config) -> Result<Acceptor> {
     )
 }
 
-pub(crate) fn http_acceptor(config: &Config, address: &Address) -> Result<Acceptor> {
+/// Loads the keytab with which the HTTP server at `address` accepts tickets.
+pub fn http_acceptor(config: &Config, address: &Address) -> Result<Acceptor> {
     let keytab = config
         .security
         .keytab_or_default(&config.security.http_keytab);
@@ -185,7 +184,7 @@ pub fn namenode_login(config: &Config, member: &Member) -> Result<Login> {
 }
 
 /// Like [`namenode_login`], for this host's DataNode. The keytab is not read until it is needed.
-pub(crate) fn datanode_login(config: &Config) -> Result<Login> {
+pub fn datanode_login(config: &Config) -> Result<Login> {
     login(config, &config.security.datanode_keytab, || {
         datanode_principal(config)
     })
@@ -220,7 +219,8 @@ pub fn http_principal(config: &Config, address: &Address) -> Result<Service> {
     }
 }
 
-pub(crate) fn protections(levels: &[security::Protection]) -> Vec<Protection> {
+/// Converts protection levels from the configuration.
+pub fn protections(levels: &[security::Protection]) -> Vec<Protection> {
     let convert = |level: &security::Protection| match level {
         security::Protection::Authentication => Protection::Authentication,
         security::Protection::Integrity => Protection::Integrity,
@@ -229,7 +229,8 @@ pub(crate) fn protections(levels: &[security::Protection]) -> Vec<Protection> {
     levels.iter().map(convert).collect()
 }
 
-pub(crate) fn ciphers(ciphers: &[security::WeakCipher]) -> Vec<WeakCipher> {
+/// Converts cipher names from the configuration.
+pub fn ciphers(ciphers: &[security::WeakCipher]) -> Vec<WeakCipher> {
     let convert = |cipher: &security::WeakCipher| match cipher {
         security::WeakCipher::TripleDes => WeakCipher::TripleDes,
         security::WeakCipher::Rc4 => WeakCipher::Rc4,

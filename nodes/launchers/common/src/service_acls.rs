@@ -17,7 +17,7 @@ const SETTING: &str = "hadoop.policy_file";
 
 /// Reads the rules, and reloads them whenever the file changes. Fails if the file is unusable,
 /// because there are no previous rules to fall back on.
-pub(crate) fn start(
+pub fn start(
     config: &Config,
     groups: impl Fn(&str) -> Result<Vec<String>, String> + Send + Sync + 'static,
 ) -> Result<ServiceAcls> {
@@ -39,7 +39,7 @@ pub(crate) fn start(
 }
 
 /// Also reloads the rules on SIGHUP, if service ACLs are on.
-pub(crate) fn handle_hangups(env: &impl Env, acls: &ServiceAcls) -> Result<()> {
+pub fn handle_hangups(env: &impl Env, acls: &ServiceAcls) -> Result<()> {
     acls.policy().map_or(Ok(()), |it| reload_on_hangup(env, it))
 }
 

@@ -46,7 +46,7 @@ use clap::{Args, CommandFactory, Parser, Subcommand, ValueEnum};
 use hadal_config::Duration;
 use hadal_config::dev_dir;
 use hadal_config::security::Protection;
-use hadal_launcher::FormatArgs;
+use hadal_offline_launcher::FormatArgs;
 use hadal_trace::LogMode;
 use std::path::PathBuf;
 
@@ -502,17 +502,18 @@ pub(crate) fn run(cli: Cli) -> Result<i32> {
         Command::Namenode(args) => run_namenode(&global, &console, args),
         Command::Journalnode(args) => match args.reject_unknown_option(&console, "journalnode") {
             Some(code) => Ok(code),
-            None => hadal_launcher::journalnode(&global.daemon(args.id)?),
+            None => hadal_journalnode_launcher::journalnode(&global.daemon(args.id)?),
         },
         Command::Datanode(args) => match args.node.reject_unknown_option(&console, "datanode") {
             Some(code) => Ok(code),
-            None if !args.accept_volume.is_empty() => {
-                hadal_launcher::accept_volumes(&global.daemon(args.node.id)?, &args.accept_volume)
-            }
+            None if !args.accept_volume.is_empty() => hadal_datanode_launcher::accept_volumes(
+                &global.daemon(args.node.id)?,
+                &args.accept_volume,
+            ),
             None if args.drain => {
-                hadal_launcher::write_buffers::drain(&global.daemon(args.node.id)?)
+                hadal_datanode_launcher::write_buffers::drain(&global.daemon(args.node.id)?)
             }
-            None => hadal_launcher::datanode(&global.daemon(args.node.id)?),
+            None => hadal_datanode_launcher::datanode(&global.daemon(args.node.id)?),
         },
         Command::Completions { shell } => pages::completions(&console, Cli::command(), shell),
         Command::Man { dir } => pages::manual(&console, Cli::command(), dir.as_deref()),
@@ -539,26 +540,30 @@ fn run_namenode(global: &Global, console: &Console, args: NamenodeArgs) -> Resul
     }
     let daemon = global.daemon(args.node.id)?;
     if args.first_start {
-        return hadal_launcher::first_start(&daemon, args.timeout.0);
+        return hadal_offline_launcher::first_start(&daemon, args.timeout.0);
     }
     if args.bootstrap_standby {
-        return hadal_launcher::bootstrap_standby(&daemon, args.force, args.non_interactive);
+        return hadal_offline_launcher::bootstrap_standby(
+            &daemon,
+            args.force,
+            args.non_interactive,
+        );
     }
     if args.initialize_shared_edits {
         let keep = args.access_keys.map(|it| it == KeyAction::Keep);
-        return hadal_launcher::initialize_shared_edits(&daemon, args.force, keep);
+        return hadal_offline_launcher::initialize_shared_edits(&daemon, args.force, keep);
     }
     if args.upgrade {
-        return hadal_launcher::convert(&daemon, report_time);
+        return hadal_offline_launcher::convert(&daemon, report_time);
     }
     if args.recover {
-        return hadal_launcher::recover(&daemon, args.force, args.non_interactive);
+        return hadal_offline_launcher::recover(&daemon, args.force, args.non_interactive);
     }
     if args.rolling_upgrade == Some(UpgradeStart::Rollback) {
-        return hadal_launcher::roll_back(&daemon);
+        return hadal_offline_launcher::roll_back(&daemon);
     }
     if args.format {
-        hadal_launcher::format(
+        hadal_offline_launcher::format(
             &daemon,
             &FormatArgs {
                 cluster_id: args.cluster_id,
@@ -567,7 +572,7 @@ fn run_namenode(global: &Global, console: &Console, args: NamenodeArgs) -> Resul
             },
         )
     } else {
-        hadal_launcher::namenode(&daemon)
+        hadal_namenode_launcher::namenode(&daemon)
     }
 }
 

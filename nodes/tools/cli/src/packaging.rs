@@ -2,7 +2,7 @@
 //! `tests/programs/hosts`.
 
 use crate::handbook::read;
-use hadal_launcher::write_buffers::{DIR_VARIABLE, PACKAGED_DIR};
+use hadal_datanode_launcher::write_buffers::{DIR_VARIABLE, PACKAGED_DIR};
 use std::ffi::OsString;
 use std::path::Path;
 

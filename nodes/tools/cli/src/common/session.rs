@@ -22,7 +22,7 @@ pub(crate) fn load_config_with(
     flags: &[(String, String)],
 ) -> Result<Loaded> {
     let loaded = search::load_for_client(explicit, flags)?;
-    hadal_launcher::apply_disk_backend(&loaded.config);
+    hadal_launcher::process::apply_disk_backend(&loaded.config);
     Ok(loaded)
 }
 

@@ -140,7 +140,7 @@ impl<'a> Report<'a> {
         if plan.needs_confirmation && !self.is_confirmed {
             self.console.flush();
             let can_ask = !self.console.json && std::io::stdin().is_terminal();
-            if !(can_ask && hadal_launcher::prompt(question)?) {
+            if !(can_ask && hadal_offline_launcher::prompt(question)?) {
                 return Err(StepError::Unconfirmed.into());
             }
         }

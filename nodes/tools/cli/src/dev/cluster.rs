@@ -11,7 +11,7 @@ use crate::common::paths::home_of;
 use crate::common::session;
 use anstream::{eprintln, println};
 use anyhow::{Context, Result, anyhow, bail};
-use hadal_launcher::write_buffers::DevBuffers;
+use hadal_datanode_launcher::write_buffers::DevBuffers;
 use hadal_types::Role;
 use nix::sys::signal::Signal;
 use std::io::{BufRead, BufReader};

@@ -5,11 +5,11 @@ use crate::common::humanize::report_size;
 use crate::common::step::{Report, StepError};
 use anyhow::{Context, Result, bail, ensure};
 use hadal_custody::{Action, Command, Condition, ExportState};
-use hadal_launcher::export::{check_format, final_namespace};
 use hadal_migration::Host;
 use hadal_migration::export::plan::{Plan, Plans, Source};
 use hadal_migration::export::{Coverage, Preparation, Release, unverified_parity};
 use hadal_namenode::FinalNamespace;
+use hadal_offline_launcher::export::{check_format, final_namespace};
 use hadal_site::export::{self as site, SHORT_CIRCUIT, Site};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -174,7 +174,7 @@ pub(super) fn export(
         plans.release
     );
     let configs: Vec<_> = machine.locals.iter().map(|it| &it.node.config).collect();
-    hadal_launcher::write_buffers::find_leftovers(&configs)?;
+    hadal_datanode_launcher::write_buffers::find_leftovers(&configs)?;
     let (mut host, is_dev) = (machine.host(Some(dir)), machine.dev.is_some());
     let plan = host.plan(&Command::Export(plans.summary(is_dev)))?;
     if report.review(&plan, "")?.is_none() {
@@ -211,7 +211,7 @@ pub(super) fn export(
         }
         let mut conf = dir.join("conf");
         conf.extend(&local.args.id);
-        let (dirs, types) = hadal_launcher::data_dirs(&local.node.config.datanode)?;
+        let (dirs, types) = hadal_launcher::data_dirs::data_dirs(&local.node.config.datanode)?;
         let site = Site {
             config: &local.node.config,
             nameservices: &plans.nameservices(),

@@ -145,7 +145,7 @@ fn has_generated_racks(translation: &site::Translation) -> bool {
 /// Returns HDFS's rack for this host's DataNode, unless `config` leads to the same one.
 fn lost_rack<'a>(survey: &'a Survey, config: &Config) -> Option<&'a str> {
     let rack = survey.local_rack()?;
-    let is_kept = hadal_launcher::datanode_rack(config).is_ok_and(|it| it == rack);
+    let is_kept = hadal_launcher::rack::datanode_rack(config).is_ok_and(|it| it == rack);
     (!is_kept).then_some(rack)
 }
 
@@ -214,7 +214,7 @@ pub(super) fn run(global: &Global, console: &Console, args: &CheckArgs) -> Resul
         }
         if node.role == Role::DataNode
             && any_exists(volumes)
-            && let Err(error) = hadal_launcher::datanode_rack(&node.config)
+            && let Err(error) = hadal_launcher::rack::datanode_rack(&node.config)
         {
             obstacles.insert(format!("the import will refuse this DataNode: {error:#}"));
         }

@@ -5,9 +5,10 @@ use crate::common::humanize::report_size;
 use crate::common::step::Report;
 use anyhow::Result;
 use hadal_launcher::NodeArgs;
-use hadal_launcher::import::{load_node, take_over};
+use hadal_launcher::import::load_node;
 use hadal_migration::import::{Options, Takeover, Work};
 use hadal_migration::{Node, Role};
+use hadal_offline_launcher::import::take_over;
 
 /// A node on this host.
 pub(crate) struct LocalNode {
@@ -32,7 +33,7 @@ impl LocalNode {
         let takeover = self.node.plan_import(options)?;
         if let Work::Volumes(_) = takeover.work {
             // HDFS needs the rack script only on NameNodes, so this host may well lack it.
-            hadal_launcher::datanode_rack(&self.node.config)?;
+            hadal_launcher::rack::datanode_rack(&self.node.config)?;
         }
         Ok(takeover)
     }

@@ -20,7 +20,7 @@ pub(crate) async fn run(operator: &Operator, dir: &Path) -> Result<i32> {
         address: active.address.clone(),
     };
     let identity = hadal_client_core::login::identity(&operator.config)?;
-    let transport = hadal_launcher::transport(&operator.config.cluster);
+    let transport = hadal_launcher::process::transport(&operator.config.cluster);
     store_hdfs::durable::create_dir(dir)
         .with_context(|| format!("cannot create directory {}", dir.display()))?;
     // Download to a private directory first, because another command may be fetching the same image
@@ -35,7 +35,7 @@ pub(crate) async fn run(operator: &Operator, dir: &Path) -> Result<i32> {
     let download_thread = std::thread::spawn(move || {
         run_on_this_thread(ShardOptions::new("fetch-image"), |shard| async move {
             let any = (host::wildcard_for(&from.address), 0).into();
-            let net = hadal_launcher::endpoint(any, &identity, &transport, false)?;
+            let net = hadal_launcher::process::endpoint(any, &identity, &transport, false)?;
             let env = shard.env(net);
             anyhow::Ok(fetch_image(&env, &into, &from, 0).await?)
         })

@@ -179,7 +179,7 @@ impl Preparation<'_> {
         self.wait_for(&self.own_view(), "NameNode", async |dfs| {
             dfs.import_status().await
         })?;
-        let code = hadal_launcher::bootstrap_standby(args, false, true)?;
+        let code = hadal_offline_launcher::bootstrap_standby(args, false, true)?;
         ensure!(code == 0, "cannot bootstrap the standby");
         Ok(())
     }

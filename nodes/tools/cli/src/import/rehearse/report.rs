@@ -266,8 +266,10 @@ async fn connect_to_hdfs(
     ensure!(!urls.is_empty(), NO_URL);
     let member = config.cluster.namenodes.iter().find(|it| it.id == id);
     // This also applies `security.krb5_conf`, which a ticket needs too.
-    let own =
-        hadal_launcher::namenode_login(config, member.context("the NameNode is not configured")?)?;
+    let own = hadal_launcher::security::namenode_login(
+        config,
+        member.context("the NameNode is not configured")?,
+    )?;
     let login = match &args.hdfs_user {
         Some(user) => Login::User(user.clone()),
         None if args.ticket => Login::Ticket,

@@ -32,7 +32,7 @@ pub(super) struct Cluster {
 
 /// Returns the address of this host's DataNode.
 fn local_datanode_address(config: &Config) -> SocketAddr {
-    let mut address = hadal_launcher::datanode_bind_address(config);
+    let mut address = hadal_launcher::bind::datanode_bind_address(config);
     if address.ip().is_unspecified() {
         // A DataNode that listens on `[::]` also accepts IPv4.
         address.set_ip(Ipv4Addr::LOCALHOST.into());

@@ -53,7 +53,7 @@ pub(super) fn check(config: &Config) -> Vec<Finding> {
 /// Returns the local address that the DataNode uses. If it listens on all interfaces, this is the
 /// address from which it reaches the NameNodes.
 fn datanode_ip(config: &Config) -> Option<IpAddr> {
-    let bound = hadal_launcher::datanode_bind_address(config).ip();
+    let bound = hadal_launcher::bind::datanode_bind_address(config).ip();
     if !bound.is_unspecified() {
         return Some(bound);
     }

@@ -7,7 +7,7 @@ use super::{exposure, kinit};
 use hadal_auth::NameRules;
 use hadal_auth::kerberos::{self, Service};
 use hadal_config::{Address, Config};
-use hadal_launcher::{
+use hadal_launcher::security::{
     datanode_principal, http_principal, name_rules, namenode_principal, reachable,
 };
 use hadal_quic::host;

@@ -88,7 +88,7 @@ fn login(config: &Config) -> Result<Login> {
     let has_keytab = File::open(&security.keytab).is_ok();
     let mut members = config.cluster.all_namenodes();
     match members.find(|it| !security.kerberos || has_keytab && is_local_address(&it.address)) {
-        Some(member) => hadal_launcher::namenode_login(config, member),
+        Some(member) => hadal_launcher::security::namenode_login(config, member),
         None => Ok(Login::Ticket),
     }
 }

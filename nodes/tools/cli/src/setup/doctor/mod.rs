@@ -13,6 +13,7 @@ mod network;
 mod preflight;
 mod service_acls;
 mod settings;
+mod startup;
 mod storage;
 mod undone_exports;
 mod upgrade;

@@ -130,7 +130,7 @@ pub(super) fn ports(config: &Config, cluster: &Cluster) -> Vec<Finding> {
         }
         let responds = cluster.responds_at(&member.address);
         let tcp = |port| SocketAddr::new(hadoop.listen, port);
-        let udp = hadal_launcher::bind_address(&member.address, bind_host);
+        let udp = hadal_launcher::bind::bind_address(&member.address, bind_host);
         add(&member.id, Transport::Udp, udp, responds);
         if serves_hadoop_clients {
             let address = tcp(member.address.port());
@@ -148,8 +148,8 @@ pub(super) fn ports(config: &Config, cluster: &Cluster) -> Vec<Finding> {
     let section = &config.datanode;
     let responds = cluster.responds_at(&section.address);
     // Fall back to one shard if the count is invalid. Another check reports that.
-    let shards = hadal_launcher::datanode_shards(config).unwrap_or(1);
-    let first = hadal_launcher::datanode_bind_address(config);
+    let shards = hadal_datanode_launcher::datanode_shards(config).unwrap_or(1);
+    let first = hadal_launcher::bind::datanode_bind_address(config);
     for shard in 0..shards {
         let address = SocketAddr::new(first.ip(), first.port() + shard);
         let node_name = format!("DataNode, shard {shard}");

@@ -8,7 +8,8 @@ use crate::common::humanize::report_size;
 use anyhow::{Context, Result, ensure};
 use clap::{Args, ValueEnum};
 use hadal_config::{Address, Config};
-use hadal_launcher::{bind_address, datanode_bind_address, datanode_shards};
+use hadal_datanode_launcher::datanode_shards;
+use hadal_launcher::bind::{bind_address, datanode_bind_address};
 use hadal_migration::{Node, Role};
 use nix::sys::statvfs::statvfs;
 use std::net::SocketAddr;
@@ -55,7 +56,7 @@ pub(crate) fn preflight(global: &Global, console: &Console, args: &PreflightArgs
         let (first, count) = udp_ports(config, role, &args.id)?;
         return Err(echo::serve(first, count));
     }
-    let steps = hadal_launcher::preflight(config, role, &args.id)?.into_iter();
+    let steps = super::startup::preflight(config, role, &args.id)?.into_iter();
     let mut findings: Vec<_> = steps.map(|(name, it)| to_finding(name, it)).collect();
     for dir in &node.dirs {
         // The import creates the directory.

@@ -8,7 +8,7 @@ pub(super) fn check(config: &Config) -> Option<Finding> {
     if file.as_os_str().is_empty() {
         return None;
     }
-    let Err(error) = hadal_launcher::read_policy(config) else {
+    let Err(error) = hadal_launcher::service_acls::read_policy(config) else {
         return Some(Finding::good(check, format!("{} is valid", file.display())));
     };
     // Clients and JournalNodes may share the configuration without having the file.

@@ -14,7 +14,7 @@ pub(super) fn check(loaded: &Loaded) -> Vec<Finding> {
     let finding = |role: Role, id: &str, is_here: bool| {
         let check = format!("settings of {id}");
         let verdict = if is_here { Verdict::Bad } else { Verdict::Poor };
-        match hadal_launcher::check_settings(config, role, id) {
+        match super::startup::check_settings(config, role, id) {
             Ok(()) => Finding::good(check, "the node would accept them"),
             Err(error) => {
                 let remedy = "correct this before the node starts on this host";

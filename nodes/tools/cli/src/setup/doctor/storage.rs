@@ -30,7 +30,7 @@ pub(super) fn directories(config: &Config, explicit: &[PathBuf]) -> Vec<PathBuf>
 
 /// Returns the data directories, or none if an entry is invalid. Another check reports that.
 fn data_dirs(config: &Config) -> Vec<PathBuf> {
-    hadal_launcher::data_dirs(&config.datanode)
+    hadal_launcher::data_dirs::data_dirs(&config.datanode)
         .unwrap_or_default()
         .0
 }

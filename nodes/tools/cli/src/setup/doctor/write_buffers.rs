@@ -3,7 +3,7 @@
 use super::cluster::Cluster;
 use super::finding::{Finding, Verdict};
 use hadal_config::Config;
-use hadal_launcher::write_buffers::{Directories, volume_dirs};
+use hadal_datanode_launcher::write_buffers::{Directories, volume_dirs};
 use hadal_shard::{LiveBuffers, TmpfsBuffers, is_copy_on_write};
 use hadal_types::FormatVersion;
 use std::fs;

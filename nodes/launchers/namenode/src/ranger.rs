@@ -2,11 +2,11 @@
 
 mod admin;
 
-use crate::security::namenode_login;
 use admin::Admin;
 use anyhow::{Context, Result, bail};
 use chrono::{Local, NaiveDateTime, TimeDelta, TimeZone, Utc};
 use hadal_config::config::{Config, Member};
+use hadal_launcher::security::namenode_login;
 use hadal_namenode::{PolicySource, PolicyState};
 use hadal_namesystem::Ranger;
 use hadal_ranger::PolicySet;
@@ -62,7 +62,7 @@ pub(crate) fn start(config: &Config, member: &Member) -> Result<Option<PolicySou
 }
 
 /// Loads the policies once, without the cache, if Ranger is configured.
-pub(crate) fn check(config: &Config, member: &Member) -> Result<()> {
+pub fn check(config: &Config, member: &Member) -> Result<()> {
     if !config.ranger.is_enabled() {
         return Ok(());
     }
@@ -80,7 +80,7 @@ pub(crate) fn check(config: &Config, member: &Member) -> Result<()> {
 }
 
 /// Fails if `ranger.policy_file` would leave a NameNode without policies, and so without users.
-pub(crate) fn check_file(config: &Config) -> Result<()> {
+pub fn check_file(config: &Config) -> Result<()> {
     let file = &config.ranger.policy_file;
     if !file.as_os_str().is_empty() {
         Loader::detached(config)

@@ -1,23 +1,35 @@
 //! Implements `hadal journalnode`.
 
 use crate::probes::ProbeQueue;
-use crate::process::{
-    Endpoints, SideShard, identity, load, member, run_daemon, spawn_side_shard,
-    warn_about_unknown_nameservices,
-};
-use crate::security::NodeSecurity;
-use crate::{NodeArgs, bind, http, probes};
+use crate::{http, probes};
 use anyhow::{Context, Result};
 use hadal_config::config::{Config, Member};
 use hadal_env::Env;
 use hadal_journalnode::JournalnodeConfig;
+use hadal_launcher::process::{
+    Endpoints, SideShard, identity, load, member, run_daemon, spawn_side_shard,
+    warn_about_unknown_nameservices,
+};
+use hadal_launcher::security::NodeSecurity;
+use hadal_launcher::{NodeArgs, bind, import};
+use hadal_proto::qjournal::HdfsJournal;
 use hadal_quic::Identity;
 use hadal_shard::ShardOptions;
-use hadal_types::Role;
+use hadal_types::{Role, TxId};
 
-pub(crate) fn lease_ttl_ms(config: &Config) -> Result<u32> {
+/// Validates and returns `ha.lease_ttl`.
+pub fn lease_ttl_ms(config: &Config) -> Result<u32> {
     let ttl = config.ha.lease_ttl;
     u32::try_from(ttl.0).with_context(|| format!("ha.lease_ttl = {ttl} is too long"))
+}
+
+fn hdfs_journals(config: &Config) -> Result<Vec<HdfsJournal>> {
+    let last_changes = import::node(config, hadal_migration::Role::JournalNode)?.last_changes()?;
+    let journals = last_changes.into_iter().map(|(id, txid)| HdfsJournal {
+        namespace_id: id.into(),
+        last_change: TxId(txid),
+    });
+    Ok(journals.collect())
 }
 
 /// The journal for one nameservice.
@@ -41,8 +53,8 @@ impl Journal {
         let nameservice = &view.cluster.nameservice;
         let dir = config.cluster.dir_of(nameservice, &config.journalnode.dir);
         let mut settings = JournalnodeConfig::new(member.id.clone(), dir, peers);
-        settings.hdfs_journals = crate::import::hdfs_journals(config)?;
-        settings.availability_zone = crate::rack::host_zone(config);
+        settings.hdfs_journals = hdfs_journals(config)?;
+        settings.availability_zone = hadal_launcher::rack::host_zone(config);
         // Twice the largest step by which a segment grows.
         settings.ballast_bytes = 32 << 20;
         settings.probe_targets = probes::targets(view);
@@ -97,8 +109,7 @@ impl Journal {
 /// JournalNode. Each journal has its own port and thread.
 pub fn journalnode(args: &NodeArgs) -> Result<i32> {
     let config = load(args)?;
-    let Some(_admission) = crate::import::admit(&config, hadal_migration::Role::JournalNode)?
-    else {
+    let Some(_admission) = import::admit(&config, hadal_migration::Role::JournalNode)? else {
         return Ok(hadal_namenode::EXIT_REFUSED);
     };
     let all = config.nameservice_views();

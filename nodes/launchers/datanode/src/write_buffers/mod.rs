@@ -6,9 +6,9 @@ mod drain;
 pub use dev::DevBuffers;
 pub use drain::drain;
 
-use crate::data_dirs::data_dirs;
 use anyhow::{Result, bail};
 use hadal_config::Config;
+use hadal_launcher::data_dirs::data_dirs;
 use hadal_shard::TmpfsBuffers;
 use std::path::{Path, PathBuf};
 

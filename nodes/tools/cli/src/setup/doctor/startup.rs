@@ -1,30 +1,32 @@
 //! Tries the steps of a daemon's startup that need neither its ports nor its data, so that `doctor`
 //! and an import can find problems while a running node has both.
 
-use crate::process::{self, identity, member};
-use crate::security::{NodeSecurity, datanode_acceptor, http_acceptor, reachable};
-use crate::{audit, datanode, https, journalnode, namenode, ranger, read_policy};
 use anyhow::Result;
 use hadal_config::Config;
+use hadal_launcher::https;
+use hadal_launcher::process::{self, identity, member};
+use hadal_launcher::security::{NodeSecurity, datanode_acceptor, http_acceptor, reachable};
+use hadal_launcher::service_acls::read_policy;
 use hadal_migration::Role;
+use hadal_namenode_launcher::{audit, namenode_config, ranger};
 
 /// Validates the settings of node `id`, and the files that they name, with the daemon's own code.
 /// This writes nothing, and leaves out the node's certificate, keytabs and service ACLs.
 ///
 /// # Errors
 /// Returns the first problem that would keep the node from serving.
-pub fn check_settings(config: &Config, role: Role, id: &str) -> Result<()> {
+pub(super) fn check_settings(config: &Config, role: Role, id: &str) -> Result<()> {
     process::check_settings(config)?;
     match role {
         Role::NameNode => {
             let config = &config.clone().view_for_namenode(id);
-            namenode::namenode_config(config, id)?;
+            namenode_config(config, id)?;
             ranger::check_file(config)?;
         }
         Role::JournalNode => {
-            journalnode::lease_ttl_ms(config)?;
+            hadal_journalnode_launcher::lease_ttl_ms(config)?;
         }
-        Role::DataNode => datanode::check_settings(config, id)?,
+        Role::DataNode => hadal_datanode_launcher::check_settings(config, id)?,
     }
     https::from_files(config).map(drop)
 }
@@ -34,7 +36,11 @@ pub fn check_settings(config: &Config, role: Role, id: &str) -> Result<()> {
 ///
 /// # Errors
 /// Fails if the configuration has no such node.
-pub fn preflight(config: &Config, role: Role, id: &str) -> Result<Vec<(&'static str, Result<()>)>> {
+pub(super) fn preflight(
+    config: &Config,
+    role: Role,
+    id: &str,
+) -> Result<Vec<(&'static str, Result<()>)>> {
     let mut steps = vec![("settings", check_settings(config, role, id))];
     let security = &config.security;
     let holder = match role {

@@ -4,6 +4,7 @@
 use anyhow::Result;
 use hadal_blocks::HostLists;
 use hadal_env::text;
+use hadal_launcher::lists::{QUOTES, read};
 use hadal_namenode::HostLookup;
 use hadal_shard::Watch;
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,12 +13,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
-
-/// Maximum size of a hosts file, in bytes.
-const FILE_MAX: u64 = 4 << 20;
-
-/// What people and their editors put around a name.
-pub(crate) const QUOTES: [char; 10] = ['"', '\'', '`', '“', '”', '„', '‘', '’', '«', '»'];
 
 fn now_ms() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
@@ -65,14 +60,6 @@ pub(crate) fn changes(files: [&Path; 3]) -> Option<Arc<dyn Fn() -> bool + Send +
         None => false,
     });
     Some(Arc::new(move || changed.swap(false, Ordering::Relaxed)))
-}
-
-pub(crate) fn read(key: &str, file: &Path) -> Result<String, String> {
-    if file.as_os_str().is_empty() {
-        return Ok(String::new());
-    }
-    text::read_up_to(file, FILE_MAX)
-        .map_err(|error| format!("cannot read {key} {}: {error}", file.display()))
 }
 
 /// Refuses quoted entries, which would match no DataNode.

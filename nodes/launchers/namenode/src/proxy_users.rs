@@ -1,11 +1,11 @@
 //! Converts `hadoop.proxy_users` into the rules that the namespace enforces.
 
-use crate::NodeArgs;
-use crate::process::load_for_namenode;
-use crate::rule_hosts::RuleHosts;
 use hadal_admission::Reloadable;
 use hadal_config::{Config, Network, config};
 use hadal_hadoop::access::IpNet;
+use hadal_launcher::NodeArgs;
+use hadal_launcher::process::load_for_namenode;
+use hadal_launcher::rule_hosts::RuleHosts;
 use hadal_namesystem::{Allowed, ProxyUser};
 use std::sync::Arc;
 

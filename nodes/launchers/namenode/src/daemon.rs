@@ -1,21 +1,19 @@
 //! Implements `hadal namenode`: builds the NameNode's settings and starts its threads.
 
 use crate::hadoop::NamenodeFrontEnd;
-use crate::process::{
-    DISKLESS_POOL_BYTES, Endpoints, SideShard, identity, load_for_namenode, member,
-    reload_on_hangup, resources, run_daemon, spawn_side_shard,
-};
-use crate::security::NodeSecurity;
-use crate::{
-    NodeArgs, audit, bind, client_racks, groups, hadoop, helpers, hosts, http, kms, listed_names,
-    proxy_users, service_acls,
-};
+use crate::{audit, client_racks, hadoop, helpers, hosts, http, kms, listed_names, proxy_users};
 use anyhow::{Result, bail};
 use hadal_admission::ServiceAcls;
 use hadal_blocks::{BlockConfig, PlacementPolicy};
 use hadal_config::Size;
 use hadal_config::config::{AdminPorts, Config, Member, Placement};
 use hadal_env::{LookupPool, Net};
+use hadal_launcher::process::{
+    DISKLESS_POOL_BYTES, Endpoints, SideShard, identity, load_for_namenode, member,
+    reload_on_hangup, resources, run_daemon, spawn_side_shard,
+};
+use hadal_launcher::security::NodeSecurity;
+use hadal_launcher::{NodeArgs, bind, groups, service_acls};
 use hadal_namenode::{
     Arrival, ContextLimits, HaSettings, JournalKeeper, JournalnodePeer, LeaseKeeper, MemoryUse,
     NamenodeConfig, Refreshes, Start, StartFrontEnd, Threads, ViewBorrower,
@@ -157,7 +155,7 @@ fn namesystem_config(config: &Config) -> Result<NamesystemConfig> {
             section.min_write_replicas
         );
     }
-    let max_block_size = crate::datanode::store_options(&config.datanode).block_bytes_max;
+    let max_block_size = store_replica::StoreOptions::default().block_bytes_max;
     let (block_size, min) = (section.block_size, Size(section.min_block_size.0.max(1)));
     if !(min.0..=max_block_size).contains(&block_size.0) {
         bail!(
@@ -239,7 +237,8 @@ fn starts_as_observer(config: &Config, id: &str) -> Result<bool> {
     Ok(is_observer)
 }
 
-pub(crate) fn namenode_config(config: &Config, id: &str) -> Result<NamenodeConfig> {
+/// Builds the settings of NameNode `id`.
+pub fn namenode_config(config: &Config, id: &str) -> Result<NamenodeConfig> {
     let section = &config.namenode;
     let shared_edits_dir = shared_edits_dir(config)?;
     if config.cluster.journalnodes.is_empty() && shared_edits_dir.is_none() {
@@ -414,7 +413,8 @@ impl ComponentThread {
 /// Runs `hadal namenode`.
 pub fn namenode(args: &NodeArgs) -> Result<i32> {
     let config = load_for_namenode(args)?;
-    let Some(_admission) = crate::import::admit(&config, hadal_migration::Role::NameNode)? else {
+    let Some(_admission) = hadal_launcher::import::admit(&config, hadal_migration::Role::NameNode)?
+    else {
         return Ok(hadal_namenode::EXIT_REFUSED);
     };
     let member = member(&config.cluster.namenodes, args.id.as_deref(), "namenode")?;
@@ -423,7 +423,7 @@ pub fn namenode(args: &NodeArgs) -> Result<i32> {
     let groups = Arc::clone(&settings.groups);
     let acl_groups = Arc::clone(&groups);
     settings.service_acls = service_acls::start(&config, move |user| acl_groups(user))?;
-    settings.availability_zone = crate::rack::host_zone(&config);
+    settings.availability_zone = hadal_launcher::rack::host_zone(&config);
     let client_racks = client_racks::start(&config)?;
     settings.blocks.client_racks = client_racks.clone();
     settings.proxy_users = proxy_users::reloadable(&config, args);

@@ -43,7 +43,7 @@ pub(crate) fn start(settings: &Audit, id: &str) -> Result<Option<AuditWriter>> {
 }
 
 /// Fails if NameNode `id` could not open its audit log.
-pub(crate) fn check(settings: &Audit, id: &str) -> Result<()> {
+pub fn check(settings: &Audit, id: &str) -> Result<()> {
     if settings.enabled {
         let files =
             AuditLines::new(AuditLog::new(EVENTS_MAX, settings.on_full), settings, id).files;

@@ -1,8 +1,8 @@
 //! Reads a NameNode's namespace for the export to HDFS.
 
-use crate::NodeArgs;
 use crate::startup_options::OfflineNamenode;
 use anyhow::Result;
+use hadal_launcher::NodeArgs;
 use hadal_namenode::FinalNamespace;
 use hadal_namesystem::View;
 

@@ -4,9 +4,9 @@
 //! `datanode.rack_table` are known at once. DNS and `datanode.rack_script` run in the background,
 //! and their results serve the client's later calls.
 
-use crate::rack::{RackTable, normalized, run_script};
 use anyhow::{Context, Result};
 use hadal_config::Config;
+use hadal_launcher::rack::{RackTable, normalized, run_script};
 use hadal_proto::topology::ClientRacks;
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::{HashMap, VecDeque};

@@ -1,14 +1,14 @@
 //! `hadal datanode -drain`, which writes out the buffers that a DataNode has left behind.
 
 use super::{Directories, volume_dirs};
-use crate::NodeArgs;
-use crate::datanode::store_options;
+use crate::daemon::store_options;
 use crate::disk_host::may_start;
-use crate::process::load;
 use anyhow::{Result, bail, ensure};
 use futures_util::future::join_all;
 use hadal_config::Config;
 use hadal_env::{IoWatch, WatchedDisk, WriteBuffers, within};
+use hadal_launcher::NodeArgs;
+use hadal_launcher::process::load;
 use hadal_shard::{
     ShardClock, ShardDisk, ShardHandle, ShardOptions, TmpfsBuffers, run_on_this_thread,
 };
@@ -84,7 +84,7 @@ impl Drain<'_> {
         let owners = buffers.owners()?;
         if !owners.is_empty() {
             if !may_start(self.config)? {
-                return Ok(hadal_namenode::EXIT_REFUSED);
+                return Ok(hadal_datanode::EXIT_REFUSED);
             }
             let replay =
                 async |disk: &VolumeDisk, dir: &Path| self.replay(disk, dir, &owners).await;

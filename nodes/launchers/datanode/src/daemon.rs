@@ -1,21 +1,22 @@
 //! Implements `hadal datanode`.
 
-use crate::data_dirs::data_dirs;
-use crate::descriptors::DescriptorBudget;
 use crate::disk_host::{ProcessHost, may_start, warn_about_undone_exports};
-use crate::process::{
-    Endpoints, SideShard, identity, load, resources, run_daemon, spawn_side_shard, transport,
-};
-use crate::rack::datanode_rack;
-use crate::security::NodeSecurity;
 use crate::write_buffers::{self, Directories};
-use crate::{NodeArgs, bind, domain_socket, groups, hadoop, host_names, http, service_acls};
+use crate::{domain_socket, hadoop, http};
 use anstream::println;
 use anyhow::{Context, Result, bail};
 use hadal_admission::ServiceAcls;
 use hadal_blockpool::{ActorConfig, ScannerConfig};
 use hadal_config::config::{Config, Datanode, DiskKind, Member};
 use hadal_datanode::{DatanodeConfig, NamenodeList, NamenodePeer, RunError};
+use hadal_launcher::data_dirs::data_dirs;
+use hadal_launcher::descriptors::DescriptorBudget;
+use hadal_launcher::process::{
+    Endpoints, SideShard, identity, load, resources, run_daemon, spawn_side_shard, transport,
+};
+use hadal_launcher::rack::datanode_rack;
+use hadal_launcher::security::NodeSecurity;
+use hadal_launcher::{NodeArgs, bind, groups, host_names, service_acls};
 use hadal_proto::transfer::pause_timeout_ms;
 use hadal_quic::TransportOptions;
 use hadal_shard::{Cores, POOL_BYTES_MIN, ShardOptions, TmpfsBuffers};
@@ -217,7 +218,7 @@ fn namenode_list(args: NodeArgs, served: Vec<String>) -> NamenodeList {
         served: Vec<String>,
         nameservice: String,
     ) -> Result<Vec<NamenodePeer>, String> {
-        let config = crate::process::reload(&args).await;
+        let config = hadal_launcher::process::reload(&args).await;
         let config = config.map_err(|error| format!("{error:#}"))?;
         let all = config.nameservice_views();
         // With a single nameservice, skip the name comparison, because the nameservice may have
@@ -304,7 +305,7 @@ fn settings(
 }
 
 /// Fails if the DataNode would reject its settings, or could not determine its rack.
-pub(crate) fn check_settings(config: &Config, id: &str) -> Result<()> {
+pub fn check_settings(config: &Config, id: &str) -> Result<()> {
     let shards = datanode_shards(config)?;
     pins(&config.datanode, shards)?;
     Directories::of(config)?;
@@ -316,7 +317,7 @@ pub(crate) fn check_settings(config: &Config, id: &str) -> Result<()> {
 pub fn datanode(args: &NodeArgs) -> Result<i32> {
     let config = load(args)?;
     if !may_start(&config)? {
-        return Ok(hadal_namenode::EXIT_REFUSED);
+        return Ok(hadal_datanode::EXIT_REFUSED);
     }
     warn_about_undone_exports(&config)?;
     let id = args
@@ -419,7 +420,7 @@ pub fn datanode(args: &NodeArgs) -> Result<i32> {
     .or_else(|error| match error.downcast_ref() {
         Some(RunError::NotAdmitted(reason)) => {
             tracing::error!("{reason}");
-            Ok(hadal_namenode::EXIT_REFUSED)
+            Ok(hadal_datanode::EXIT_REFUSED)
         }
         _ => Err(error),
     })

@@ -1,13 +1,13 @@
 //! Checks a DataNode's disks without waiting for hung ones, and reloads `datanode.dirs`.
 
-use crate::data_dirs::data_dirs;
-use crate::process::{reload, warn_about_unknown_nameservices};
-use crate::{NodeArgs, import};
 use anyhow::{Context, Result, ensure};
 use futures_util::future::LocalBoxFuture;
 use hadal_config::Config;
 use hadal_datanode::{Admission, DiskConfig, DiskHost, Reloaded};
 use hadal_env::{DiskHealth, IoWatch};
+use hadal_launcher::data_dirs::data_dirs;
+use hadal_launcher::process::{reload, warn_about_unknown_nameservices};
+use hadal_launcher::{NodeArgs, import};
 use hadal_migration::export::undone::UndoneExports;
 use hadal_migration::{Node, Role};
 use hadal_proto::admin::{DATA_DIRS_SETTING, SettingChange};

@@ -1,15 +1,15 @@
 //! Startup options such as `-format`, which make `hadal namenode` perform a one-time task instead
 //! of serving (HDFS's `StartupOption`).
 
-use crate::NodeArgs;
-use crate::namenode::namenode_config;
-use crate::process::{endpoint, identity, load_for_namenode, member, transport};
 use anstream::{eprintln, print, println};
 use anyhow::Result;
 use hadal_config::config::Member;
+use hadal_launcher::NodeArgs;
+use hadal_launcher::process::{endpoint, identity, load_for_namenode, member, transport};
 use hadal_namenode::{
     BootstrapError, Damage, FirstStart, FormatOptions, NamenodeConfig, Recovered, RunError,
 };
+use hadal_namenode_launcher::namenode_config;
 use hadal_quic::{Identity, QuicNet, TransportOptions, host};
 use hadal_shard::{ShardEnv, ShardOptions, run_on_this_thread};
 use hadal_types::Role;
@@ -37,7 +37,8 @@ pub(crate) struct OfflineNamenode {
 impl OfflineNamenode {
     pub(crate) fn load(args: &NodeArgs) -> Result<(Self, NamenodeConfig)> {
         let config = load_for_namenode(args)?;
-        crate::import::node(&config, hadal_migration::Role::NameNode)?.check_privilege()?;
+        hadal_launcher::import::node(&config, hadal_migration::Role::NameNode)?
+            .check_privilege()?;
         let member = member(&config.cluster.namenodes, args.id.as_deref(), "namenode")?;
         let settings = namenode_config(&config, &member.id)?;
         let node = Self {
@@ -86,7 +87,8 @@ pub fn format(args: &NodeArgs, format: &FormatArgs) -> Result<i32> {
 /// Runs `hadal namenode -firstStart`.
 pub fn first_start(args: &NodeArgs, timeout_ms: u64) -> Result<i32> {
     let config = load_for_namenode(args)?;
-    let Some(_admission) = crate::import::admit(&config, hadal_migration::Role::NameNode)? else {
+    let Some(_admission) = hadal_launcher::import::admit(&config, hadal_migration::Role::NameNode)?
+    else {
         return Ok(hadal_namenode::EXIT_REFUSED);
     };
     let (node, settings) = OfflineNamenode::load(args)?;

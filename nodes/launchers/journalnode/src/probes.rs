@@ -1,20 +1,18 @@
-//! How JournalNodes and standbys probe the NameNodes' client ports.
+//! How JournalNodes probe the NameNodes' client ports.
 
-use crate::NodeArgs;
-use crate::process::{DISKLESS_POOL_BYTES, Endpoints, SideShard, spawn_side_shard};
 use anyhow::Result;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use hadal_config::config::Config;
-use hadal_env::{Expect, Net, Runtime, Sockets};
+use hadal_env::{Expect, Net, Runtime};
 use hadal_journalnode::{ProbeTarget, Prober};
-use hadal_namenode::{PeerPort, PortCheck};
+use hadal_launcher::NodeArgs;
+use hadal_launcher::process::{DISKLESS_POOL_BYTES, Endpoints, SideShard, spawn_side_shard};
 use hadal_proto::election::Port;
 use hadal_quic::{QuicNet, code};
 use hadal_shard::ShardOptions;
 use hadal_types::Role;
 use std::future::ready;
-use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::time::Duration;
@@ -26,23 +24,6 @@ use tokio::sync::oneshot;
 const QUEUED_MAX: usize = 64;
 /// How long a port may be silent before the probe checks whether its NameNode has moved.
 const RELOAD_AFTER: Duration = Duration::from_millis(500);
-
-/// Returns the check with which a standby distinguishes a killed NameNode from a silent one.
-pub(crate) fn port_check(env: &impl Sockets) -> PortCheck {
-    let env = env.clone();
-    Box::new(move |port| {
-        let env = env.clone();
-        Box::pin(async move {
-            match port {
-                PeerPort::Udp(address) => env.is_udp_port_closed(address).await,
-                PeerPort::Tcp(address) => {
-                    let outcome = TcpStream::connect(address).await;
-                    outcome.is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused)
-                }
-            }
-        })
-    })
-}
 
 /// Returns the client ports of the NameNodes in one nameservice's view of the configuration.
 pub(crate) fn targets(view: &Config) -> Vec<ProbeTarget> {

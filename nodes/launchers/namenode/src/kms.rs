@@ -1,10 +1,10 @@
 //! Turns the `[kms]` settings into a NameNode's source of wrapped keys.
 
-use crate::security::namenode_login;
 use anyhow::Result;
 use futures_util::FutureExt;
 use hadal_config::config::{Config, Member};
 use hadal_kms::{GeneratedKey, Kms, KmsError};
+use hadal_launcher::security::namenode_login;
 use hadal_namenode::KmsSettings;
 use hadal_namesystem::{KMS_RETRY_MS, KeyFetch};
 use hadal_proto::encryption::{CIPHER, WrappedKey};
