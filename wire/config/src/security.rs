@@ -92,7 +92,7 @@ section! {
         /// The maximum number of S3 access keys that one user can have. With 0, none can be created.
         pub max_access_keys_per_user: u32 = 20,
         /// Whether access keys survive stale metadata, a rollback or `namenode -recover`.
-        /// This revives those that were revoked in the discarded edits.
+        /// This can revive those that were revoked in the discarded edits.
         pub keep_restored_access_keys: bool = false,
         /// When `kerberos` is off, answer a request for a delegation token with a placeholder that
         /// grants no access. For tests that rely on `dfs.namenode.delegation.token.always-use`.
