@@ -57,7 +57,7 @@ pub use options::{CreateSpec, StoreIdentity, StoreOptions, VolumeSpec};
 pub use pacer::Pacer;
 pub use replica::location::{CachePolicy, CachedPart};
 pub use replica::names::meta_path;
-pub use replica::writeback::Scheduler;
+pub use replica::write::writeback::Scheduler;
 pub use space::{DiskSpace, default_reserve};
 pub use store::ReplicaStore;
 pub use store::directory::DirectoryFindings;

@@ -1,27 +1,20 @@
 //! Individual replicas: their in-memory state, their write buffers, and their files.
 
 pub(crate) mod adopted;
-pub(crate) mod body;
-mod buffer;
 pub(crate) mod file;
-pub(crate) mod gather;
 pub(crate) mod history;
 pub(crate) mod idle;
 pub(crate) mod listing;
-pub(crate) mod load;
 pub(crate) mod location;
 pub(crate) mod map;
 pub(crate) mod names;
-pub(crate) mod placement;
-mod write_behind;
-pub(crate) mod writeback;
+pub(crate) mod write;
 
 use crate::layout::geometry::Geometry;
 use crate::volume::Volume;
 use crate::volume::index::Index;
 use crate::volume::slot_lease::SlotLease;
 use crate::{ReplicaInfo, StoreError};
-use body::Body;
 use futures_util::lock::Mutex;
 use hadal_env::Disk;
 use hadal_types::{Block, BlockId, GenerationStamp, ReplicaState};
@@ -30,6 +23,7 @@ use location::{Location, Published};
 use std::cell::{Cell, Ref, RefCell, RefMut};
 use std::ops::{Deref, DerefMut};
 use std::rc::Rc;
+use write::Body;
 
 /// After a flush, a replica reserves at most this many times its length.
 const RESERVATION_FACTOR: u64 = 16;

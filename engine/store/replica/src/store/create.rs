@@ -1,9 +1,9 @@
 //! Creates replicas.
 
 use crate::layout::geometry::Geometry;
-use crate::replica::body::Body;
 use crate::replica::history::History;
 use crate::replica::location::Location;
+use crate::replica::write::Body;
 use crate::replica::{Meta, Replica};
 use crate::volume::Volume;
 use crate::{CreateSpec, ReplicaStore, ReplicaWriter, StoreError};

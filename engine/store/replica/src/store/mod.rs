@@ -19,8 +19,8 @@ pub(crate) mod witness;
 pub(crate) mod writer;
 
 use crate::layout::geometry::Geometry;
-use crate::replica::body::Body;
 use crate::replica::map::ReplicaMap;
+use crate::replica::write::Body;
 use crate::replica::{Meta, MetaCell, Replica, names};
 use crate::volume::Volume;
 use crate::{Deleted, ReplicaInfo, StoreCounters, StoreError, StoreOptions, VolumeStatus};

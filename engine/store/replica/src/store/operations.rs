@@ -11,8 +11,8 @@
 
 use super::writer::{BodyGuard, abandon_writer};
 use crate::replica::Replica;
-use crate::replica::body::Body;
 use crate::replica::history::History;
+use crate::replica::write::Body;
 use crate::{RecoveryInfo, ReplicaStore, ReplicaWriter, StoreError};
 use hadal_env::Disk;
 use hadal_types::{Block, BlockId, GenerationStamp, Planted, ReplicaState};

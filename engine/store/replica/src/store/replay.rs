@@ -4,10 +4,10 @@
 //! they are durable, so an interrupted replay simply starts over.
 
 use crate::layout::label::{BufferLabel, digest};
-use crate::replica::body::Body;
 use crate::replica::file::Access;
 use crate::replica::history::{DataEnd, History, Remnant};
 use crate::replica::location::Location;
+use crate::replica::write::Body;
 use crate::replica::{Meta, Replica};
 use crate::volume::Volume;
 use crate::volume::markers::{ACCOUNTED, Markers, still_claimed};

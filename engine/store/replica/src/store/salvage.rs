@@ -10,10 +10,10 @@ use crate::layout::format::encode_checksums;
 use crate::layout::geometry::PAGE;
 use crate::recovery::unreadable::Unreadable;
 use crate::replica::Replica;
-use crate::replica::body::Body;
 use crate::replica::file::{Access, ReplicaFile};
 use crate::replica::history::DataEnd;
 use crate::replica::location::Location;
+use crate::replica::write::Body;
 use crate::{
     CachePolicy, ReadPart, RecoveryInfo, ReplicaReader, ReplicaStore, StoreError, checksums_of,
 };

@@ -2,9 +2,9 @@
 
 use crate::pacer::Pacer;
 use crate::replica::Replica;
-use crate::replica::body::Body;
 use crate::replica::file::Access;
-use crate::replica::writeback::{Scheduler, Writeback};
+use crate::replica::write::Body;
+use crate::replica::write::writeback::{Scheduler, Writeback};
 use crate::{ReplicaInfo, ReplicaStore, StoreError};
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;

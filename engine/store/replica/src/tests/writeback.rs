@@ -4,7 +4,7 @@ use super::shards::Shards;
 use super::*;
 use crate::Scheduler;
 use crate::replica::location::Location;
-use crate::replica::writeback::{BACKLOG_MAX, LONG_RUN, SHORT_RUN};
+use crate::replica::write::writeback::{BACKLOG_MAX, LONG_RUN, SHORT_RUN};
 use futures_util::future::{LocalBoxFuture, join_all};
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;

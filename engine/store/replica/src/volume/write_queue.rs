@@ -1,5 +1,5 @@
 //! Orders the writes of all shards to a rotational volume. Writers take turns, and closes gather in
-//! batches. See `replica::writeback` for what they do in a turn.
+//! batches. See `replica::write::writeback` for what they do in a turn.
 //!
 //! Everything here is a guard, so a caller that fails or is canceled holds up nobody. The queue has
 //! at most two entries per open replica, and a turn waits for nothing but the disk.

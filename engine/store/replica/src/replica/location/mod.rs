@@ -17,10 +17,10 @@ pub(crate) use turns::{CHECKSUM_GROUPS, TURN_GROUPS, Turns};
 
 use super::Replica;
 use super::adopted::AdoptedReplica;
-use super::body::Body;
 use super::file::{Access, ReplicaFile};
 use super::listing::Listing;
 use super::names::{self, length_in, meta_path};
+use super::write::Body;
 use crate::adopted::tombstones::Fate;
 use crate::layout::geometry::PAGE;
 use crate::volume::lent_checksums::LentChecksums;

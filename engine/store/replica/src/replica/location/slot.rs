@@ -5,7 +5,7 @@ use super::part::{part, truncated_error};
 use crate::layout::format::{Found, SlotHeader, StoredState};
 use crate::layout::geometry::round_up;
 use crate::replica::Replica;
-use crate::replica::body::Body;
+use crate::replica::write::Body;
 use crate::volume::slot_lease::SlotLease;
 use crate::volume::trashed::Trashed;
 use crate::{ReadPart, StoreError};

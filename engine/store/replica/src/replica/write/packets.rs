@@ -3,13 +3,13 @@
 //! In-flight disk writes are owned by the [`Body`], not by the call that started them. If that call
 //! is canceled, the next call still waits for those writes.
 
-use super::body::{Body, CompletedWrite, WriteBehind, WriteKind};
-use super::file::{Access, ReplicaFile};
-use super::{Location, Replica};
+use super::{Body, CompletedWrite, WriteBehind, WriteKind};
 use crate::StoreError;
 use crate::layout::format::HeadEncoder;
 use crate::layout::format::extend;
 use crate::layout::geometry::{Geometry, SlotClass};
+use crate::replica::file::{Access, ReplicaFile};
+use crate::replica::{Location, Replica};
 use bytes::Bytes;
 use futures_util::stream::{FuturesOrdered, StreamExt};
 use hadal_env::{Disk, DiskBuf, DiskError};

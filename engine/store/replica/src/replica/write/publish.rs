@@ -9,13 +9,13 @@
 //!
 //! After a crash, `store::replay` writes the buffers out.
 
-use super::Replica;
-use super::body::{Body, Reserved, WriteBehind};
-use super::file::Access;
-use super::location::Published;
 use super::placement::BULK_FLUSH_BYTES;
+use super::{Body, Reserved, WriteBehind};
 use crate::StoreError;
 use crate::layout::label::{BufferLabel, digest};
+use crate::replica::Replica;
+use crate::replica::file::Access;
+use crate::replica::location::Published;
 use crate::volume::slot_lease::reserve_slot;
 use hadal_env::{Disk, DiskBuf, Label};
 use hadal_types::{Planted, ReplicaState};

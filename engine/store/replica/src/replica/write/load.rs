@@ -1,11 +1,11 @@
 //! Reopens an on-disk replica for writing.
 
-use super::body::Body;
-use super::file::{Access, ReplicaFile, TailRef};
-use super::{Location, Replica};
+use super::Body;
 use crate::StoreError;
 use crate::layout::format::{Found, SlotHeader, TailRecord, verified};
 use crate::layout::geometry::PAGE;
+use crate::replica::file::{Access, ReplicaFile, TailRef};
+use crate::replica::{Location, Replica};
 use crate::volume::lent_checksums::LentChecksums;
 use crate::volume::slot_lease::SlotLease;
 use hadal_env::Disk;

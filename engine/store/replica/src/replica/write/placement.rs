@@ -1,12 +1,12 @@
 //! Writes gathered data to a slot or to the replica's own files, and makes it durable.
 
-use super::body::{Body, Reserved, WriteKind};
-use super::file::{Access, ReplicaFile, TailRef};
-use super::history::History;
-use super::{Location, Replica, names};
+use super::{Body, Reserved, WriteKind};
 use crate::StoreError;
 use crate::layout::format::{FileHeader, SlotHeader, StoredState, TailRecord};
 use crate::layout::geometry::{PAGE, SlotClass};
+use crate::replica::file::{Access, ReplicaFile, TailRef};
+use crate::replica::history::History;
+use crate::replica::{Location, Replica, names};
 use crate::volume::slot_lease::{SlotLease, take_slot};
 use futures_util::stream::StreamExt;
 use hadal_env::{Disk, DiskBuf, File, WriteAt};

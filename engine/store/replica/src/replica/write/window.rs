@@ -10,9 +10,9 @@
 //! place. When the window is full, the unwritten bytes move to a new buffer, whose size follows the
 //! rate of the stream. A fast stream gets a whole group, and moves nothing.
 
-use super::Replica;
-use super::body::{Body, WriteBehind};
+use super::{Body, WriteBehind};
 use crate::StoreError;
+use crate::replica::Replica;
 use futures_util::future::{Either, select};
 use futures_util::{FutureExt, StreamExt};
 use hadal_env::{Disk, DiskBuf};

@@ -1,15 +1,22 @@
-//! The buffers and pending writes of an open replica. `buffer` provides the buffers, `gather` fills
-//! them, `write_behind` makes them survive a crash, and `placement` writes them to disk.
+//! The buffers and pending writes of an open replica. `window` provides the buffers, `packets`
+//! fills them, `publish` makes them survive a crash, and `placement` writes them to disk.
 
-use super::file::{Access, Handles, ReplicaFile, TailRef};
-use super::writeback::Writeback;
+pub(crate) mod load;
+mod packets;
+mod placement;
+mod publish;
+mod window;
+pub(crate) mod writeback;
+
 use crate::layout::format::HeadEncoder;
 use crate::layout::geometry::Geometry;
+use crate::replica::file::{Access, Handles, ReplicaFile, TailRef};
 use crate::volume::slot_lease::{ReservedSlot, SlotLease};
 use futures_util::future::LocalBoxFuture;
 use futures_util::stream::FuturesOrdered;
 use hadal_env::{Disk, DiskError};
 use std::rc::Rc;
+use writeback::Writeback;
 
 /// The kind of data being written.
 pub(crate) enum WriteKind<D: Disk> {
@@ -84,7 +91,7 @@ pub(crate) struct Body<D: Disk> {
     pub(crate) fill: usize,
     /// The CRC32C of each chunk in the current group.
     pub(crate) checksums: Vec<u32>,
-    pub(super) head_encoder: HeadEncoder,
+    head_encoder: HeadEncoder,
     /// The length of the block's prefix that has been submitted to the disk as complete units.
     pub(crate) submitted: u64,
     pub(crate) file: Option<Rc<ReplicaFile<D>>>,

@@ -1,9 +1,9 @@
 //! Moves a replica that will be synced on close from the page cache to the device while it is being
 //! received. On a rotational volume, this also orders the writes of concurrent closes.
 
-use super::file::ReplicaFile;
 use crate::StoreError;
 use crate::pacer::Pacer;
+use crate::replica::file::ReplicaFile;
 use crate::volume::Volume;
 use crate::volume::write_queue::{Member, QueuedWriter};
 use futures_util::future::LocalBoxFuture;
