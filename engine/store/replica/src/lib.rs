@@ -1,7 +1,6 @@
 //! The DataNode's replica store. A large replica consists of a data file, which holds the raw bytes
-//! of the block, and a meta file. A small replica occupies a slot in a shared extent file. Some
-//! bulk transfers use direct I/O, and everything else goes through the page cache. That includes
-//! all writes after a replica's first flush, and therefore the bulk writes of Hadoop's clients.
+//! of the block, and a meta file. A small replica occupies a slot in a shared extent file. Bulk
+//! transfers use direct I/O where it is faster, and everything else goes through the page cache.
 //! After a crash, the store determines the state of each replica from the disk alone (see
 //! `recovery::table`).
 //!

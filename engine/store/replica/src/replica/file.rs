@@ -1,10 +1,9 @@
 //! A replica stored in its own files. [`Geometry`] describes their layout.
 //!
-//! The meta file always goes through the page cache. The data file starts out with direct I/O,
-//! which uses the least CPU time for bulk transfers. At the first flush, it permanently switches to
-//! the page cache, unless [`crate::ReplicaWriter::plan_close`] has already done so. As a result, no
-//! page is written in both modes. A reader must use the same mode as any unsynced writes, but may
-//! use either mode after a sync. See [`ReplicaFile::required_access`].
+//! The meta file always goes through the page cache. The data file may start out with direct
+//! writes, and continue with cached ones, so no page is written in both modes. A reader must use the
+//! same mode as any unsynced writes, but may use either mode after a sync. See
+//! [`ReplicaFile::required_access`].
 
 use super::names::{self, meta_path};
 use crate::StoreError;
@@ -262,7 +261,7 @@ impl<D: Disk> ReplicaFile<D> {
         Ok(handle)
     }
 
-    /// Returns the access mode to use for reading the group at `position`. The mode must match that
+    /// Returns the access mode to use for reading at `position`. The mode must match that
     /// of any unsynced writes. Returns `None` if either mode works.
     pub(crate) fn required_access(&self, position: u64) -> Option<Access> {
         if position < self.direct_end.get() {
@@ -270,6 +269,13 @@ impl<D: Disk> ReplicaFile<D> {
         } else {
             self.dirty.get().then_some(Access::Cached)
         }
+    }
+
+    /// Returns how far a read from `position` may go without changing its mode.
+    pub(crate) fn same_access_until(&self, position: u64) -> u64 {
+        Some(self.direct_end.get())
+            .filter(|end| position < *end)
+            .unwrap_or(u64::MAX)
     }
 
     /// Records the start of a data file write that ends at offset `end`.
@@ -352,8 +358,9 @@ impl<D: Disk> ReplicaFile<D> {
         Ok(())
     }
 
-    /// Returns the length to give the data file so that it has room for `end` bytes.
-    pub(crate) fn next_allocation(&self, end: u64) -> u64 {
+    /// Returns the length to give the data file so that it has room for `end` bytes, of a replica
+    /// that is `expected` to stop at that length.
+    pub(crate) fn next_allocation(&self, end: u64, expected: u64) -> u64 {
         let current_len = self.data_length.get();
         if end <= current_len {
             return current_len;
@@ -361,7 +368,10 @@ impl<D: Disk> ReplicaFile<D> {
         // The step grows with the replica, so that a small one wastes little space, and a bulk
         // writer still reaches the full step with its third allocation.
         let step = (4 * end).min(self.volume.options.allocate_step);
-        end.max(current_len + step).next_multiple_of(PAGE as u64)
+        // A full block then leaves nothing to trim, which would cost a journal commit and a discard.
+        let limit = if end <= expected { expected } else { u64::MAX };
+        end.max(limit.min(current_len + step))
+            .next_multiple_of(PAGE as u64)
     }
 
     /// Allocates all the space that writing `range` of the block takes, including its checksums.
@@ -382,7 +392,12 @@ impl<D: Disk> ReplicaFile<D> {
 
     /// Preallocates space for data up to `end` and beyond. Returns the number of newly allocated
     /// bytes.
-    pub(crate) async fn allocate_data(&self, access: Access, end: u64) -> Result<u64, StoreError> {
+    pub(crate) async fn allocate_data(
+        &self,
+        access: Access,
+        end: u64,
+        expected: u64,
+    ) -> Result<u64, StoreError> {
         let current_len = self.data_length.get();
         if end <= current_len {
             return Ok(0);
@@ -393,7 +408,7 @@ impl<D: Disk> ReplicaFile<D> {
         if access == Access::Cached && !self.name_durable.get() {
             return Ok(self.grow(&self.data_length, end));
         }
-        let target = self.next_allocation(end);
+        let target = self.next_allocation(end, expected);
         let file = self.open_data(Access::Cached).await?;
         let result = match file.allocate(current_len, target - current_len).await {
             // A nearly full disk may have room for this write but not for a whole step.

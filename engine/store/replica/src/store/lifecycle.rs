@@ -17,7 +17,6 @@ use crate::replica::location::Location;
 use crate::replica::map::{MapPart, ReplicaMap};
 use crate::volume::{Volume, VolumeParts};
 use crate::{ReplicaStore, StartupReport, StoreError, StoreIdentity, StoreOptions, VolumeSpec};
-use futures_util::StreamExt;
 use futures_util::future::join_all;
 use hadal_env::Disk;
 use hadal_types::{BlockId, GenerationStamp, ReplicaState, StorageUuid, shard_of, unmix};
@@ -71,8 +70,7 @@ fn is_better<D: Disk>(one: &Replica<D>, other: &Replica<D>) -> bool {
 async fn release_buffers<D: Disk>(replica: Rc<Replica<D>>) {
     let body = replica.body.lock().await.take();
     if let Some(mut body) = body {
-        // The kernel would keep the buffer of a canceled write for an unknown time.
-        while body.in_flight.next().await.is_some() {}
+        body.await_writes().await;
     }
 }
 

@@ -345,7 +345,7 @@ impl<D: Disk> ReplicaStore<D> {
             body.mark_broken(replica);
             replica.check_present()?;
         }
-        let file = guard.as_ref().and_then(|body| body.file.clone());
+        let file = guard.as_ref().and_then(|body| body.file().cloned());
         *guard = None;
         let (bytes, path) = replica.delete_data(file).await?;
         Ok(self.forget(replica, state, bytes, path))

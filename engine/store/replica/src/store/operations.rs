@@ -58,7 +58,7 @@ impl<D: Disk> ReplicaStore<D> {
     ) -> Result<BodyGuard<'a, D>, StoreError> {
         let mut guard = replica.body.lock().await;
         replica.check_present()?;
-        if guard.as_ref().is_some_and(|body| body.broken) {
+        if guard.as_ref().is_some_and(|body| body.is_broken()) {
             abandon_writer(replica, &mut guard).await;
             replica.check_present()?;
         }
@@ -368,7 +368,7 @@ impl<D: Disk> ReplicaStore<D> {
             meta.acked = visible;
             meta.history.is_catching_up = true;
         }
-        if body.file.is_some() {
+        if body.file().is_some() {
             body.persist_open(&replica, stamp).await?;
         }
         body.sync(&replica).await?;

@@ -4,7 +4,6 @@
 //! they are durable, so an interrupted replay simply starts over.
 
 use crate::layout::label::{BufferLabel, digest};
-use crate::replica::file::Access;
 use crate::replica::history::{DataEnd, History, Remnant};
 use crate::replica::location::Location;
 use crate::replica::write::Body;
@@ -215,9 +214,7 @@ async fn append<D: Disk>(
     pieces: &[Piece],
 ) -> Result<(), StoreError> {
     replica.meta.borrow_mut().state = ReplicaState::Rbw;
-    body.access = Access::Cached;
-    // The last tail record may be damaged, so write a new one even if the length is the same.
-    body.cut = true;
+    body.begin_replay();
     for piece in pieces {
         let (offset, data) = (piece.label.offset, std::slice::from_ref(&piece.data));
         body.write(replica, 0, offset, data, &piece.checksums, false)
@@ -225,7 +222,7 @@ async fn append<D: Disk>(
     }
     match body.flush(replica).await {
         // No slot is free. The space was reserved in empty files, which startup has just removed.
-        Err(StoreError::OutOfSpace { .. }) => body.flushes = replica.volume.options.slot_flushes,
+        Err(StoreError::OutOfSpace { .. }) => body.avoid_slots(),
         other => other?,
     }
     body.sync(replica).await?;

@@ -2,14 +2,13 @@
 
 use crate::pacer::Pacer;
 use crate::replica::Replica;
-use crate::replica::file::Access;
 use crate::replica::write::Body;
-use crate::replica::write::writeback::{Scheduler, Writeback};
+use crate::replica::write::writeback::Scheduler;
 use crate::{ReplicaInfo, ReplicaStore, StoreError};
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use futures_util::lock::MutexGuard;
-use hadal_env::{Disk, File};
+use hadal_env::Disk;
 use hadal_types::{Block, ReplicaState};
 use std::rc::{Rc, Weak};
 
@@ -27,8 +26,6 @@ pub struct ReplicaWriter<D: Disk> {
     /// The number of bytes that the replica had when this writer took over.
     inherited: u64,
     writes_behind: bool,
-    /// The offset at which [`Self::write_back`] continues.
-    written_back: u64,
 }
 
 impl<D: Disk> ReplicaWriter<D> {
@@ -40,7 +37,6 @@ impl<D: Disk> ReplicaWriter<D> {
             token,
             inherited,
             writes_behind: false,
-            written_back: inherited,
         }
     }
 
@@ -88,44 +84,25 @@ impl<D: Disk> ReplicaWriter<D> {
     /// data goes to the device while more arrives. Otherwise, it is left to the kernel's writeback.
     /// This is a hint, and affects no guarantee.
     pub fn plan_close(&mut self, durable: bool, scheduler: impl Scheduler) {
-        let (replica, volume) = (&self.replica, &self.replica.volume);
-        if self.is_current()
-            && let Some(mut guard) = replica.body.try_lock()
-            && let Some(body) = guard.as_mut()
-        {
-            // Direct writes wait for the device, and are too short to be worth a seek each.
-            if !durable || volume.shared.is_rotational() {
-                body.access = Access::Cached;
-            }
-            let synced = replica.meta.borrow().durable;
-            body.writeback = durable.then(|| Writeback::new(volume, synced, scheduler));
-        }
+        self.try_body(|body| body.plan_close(&self.replica, durable, scheduler));
+    }
+
+    /// Calls `action` unless the replica is busy, or this writer has been stopped.
+    fn try_body<T>(&self, action: impl FnOnce(&mut Body<D>) -> T) -> Option<T> {
+        let mut guard = self.replica.body.try_lock().filter(|_| self.is_current())?;
+        guard.as_deref_mut().map(action)
     }
 
     /// Suspends the writeback that [`Self::plan_close`] has set up whenever the disk is contended.
     pub fn set_pacer(&mut self, pacer: Rc<dyn Pacer>) {
-        if self.is_current()
-            && let Some(guard) = self.replica.body.try_lock()
-            && let Some(writeback) = guard.as_ref().and_then(|it| it.writeback.as_ref())
-        {
-            writeback.set_pacer(pacer);
-        }
+        self.try_body(|body| body.set_pacer(pacer));
     }
 
     /// Sends further data to the page cache, so that the caller decides when the device works.
     /// Returns how many whole groups await [`Self::write_back`].
     pub fn defer_writes(&mut self) -> u64 {
-        let mut guard = self.replica.body.try_lock().filter(|_| self.is_current());
-        let Some(body) = guard.as_mut().and_then(|it| it.as_mut()) else {
-            return 0;
-        };
-        let done = match std::mem::replace(&mut body.access, Access::Cached) {
-            Access::Direct => body.submitted,
-            Access::Cached => body.writeback.as_ref().map_or(0, Writeback::done),
-        };
-        let durable = self.replica.meta.borrow().durable;
-        self.written_back = self.written_back.max(done).max(durable);
-        body.submitted.saturating_sub(self.written_back) / self.replica.geometry.group as u64
+        self.try_body(|body| body.defer_writes(&self.replica, self.inherited))
+            .unwrap_or(0)
     }
 
     /// Returns a transfer that moves up to `groups` of the deferred groups to the device, while the
@@ -134,29 +111,10 @@ impl<D: Disk> ReplicaWriter<D> {
         &mut self,
         groups: u64,
     ) -> Result<LocalBoxFuture<'static, ()>, StoreError> {
-        let (replica, start) = (&self.replica, self.written_back);
         let mut guard = self.hold().await?;
-        let body = self.body(&mut guard);
-        body.drain(replica).await?;
-        let end = body
-            .submitted
-            .min(start + groups * replica.geometry.group as u64);
-        let (volume, mut data) = (replica.volume.clone(), None);
-        if let Some(file) = body.file.as_ref().filter(|_| start < end) {
-            data = Some(file.open_data(Access::Cached).await?);
-            if let Some(writeback) = &body.writeback {
-                writeback.synced(end.max(writeback.done()));
-            }
-        }
-        drop(guard);
-        self.written_back = start.max(end);
-        Ok(Box::pin(async move {
-            if let Some(data) = data
-                && let Err(error) = volume.check(data.write_back(start..end).await)
-            {
-                volume.fail(&error);
-            }
-        }))
+        self.body(&mut guard)
+            .write_back(&self.replica, groups)
+            .await
     }
 
     /// Writes one packet, which may be split into any number of slices. `checksums` holds a
@@ -239,6 +197,7 @@ impl<D: Disk> ReplicaWriter<D> {
         if body.buffer(&self.replica).await? {
             counters.update(|c| c.flushes_buffered += 1);
         } else {
+            body.prefer_cache();
             body.flush(&self.replica).await?;
             counters.update(|c| c.flushes_written += 1);
         }
@@ -267,10 +226,9 @@ impl<D: Disk> ReplicaWriter<D> {
     #[must_use]
     pub fn buffer_bytes(&self) -> usize {
         let guard = self.replica.body.try_lock();
-        let buffer = guard
-            .as_ref()
-            .and_then(|body| body.as_ref()?.gather.as_ref());
-        buffer.map_or(0, |it| it.as_ref().len())
+        guard
+            .and_then(|it| Some(it.as_ref()?.buffer_bytes()))
+            .unwrap_or(0)
     }
 
     /// Flushes the received data and frees the buffers of an idle writer. The next write acquires

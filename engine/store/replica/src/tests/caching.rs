@@ -36,7 +36,7 @@ fn only_bulk_transfers_and_scans_bypass_the_cache() {
         let disk = MemDisk::reordering();
         let (store, _) = open(&disk, small()).await;
         put(&store, 1, 10, &content(1, LARGE_LEN), chunk(512)).await;
-        assert_eq!(disk.direct_io().1, LARGE_LEN as u64 / (16 << 10));
+        assert_eq!(disk.direct_io().1, LARGE_LEN.div_ceil(16 << 10) as u64);
         let is_direct = async |length: usize, policy| {
             let before = disk.direct_io();
             let reader = store.open_reader_with(id(1), gs(10), 0, length as u64, policy);

@@ -570,7 +570,7 @@ fn idle_writer_frees_its_buffers_and_can_resume() {
                     {
                         let held = replica.body.lock().await;
                         let body = held.as_ref().expect("the writer is still open");
-                        assert!(body.gather.is_none());
+                        assert_eq!(body.buffer_bytes(), 0);
                     }
                     assert_eq!(
                         read_all(&store, 1).await.as_deref(),

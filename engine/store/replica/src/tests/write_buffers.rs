@@ -756,6 +756,44 @@ fn fast_stream_is_copied_once() {
     });
 }
 
+/// Hadoop's client flushes every packet, so only their size tells a bulk writer from a log. The test
+/// disk panics if a reader or the writer mixes direct and cached I/O on a page.
+#[test]
+fn buffered_writer_bypasses_the_cache_until_it_acts_like_a_log() {
+    const PACKET: usize = 64_512;
+    let data = content(1, 80 * PACKET);
+    for (short_flushes, syncs, is_direct) in [
+        (0, false, true),
+        (1, false, true),
+        (2, false, false),
+        (0, true, false),
+    ] {
+        block_on(async {
+            let (disk, store) = start(large()).await;
+            let mut writer = create(&store, 1).await;
+            for packet in 1..=40 {
+                hflush(&mut writer, &data[..packet * PACKET]).await.unwrap();
+            }
+            writer.write_behind().await.unwrap();
+            for flush in 1..=short_flushes {
+                let end = 40 * PACKET + flush * 700;
+                hflush(&mut writer, &data[..end]).await.unwrap();
+            }
+            if syncs {
+                writer.sync().await.unwrap();
+            }
+            let before = disk.direct_io().1;
+            assert!(before > 0);
+            for end in (41..=80).map(|packet| packet * PACKET) {
+                hflush(&mut writer, &data[..end]).await.unwrap();
+            }
+            assert!(read_all(&store, 1).await.unwrap() == data);
+            assert_eq!(disk.direct_io().1 > before, is_direct);
+            assert!(after_kill(&disk, large(), 1).await == data);
+        });
+    }
+}
+
 /// Two streams change their rates and compete for buffers, while readers and cancellations
 /// interrupt them. Then the process is killed, the disk fills up, or a write fails.
 #[test]

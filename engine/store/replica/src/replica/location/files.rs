@@ -76,10 +76,11 @@ pub(super) async fn read<D: Disk>(
 }
 
 /// Returns the end offset of the part that starts at `position`. A part stops at the end of its
-/// group, at the end of the data written to the data file, or at `end`, whichever comes first.
+/// group, of the data written to the data file or of its direct writes, or at `end`.
 pub(super) fn part_end<D: Disk>(file: &ReplicaFile<D>, position: u64, end: u64) -> u64 {
     let group_end = round_up(position + 1, file.geometry.group as u64);
-    end.min(group_end).min(file.in_place.get())
+    let stored_end = file.in_place.get().min(file.same_access_until(position));
+    end.min(group_end).min(stored_end)
 }
 
 /// Reads one part from the data file.

@@ -1,10 +1,11 @@
 //! Reopens an on-disk replica for writing.
 
 use super::Body;
+use super::marks::Marks;
 use crate::StoreError;
 use crate::layout::format::{Found, SlotHeader, TailRecord, verified};
 use crate::layout::geometry::PAGE;
-use crate::replica::file::{Access, ReplicaFile, TailRef};
+use crate::replica::file::{ReplicaFile, TailRef};
 use crate::replica::{Location, Replica};
 use crate::volume::lent_checksums::LentChecksums;
 use crate::volume::slot_lease::SlotLease;
@@ -30,7 +31,7 @@ impl<D: Disk> Body<D> {
     ) -> Result<Self, StoreError> {
         let small = replica.volume.options.small_bytes as usize;
         let mut body = Self::new(replica.geometry, small, 0);
-        body.access = Access::Cached;
+        body.prefer_cache();
         let (location, on_disk) = {
             let meta = replica.meta.borrow();
             (meta.location.clone(), meta.on_disk)
@@ -57,24 +58,26 @@ impl<D: Disk> Body<D> {
         Ok(body)
     }
 
-    /// Drops the checksums past `fill`, and returns whether the remaining bytes are intact. `read` is
-    /// the part of the group that is in the gather buffer.
-    fn trim_loaded(&mut self, read: Range<usize>) -> bool {
+    /// Drops the checksums past the received bytes, and returns whether those bytes are intact.
+    /// `read` is the part of the block that is in the gather buffer.
+    fn trim_loaded(&mut self, read: Range<u64>) -> bool {
         let Some(buf) = &self.gather else {
             return true;
         };
-        let chunk = self.geometry.bytes_per_checksum;
-        assert_eq!(read.start, self.base);
-        let data = &buf.as_ref()[self.front..self.index(read.end)];
-        let intact = verified(chunk, data, &self.checksums[read.start / chunk..]);
-        self.checksums.truncate(self.geometry.chunks(self.fill));
-        let start = self.fill / chunk * chunk;
-        if let Some(partial) = self.checksums.get_mut(start / chunk) {
+        let (chunk, length) = (self.geometry.bytes_per_checksum, self.received());
+        let (data, kept) = (
+            &buf.as_ref()[self.span(read.clone())],
+            (length - read.start) as usize,
+        );
+        let intact = verified(chunk, data, self.checksums_from(read.start));
+        self.checksums
+            .truncate(self.geometry.chunks(self.marks.in_group(length)));
+        if let Some(partial) = self.checksums.last_mut().filter(|_| kept % chunk > 0) {
             // If the stored checksum does not match the whole chunk, the new one must not match either.
-            let last = &data[start - self.base..];
-            *partial ^= crc32c(&last[..last.len().min(chunk)]) ^ crc32c(&last[..self.fill - start]);
+            let last = &data[kept - kept % chunk..];
+            *partial ^= crc32c(&last[..last.len().min(chunk)]) ^ crc32c(&last[..kept % chunk]);
         }
-        read.start + intact >= self.fill
+        intact >= kept
     }
 
     async fn load_slot(
@@ -83,7 +86,7 @@ impl<D: Disk> Body<D> {
         lease: &SlotLease<D>,
         on_disk: u64,
         length: u64,
-    ) -> Result<Range<usize>, StoreError> {
+    ) -> Result<Range<u64>, StoreError> {
         let (id, header) = (replica.id, lease.extent.class.header());
         let start = self.front - header;
         let buf = replica
@@ -107,9 +110,9 @@ impl<D: Disk> Body<D> {
             ));
         }
         self.checksums = slot.checksums;
-        self.fill = length as usize;
+        self.marks = Marks::gathered(&self.geometry, length);
         self.gather = Some(buf);
-        Ok(0..on_disk as usize)
+        Ok(0..on_disk)
     }
 
     async fn load_file(
@@ -118,18 +121,13 @@ impl<D: Disk> Body<D> {
         file: Rc<ReplicaFile<D>>,
         on_disk: u64,
         length: u64,
-    ) -> Result<Range<usize>, StoreError> {
+    ) -> Result<Range<u64>, StoreError> {
         let (id, geometry) = (replica.id, self.geometry);
         let handles = file.open().await?;
-        self.group = length / geometry.group as u64;
-        let start = self.group * geometry.group as u64;
-        let whole = geometry.whole(length);
-        let (group_offset, partial) = ((whole - start) as usize, (length - whole) as usize);
-        self.submitted = whole;
-        self.base = group_offset;
-        self.fill = group_offset + partial;
-        let mut read = group_offset..group_offset;
-        if partial == 0 {
+        self.marks = Marks::stored(&geometry, length);
+        let (start, whole) = (self.marks.group_start(), self.marks.submitted());
+        let mut read = whole..whole;
+        if whole == length {
             self.checksums = file.read_checksums(start..whole).await?;
         } else {
             let at = self.front;
@@ -155,7 +153,7 @@ impl<D: Disk> Body<D> {
                 self.checksums.extend(record.checksums);
                 (buf, tail.bytes as usize)
             };
-            read.end += unit;
+            read.end += unit as u64;
             self.gather = Some(buf);
         }
         if length < on_disk {

@@ -1,65 +1,39 @@
-//! The buffers and pending writes of an open replica. `window` provides the buffers, `packets`
-//! fills them, `publish` makes them survive a crash, and `placement` writes them to disk.
+//! The write path of an open replica. `engine/store/README.md` has an overview.
+//!
+//! * `marks` says how far the bytes have got, and `mode` how they reach the disk. Neither does I/O.
+//! * `window` provides the gather buffer, `packets` fills it, and `publish` makes it survive a crash.
+//! * `placement` chooses between a `slot` and the replica's own `files`, which write the bytes out.
+//! * `in_flight` follows those writes, and `writeback` moves cached ones to the device.
 
+mod files;
+mod in_flight;
 pub(crate) mod load;
+mod marks;
+mod mode;
 mod packets;
 mod placement;
 mod publish;
+mod slot;
 mod window;
 pub(crate) mod writeback;
 
+use super::Replica;
+use super::file::{Handles, ReplicaFile};
+use crate::StoreError;
 use crate::layout::format::HeadEncoder;
-use crate::layout::geometry::Geometry;
-use crate::replica::file::{Access, Handles, ReplicaFile, TailRef};
-use crate::volume::slot_lease::{ReservedSlot, SlotLease};
+use crate::layout::geometry::{Geometry, SlotClass};
+use crate::volume::slot_lease::ReservedSlot;
 use futures_util::future::LocalBoxFuture;
 use futures_util::stream::FuturesOrdered;
-use hadal_env::{Disk, DiskError};
+use hadal_env::Disk;
+use in_flight::CompletedWrite;
+use marks::Marks;
+use mode::{Event, Mode};
 use std::rc::Rc;
 use writeback::Writeback;
 
-/// The kind of data being written.
-pub(crate) enum WriteKind<D: Disk> {
-    /// Complete units, up to byte `end`. If `keep` is set, the buffer is returned so that
-    /// more of the same group can be gathered in it. `tail` is a tail record written with them.
-    Units {
-        end: u64,
-        keep: bool,
-        tail: Option<TailRef>,
-    },
-    /// A tail record.
-    Tail(TailRef),
-    /// A header page, or the head that holds a group's checksums.
-    Page,
-    /// The copy of the tail at the end of the data file.
-    TailCopy,
-    /// A whole slot.
-    Slot {
-        lease: Rc<SlotLease<D>>,
-        sequence: u64,
-        length: u64,
-    },
-}
-
-/// A write that has finished, successfully or not.
-pub(crate) struct CompletedWrite<D: Disk> {
-    pub(crate) result: Result<(), DiskError>,
-    pub(crate) buf: D::Buf,
-    pub(crate) kind: WriteKind<D>,
-}
-
-/// Whether flushes may leave their bytes in write buffers.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum WriteBehind {
-    Off,
-    /// Bytes are gathered in write buffers, but the writer has yet to flush.
-    Allowed,
-    /// Disk space is reserved for every packet before it is gathered.
-    Active,
-}
-
 /// The disk space that is set aside for the gathered bytes.
-pub(crate) enum Reserved<D: Disk> {
+enum Reserved<D: Disk> {
     /// The slot for the next version of a small replica.
     Slot(ReservedSlot<D>),
     /// The replica's files have room for this length.
@@ -68,51 +42,99 @@ pub(crate) enum Reserved<D: Disk> {
 
 /// The write state of an open replica: the bytes being gathered and the writes in flight.
 pub(crate) struct Body<D: Disk> {
-    pub(crate) geometry: Geometry,
+    geometry: Geometry,
     /// The number of bytes reserved for a header at the front of a gather buffer.
-    pub(crate) front: usize,
+    front: usize,
     /// The gather buffer, which holds the bytes of the current group that are not yet in their
     /// final location on disk. `None` while the buffer is being written to disk.
-    pub(crate) gather: Option<D::Buf>,
-    /// The offset in the current group of the byte that follows the buffer's `front`. This is a whole
-    /// number of units.
-    pub(crate) base: usize,
-    /// The length that the replica is expected to reach, but at most one group.
-    pub(crate) expected: usize,
+    gather: Option<D::Buf>,
+    marks: Marks,
+    mode: Mode,
+    /// The length that the replica may reach, or 0 if that is unknown.
+    expected: u64,
     /// Roughly how many bytes have arrived in the last second.
-    pub(crate) recent: usize,
-    pub(crate) write_behind: WriteBehind,
-    pub(crate) reserved: Option<Reserved<D>>,
-    /// The end of the last group that was submitted without being published.
-    pub(crate) unpublished_end: u64,
-    /// Index of the current group.
-    pub(crate) group: u64,
-    /// The number of bytes received for the current group.
-    pub(crate) fill: usize,
+    recent: usize,
+    /// While this is set, space is reserved for every packet before it is gathered.
+    reserved: Option<Reserved<D>>,
     /// The CRC32C of each chunk in the current group.
-    pub(crate) checksums: Vec<u32>,
+    checksums: Vec<u32>,
     head_encoder: HeadEncoder,
-    /// The length of the block's prefix that has been submitted to the disk as complete units.
-    pub(crate) submitted: u64,
-    pub(crate) file: Option<Rc<ReplicaFile<D>>>,
-    pub(crate) handles: Option<Handles<D>>,
-    /// How full groups are written. Only a new replica that has never been flushed uses direct I/O.
-    pub(crate) access: Access,
+    file: Option<Rc<ReplicaFile<D>>>,
+    handles: Option<Handles<D>>,
     /// Present if the writer will sync on close.
-    pub(crate) writeback: Option<Writeback>,
-    /// The number of slots that flushes have used or reserved so far.
-    pub(crate) flushes: u32,
+    writeback: Option<Writeback>,
+    /// The number of slots that flushes have written so far.
+    flushes: u32,
     /// Completions are handled in order, so a buffer stays published until all bytes before it have
     /// been written too.
-    pub(crate) in_flight: FuturesOrdered<LocalBoxFuture<'static, CompletedWrite<D>>>,
+    in_flight: FuturesOrdered<LocalBoxFuture<'static, CompletedWrite<D>>>,
     /// Set if a write failed, meaning that the disk no longer matches this body's state.
-    pub(crate) broken: bool,
+    broken: bool,
     /// Set if the replica was truncated after the last tail record was written. The record is then
     /// stale even if the replica grows back to the same length, because the new bytes may differ.
-    pub(crate) cut: bool,
+    cut: bool,
     /// The replica's new length, if it was truncated on load and the truncation point is inside a
     /// complete unit. The data file then already holds the bytes of the new tail.
-    pub(crate) cut_inside_unit: Option<u64>,
+    cut_inside_unit: Option<u64>,
     /// How many bytes syncs have made durable since [`Body::record_sync`] last ran.
-    pub(crate) newly_synced: u64,
+    newly_synced: u64,
+}
+
+impl<D: Disk> Body<D> {
+    pub(crate) fn new(geometry: Geometry, small_bytes: usize, expected_length: u64) -> Self {
+        Self {
+            geometry,
+            front: SlotClass::front(&geometry, small_bytes),
+            gather: None,
+            marks: Marks::gathered(&geometry, 0),
+            mode: Mode::Direct,
+            expected: expected_length,
+            recent: 0,
+            reserved: None,
+            checksums: Vec::new(),
+            head_encoder: HeadEncoder::default(),
+            file: None,
+            handles: None,
+            writeback: None,
+            flushes: 0,
+            in_flight: FuturesOrdered::new(),
+            broken: false,
+            cut: false,
+            cut_inside_unit: None,
+            newly_synced: 0,
+        }
+    }
+
+    pub(crate) fn received(&self) -> u64 {
+        self.marks.received()
+    }
+
+    /// Returns the replica's own files, even if the data has yet to move there.
+    pub(crate) fn file(&self) -> Option<&Rc<ReplicaFile<D>>> {
+        self.file.as_ref()
+    }
+
+    pub(crate) fn is_broken(&self) -> bool {
+        self.broken
+    }
+
+    /// Returns the size of the gather buffer.
+    pub(crate) fn buffer_bytes(&self) -> usize {
+        self.gather.as_ref().map_or(0, |it| it.as_ref().len())
+    }
+
+    /// Sends all further writes through the page cache.
+    pub(crate) fn prefer_cache(&mut self) {
+        self.mode = self.mode.after(Event::PreferCache);
+    }
+
+    /// Returns an error if the replica is gone, its volume has failed, or an earlier write ran out
+    /// of space.
+    fn check_usable(&self, replica: &Replica<D>) -> Result<(), StoreError> {
+        replica.check_present()?;
+        if self.broken {
+            return Err(StoreError::OutOfSpace { wanted: 0 });
+        }
+        Ok(())
+    }
 }

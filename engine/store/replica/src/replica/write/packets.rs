@@ -1,21 +1,12 @@
 //! Verifies the packets of an open replica and gathers their bytes into buffers for writing.
-//!
-//! In-flight disk writes are owned by the [`Body`], not by the call that started them. If that call
-//! is canceled, the next call still waits for those writes.
 
-use super::{Body, CompletedWrite, WriteBehind, WriteKind};
+use super::Body;
 use crate::StoreError;
-use crate::layout::format::HeadEncoder;
 use crate::layout::format::extend;
-use crate::layout::geometry::{Geometry, SlotClass};
-use crate::replica::file::{Access, ReplicaFile};
-use crate::replica::{Location, Replica};
+use crate::replica::Replica;
 use bytes::Bytes;
-use futures_util::stream::{FuturesOrdered, StreamExt};
-use hadal_env::{Disk, DiskBuf, DiskError};
+use hadal_env::{Disk, DiskBuf};
 use std::ops::Range;
-use std::rc::Rc;
-use std::task::Poll;
 use store_record::checksum::{crc32c, crc32c_append};
 
 /// A shorter packet is not worth keeping a whole gather buffer from being reused.
@@ -71,181 +62,6 @@ fn copy_prefix(data: &[Bytes], length: usize) -> Vec<Bytes> {
 }
 
 impl<D: Disk> Body<D> {
-    pub(crate) fn new(geometry: Geometry, small_bytes: usize, expected_length: u64) -> Self {
-        let expected = match expected_length {
-            0 => geometry.group,
-            length => length.min(geometry.group as u64) as usize,
-        };
-        Self {
-            geometry,
-            front: SlotClass::front(&geometry, small_bytes),
-            gather: None,
-            base: 0,
-            expected,
-            recent: 0,
-            write_behind: WriteBehind::Off,
-            reserved: None,
-            unpublished_end: 0,
-            group: 0,
-            fill: 0,
-            checksums: Vec::new(),
-            head_encoder: HeadEncoder::default(),
-            submitted: 0,
-            file: None,
-            handles: None,
-            access: Access::Direct,
-            writeback: None,
-            flushes: 0,
-            in_flight: FuturesOrdered::new(),
-            broken: false,
-            cut: false,
-            cut_inside_unit: None,
-            newly_synced: 0,
-        }
-    }
-
-    pub(crate) fn received(&self) -> u64 {
-        self.group_start() + self.fill as u64
-    }
-
-    pub(crate) fn group_start(&self) -> u64 {
-        self.group * self.geometry.group as u64
-    }
-
-    /// Returns an error if the replica is gone, its volume has failed, or an earlier write ran out
-    /// of space.
-    pub(crate) fn check_usable(&self, replica: &Replica<D>) -> Result<(), StoreError> {
-        replica.check_present()?;
-        if self.broken {
-            return Err(StoreError::OutOfSpace { wanted: 0 });
-        }
-        Ok(())
-    }
-
-    // ---- completed writes
-
-    /// Reclaims the buffer of a completed write, and records where the replica's bytes are now
-    /// stored.
-    pub(crate) fn completed(
-        &mut self,
-        replica: &Replica<D>,
-        done: CompletedWrite<D>,
-    ) -> Result<(), StoreError> {
-        let CompletedWrite {
-            result,
-            mut buf,
-            kind,
-        } = done;
-        // Ignore a full disk here, because closing a replica must succeed on one. The tail is
-        // copied to the data file later, when a reader needs it.
-        let result = match (result, &kind) {
-            (Err(error), WriteKind::TailCopy) if error.is_full() => Ok(()),
-            (result, _) => replica.volume.check(result),
-        };
-        if result.is_err() {
-            self.mark_broken(replica);
-        }
-        match &kind {
-            WriteKind::Units { keep: false, .. } if !(self.broken && replica.is_buffered()) => {
-                buf.retract();
-            }
-            WriteKind::Units { keep: false, .. } | WriteKind::Page => {}
-            _ => self.gather = Some(buf),
-        }
-        result?;
-        match kind {
-            // An earlier write has left a gap.
-            WriteKind::Units { .. } if self.broken => {}
-            WriteKind::Units { end, tail, .. } => {
-                let file = self.file.clone().expect("units are written to a file");
-                file.tail.set(tail.or(file.tail.get()));
-                file.in_place.set(end);
-                if file.in_place.get() >= replica.meta.borrow().on_disk {
-                    self.moved_to_file(replica, &file, file.in_place.get());
-                }
-            }
-            WriteKind::Tail(tail) => self
-                .file
-                .as_ref()
-                .expect("tails are written to a file")
-                .tail
-                .set(Some(tail)),
-            WriteKind::Page | WriteKind::TailCopy => {}
-            WriteKind::Slot {
-                lease,
-                sequence,
-                length,
-            } => {
-                lease.extent.wrote(sequence);
-                replica
-                    .meta
-                    .borrow_mut()
-                    .move_to(Location::Slot(lease), length);
-            }
-        }
-        self.retract_if_written(replica);
-        Ok(())
-    }
-
-    /// Records that the gathered bytes will never be written.
-    pub(crate) fn mark_broken(&mut self, replica: &Replica<D>) {
-        self.broken = true;
-        if replica.is_buffered() {
-            Self::strand(replica);
-        }
-        // Open readers of a stranded replica still need its buffers.
-        if !replica.is_buffered() || replica.volume.is_failed() {
-            replica.meta.borrow_mut().published.clear();
-        }
-    }
-
-    /// Records that the replica's data now lives in its own file, which holds `on_disk` bytes. The
-    /// file must hold at least as much of the replica as any slot does.
-    pub(crate) fn moved_to_file(
-        &self,
-        replica: &Replica<D>,
-        file: &Rc<ReplicaFile<D>>,
-        on_disk: u64,
-    ) {
-        let mut meta = replica.meta.borrow_mut();
-        meta.move_to(Location::File(file.clone()), on_disk);
-    }
-
-    /// Waits for all in-flight writes to finish, and then returns the first error, if any.
-    pub(crate) async fn drain(&mut self, replica: &Replica<D>) -> Result<(), StoreError> {
-        let mut first = Ok(());
-        while let Some(done) = self.in_flight.next().await {
-            let result = self.completed(replica, done);
-            first = first.and(result);
-        }
-        first
-    }
-
-    /// Starts a write. The write is polled once here, so that it reaches the kernel in this turn
-    /// instead of at the next wait.
-    pub(crate) async fn submit(
-        &mut self,
-        replica: &Replica<D>,
-        write: impl Future<Output = (Result<(), DiskError>, D::Buf)> + 'static,
-        kind: WriteKind<D>,
-    ) -> Result<(), StoreError> {
-        self.in_flight.push_back(Box::pin(async move {
-            let (result, buf) = write.await;
-            CompletedWrite { result, buf, kind }
-        }));
-        self.reap(replica).await
-    }
-
-    /// Handles the writes that have completed, without waiting for the others.
-    pub(super) async fn reap(&mut self, replica: &Replica<D>) -> Result<(), StoreError> {
-        while let Poll::Ready(Some(done)) = futures_util::poll!(self.in_flight.next()) {
-            self.completed(replica, done)?;
-        }
-        Ok(())
-    }
-
-    // ---- receiving data
-
     /// Validates a packet and returns its end offset. Rejects the packet if it is not contiguous
     /// with the data received so far, or has the wrong number of checksum bytes.
     fn check_packet(
@@ -303,7 +119,7 @@ impl<D: Disk> Body<D> {
         let end = self.check_packet(replica, offset, total, checksums.len())?;
         let resent = self.received().min(end) - offset;
         self.recent = (self.recent + total as usize).min(self.geometry.group);
-        if self.write_behind == WriteBehind::Active && resent < total && !self.is_reserved(end) {
+        if self.reserved.is_some() && resent < total && !self.is_reserved(end) {
             Box::pin(self.reserve(replica, end)).await?;
         }
         let id = replica.id;
@@ -369,14 +185,14 @@ impl<D: Disk> Body<D> {
         replica: &Replica<D>,
         bytes: usize,
     ) -> Result<Range<usize>, StoreError> {
-        if self.fill == self.geometry.group {
+        if self.marks.room() == 0 {
             Box::pin(self.close_group(replica)).await?;
         }
-        let bytes = bytes.min(self.geometry.group - self.fill);
+        let bytes = bytes.min(self.marks.room());
         if !self.has_room(bytes) {
             Box::pin(self.make_room(replica, bytes)).await?;
         }
-        Ok(self.index(self.fill)..self.index(self.fill + bytes))
+        Ok(self.span(self.received()..self.received() + bytes as u64))
     }
 
     /// Verifies and appends as many whole chunks as fit in the current group, and returns the
@@ -421,7 +237,7 @@ impl<D: Disk> Body<D> {
 
     /// Accounts for bytes that have been copied into the gather buffer and verified.
     fn record_received(&mut self, replica: &Replica<D>, bytes: usize) {
-        self.fill += bytes;
+        self.marks.receive(bytes);
         replica.meta.borrow_mut().received = self.received();
         replica.volume.counters.update(|c| {
             c.bytes_copied += bytes as u64;
@@ -442,7 +258,7 @@ impl<D: Disk> Body<D> {
     ) -> Result<u32, StoreError> {
         let range = self.next_range(replica, bytes).await?;
         let chunk = self.geometry.bytes_per_checksum;
-        let chunk_offset = self.fill % chunk;
+        let chunk_offset = (self.received() % chunk as u64) as usize;
         let before = if chunk_offset == 0 {
             0
         } else {
@@ -456,7 +272,7 @@ impl<D: Disk> Body<D> {
         cursor.copy_to(target);
         let crc = crc32c_append(prefix_crc.unwrap_or(before), target);
         if crc != expected {
-            // `fill` has not advanced, so the copied bytes are discarded.
+            // The marks have not advanced, so the copied bytes are discarded.
             return Ok(crc);
         }
         let whole = if prefix_crc.is_some() && chunk_offset > 0 {

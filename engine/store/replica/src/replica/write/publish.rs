@@ -9,12 +9,12 @@
 //!
 //! After a crash, `store::replay` writes the buffers out.
 
+use super::mode::Event;
 use super::placement::BULK_FLUSH_BYTES;
-use super::{Body, Reserved, WriteBehind};
+use super::{Body, Reserved};
 use crate::StoreError;
 use crate::layout::label::{BufferLabel, digest};
 use crate::replica::Replica;
-use crate::replica::file::Access;
 use crate::replica::location::Published;
 use crate::volume::slot_lease::reserve_slot;
 use hadal_env::{Disk, DiskBuf, Label};
@@ -22,13 +22,16 @@ use hadal_types::{Planted, ReplicaState};
 use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
 
+/// A flush of less than this fraction of a group is short. Hadoop's full packets are a little longer.
+const SHORT_FLUSH_DIVISOR: u64 = 20;
+
 impl<D: Disk> Body<D> {
     pub(crate) fn allow_write_behind(&mut self, replica: &Replica<D>) {
-        if self.write_behind == WriteBehind::Off
+        if !self.mode.uses_buffers()
             && replica.state() == ReplicaState::Rbw
             && replica.volume.shared.nonce.get().is_some()
         {
-            self.write_behind = WriteBehind::Allowed;
+            self.mode = self.mode.after(Event::AllowBuffers);
         }
     }
 
@@ -37,7 +40,7 @@ impl<D: Disk> Body<D> {
     pub(crate) async fn buffer(&mut self, replica: &Replica<D>) -> Result<bool, StoreError> {
         self.check_usable(replica)?;
         let volume = &replica.volume;
-        if self.write_behind == WriteBehind::Off
+        if !self.mode.uses_buffers()
             || volume.shared.is_draining.load(Relaxed)
             || !(volume.disk.write_buffers().is_some_and(|it| it.is_intact())
                 || Planted::TrustRemovedBuffers.is_on())
@@ -45,8 +48,8 @@ impl<D: Disk> Body<D> {
             return Ok(false);
         }
         self.reap(replica).await?;
-        let length = self.received();
-        if length == replica.meta.borrow().flushed() {
+        let (length, flushed) = (self.received(), replica.meta.borrow().flushed());
+        if length == flushed {
             // An empty replica needs a slot to show that it exists.
             return Ok(length > 0);
         }
@@ -58,34 +61,47 @@ impl<D: Disk> Body<D> {
             },
             None => return Ok(false),
         }
-        if replica.meta.borrow().on_disk < self.unpublished_end {
+        if !self.marks.has_no_gap(replica.meta.borrow().on_disk) {
             self.drain(replica).await?;
         }
-        // Flushed data tends to be read soon.
-        self.access = Access::Cached;
+        if length - flushed < self.geometry.group as u64 / SHORT_FLUSH_DIVISOR {
+            self.mode = self.mode.after(Event::ShortFlush);
+        }
         if !self.is_reserved(length) && !Box::pin(self.reserve(replica, length)).await? {
             return Ok(false);
         }
-        self.write_behind = WriteBehind::Active;
         if replica.meta.borrow().on_disk < length {
             self.publish(replica);
             replica.meta.borrow_mut().buffered = Some(length);
         }
+        debug_assert!(self.survives_crash(replica), "{:?}", self.marks);
         replica.trim_reservation();
         Ok(true)
     }
 
+    /// Returns whether every received byte is on disk, or is published and has space.
+    fn survives_crash(&self, replica: &Replica<D>) -> bool {
+        let (meta, length) = (replica.meta.borrow(), self.received());
+        let mut end = meta.on_disk;
+        for buffer in &meta.published {
+            if buffer.offset <= end {
+                end = end.max(buffer.end());
+            }
+        }
+        meta.on_disk == length || (end == length && self.is_reserved(length))
+    }
+
     /// Labels the gather buffer with its unwritten bytes, and shows them to readers.
     pub(super) fn publish(&mut self, replica: &Replica<D>) {
-        let (volume, from) = (&replica.volume, self.unwritten_from());
-        let range = self.index(from)..self.index(self.fill);
-        let checksums = self.checksums[self.geometry.chunks(from)..].to_vec();
+        let (volume, unwritten) = (&replica.volume, self.marks.unwritten());
+        let checksums = self.checksums_from(unwritten.start).to_vec();
+        let (offset, range) = (unwritten.start, self.span(unwritten));
         let label = BufferLabel {
             nonce: *volume.shared.nonce.get().expect("write-behind is allowed"),
             id: replica.id,
             stamp: replica.stamp(),
             geometry: self.geometry,
-            offset: self.submitted,
+            offset,
             at: range.start as u32,
             length: range.len() as u32,
             digest: digest(&checksums),
@@ -108,13 +124,13 @@ impl<D: Disk> Body<D> {
     pub(super) fn publish_group(&mut self, replica: &Replica<D>) {
         let length = self.received();
         // A label vouches for all earlier bytes, so replay would take a gap before it for bit rot.
-        if replica.meta.borrow().on_disk >= self.unpublished_end
+        if self.marks.has_no_gap(replica.meta.borrow().on_disk)
             && self.is_reserved(length)
             && self.gather.as_ref().is_some_and(DiskBuf::is_write_buffer)
         {
             self.publish(replica);
         } else {
-            self.unpublished_end = length;
+            self.marks.skip_publication();
         }
     }
 
@@ -179,7 +195,6 @@ impl<D: Disk> Body<D> {
             Ok(None) | Err(StoreError::OutOfSpace { .. }) => {
                 self.check_usable(replica)?;
                 self.write_out(replica).await?;
-                self.write_behind = WriteBehind::Allowed;
                 None
             }
             Err(error) => return Err(error),
@@ -195,7 +210,6 @@ impl<D: Disk> Body<D> {
         let volume = &replica.volume;
         if let Some(class) = self.class_for_flush(replica, length) {
             let slot = reserve_slot(volume, class).await?;
-            self.flushes += 1;
             return Ok(Some(Reserved::Slot(slot)));
         }
         // Bulk writers share a spinning disk without seeks only if their data is not preallocated.
@@ -204,12 +218,12 @@ impl<D: Disk> Body<D> {
             return Ok(None);
         }
         let file = self.ensure_file(replica).await?;
-        let end = file.next_allocation(length);
+        let end = file.next_allocation(length, self.expected);
         let available = volume.remaining() + replica.meta.borrow().reservation;
         if end - file.data_length.get() > available {
             return Ok(None);
         }
-        replica.release_reservation(file.reserve(self.submitted..end).await?);
+        replica.release_reservation(file.reserve(self.marks.submitted()..end).await?);
         Ok(Some(Reserved::Files(end)))
     }
 }

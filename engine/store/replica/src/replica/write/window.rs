@@ -3,20 +3,21 @@
 //! ```text
 //! | tail record, head or slot header | written units | unwritten bytes | free |
 //! 0                                  front
-//!                                    base            submitted         fill
+//!                                    window          submitted         received
 //! ```
 //!
 //! Gathered bytes never change, so the disk, the network and the next process can all use them in
 //! place. When the window is full, the unwritten bytes move to a new buffer, whose size follows the
 //! rate of the stream. A fast stream gets a whole group, and moves nothing.
 
-use super::{Body, WriteBehind};
+use super::Body;
 use crate::StoreError;
 use crate::replica::Replica;
 use futures_util::future::{Either, select};
 use futures_util::{FutureExt, StreamExt};
 use hadal_env::{Disk, DiskBuf};
 use hadal_types::ReplicaState;
+use std::ops::Range;
 use std::pin::pin;
 
 /// The sizes of buffers that hold less than a group. They match the pool's size classes.
@@ -25,20 +26,20 @@ const SMALL_SIZES: [usize; 2] = [64 << 10, 256 << 10];
 const GROWTH: usize = 4;
 
 impl<D: Disk> Body<D> {
-    /// Converts an offset in the current group to an index into the gather buffer.
-    pub(super) fn index(&self, offset: usize) -> usize {
-        self.front + (offset - self.base)
+    /// Returns where a range of the block is in the gather buffer.
+    pub(super) fn span(&self, range: Range<u64>) -> Range<usize> {
+        let index = |offset| self.front + self.marks.in_window(offset);
+        index(range.start)..index(range.end)
     }
 
-    /// The offset in the current group of the first unit that has not been submitted.
-    pub(super) fn unwritten_from(&self) -> usize {
-        (self.submitted - self.group_start()) as usize
+    /// Returns the checksums from `offset` on, which must be a chunk boundary in the current group.
+    pub(super) fn checksums_from(&self, offset: u64) -> &[u32] {
+        &self.checksums[self.geometry.chunks(self.marks.in_group(offset))..]
     }
 
     fn unwritten(&self) -> &[u8] {
-        self.gather.as_ref().map_or(&[], |buf| {
-            &buf.as_ref()[self.index(self.unwritten_from())..self.index(self.fill)]
-        })
+        let gather = self.gather.as_ref();
+        gather.map_or(&[], |buf| &buf.as_ref()[self.span(self.marks.unwritten())])
     }
 
     /// Returns the size of a buffer with room for `bytes` of data, or for a whole group.
@@ -70,24 +71,24 @@ impl<D: Disk> Body<D> {
 
     pub(super) fn take_write_buffer(&self, replica: &Replica<D>, size: usize) -> Option<D::Buf> {
         let buffers = replica.volume.disk.write_buffers();
-        buffers
-            .filter(|_| self.write_behind != WriteBehind::Off)?
-            .take(size)
+        buffers.filter(|_| self.mode.uses_buffers())?.take(size)
     }
 
     /// Gets the unwritten bytes back from a write that was canceled, or from the disk after
     /// [`Self::rest`].
     async fn restore(&mut self, replica: &Replica<D>) -> Result<(), StoreError> {
-        if self.gather.is_none() && self.fill > 0 {
+        if self.gather.is_none() && self.received() > self.marks.group_start() {
             self.drain(replica).await?;
         }
-        if self.gather.is_none() && self.submitted < self.received() {
+        if self.gather.is_none() && !self.marks.unwritten().is_empty() {
             let loaded = Box::pin(Self::load(replica, self.received())).await?;
             if loaded.checksums != self.checksums {
                 let reason = "data read back differs from what was written";
                 return Err(StoreError::corrupt(replica.id, reason));
             }
-            (self.gather, self.base) = (loaded.gather, loaded.base);
+            assert_eq!(loaded.marks.unwritten(), self.marks.unwritten());
+            self.gather = loaded.gather;
+            self.marks.slide_window();
         }
         Ok(())
     }
@@ -104,7 +105,8 @@ impl<D: Disk> Body<D> {
 
     /// Returns whether the gather buffer can take `bytes` more.
     pub(super) fn has_room(&self, bytes: usize) -> bool {
-        let fits = |buf: &D::Buf| self.index(self.fill + bytes) <= buf.as_ref().len();
+        let end = self.span(self.marks.unwritten()).end + bytes;
+        let fits = |buf: &D::Buf| end <= buf.as_ref().len();
         self.gather.as_ref().is_some_and(fits)
     }
 
@@ -117,7 +119,8 @@ impl<D: Disk> Body<D> {
         self.restore(replica).await?;
         let needed = self.unwritten().len() + bytes;
         let wanted = match replica.state() {
-            ReplicaState::Temporary => self.expected,
+            ReplicaState::Temporary if self.expected == 0 => self.geometry.group,
+            ReplicaState::Temporary => self.expected.min(self.geometry.group as u64) as usize,
             _ => (GROWTH * needed).max(self.recent),
         };
         let size = self.buffer_size(wanted.max(needed));
@@ -132,7 +135,8 @@ impl<D: Disk> Body<D> {
         self.release_buffer(replica);
         let mut buf = self.acquire(replica, size).await?;
         self.copy_unwritten(replica, &unwritten, &mut buf);
-        (self.gather, self.base) = (Some(buf), self.unwritten_from());
+        self.gather = Some(buf);
+        self.marks.slide_window();
         Ok(())
     }
 
@@ -147,13 +151,13 @@ impl<D: Disk> Body<D> {
 
     /// Returns whether the gather buffer has the only copy of some flushed bytes.
     fn has_buffered_bytes(&self, replica: &Replica<D>) -> bool {
-        replica.meta.borrow().buffered > Some(self.submitted)
+        replica.meta.borrow().buffered > Some(self.marks.submitted())
     }
 
     /// Makes `buf` the gather buffer.
     pub(super) fn move_into(&mut self, replica: &Replica<D>, mut buf: D::Buf) {
         self.copy_unwritten(replica, self.unwritten(), &mut buf);
-        self.base = self.unwritten_from();
+        self.marks.slide_window();
         let old = self.gather.replace(buf);
         // Both buffers are published for a moment, so a crash always finds one of them.
         if self.has_buffered_bytes(replica) {
@@ -165,7 +169,7 @@ impl<D: Disk> Body<D> {
     }
 
     fn copy_unwritten(&self, replica: &Replica<D>, unwritten: &[u8], buf: &mut D::Buf) {
-        let length = self.received() - self.submitted;
+        let length = self.received() - self.marks.submitted();
         assert_eq!(
             unwritten.len() as u64,
             length,

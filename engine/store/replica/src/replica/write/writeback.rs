@@ -1,9 +1,11 @@
 //! Moves a replica that will be synced on close from the page cache to the device while it is being
 //! received. On a rotational volume, this also orders the writes of concurrent closes.
 
+use super::Body;
 use crate::StoreError;
 use crate::pacer::Pacer;
-use crate::replica::file::ReplicaFile;
+use crate::replica::Replica;
+use crate::replica::file::{Access, ReplicaFile};
 use crate::volume::Volume;
 use crate::volume::write_queue::{Member, QueuedWriter};
 use futures_util::future::LocalBoxFuture;
@@ -45,8 +47,71 @@ impl<E: Env> Scheduler for E {
     }
 }
 
+impl<D: Disk> Body<D> {
+    /// See [`crate::ReplicaWriter::plan_close`].
+    pub(crate) fn plan_close(
+        &mut self,
+        replica: &Replica<D>,
+        durable: bool,
+        scheduler: impl Scheduler,
+    ) {
+        // Direct writes wait for the device, and are too short to be worth a seek each.
+        if !durable || replica.volume.shared.is_rotational() {
+            self.prefer_cache();
+        }
+        let synced = replica.meta.borrow().durable;
+        self.writeback = durable.then(|| Writeback::new(&replica.volume, synced, scheduler));
+    }
+
+    pub(crate) fn set_pacer(&self, pacer: Rc<dyn Pacer>) {
+        if let Some(writeback) = &self.writeback {
+            writeback.progress.pacer.get_or_init(|| pacer);
+        }
+    }
+
+    /// See [`crate::ReplicaWriter::defer_writes`]. The writer has `inherited` this many bytes.
+    pub(crate) fn defer_writes(&mut self, replica: &Replica<D>, inherited: u64) -> u64 {
+        let done = match self.mode.access() {
+            Access::Direct => self.marks.submitted(),
+            Access::Cached => self.writeback.as_ref().map_or(0, Writeback::done),
+        };
+        self.prefer_cache();
+        self.marks
+            .skip_writeback(done.max(inherited).max(replica.meta.borrow().durable));
+        let deferred = self.marks.deferred();
+        (deferred.end - deferred.start) / self.geometry.group as u64
+    }
+
+    /// See [`crate::ReplicaWriter::write_back`].
+    pub(crate) async fn write_back(
+        &mut self,
+        replica: &Replica<D>,
+        groups: u64,
+    ) -> Result<LocalBoxFuture<'static, ()>, StoreError> {
+        self.drain(replica).await?;
+        let mut run = self.marks.deferred();
+        run.end = run.end.min(run.start + groups * self.geometry.group as u64);
+        let Some(file) = self.file.as_ref().filter(|_| !run.is_empty()) else {
+            return Ok(Box::pin(async {}));
+        };
+        let (volume, data) = (
+            replica.volume.clone(),
+            file.open_data(Access::Cached).await?,
+        );
+        if let Some(writeback) = &self.writeback {
+            writeback.synced(run.end.max(writeback.done()));
+        }
+        self.marks.skip_writeback(run.end);
+        Ok(Box::pin(async move {
+            if let Err(error) = volume.check(data.write_back(run).await) {
+                volume.fail(&error);
+            }
+        }))
+    }
+}
+
 /// The writeback of one writer.
-pub(crate) struct Writeback {
+pub(super) struct Writeback {
     progress: Rc<Progress>,
     /// Present if the volume is rotational.
     queued: Option<(QueuedWriter, Box<dyn Scheduler>)>,
@@ -101,7 +166,7 @@ impl Progress {
 }
 
 impl Writeback {
-    pub(crate) fn new<D: Disk>(
+    pub(super) fn new<D: Disk>(
         volume: &Volume<D>,
         durable: u64,
         scheduler: impl Scheduler,
@@ -119,17 +184,13 @@ impl Writeback {
         }
     }
 
-    pub(crate) fn set_pacer(&self, pacer: Rc<dyn Pacer>) {
-        self.progress.pacer.get_or_init(|| pacer);
-    }
-
     /// Returns the offset up to which writeback has been done or started.
-    pub(crate) fn done(&self) -> u64 {
+    pub(super) fn done(&self) -> u64 {
         self.progress.done.get()
     }
 
     /// Records that `length` bytes have reached the device in another way, such as an `hsync`.
-    pub(crate) fn synced(&self, length: u64) {
+    pub(super) fn synced(&self, length: u64) {
         self.progress.done.set(length);
         if let Some((writer, _)) = &self.queued {
             writer.stay_open();
@@ -137,7 +198,7 @@ impl Writeback {
     }
 
     /// Starts writing back the complete runs in `data`, which is the data file of `file`.
-    pub(crate) fn advance<D: Disk>(&self, file: &ReplicaFile<D>, data: &Rc<D::File>) {
+    pub(super) fn advance<D: Disk>(&self, file: &ReplicaFile<D>, data: &Rc<D::File>) {
         let (progress, length) = (&self.progress, file.in_place.get());
         let end = length / SHORT_RUN * SHORT_RUN;
         if end <= progress.done.get() || progress.is_paced() {
@@ -166,14 +227,14 @@ impl Writeback {
     }
 
     /// Whether the writer should call [`Self::wait_for_run`] before it writes more.
-    pub(crate) fn is_behind(&self) -> bool {
+    pub(super) fn is_behind(&self) -> bool {
         let progress = &self.progress;
         let backlog_max = BACKLOG_MAX / LONG_RUN * progress.run_max.get();
         progress.is_running.get() && progress.backlog() > backlog_max
     }
 
     /// Waits for at most one run, even if the allowed backlog has just shrunk by several.
-    pub(crate) async fn wait_for_run(&self) {
+    pub(super) async fn wait_for_run(&self) {
         let (progress, done) = (&self.progress, self.progress.done.get());
         let may_continue = || progress.done.get() > done || !self.is_behind();
         progress.changed.until(may_continue).await;
@@ -185,7 +246,7 @@ impl Writeback {
     /// Data files, meta files and the file system's journal lie in three regions of the disk. A
     /// batch visits each region once. Its directory sync commits the journal, which leaves nothing
     /// for the syncs of its files to write.
-    pub(crate) async fn prepare_sync<D: Disk>(
+    pub(super) async fn prepare_sync<D: Disk>(
         &self,
         file: &ReplicaFile<D>,
     ) -> Result<Option<Member>, StoreError> {
