@@ -60,8 +60,34 @@ struct Destination<'a, E: Env> {
     writer: &'a mut ReplicaWriter<VolumeDisk<E>>,
     flushes: Flushes,
     memory: WriteMemory<'a>,
+    /// What was already waiting behind the last frame.
+    following: Option<Result<Arrival, PipelineError>>,
     /// A timer that fires no later than the schedule's deadline.
     alarm: Option<(Tick, LocalBoxFuture<'a, ()>)>,
+}
+
+impl<E: Env> Destination<'_, E> {
+    /// Returns the flush that a frame needs, unless one for the following frame will cover it.
+    async fn plan_flush(
+        &mut self,
+        frames: &mut impl FrameSource,
+        stored: Tick,
+        wanted: Durability,
+    ) -> Option<Durability> {
+        let pays_per_frame = self.memory.pays_per_frame();
+        if wanted != Durability::Received || pays_per_frame {
+            self.following = poll_immediate(frames.next_frame(self.memory.usual_frame_max())).await;
+        }
+        let following = self.following.iter().flatten().next();
+        if pays_per_frame {
+            self.memory.handle_following(frames, following);
+        }
+        let following = match following {
+            Some(Arrival::Whole(frame)) => Some(&frame.head),
+            _ => None,
+        };
+        self.flushes.handle_stored(stored, wanted, following)
+    }
 }
 
 /// The acks of the next node, and its address.
@@ -163,64 +189,33 @@ impl<'a, E: Env> Stages<'a, E> {
             writer,
             flushes: Flushes::new(env.now(), shard.config.stream_timeout_ms),
             memory: WriteMemory::new(self.stream),
+            following: None,
             alarm: None,
         };
         // A writer begins by resending what the previous pipeline did not acknowledge, but does not
         // say where that ends. It is a few MiB at most.
         let caught_up_at = env.now().after_ms(shard.work_timeout_ms());
-        let mut following: Option<Result<Arrival, PipelineError>> = None;
         let mut unyielded = 0;
         loop {
-            let arrival = match following.take() {
-                Some(arrival) => Some(self.wait(&mut to, pin!(ready(arrival))).await?),
-                None => {
-                    let mut arrival = pin!(frames.next_frame(to.memory.frame_max()));
-                    let arrival = poll_fn(|cx| match self.may_shrink.take() {
-                        true => Poll::Ready(None),
-                        false => arrival.as_mut().poll(cx).map(Some),
-                    });
-                    self.wait(&mut to, pin!(arrival)).await?
-                }
-            };
-            let mut frame = match arrival.transpose()? {
-                Some(Arrival::Whole(frame)) => frame,
-                Some(Arrival::TooLarge(length)) => {
-                    if let Some(bytes) = to.memory.handle_large(frames, length) {
-                        Box::pin(self.reserve_frame(&mut to, length, bytes)).await?;
-                    }
-                    continue;
-                }
-                None => {
-                    let bytes = to.writer.buffer_bytes();
-                    to.memory.shrink(frames, bytes);
-                    if !to.memory.may_keep(|| bytes) {
-                        Box::pin(self.upkeep(to.writer, Upkeep::Rest)).await?;
-                    }
-                    continue;
-                }
-            };
+            let mut frame = self.receive(&mut to, frames).await?;
             let (head, arrived) = (frame.head, env.now());
-            if !is_copy(self.header) {
-                shard.common.background.handle_client(arrived);
-            }
-            let turn = self.pacer.and_then(StreamPacer::bypass);
-            self.store(to.writer, &mut frame, next.is_some()).await?;
-            drop(turn);
-            if !to.memory.may_keep(|| to.writer.buffer_bytes()) {
-                Box::pin(self.upkeep(to.writer, Upkeep::Rest)).await?;
-            }
+
+            self.store(&mut to, &mut frame, arrived, next.is_some())
+                .await?;
             let (stored, length) = (env.now(), to.writer.info().block.length);
             self.visibility.accept(length, arrived >= caught_up_at);
             let work = self
                 .receiver
                 .borrow_mut()
                 .handle_frame(stored, &head, length);
+
             if let Some(next) = next {
                 self.wait(&mut to, pin!(self.forward(next, frame)))
                     .await??;
             } else {
                 drop(frame);
             }
+
             let wanted = match work {
                 Work::Flush(wanted) => wanted,
                 Work::Fail(failure) => return Err(failure.into()),
@@ -229,28 +224,8 @@ impl<'a, E: Env> Stages<'a, E> {
             if Planted::AckQueuedFrames.is_on() {
                 self.receiver.borrow_mut().handle_done(head.sequence, 0);
             }
-            let pays_per_frame = to.memory.pays_per_frame();
-            if wanted != Durability::Received || pays_per_frame {
-                following = poll_immediate(frames.next_frame(to.memory.usual_frame_max())).await;
-            }
-            let following = following.iter().flatten().next();
-            if pays_per_frame {
-                to.memory.handle_following(frames, following);
-            }
-            let following = match following {
-                Some(Arrival::Whole(frame)) => Some(&frame.head),
-                _ => None,
-            };
-            if let Some(durability) = to.flushes.handle_stored(stored, wanted, following) {
-                let _turn = match self.pacer.filter(|_| durability == Durability::Synced) {
-                    Some(pacer) if pacer.is_contended() => {
-                        let mut turn = Box::pin(pacer.sync_turn());
-                        let turn = self.wait(&mut to, turn.as_mut()).await?;
-                        Some(turn.ok_or_else(|| self.busy())?)
-                    }
-                    pacer => pacer.and_then(StreamPacer::bypass),
-                };
-                let busy_ms = stored.ms_since(arrived) + self.flush(to.writer, durability).await?;
+            if let Some(durability) = to.plan_flush(frames, stored, wanted).await {
+                let busy_ms = stored.ms_since(arrived) + self.flush(&mut to, durability).await?;
                 self.receiver
                     .borrow_mut()
                     .handle_done(head.sequence, busy_ms);
@@ -275,6 +250,42 @@ impl<'a, E: Env> Stages<'a, E> {
         }
         self.has_forwarded_all.set(true);
         self.wait(&mut to, pin!(pending())).await
+    }
+
+    /// Returns the next frame, once its memory is paid for.
+    async fn receive<'s>(
+        &'s self,
+        to: &mut Destination<'s, E>,
+        frames: &mut impl FrameSource,
+    ) -> Result<Frame, Stop> {
+        loop {
+            let arrival = match to.following.take() {
+                Some(arrival) => Some(self.wait(to, pin!(ready(arrival))).await?),
+                None => {
+                    let mut arrival = pin!(frames.next_frame(to.memory.frame_max()));
+                    let arrival = poll_fn(|cx| match self.may_shrink.take() {
+                        true => Poll::Ready(None),
+                        false => arrival.as_mut().poll(cx).map(Some),
+                    });
+                    self.wait(to, pin!(arrival)).await?
+                }
+            };
+            match arrival.transpose()? {
+                Some(Arrival::Whole(frame)) => return Ok(frame),
+                Some(Arrival::TooLarge(length)) => {
+                    if let Some(bytes) = to.memory.handle_large(frames, length) {
+                        Box::pin(self.reserve_frame(to, length, bytes)).await?;
+                    }
+                }
+                None => {
+                    let bytes = to.writer.buffer_bytes();
+                    to.memory.shrink(frames, bytes);
+                    if !to.memory.may_keep(|| bytes) {
+                        Box::pin(self.upkeep(to.writer, Upkeep::Rest)).await?;
+                    }
+                }
+            }
+        }
     }
 
     /// Moves deferred data to a contended disk. The frame has been forwarded by now, so the nodes of a
@@ -365,9 +376,29 @@ impl<'a, E: Env> Stages<'a, E> {
         }
     }
 
+    /// Stores a frame, and frees the replica's buffer if the writer cannot pay for it.
+    async fn store(
+        &self,
+        to: &mut Destination<'_, E>,
+        frame: &mut Frame,
+        arrived: Tick,
+        is_forwarded: bool,
+    ) -> Result<(), PipelineError> {
+        if !is_copy(self.header) {
+            self.shard.common.background.handle_client(arrived);
+        }
+        let turn = self.pacer.and_then(StreamPacer::bypass);
+        self.write(to.writer, frame, is_forwarded).await?;
+        drop(turn);
+        if !to.memory.may_keep(|| to.writer.buffer_bytes()) {
+            Box::pin(self.upkeep(to.writer, Upkeep::Rest)).await?;
+        }
+        Ok(())
+    }
+
     /// Hands a frame's data to the replica store, which verifies it against the checksums in `aux`.
     /// If the frame `is_forwarded`, it gets the stored bytes as its payload.
-    async fn store(
+    async fn write(
         &self,
         writer: &mut ReplicaWriter<VolumeDisk<E>>,
         Frame { head, aux, payload }: &mut Frame,
@@ -425,17 +456,25 @@ impl<'a, E: Env> Stages<'a, E> {
         Err(PipelineError::next(error.to_string()))
     }
 
-    /// Gives the replica `durability`, and returns how many milliseconds that took.
-    async fn flush(
-        &self,
-        writer: &mut ReplicaWriter<VolumeDisk<E>>,
+    /// Gives the replica `durability`, and returns how many milliseconds that took once it had its turn.
+    async fn flush<'s>(
+        &'s self,
+        to: &mut Destination<'s, E>,
         durability: Durability,
-    ) -> Result<u64, PipelineError> {
+    ) -> Result<u64, Stop> {
+        let _turn = match self.pacer.filter(|_| durability == Durability::Synced) {
+            Some(pacer) if pacer.is_contended() => {
+                let mut turn = Box::pin(pacer.sync_turn());
+                let turn = self.wait(to, turn.as_mut()).await?;
+                Some(turn.ok_or_else(|| self.busy())?)
+            }
+            pacer => pacer.and_then(StreamPacer::bypass),
+        };
         let started = self.shard.env.now();
         match durability {
             Durability::Received => return Ok(0),
-            Durability::Flushed => writer.flush().await.map_err(failed_here)?,
-            Durability::Synced => writer.sync().await.map_err(failed_here)?,
+            Durability::Flushed => to.writer.flush().await.map_err(failed_here)?,
+            Durability::Synced => to.writer.sync().await.map_err(failed_here)?,
         };
         let now = self.shard.env.now();
         self.shard.activity.update(|it| match durability {
