@@ -1,5 +1,6 @@
 //! Memory mappings for I/O buffers.
 
+use nix::errno::Errno;
 use nix::sys::mman::{MapFlags, MmapAdvise, ProtFlags, madvise, mmap, mmap_anonymous, munmap};
 use std::fs::File;
 use std::io;
@@ -66,10 +67,23 @@ impl Region {
         let length = NonZeroUsize::new(bytes).expect("a region is not empty");
         let protection = ProtFlags::PROT_READ | ProtFlags::PROT_WRITE;
         let offset = offset.try_into().map_err(io::Error::other)?;
-        // SAFETY: A mapping at an address chosen by the kernel cannot overlap memory in use.
-        let mapped = unsafe { mmap(None, length, protection, MapFlags::MAP_SHARED, file, offset) };
-        let base = mapped?.cast();
-        Ok(Self { base, bytes })
+        // Only an aligned mapping can have huge pages.
+        let region = Self::map(bytes);
+        let flags = MapFlags::MAP_SHARED | MapFlags::MAP_FIXED;
+        let address = Some(region.base.addr());
+        // SAFETY: This replaces exactly the region's own mapping, which is not in use yet.
+        unsafe { mmap(address, length, protection, flags, file, offset) }?;
+        Ok(region)
+    }
+
+    /// Moves the memory to huge pages, which may wait for the kernel to compact memory. On tmpfs, all
+    /// other mappings get them too. Fails before Linux 6.1, and with `EAGAIN` during I/O.
+    pub(crate) fn collapse(&self) -> nix::Result<()> {
+        /// The `libc` crate lacks this for musl.
+        const MADV_COLLAPSE: i32 = 25;
+        // SAFETY: The range is this region's, and its contents stay the same.
+        let result = unsafe { libc::madvise(self.base.as_ptr().cast(), self.bytes, MADV_COLLAPSE) };
+        Errno::result(result).map(drop)
     }
 
     /// Returns the address of the byte at `offset`, which must be within the region.

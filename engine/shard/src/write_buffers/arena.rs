@@ -10,6 +10,7 @@ use crate::pool::{CLASSES, Slabs};
 use crate::region::{HUGE_BYTES, Region};
 use bytes::Bytes;
 use hadal_env::{ALIGN, Label, Leftover};
+use nix::errno::Errno;
 use parking_lot::Mutex;
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::retry_on_intr;
@@ -53,6 +54,8 @@ pub(super) enum Loss {
 struct Allocator {
     slabs: Slabs,
     slab_count: usize,
+    /// No slab from this one on has ever been used.
+    first_fresh_slab: usize,
     used_bytes: usize,
     is_closed: bool,
     claims: Vec<Claim>,
@@ -109,6 +112,7 @@ impl Arena {
         let mut allocator = Allocator {
             slabs: Slabs::default(),
             slab_count: 0,
+            first_fresh_slab: 0,
             used_bytes: 0,
             is_closed: false,
             claims: Vec::new(),
@@ -158,6 +162,22 @@ impl Arena {
         Ok(())
     }
 
+    /// Moves the slabs that have been used to huge pages, unless they are in `done`. A direct write from
+    /// small pages has hundreds of segments, which slows some devices by a quarter.
+    pub(super) fn collapse(&self, done: &mut BTreeSet<usize>) {
+        let used = 0..self.allocator.lock().first_fresh_slab;
+        for slab in used {
+            let offset = buffer_offset(slab * UNITS_PER_SLAB);
+            let is_busy = || {
+                Region::map_file(&self.mapped, offset, HUGE_BYTES)
+                    .is_ok_and(|it| it.collapse() == Err(Errno::EAGAIN))
+            };
+            if !done.contains(&slab) && !is_busy() {
+                done.insert(slab);
+            }
+        }
+    }
+
     pub(super) fn claim(&self, owner: u128) -> Option<u64> {
         let mut allocator = Some(self.allocator.lock()).filter(|it| !it.is_closed)?;
         let is_free = |position: &usize| allocator.claims.iter().all(|it| it.position != *position);
@@ -201,6 +221,7 @@ impl Arena {
         let mut allocator = Some(self.allocator.lock()).filter(|it| !it.is_closed)?;
         let (slab, slot, start) = allocator.slabs.take_mapped(class)?;
         allocator.used_bytes += CLASSES[class];
+        allocator.first_fresh_slab = allocator.first_fresh_slab.max(slab + 1);
         drop(allocator);
         let arena = Arc::clone(self);
         let lease = ArenaLease {

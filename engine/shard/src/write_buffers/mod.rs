@@ -403,10 +403,11 @@ impl WriteBuffers<ShardBuf> for TmpfsBuffers {
 
 /// Checks the file until it is lost. Streams then write out their buffers on their usual schedule.
 fn watch(arena: &Arena) {
+    let mut collapsed = BTreeSet::new();
     let loss = loop {
         std::thread::sleep(WATCH_INTERVAL);
         match arena.check() {
-            Ok(()) => {}
+            Ok(()) => arena.collapse(&mut collapsed),
             // The file is removed at exit.
             Err(_) if crate::panic::is_exiting() => return,
             Err(loss) => break loss,

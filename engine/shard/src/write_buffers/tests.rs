@@ -49,6 +49,23 @@ fn supply_is_bounded_and_a_clean_exit_leaves_nothing() {
 }
 
 #[test]
+fn only_used_slabs_move_to_huge_pages_and_their_buffers_still_reach_the_file() {
+    let (_parent, dir) = scratch();
+    let buffers = start(&dir, "dn1");
+    let (arena, mut done) = (buffers.arena.as_ref().unwrap(), BTreeSet::new());
+    arena.collapse(&mut done);
+    assert!(done.is_empty());
+    let mut buf = buffers.take(MIB).unwrap();
+    buf.as_mut().fill(7);
+    arena.collapse(&mut done);
+    assert!(!done.contains(&1));
+    buf.as_mut()[MIB / 2..].fill(8);
+    let (mut stored, offset) = (vec![0; MIB], format::buffer_offset(0) as u64);
+    arena.file.read_exact_at(&mut stored, offset).unwrap();
+    assert!(stored == [[7; MIB / 2], [8; MIB / 2]].concat());
+}
+
+#[test]
 fn dropped_buffer_is_a_leftover_only_to_its_own_process() {
     let (_parent, dir) = scratch();
     let buffers = start(&dir, "dn1");
