@@ -124,6 +124,11 @@ fn frozen_file_system_stalls_only_its_own_writes() {
                 writes, syncs,
             )));
             assert!(stuck.as_mut().now_or_never().is_none());
+            // Some of these land behind a stuck write. The ring is avoided from then on.
+            create_files(disk, &healthy).await;
+            let writes = join_all(files.iter().map(|file| write(disk, file, 2)));
+            let mut on_lane = Box::pin(tokio::task::unconstrained(writes));
+            assert!(on_lane.as_mut().now_or_never().is_none());
             let canceled = frozen.join("0");
             assert!(disk.remove_file(&canceled).now_or_never().is_none());
 
@@ -151,11 +156,19 @@ fn frozen_file_system_stalls_only_its_own_writes() {
             assert!(uncached.unwrap_err().is_not_found());
 
             mount.fsfreeze("--unfreeze");
-            assert!(stuck.await.1.iter().all(Result::is_ok));
+            let ((_, syncs), _) = futures_util::future::join(stuck, on_lane).await;
+            assert!(syncs.iter().all(Result::is_ok));
             for file in &files {
                 assert_eq!(first_byte(disk, file).await, 2);
             }
             assert!(canceled.exists(), "a canceled removal took effect");
+            if disk.backend() == IoBackend::IoUring {
+                // The ring's next check finds that nothing is stuck any more.
+                let before = Traffic::on(Route::Ring).written_bytes;
+                while Traffic::on(Route::Ring).written_bytes == before {
+                    write(disk, &files[0], 3).await;
+                }
+            }
         });
     }
 }

@@ -137,7 +137,8 @@ impl Descriptor {
         threads.run(move || work(this.file())).await
     }
 
-    /// Runs `entries` on the ring or on the lane, and keeps the file open meanwhile.
+    /// Runs `entries` on the ring or on the lane, and keeps the file open meanwhile. Only the ring
+    /// needs them `watched`.
     ///
     /// # Safety
     /// The same as for [`ring::run`], except that `resources` need not own this file.
@@ -145,12 +146,13 @@ impl Descriptor {
         self: &Arc<Self>,
         route: Route,
         mut entries: Vec<Entry>,
+        watched: bool,
         resources: T,
     ) -> (io::Result<usize>, T) {
         let owned = (resources, Arc::clone(self));
         let (result, (resources, _)) = match route {
             // SAFETY: The caller guarantees this.
-            Route::Ring => unsafe { ring::run(&mut entries, owned) }.await,
+            Route::Ring => unsafe { ring::run(&mut entries, watched, owned) }.await,
             // SAFETY: The caller guarantees this.
             Route::Lane => unsafe { self.volume.lane().submit(entries, owned) }.await,
             Route::Threads => unreachable!("threads make ordinary system calls"),
@@ -172,7 +174,7 @@ impl Descriptor {
             let read = opcode::Read::new(self.ring_fd(), target.as_mut_ptr(), length);
             let entries = vec![read.offset(offset).build()];
             // SAFETY: The entry refers to the file and to the buffer's mapped memory.
-            let (result, returned) = unsafe { self.submit(route, entries, buf) }.await;
+            let (result, returned) = unsafe { self.submit(route, entries, false, buf) }.await;
             buf = returned;
             if !ring::is_refused(&result) {
                 return (result.inspect(|it| self.volume.count_read(route, *it)), buf);
@@ -192,8 +194,8 @@ impl Descriptor {
         mut buf: ShardBuf,
         mut writes: Vec<(Arc<Self>, Range<usize>, u64)>,
     ) -> (io::Result<usize>, ShardBuf) {
-        let bytes = writes.iter().map(|(_, range, _)| range.len()).sum();
-        let route = self.route(Operation::Write(bytes));
+        let is_ring_stuck = ring::is_stuck();
+        let route = self.route(Operation::Write { is_ring_stuck });
         if route != Route::Threads {
             let entries = writes.iter().map(|(to, range, offset)| {
                 let data = &buf.as_ref()[range.clone()];
@@ -202,8 +204,10 @@ impl Descriptor {
                     .build()
             });
             let entries = entries.collect();
+            let watched = self.volume.has_siblings();
             // SAFETY: The entries refer to the files and to the buffer's mapped memory.
-            let (result, returned) = unsafe { self.submit(route, entries, (buf, writes)) }.await;
+            let (result, returned) =
+                unsafe { self.submit(route, entries, watched, (buf, writes)) }.await;
             (buf, writes) = returned;
             if !ring::is_refused(&result) {
                 let result = result.inspect(|it| self.volume.count_written(route, *it));
@@ -244,7 +248,7 @@ impl Descriptor {
         if route != Route::Threads {
             let entries = vec![opcode::Fsync::new(self.ring_fd()).flags(flags).build()];
             // SAFETY: The entry refers only to the file.
-            let (result, ()) = unsafe { self.submit(route, entries, ()) }.await;
+            let (result, ()) = unsafe { self.submit(route, entries, false, ()) }.await;
             if !ring::is_refused(&result) {
                 return result.map(drop);
             }
@@ -258,7 +262,7 @@ impl Descriptor {
             let allocate = opcode::Fallocate::new(self.ring_fd(), length);
             let entries = vec![allocate.offset(offset).build()];
             // SAFETY: The entry refers only to the file.
-            let (result, ()) = unsafe { self.submit(route, entries, ()) }.await;
+            let (result, ()) = unsafe { self.submit(route, entries, false, ()) }.await;
             if !ring::is_refused(&result) {
                 return result.map(drop);
             }

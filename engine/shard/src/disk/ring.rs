@@ -7,6 +7,11 @@
 //!
 //! Every entry has `IOSQE_ASYNC`. The kernel would otherwise attempt it on the shard's thread, and
 //! that attempt can wait for read-ahead, for the file's extents or for the file system's journal.
+//!
+//! The kernel sorts a write into one of this thread's 64 queues by a hash of the inode, and runs one
+//! write per queue. It may therefore wait behind a write to another disk that hangs. Where that
+//! matters, the ring *watches* writes, and cancels those that do not start. Their callers then take
+//! another route.
 
 use hadal_types::Planted;
 use io_uring::squeue::{Entry, Flags};
@@ -20,6 +25,7 @@ use std::io;
 use std::os::fd::{AsRawFd, IntoRawFd, OwnedFd, RawFd};
 use std::rc::{Rc, Weak};
 use std::task::{Poll, Waker};
+use std::time::Duration;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
@@ -34,6 +40,11 @@ const COMPLETION_ENTRIES: u32 = 4096;
 const UNTRACKED: u64 = u64::MAX;
 /// The key of an entry that closes a descriptor.
 const CLOSING: u64 = u64::MAX - 1;
+
+/// How often watched writes are checked.
+const CHECK_INTERVAL: Duration = Duration::from_millis(25);
+/// A watched write is overdue at this many checks without progress.
+const OVERDUE_CHECKS: u8 = 2;
 
 thread_local! {
     static CURRENT: RefCell<Weak<Ring>> = const { RefCell::new(Weak::new()) };
@@ -131,13 +142,23 @@ struct Operation<T: ?Sized> {
     resources: T,
 }
 
+/// An entry that has not completed.
+struct Pending {
+    /// Keeps the operation's resources alive if its caller is canceled.
+    operation: Rc<Operation<dyn Any>>,
+    /// The checks since its chain last made progress, if the entry is watched.
+    checks: Option<u8>,
+}
+
 pub(crate) struct Ring {
     uring: RefCell<IoUring>,
-    /// The operation of each entry that has not completed. This keeps an operation's resources
-    /// alive if its caller is canceled.
-    entries: RefCell<Slab<Rc<Operation<dyn Any>>>>,
+    entries: RefCell<Slab<Pending>>,
     /// The number of [`close`] operations that have not completed.
     closing: Cell<usize>,
+    /// Whether a watched write may be in flight.
+    is_watching: Cell<bool>,
+    /// See [`is_stuck`].
+    is_stuck: Cell<bool>,
     /// The waker of the ring's task, unless that task is already due to run.
     task: Cell<Option<Waker>>,
 }
@@ -153,6 +174,8 @@ impl Ring {
             uring: RefCell::new(uring),
             entries: RefCell::default(),
             closing: Cell::new(0),
+            is_watching: Cell::new(false),
+            is_stuck: Cell::new(false),
             task: Cell::new(None),
         });
         CURRENT.set(Rc::downgrade(&ring));
@@ -163,9 +186,23 @@ impl Ring {
     pub(crate) fn drive(self: Rc<Self>) -> io::Result<impl Future<Output = ()>> {
         // SAFETY: The `Rc` keeps the ring's descriptor open.
         let fd = unsafe { AsyncFd::register_with_interest(Rc::clone(&self), Interest::READABLE) }?;
+        let mut timer = None;
         Ok(poll_fn(move |cx| {
             while let Poll::Ready(Ok(mut ready)) = fd.poll_read_ready(cx) {
                 ready.clear_ready();
+            }
+            while self.is_watching.get() {
+                let sleep = || Box::pin(tokio::time::sleep(CHECK_INTERVAL));
+                if timer
+                    .get_or_insert_with(sleep)
+                    .as_mut()
+                    .poll(cx)
+                    .is_pending()
+                {
+                    break;
+                }
+                timer = None;
+                self.cancel_overdue();
             }
             if self.needs_kernel() {
                 self.enter(0);
@@ -178,6 +215,30 @@ impl Ring {
             }
             Poll::Pending
         }))
+    }
+
+    /// Cancels the watched writes that have just become overdue. Those that have started complete as
+    /// usual.
+    fn cancel_overdue(&self) {
+        self.reap();
+        let (mut overdue, mut oldest) = (Vec::new(), None);
+        for (key, pending) in &mut *self.entries.borrow_mut() {
+            if let Some(checks) = &mut pending.checks {
+                *checks = checks.saturating_add(1);
+                oldest = oldest.max(Some(*checks));
+                overdue.extend((*checks == OVERDUE_CHECKS).then_some(key));
+            }
+        }
+        self.is_watching.set(oldest.is_some());
+        self.is_stuck
+            .update(|it| it && oldest >= Some(OVERDUE_CHECKS));
+        overdue.into_iter().for_each(|key| self.cancel(key));
+    }
+
+    fn cancel(&self, key: usize) {
+        let cancel = opcode::AsyncCancel::new(key as u64).build();
+        // SAFETY: A cancellation refers to no memory.
+        unsafe { self.push(&[cancel.user_data(UNTRACKED)]) };
     }
 
     /// Returns whether entries are waiting to be submitted, or completions to be fetched.
@@ -207,7 +268,18 @@ impl Ring {
                 self.closing.update(|count| count - 1);
                 continue;
             }
-            let operation = self.entries.borrow_mut().remove(done.user_data() as usize);
+            let Pending { operation, checks } =
+                self.entries.borrow_mut().remove(done.user_data() as usize);
+            if checks >= Some(OVERDUE_CHECKS) {
+                self.is_stuck
+                    .update(|it| it || done.result() == -libc::ECANCELED);
+                // The next entry of the chain reaches its queue only now.
+                for (_, next) in &mut *self.entries.borrow_mut() {
+                    if Rc::ptr_eq(&next.operation, &operation) {
+                        next.checks = Some(0);
+                    }
+                }
+            }
             let result = usize::try_from(done.result()).map_err(|_| -done.result());
             operation.outcome.update(|sum| Ok(sum? + result?));
             operation.remaining.update(|count| count - 1);
@@ -249,13 +321,7 @@ impl Drop for Ring {
     /// Waits until the kernel no longer uses any buffer, and has closed the dropped files.
     fn drop(&mut self) {
         let keys: Vec<usize> = self.entries.get_mut().iter().map(|(key, _)| key).collect();
-        for key in keys {
-            let cancel = opcode::AsyncCancel::new(key as u64)
-                .build()
-                .user_data(UNTRACKED);
-            // SAFETY: A cancellation refers to no memory.
-            unsafe { self.push(&[cancel]) };
-        }
+        keys.into_iter().for_each(|key| self.cancel(key));
         while !self.entries.get_mut().is_empty() || self.closing.get() > 0 {
             self.enter(1);
             self.reap();
@@ -269,6 +335,13 @@ pub(crate) fn reap() {
     if let Some(ring) = CURRENT.with_borrow(Weak::upgrade) {
         ring.reap();
     }
+}
+
+/// Returns whether this thread's ring has held up a write, and still has one that is overdue.
+pub(super) fn is_stuck() -> bool {
+    CURRENT
+        .with_borrow(Weak::upgrade)
+        .is_some_and(|ring| ring.is_stuck.get())
 }
 
 /// Closes `fd` in the background. Gives it back if this thread has no ring.
@@ -286,10 +359,11 @@ pub(super) fn close(fd: OwnedFd) -> Result<(), OwnedFd> {
 
 /// Returns whether io_uring gave up on an operation that an ordinary system call would perform.
 /// That is `EAGAIN` if the kernel could not reissue a request, and `ECANCELED` if it could not start
-/// a worker or a chain was cut short. Neither stands for a lost write, so even a sync may be repeated.
+/// a worker, a chain was cut short or a watched write was held up. Canceling a write that has started
+/// can also give `EINTR`. None stands for a lost write, so even a sync may be repeated.
 pub(super) fn is_refused<T>(result: &io::Result<T>) -> bool {
     let errno = result.as_ref().err().and_then(io::Error::raw_os_error);
-    matches!(errno, Some(libc::EAGAIN | libc::ECANCELED))
+    matches!(errno, Some(libc::EAGAIN | libc::ECANCELED | libc::EINTR))
 }
 
 /// Makes each entry wait for the one before it.
@@ -300,13 +374,14 @@ pub(super) fn link(entries: &mut [Entry]) {
 }
 
 /// Runs `entries` one after another on this thread's ring, and returns the sum of their results. If
-/// one fails or is short, the rest fail.
+/// one fails or is short, the rest fail. If they are `watched` and do not start, they are refused.
 ///
 /// # Safety
 /// `resources` must own every descriptor and all memory that the entries refer to, and that memory
 /// must not move with it.
 pub(crate) async unsafe fn run<T: 'static>(
     entries: &mut [Entry],
+    watched: bool,
     resources: T,
 ) -> (io::Result<usize>, T) {
     #[cfg(test)]
@@ -329,9 +404,13 @@ pub(crate) async unsafe fn run<T: 'static>(
             false => Flags::ASYNC,
         };
         for entry in &mut *entries {
-            let key = ring.entries.borrow_mut().insert(operation.clone());
+            let key = ring.entries.borrow_mut().insert(Pending {
+                operation: operation.clone(),
+                checks: watched.then_some(0),
+            });
             *entry = entry.clone().flags(flags).user_data(key as u64);
         }
+        ring.is_watching.update(|it| it || watched);
         // SAFETY: The ring holds `resources` until every entry has completed.
         unsafe { ring.push(entries) };
     }

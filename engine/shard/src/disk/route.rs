@@ -2,9 +2,6 @@
 
 use crate::IoBackend;
 
-/// The largest write that counts as short. This fits a log record with its checksums and tail record.
-const SHORT_WRITE_BYTES: usize = 32 << 10;
-
 /// A way to perform disk I/O.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Route {
@@ -50,8 +47,11 @@ pub(super) enum Operation {
     /// Creates, renames or removes a file.
     ChangeDirectory,
     Read,
-    /// One or more ordered writes, with this many bytes in all.
-    Write(usize),
+    /// One or more ordered writes.
+    Write {
+        /// See [`super::ring::is_stuck`].
+        is_ring_stuck: bool,
+    },
     Allocate,
     Sync,
     Close,
@@ -70,13 +70,15 @@ pub(super) fn route(backend: IoBackend, placement: Placement, operation: Operati
         _ if placement == Placement::Alone => Route::Ring,
         // Each of these gets its own worker, so a cached read never queues behind a slow one.
         Operation::Read | Operation::Sync | Operation::Close => Route::Ring,
-        // A client is usually waiting for these. The lane would hand them to a kernel worker, and
-        // that second handoff makes an unbuffered `hflush` cost a quarter more.
-        Operation::Write(..=SHORT_WRITE_BYTES) => Route::Threads,
-        // The kernel sorts a write into one of the submitting thread's 64 queues by a hash of the
-        // inode, behind stuck writes to other disks. Only some kernels and file systems exempt
-        // direct writes.
-        Operation::Write(_) | Operation::Allocate => Route::Lane,
+        // The lane would cost a second handoff, because it too hands a write to a kernel worker.
+        Operation::Write {
+            is_ring_stuck: false,
+        } => Route::Ring,
+        // On the ring, these could wait behind a stuck write to another disk.
+        Operation::Write {
+            is_ring_stuck: true,
+        }
+        | Operation::Allocate => Route::Lane,
     }
 }
 
@@ -91,8 +93,20 @@ mod tests {
             (Operation::Open, Threads, Threads),
             (Operation::ChangeDirectory, Lane, Lane),
             (Operation::Read, Ring, Ring),
-            (Operation::Write(SHORT_WRITE_BYTES), Ring, Threads),
-            (Operation::Write(SHORT_WRITE_BYTES + 1), Ring, Lane),
+            (
+                Operation::Write {
+                    is_ring_stuck: false,
+                },
+                Ring,
+                Ring,
+            ),
+            (
+                Operation::Write {
+                    is_ring_stuck: true,
+                },
+                Ring,
+                Lane,
+            ),
             (Operation::Allocate, Ring, Lane),
             (Operation::Sync, Ring, Ring),
             (Operation::Close, Ring, Ring),

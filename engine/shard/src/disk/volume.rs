@@ -53,9 +53,8 @@ pub async fn isolate_disk(dir: &Path, has_siblings: bool) {
     volume.is_remote.store(is_remote, Relaxed);
     volume.is_local.store(kind.is_some_and(is_local), Relaxed);
     volume.has_siblings.store(has_siblings, Relaxed);
-    let means = match volume.route(IoBackend::current(), Operation::Write(usize::MAX)) {
-        Route::Ring => "the io_uring of each shard",
-        Route::Lane => "an io_uring of its own, or threads for short writes",
+    let means = match volume.route(IoBackend::current(), Operation::Read) {
+        Route::Ring | Route::Lane => "io_uring",
         Route::Threads if is_remote => "threads, because it is a network or FUSE file system",
         Route::Threads => "threads",
     };
@@ -202,8 +201,12 @@ impl Volume {
         self.is_local.load(Relaxed)
     }
 
+    pub(super) fn has_siblings(&self) -> bool {
+        self.has_siblings.load(Relaxed)
+    }
+
     fn placement(&self) -> Placement {
-        match (self.is_remote(), self.has_siblings.load(Relaxed)) {
+        match (self.is_remote(), self.has_siblings()) {
             (true, _) => Placement::Remote,
             (false, true) => Placement::WithSiblings,
             (false, false) => Placement::Alone,
