@@ -185,8 +185,9 @@ section! {
         pub connection_timeout: Duration = Duration(10_000),
         /// Maximum UDP payload size for all connections, from 1200 to 65507 bytes. A connection
         /// falls back to a smaller size if the network cannot carry packets this large. 0 selects
-        /// the size automatically: connections between hosts start at 1452 bytes and probe for
-        /// sizes up to 8900, and connections within a host use 65000.
+        /// the size automatically: connections between hosts start at 1452 bytes, or less if
+        /// their route requires it, and probe for sizes up to 8900. Connections within a host use
+        /// 65000.
         pub mtu: u16 = 0,
         /// Whether blocks and images may travel in large QUIC packets that span several datagrams,
         /// which saves CPU time. This is Hadal's own extension of QUIC. A connection uses it only

@@ -72,15 +72,46 @@ pub fn wildcard_for(address: &Address) -> IpAddr {
 /// Returns the local address that this host uses to reach `peer`, or `None` if there is no route.
 #[must_use]
 pub fn source_ip(peer: SocketAddr) -> Option<IpAddr> {
+    Some(route_to(peer)?.local_addr().ok()?.ip())
+}
+
+/// Returns the largest UDP payload that this host's route to `peer` carries, if that is known.
+#[cfg(target_os = "linux")]
+pub(crate) fn max_payload(peer: SocketAddr) -> Option<u16> {
+    use rustix::net::sockopt::{ip_mtu, ipv6_mtu};
+    // A dual-stack socket sees an IPv4 peer as a mapped address, but sends IPv4's shorter header.
+    let mut peer = peer;
+    peer.set_ip(peer.ip().to_canonical());
+    let (mtu, headers) = match route_to(peer)? {
+        socket if peer.is_ipv4() => (ip_mtu(socket), 20 + 8),
+        socket => (ipv6_mtu(socket), 40 + 8),
+    };
+    u16::try_from(mtu.ok()?.checked_sub(headers)?).ok()
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn max_payload(_peer: SocketAddr) -> Option<u16> {
+    None
+}
+
+fn route_to(peer: SocketAddr) -> Option<UdpSocket> {
     let socket = UdpSocket::bind((wildcard_for(&peer.into()), 0)).ok()?;
     // Connecting a UDP socket only selects the route. Nothing is sent.
     socket.connect(peer).ok()?;
-    Some(socket.local_addr().ok()?.ip())
+    Some(socket)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn payload_limit_comes_from_the_route() {
+        let plain = max_payload("127.0.0.1:9".parse().unwrap());
+        assert!(plain > Some(9_000), "{plain:?}");
+        assert_eq!(max_payload("[::ffff:127.0.0.1]:9".parse().unwrap()), plain);
+    }
 
     #[test]
     fn ipv4_is_dialed_first() {

@@ -90,7 +90,10 @@ async fn receive(listener: &Listener, incoming: Incoming, shared: &PortState) ->
         is_datanode && lane::is_marked_long(incoming.orig_dst_cid()),
     );
     let is_offered = lane::offers_large_packets(incoming.orig_dst_cid());
-    let (transport, large) = shared.options.transport(path, true, is_offered);
+    let (transport, large) =
+        shared
+            .options
+            .transport(path, || (shared.route_payload)(addr), true, is_offered);
     let accepts_large = large.is_some();
     let handshake = async {
         let connection = listener.accept(incoming, configs.server(transport), large)?;

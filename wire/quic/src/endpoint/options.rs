@@ -3,7 +3,7 @@
 use crate::endpoint::congestion::CappedCubicConfig;
 use crate::endpoint::conn::var_int;
 use crate::endpoint::large_packets::segments::MAX_PACKET;
-use crate::endpoint::large_packets::{LargePackets, Sizes};
+use crate::endpoint::large_packets::{LargePackets, MIN_MTU, Sizes};
 use hadal_types::FormatRange;
 use quinn::congestion::{ControllerFactory, CubicConfig};
 use quinn::{IdleTimeout, MtuDiscoveryConfig, TransportConfig, VarInt};
@@ -95,7 +95,8 @@ pub struct TransportOptions {
     /// The format versions that this node supports.
     pub formats: FormatRange,
     /// A fixed datagram payload size for all paths, in bytes. If `None`, loopback paths use
-    /// [`LOOPBACK_MTU`], and other paths start at [`SAFE_MTU`] and probe up to [`JUMBO_MTU`].
+    /// [`LOOPBACK_MTU`], and other paths start at [`SAFE_MTU`], or at what a narrower route
+    /// carries, and probe up to [`JUMBO_MTU`].
     pub mtu: Option<u16>,
     /// Whether connections that carry blocks or images may spread one packet over several
     /// datagrams, which saves CPU time. This is Hadal's own extension, and both peers must allow it.
@@ -241,9 +242,11 @@ impl TransportOptions {
 
     /// Builds the transport configuration for one connection. If `wants_large` is set, and large
     /// packets are enabled and would help, also returns the state that the driver needs for them.
+    /// `route_payload` asks the host how large a datagram may be.
     pub(crate) fn transport(
         &self,
         path: PathKind,
+        route_payload: impl FnOnce() -> Option<u16>,
         may_pause: bool,
         wants_large: bool,
     ) -> (Arc<TransportConfig>, Option<Box<LargePackets>>) {
@@ -255,7 +258,12 @@ impl TransportOptions {
                 let mtu = self.max_payload().min(LOOPBACK_MTU);
                 (mtu, mtu, LOOPBACK_WINDOW_DATAGRAMS)
             }
-            None => (SAFE_MTU, JUMBO_MTU, INITIAL_WINDOW_DATAGRAMS),
+            // Starting too large would keep large packets off. On older kernels, it would also make
+            // quinn give up segmentation offload for the whole socket.
+            None => {
+                let mtu = route_payload().map_or(SAFE_MTU, |it| it.clamp(MIN_MTU, SAFE_MTU));
+                (mtu, JUMBO_MTU, INITIAL_WINDOW_DATAGRAMS)
+            }
         };
         // Leave room for enough datagrams that the peer does not delay its acknowledgments.
         let buffer = (self.socket_buffer as u64).max(4 * u64::from(bound));
@@ -315,5 +323,33 @@ impl TransportOptions {
             transport.keep_alive_interval(Some(interval));
         }
         (Arc::new(transport), large)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn connection_starts_with_datagrams_that_fit_its_route() {
+        for (setting, route, initial) in [
+            (None, None, SAFE_MTU),
+            (None, Some(8_972), SAFE_MTU),
+            (None, Some(1_422), 1_422),
+            (None, Some(548), MIN_MTU),
+            (Some(1_300), Some(1_422), 1_300),
+        ] {
+            let options = TransportOptions {
+                mtu: setting,
+                ..TransportOptions::default()
+            };
+            let (config, large) = options.transport(PathKind::Local, || route, true, true);
+            let config = format!("{config:?}");
+            assert!(
+                config.contains(&format!("initial_mtu: {initial},")),
+                "{config}"
+            );
+            assert!(large.is_some());
+        }
     }
 }

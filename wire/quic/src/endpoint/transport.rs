@@ -151,6 +151,8 @@ pub(crate) struct PortState {
     pub(crate) runtime: Arc<dyn Runtime>,
     pub(crate) identity: Identity,
     pub(crate) options: TransportOptions,
+    /// See [`host::max_payload`]. A simulated network has no use for this host's routes.
+    pub(crate) route_payload: fn(SocketAddr) -> Option<u16>,
     configs: RwLock<Arc<Configs>>,
     /// Counts the incoming handshakes in progress.
     pub(crate) handshakes: Limit,
@@ -172,6 +174,7 @@ impl PortState {
         runtime: Arc<dyn Runtime>,
         identity: &Identity,
         options: &TransportOptions,
+        route_payload: fn(SocketAddr) -> Option<u16>,
         listens: bool,
     ) -> Result<Arc<Self>, TransportError> {
         let publish = |limit: Limit| if listens { limit.published() } else { limit };
@@ -181,6 +184,7 @@ impl PortState {
             runtime,
             identity: identity.clone(),
             options: options.clone(),
+            route_payload,
             configs: RwLock::new(Arc::new(configs)),
             handshakes: publish(Limit::new(
                 "quic_handshakes",
@@ -267,7 +271,8 @@ impl QuicNet {
     ) -> Result<Self, TransportError> {
         let options = &options.fitted_to(&socket)?;
         let socket = runtime.wrap_udp_socket(socket)?;
-        Self::on_socket(socket, runtime, identity, options, listen, None)
+        let shared = PortState::new(runtime, identity, options, host::max_payload, listen)?;
+        Self::open(socket, shared, Lane::ONLY, listen, None)
     }
 
     /// Like [`QuicNet::new`], but accepts any kind of socket. `seed` makes quinn's random choices
@@ -283,7 +288,7 @@ impl QuicNet {
         listen: bool,
         seed: Option<[u8; 32]>,
     ) -> Result<Self, TransportError> {
-        let shared = PortState::new(runtime, identity, options, listen)?;
+        let shared = PortState::new(runtime, identity, options, |_| None, listen)?;
         Self::open(socket, shared, Lane::ONLY, listen, seed)
     }
 
@@ -305,7 +310,8 @@ impl QuicNet {
     ) -> Result<Vec<LaneSocket>, TransportError> {
         let count = u8::try_from(sockets.len()).ok().and_then(NonZeroU8::new);
         let count = count.expect("a port must have between 1 and 255 sockets");
-        let shared = PortState::new(runtime, identity, &options.fitted_to(&sockets[0])?, true)?;
+        let options = &options.fitted_to(&sockets[0])?;
+        let shared = PortState::new(runtime, identity, options, host::max_payload, true)?;
         let lanes = sockets
             .into_iter()
             .zip(0..=u8::MAX)
@@ -336,7 +342,7 @@ impl QuicNet {
             .rng_seed(seed)
             .max_udp_payload_size(shared.options.max_payload())
             .expect("the maximum UDP payload is in range");
-        let (transport, _) = options.transport(PathKind::Local, true, false);
+        let (transport, _) = options.transport(PathKind::Local, || None, true, false);
         let endpoint = Endpoint::new(
             endpoint_config,
             listen.then(|| shared.configs().server(transport)),
@@ -365,12 +371,21 @@ impl QuicNet {
     /// Returns a [`TransportError`] if the identity is unusable.
     pub fn with_identity(&self, identity: &Identity) -> Result<Self, TransportError> {
         let PortState {
-            runtime, options, ..
+            runtime,
+            options,
+            route_payload,
+            ..
         } = &*self.0.shared;
         Ok(Self(Arc::new(Inner {
             endpoint: Arc::clone(&self.0.endpoint),
             local_addr: self.0.local_addr,
-            shared: PortState::new(Arc::clone(runtime), identity, options, false)?,
+            shared: PortState::new(
+                Arc::clone(runtime),
+                identity,
+                options,
+                *route_payload,
+                false,
+            )?,
             accepted: self.0.accepted.clone(),
         })))
     }
@@ -550,9 +565,12 @@ async fn dial(
         (shared.identity.principal().role, expect.role),
         (_, Role::Datanode) | (Role::Namenode, Role::Namenode)
     );
-    let (transport, large) = shared
-        .options
-        .transport(path, expect.may_pause, carries_bulk);
+    let (transport, large) = shared.options.transport(
+        path,
+        || (shared.route_payload)(addr),
+        expect.may_pause,
+        carries_bulk,
+    );
     let offers_large = large.is_some();
     config.transport_config(transport);
     config.initial_dst_cid_provider(Arc::new(move || lane::first_id(addr, path, offers_large)));
