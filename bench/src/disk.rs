@@ -76,6 +76,7 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
 /// # Errors
 /// See [`run`].
 pub fn limit(settings: &Settings) -> Result<Vec<Row>> {
+    crate::device::wait_until_idle(&settings.dir)?;
     limit_with(settings, BULK_BYTES)
 }
 

@@ -2,10 +2,10 @@
 //! visible to readers before the next one is written.
 
 use crate::cluster::{Cluster, runtime};
-use crate::disk;
 use crate::report::{BenchmarkResult, Better, Row, Run};
 use crate::settings::{Settings, values_or_default};
 use crate::stats::Latencies;
+use crate::{device, disk};
 use anyhow::{Context, Result};
 use bytes::Bytes;
 use hadal_client_core::{CreateOptions, Dfs};
@@ -78,6 +78,7 @@ async fn measure_runs(
     let dfs = cluster.clients(1, true)?.remove(0);
     let mut measured = Vec::new();
     for round in 0..=settings.runs {
+        device::wait_until_idle(&settings.dir)?;
         let base = format!("{ROOT}/{}-{files}-{round}", flush.name().replace(' ', ""));
         let (cpu, start) = (cluster.cpu_seconds()?, Instant::now());
         let mut writers = JoinSet::new();

@@ -29,6 +29,7 @@ pub use plan::{Plan, TableId};
 pub use results::{Results, Table};
 
 use crate::cpu::{ThreadTimes, children_cpu_seconds, process_seconds};
+use crate::device::{self, Counters};
 use crate::hosted::HostedCluster;
 use crate::hosts::{Host, Hosts, Process, finish};
 use crate::settings::Settings;
@@ -39,7 +40,6 @@ use java::{Java, Program};
 use plan::{Section, WARM_UP_ROUNDS, Workload};
 use privacy::Realm;
 use results::{Comparison, Measurement};
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::{Duration, Instant};
@@ -303,8 +303,7 @@ impl Clusters<'_> {
         client: &mut Program,
     ) -> Result<Measurement> {
         let system = &self.systems[turn];
-        // Neither system should pay for the dirty pages that the other left behind.
-        disks::write_back(&system.dir)?;
+        device::wait_until_idle(&system.dir)?;
         let is_sustained = workload.name == plan::SUSTAINED_WRITE.name;
         let _limit = is_sustained.then(disks::limit_dirty_pages).transpose()?;
         // Hadal's own client is the only child process that exits in the meantime.
@@ -342,7 +341,8 @@ fn measure(servers: &[i32], dir: &Path, work: impl FnOnce() -> Result<f64>) -> R
     let pids = || servers.iter().copied();
     let cpu = || pids().map(process_seconds).sum::<Result<f64>>();
     let threads = || pids().map(ThreadTimes::read).collect::<Result<Vec<_>>>();
-    let (cpu_before, threads_before, requests_before) = (cpu()?, threads()?, disk_requests(dir)?);
+    let requests = || Counters::read(dir).map(|it| it.requests);
+    let (cpu_before, threads_before, requests_before) = (cpu()?, threads()?, requests()?);
     let seconds = work()?;
     let by_process = threads()?
         .into_iter()
@@ -354,26 +354,8 @@ fn measure(servers: &[i32], dir: &Path, work: impl FnOnce() -> Result<f64>) -> R
     Ok(Measurement {
         seconds,
         cpu_seconds: cpu()? - cpu_before,
-        disk_requests: disk_requests(dir)? - requests_before,
+        disk_requests: requests()? - requests_before,
         busiest_thread: busiest / all.max(f64::MIN_POSITIVE),
         ..Measurement::default()
     })
-}
-
-/// Returns the number of reads and writes completed by the device that holds `dir`.
-fn disk_requests(dir: &Path) -> Result<u64> {
-    let device = dir.metadata()?.dev();
-    let path = format!(
-        "/sys/dev/block/{}:{}/stat",
-        rustix::fs::major(device),
-        rustix::fs::minor(device)
-    );
-    let text = std::fs::read_to_string(&path)
-        .with_context(|| format!("cannot read {path}: --dir must be on a block device"))?;
-    // Sum the first and fifth fields; see Documentation/block/stat.rst in the kernel sources.
-    text.split_whitespace()
-        .step_by(4)
-        .take(2)
-        .map(|field| Ok(field.parse::<u64>()?))
-        .sum()
 }

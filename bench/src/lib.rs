@@ -23,6 +23,7 @@ pub mod compare;
 pub mod cores;
 pub mod cpu;
 pub mod curves;
+mod device;
 pub mod disk;
 pub mod edits;
 pub mod environment;

@@ -1,10 +1,10 @@
 //! `pipeline`: writes a large file to three DataNodes and reads it back.
 
 use crate::cluster::{Cluster, runtime};
-use crate::disk;
 use crate::fill::write_repeated;
 use crate::report::{BenchmarkResult, Better, Row, Run};
 use crate::settings::Settings;
+use crate::{device, disk};
 use anyhow::{Result, ensure};
 use bytes::Bytes;
 use hadal_client_core::{CreateOptions, Dfs, Reader};
@@ -26,7 +26,7 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     let bytes = settings.bytes.unwrap_or(FILE_BYTES);
     ensure!(bytes > 0, "--bytes 0: there is nothing to measure");
     let cluster = Cluster::open(settings)?;
-    let runs = runtime()?.block_on(measure_runs(&cluster, settings.runs, bytes))?;
+    let runs = runtime()?.block_on(measure_runs(&cluster, settings, bytes))?;
     let values = cluster.values()?;
     drop(cluster);
     let mut size = format!("one file of {} MiB", bytes >> 20);
@@ -82,11 +82,12 @@ struct Runs {
     cached: Vec<Run>,
 }
 
-async fn measure_runs(cluster: &Cluster, runs: usize, bytes: u64) -> Result<Runs> {
+async fn measure_runs(cluster: &Cluster, settings: &Settings, bytes: u64) -> Result<Runs> {
     let dfs = cluster.clients(1, true)?.remove(0);
     let local_reader = cluster.local_reader()?;
     let mut all = Runs::default();
-    for round in 0..=runs {
+    for round in 0..=settings.runs {
+        device::wait_until_idle(&settings.dir)?;
         let path = format!("{PATH}/r{round}");
         let count = if round == 0 { bytes.div_ceil(4) } else { bytes };
         let run = |start: Instant, cpu: f64| -> Result<Run> {

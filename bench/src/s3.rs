@@ -267,8 +267,7 @@ async fn repeat(
 ) -> Result<Vec<Run>> {
     let mut runs = Vec::new();
     for run in 0..=settings.runs {
-        // Otherwise, a run would pay for writing back the data of the previous one.
-        rustix::fs::sync();
+        crate::device::wait_until_idle(&settings.dir)?;
         let before = server.cpu_seconds()?;
         let measured = load(run).await?;
         let cpu = server.cpu_seconds()? - before;

@@ -3,6 +3,7 @@
 //! The create call also allocates the first block, as it does for `put`.
 
 use crate::cluster::{Cluster, runtime};
+use crate::device;
 use crate::load::{run_closed_loop, split_evenly};
 use crate::report::{BenchmarkResult, Better, Row, Run};
 use crate::settings::{Settings, values_or_default};
@@ -40,7 +41,7 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
             .unwrap_or(CONNECTIONS)
             .clamp(1, *threads);
         let load = (*threads, connections, files);
-        let runs = runtime()?.block_on(measure_runs(&cluster, settings.runs, load))?;
+        let runs = runtime()?.block_on(measure_runs(&cluster, settings, load))?;
         let load = format!(
             "{threads} callers, {connections} connections, {files} files of {} KiB",
             FILE_BYTES >> 10
@@ -65,13 +66,14 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
 
 async fn measure_runs(
     cluster: &Cluster,
-    runs: usize,
+    settings: &Settings,
     (threads, connections, files): (usize, usize, usize),
 ) -> Result<Vec<Run>> {
     let clients = cluster.clients(connections, true)?;
     let content = Bytes::from(vec![0x5A; FILE_BYTES]);
     let mut measured = Vec::new();
-    for round in 0..=runs {
+    for round in 0..=settings.runs {
+        device::wait_until_idle(&settings.dir)?;
         let count = if round == 0 { files.div_ceil(4) } else { files };
         let base = format!("{ROOT}/t{threads}/r{round}");
         clients[0].delete(&base, true).await?;

@@ -1,9 +1,10 @@
 //! Controls the storage beneath both systems: modeled spinning disks, and the page cache.
 
 use super::java::SOURCES;
+use crate::device::write_back;
 use crate::hosts::{Host, finish};
 use anyhow::{Context, Result, bail};
-use rustix::fs::{Advice, fadvise, getxattr, syncfs};
+use rustix::fs::{Advice, fadvise, getxattr};
 use serde::{Deserialize, Serialize};
 use std::ffi::OsStr;
 use std::fs::{self, File};
@@ -52,11 +53,6 @@ pub(super) fn limit_dirty_pages() -> Result<Undo> {
     fs::write(BYTES, DIRTY_BYTES_MAX.to_string())
         .with_context(|| format!("cannot write {BYTES}"))?;
     Ok(undo)
-}
-
-/// Writes back the dirty pages of the file system that holds `dir`.
-pub(super) fn write_back(dir: &Path) -> Result<()> {
-    syncfs(File::open(dir)?).with_context(|| format!("cannot sync {}", dir.display()))
 }
 
 /// The work of modeled disks.

@@ -76,6 +76,7 @@ impl Contender {
         work: impl FnOnce(&mut Self) -> Result<f64>,
     ) -> Result<Measurement> {
         let (pids, dir) = (self.system.pids(), self.system.dir.clone());
+        crate::device::wait_until_idle(&dir)?;
         let (run, scale) = (measure(&pids, &dir, || work(self))?, GIB as f64 / bytes);
         Ok(Measurement {
             seconds: run.seconds * scale,
