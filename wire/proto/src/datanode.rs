@@ -755,6 +755,8 @@ wire_struct! {
         /// The last recorded pipeline, whose members every acknowledged byte has reached. `None` if
         /// the NameNode is too old to say, and so to accept `RecoveryFailed` and `rotted_bytes`.
         @since(9, None) pub pipeline: Option<Vec<DatanodeUuid>>,
+        /// The locations that had all of their disks when the NameNode planned this attempt.
+        @since(9, Vec::new()) pub with_all_disks: Vec<DatanodeUuid>,
     }
 }
 

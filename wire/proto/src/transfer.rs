@@ -251,6 +251,9 @@ wire_enum! {
             /// Whether the caller handles [`ReplicaInfo::damage`]. If not, the call fails for a
             /// damaged replica.
             @since(8, false) accepts_damage: bool,
+            /// Whether the NameNode believed that this DataNode has all of its disks. If it has since
+            /// restarted without one, the call fails instead of finding no replica.
+            @since(9, false) expects_all_disks: bool,
         },
         /// Returns the first part of `start..end`, verified, from a replica that is under recovery.
         @since(8) 190 => ReadPatch { pool: BlockPoolId, id: BlockId, recovery_id: GenerationStamp, start: u64, end: u64 },

@@ -317,7 +317,7 @@ faults! {
     DropShorterReplicas,
     /// Block recovery waits for a replica on a failed or removed disk without a limit.
     AwaitFailedVolume,
-    /// Block recovery overlooks a removed disk unless the replica on it has been reported.
+    /// Block recovery overlooks a removed disk unless the NameNode knew that the replica was on it.
     OverlookRemovedVolume,
     /// Block recovery waits for silent DataNodes although a replica has every acknowledged byte.
     AwaitDespiteProof,

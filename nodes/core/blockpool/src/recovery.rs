@@ -484,6 +484,7 @@ mod tests {
             recovery_id: GenerationStamp(9),
             locations: (0..locations).map(target).collect(),
             has_missing_member: false,
+            with_all_disks: Vec::new(),
             truncate_to,
             upgrade: None,
             source: None,

@@ -356,6 +356,11 @@ pub(crate) fn send_recovery(
     let lost_disks = previous.map_or_else(Vec::new, |it| it.lost_disks.clone());
     let members = open.into_iter().flat_map(|it| it.pipeline.iter());
     let pipeline = Some(members.map(|it| it.datanode).collect());
+    let holders = plan.candidates.iter().map(|it| editor.nodes.node_of(*it));
+    let with_all_disks = holders
+        .filter(|node| !absence::lacks_disk(editor.reader(), *node))
+        .map(|node| editor.nodes.node(node).uuid)
+        .collect();
     plan.tried.push(primary);
     let work = RecoveryWork {
         block: known,
@@ -372,6 +377,7 @@ pub(crate) fn send_recovery(
         source: plan.source,
         group: plan.group,
         pipeline,
+        with_all_disks,
         foreign: editor
             .status()
             .lineage()

@@ -212,6 +212,7 @@ fn replicas_on_an_unloaded_volume_are_not_denied() {
             recovery_id: GenerationStamp(2),
             source: None,
             accepts_damage: true,
+            expects_all_disks: false,
         };
         host.scene.call_as_datanode(0, request).is_ok()
     };

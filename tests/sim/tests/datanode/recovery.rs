@@ -53,6 +53,7 @@ fn recover(
     let locations: Vec<usize> = (0..scene.nodes.len()).collect();
     let work = RecoveryWork {
         has_missing_member: false,
+        with_all_disks: Vec::new(),
         block: block(ID, 1, 0),
         recovery_id: GenerationStamp(recovery_id),
         locations: scene.targets(&locations),
@@ -169,6 +170,7 @@ fn preempted_recovery_commits_nothing() {
     // The second node leads its own recovery, which the first node does not know about.
     let work = RecoveryWork {
         has_missing_member: false,
+        with_all_disks: Vec::new(),
         block: block(ID, 1, 0),
         recovery_id: GenerationStamp(20),
         locations: scene.targets(&[1]),
@@ -256,6 +258,7 @@ fn only_datanodes_may_start_replica_recovery() {
         recovery_id: GenerationStamp(9),
         source: None,
         accepts_damage: true,
+        expects_all_disks: false,
     };
     let result = scene.call(0, request);
     assert_eq!(
@@ -278,6 +281,7 @@ fn recover_copy(scene: &Scene, sequence: u64, recovery_id: u64, length: u64) {
     let locations: Vec<usize> = (0..scene.nodes.len()).collect();
     let work = RecoveryWork {
         has_missing_member: false,
+        with_all_disks: Vec::new(),
         block: block(ID, 5, length),
         recovery_id: GenerationStamp(recovery_id),
         locations: scene.targets(&locations),
@@ -374,6 +378,7 @@ pub(super) fn frozen_length(scene: &Scene, node: usize) -> usize {
         recovery_id: GenerationStamp(9),
         source: None,
         accepts_damage: true,
+        expects_all_disks: false,
     };
     match scene.call_as_datanode(node, freeze) {
         Ok(transfer::Response::ReplicaInfo { info }) => {

@@ -118,6 +118,7 @@ fn recovery_truncates_members_to_whole_stripes() {
         recovery_id: GenerationStamp(9),
         locations: Vec::new(),
         has_missing_member: false,
+        with_all_disks: Vec::new(),
         truncate_to: None,
         upgrade: None,
         source: None,

@@ -98,6 +98,7 @@ const INTERNAL_OPERATIONS: [(&str, Role, Operation); 8] = [
             recovery_id: GenerationStamp(9),
             source: None,
             accepts_damage: true,
+            expects_all_disks: false,
         };
         scene.call(0, request).map(drop)
     }),

@@ -273,6 +273,39 @@ fn removed_disk_is_awaited_although_its_replica_was_never_reported() {
     }
 }
 
+/// The NameNode plans the recovery before it notices that all DataNodes have lost power.
+#[test]
+fn removed_disk_is_awaited_although_the_recovery_began_before_its_removal() {
+    let mut was_asked = false;
+    for seed in 1..=6 {
+        let (cluster, removed) = start_from(seed);
+        let ((), lines) = sim::logged(|| {
+            cluster.run(move |scene| async move {
+                let (world, data) = (scene.env.world(), content(20_000, 1));
+                drop(abandon(&scene, 3, &data).await);
+                scene.wait(5_000).await;
+                removed.set(Some(used_dir(&scene)));
+                for node in scene.datanodes.iter() {
+                    world.crash(*node, Crash::Power);
+                }
+                assert!(!closes_within(&scene, 100).await);
+                for node in scene.datanodes.iter().rev() {
+                    world.restart(*node);
+                    scene.wait(20 * seed).await;
+                }
+                scene.wait(20_000).await;
+                assert!(!closes_within(&scene, 20_000).await, "{seed}");
+                removed.set(None);
+                reconfigure_dn1(&scene).await;
+                assert!(closes_within(&scene, 8_000).await, "{seed}");
+                assert_three_copies(&scene, &data).await;
+            });
+        });
+        was_asked |= lines.contains("a disk that the NameNode has yet to miss");
+    }
+    assert!(was_asked, "no primary asked dn1 with the outdated plan");
+}
+
 #[cfg(planted_faults)]
 #[test]
 fn planted_overlooked_disk_is_detected() {

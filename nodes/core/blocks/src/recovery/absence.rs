@@ -93,7 +93,7 @@ fn absence(
 }
 
 /// Returns whether a DataNode is running without a disk that it had before.
-fn lacks_disk(reader: Reader<'_>, node: u32) -> bool {
+pub(super) fn lacks_disk(reader: Reader<'_>, node: u32) -> bool {
     let (nodes, entry) = (reader.nodes, reader.nodes.node(node));
     // A DataNode forgets a removed disk when it restarts once more, and a NameNode when it restarts
     // at all, so ask both. The NameNode also keeps storages that were replaced long ago.

@@ -66,6 +66,8 @@ pub(crate) struct Common {
     pub(crate) loading_volumes: Counter,
     /// Like `loading_volumes`, but also counts the volumes that could not be loaded.
     pub(crate) unloaded_volumes: Counter,
+    /// Whether the last heartbeat showed no failed or removed volume. Unset before the first one.
+    pub(crate) has_all_disks: AtomicBool,
     pub(crate) links: Links,
     /// The time to sync and close a replica, per storage.
     syncs: Mutex<BTreeMap<StorageUuid, RecentLatency>>,
@@ -99,6 +101,7 @@ impl Common {
             activity: Activity::default(),
             loading_volumes: Counter::default(),
             unloaded_volumes: Counter::default(),
+            has_all_disks: AtomicBool::new(false),
             links: Links::new(config),
             syncs: Mutex::default(),
             report_times: Mutex::default(),
@@ -133,6 +136,7 @@ impl Common {
             activity: Activity::default(),
             loading_volumes: Counter::default(),
             unloaded_volumes: Counter::default(),
+            has_all_disks: AtomicBool::new(false),
             links: Links::new(config),
             syncs: Mutex::default(),
             report_times: Mutex::default(),

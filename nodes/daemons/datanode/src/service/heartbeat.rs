@@ -8,6 +8,7 @@ use hadal_proto::datanode::{
 };
 use hadal_proto::usage::Traffic;
 use hadal_types::StorageUuid;
+use std::sync::atomic::Ordering::Relaxed;
 use store_replica::VolumeStatus;
 
 /// Builds the registration that this DataNode sends to a NameNode.
@@ -71,10 +72,13 @@ pub(crate) async fn heartbeat<E: Env>(
     let acknowledged = offer_service.acknowledged();
     let activity = service.common.activity.total();
     let known = &service.disks.pools[service.pool].known;
+    let lacks_former_volume = known.lacks_former_volume(&service.dirs());
+    let has_all_disks = failed_volumes == 0 && !lacks_former_volume;
+    service.common.has_all_disks.store(has_all_disks, Relaxed);
     Heartbeat {
         uuid: service.uuid,
         failed_volumes,
-        lacks_former_volume: known.lacks_former_volume(&service.dirs()),
+        lacks_former_volume,
         is_restarting: service.common.is_restarting(),
         impairments,
         unreachable: service.common.links.get(Isolation::unreachable),

@@ -175,11 +175,19 @@ pub(crate) async fn transfer<E: Env>(
             recovery_id,
             source,
             accepts_damage,
+            expects_all_disks,
         } => {
             require_datanode(caller.role, "InitReplicaRecovery")?;
             shard.check_block(&pool, block.id)?;
-            let info =
-                recovery::init_replica(shard, block, recovery_id, source, accepts_damage).await?;
+            let info = recovery::init_replica(
+                shard,
+                block,
+                recovery_id,
+                source,
+                accepts_damage,
+                expects_all_disks,
+            )
+            .await?;
             Ok(Response::ReplicaInfo { info })
         }
         Request::ReadPatch {

@@ -26,6 +26,7 @@ use hadal_types::{
 };
 use std::pin::pin;
 use std::rc::Rc;
+use std::sync::atomic::Ordering::Relaxed;
 use store_replica::StoreError;
 
 /// How long to wait for a location that is starting. A silent one takes about as long to give up on.
@@ -211,12 +212,20 @@ async fn query_location<E: Env>(
     let (recovery_id, source) = (work.recovery_id, work.source);
     // A damaged member of a group is rebuilt from the others instead.
     let accepts_damage = work.group.is_none();
+    let expects_all_disks = work.with_all_disks.contains(&target.datanode);
     let result = if is_local(shard, target, block.id) {
         // Stopping the local writer can hang on a bad disk, which must not delay recovery on the
         // other DataNodes.
         with_timeout(
             shard,
-            init_replica(shard, block, recovery_id, source, accepts_damage),
+            init_replica(
+                shard,
+                block,
+                recovery_id,
+                source,
+                accepts_damage,
+                expects_all_disks,
+            ),
         )
         .await
         .unwrap_or_else(|| Err(Fault::new(FaultClass::Retry, "the disk is not responding")))
@@ -227,6 +236,7 @@ async fn query_location<E: Env>(
             recovery_id,
             source,
             accepts_damage,
+            expects_all_disks,
         };
         match call_once_started(shard, target, block.id, &request).await {
             Ok(Response::ReplicaInfo { info }) => Ok(info),
@@ -330,11 +340,22 @@ pub(crate) async fn init_replica<E: Env>(
     recovery_id: GenerationStamp,
     source: Option<Block>,
     accepts_damage: bool,
+    expects_all_disks: bool,
 ) -> Result<Option<ReplicaInfo>, Fault> {
-    match source {
-        Some(source) => init_copy(shard, block, source, recovery_id).await.map(Some),
-        None => freeze_replica(shard, block, recovery_id, accepts_damage).await,
+    if let Some(source) = source {
+        return init_copy(shard, block, source, recovery_id).await.map(Some);
     }
+    let found = freeze_replica(shard, block, recovery_id, accepts_damage).await?;
+    // The NameNode learns of the disk from a heartbeat, and decides whether its next attempt waits.
+    if found.is_none()
+        && expects_all_disks
+        && !shard.common.has_all_disks.load(Relaxed)
+        && !Planted::OverlookRemovedVolume.is_on()
+    {
+        let message = format!("{block} may be on a disk that the NameNode has yet to miss");
+        return Err(Fault::new(FaultClass::Retry, message));
+    }
+    Ok(found)
 }
 
 /// Stops the writer so that the replica can no longer change, and returns the replica's state from
