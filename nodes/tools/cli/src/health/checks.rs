@@ -98,6 +98,7 @@ pub(crate) fn all(survey: &Survey, config: &Config) -> Vec<Finding> {
             }
         }
         own.extend(awaited_holders(nameservice));
+        own.extend(lost_bytes(nameservice));
         own.extend(missing_standby(nameservice));
         own.extend(upgrade(nameservice));
         own.extend(elections(nameservice));
@@ -238,8 +239,20 @@ fn awaited_holders(nameservice: &Nameservice) -> impl Iterator<Item = Finding> {
         };
         let detail = format!("open files may have flushed bytes on {holder}");
         let remedy =
-            format!("{fix}, or give up those bytes with `hadal nodes decommission {} --force'; `hadal dfsadmin -listOpenFiles' lists the files", shell_word(id));
+            format!("{fix}, and start any other DataNodes that are down; if the wait goes on, you can give up those bytes with `hadal nodes decommission {} --force'; `hadal dfsadmin -listOpenFiles' lists the files", shell_word(id));
         Finding::new("lease recovery is waiting", Degraded, detail, remedy)
+    })
+}
+
+/// This is only a notice, because the count stays after the files have been restored.
+fn lost_bytes(nameservice: &Nameservice) -> Option<Finding> {
+    let stats = nameservice.namenodes.iter().filter_map(Node::stats);
+    let bytes: u64 = stats.map(|it| it.recovery_lost_bytes).sum();
+    (bytes > 0).then(|| {
+        let detail =
+            format!("lease recovery has closed files without their last {bytes} bytes in all");
+        let remedy = "`hadal fsck /' marks them with LOST BYTES until you restore or delete them";
+        Finding::new("lost bytes", Poor, detail, remedy)
     })
 }
 
@@ -309,7 +322,7 @@ fn blocks(stats: &FsStats) -> impl Iterator<Item = Finding> {
             repaired,
         ),
         (
-            "blocks with a corrupt replica",
+            "blocks with a corrupt or outdated replica",
             Poor,
             stats.corrupt_blocks,
             repaired,

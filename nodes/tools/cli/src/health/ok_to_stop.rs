@@ -3,7 +3,7 @@
 
 use super::abridge;
 use super::checks::USE_ANOTHER_CERTIFICATE;
-use super::survey::{Failure, Nameservice, Node, Survey};
+use super::survey::{Failure, Nameservice, Node, Report, Survey};
 use crate::common::console::{Console, printable};
 use crate::common::global::Global;
 use crate::common::operator::{WAIT, unexpected};
@@ -140,7 +140,8 @@ async fn check(
         for nameservice in &survey.nameservices {
             let reason = check_blocks(dfs, nameservice, &datanodes, began)
                 .await
-                .err();
+                .err()
+                .or_else(|| check_writes(nameservice.report()?, &datanodes, config));
             reasons.extend(reason.map(|it| survey.qualify(nameservice, &it)));
         }
         // The scan takes seconds, in which other nodes may have stopped.
@@ -200,6 +201,34 @@ fn check_members(
     let mut reason = check(&ready).err()?.to_string();
     reason.extend(remaining().filter_map(|it| Some(format!("; {}: {}", it.id, it.obstacle()?))));
     Some(reason)
+}
+
+/// Returns an obstacle if new writes would fail only because other DataNodes are down. A cluster that
+/// is simply too small gets none, because it could then never be restarted.
+pub(super) fn check_writes(
+    report: &Report,
+    stopping: &BTreeSet<&String>,
+    config: &Config,
+) -> Option<String> {
+    use DatanodeState::{Dead, Live, Stale};
+    let section = &config.namenode;
+    let required = usize::from(section.replication.min(section.min_write_replicas));
+    let named = |states: &'static [DatanodeState]| {
+        let nodes = report.datanodes.iter();
+        nodes
+            .filter(|it| states.contains(&it.state))
+            .map(|it| &it.name)
+    };
+    let (stopped, running): (Vec<_>, Vec<_>) = named(&[Live]).partition(|it| stopping.contains(it));
+    let down = named(&[Stale, Dead]).chain(&report.absent);
+    let down: Vec<_> = down.filter(|it| !stopping.contains(it)).collect();
+    let is_short = (running.len() + 1..=running.len() + down.len()).contains(&required);
+    (is_short && !stopped.is_empty()).then(|| {
+        format!(
+            "too few DataNodes would remain for writes, because these are down: {}",
+            abridge(down)
+        )
+    })
 }
 
 /// Has the active NameNode examine the blocks of the DataNodes `ids`.

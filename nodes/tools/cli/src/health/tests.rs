@@ -2,6 +2,7 @@
 
 use super::checks;
 use super::finding::Verdict::{self, Bad, Degraded, Good, Poor};
+use super::ok_to_stop::check_writes;
 use super::status::Status;
 use super::survey::{Failure, Nameservice, Node, Reply, Report, Survey};
 use hadal_config::Config;
@@ -133,6 +134,38 @@ fn datanodes_that_are_unexpectedly_down_are_reported() {
     }
     expect("DataNodes", Degraded, |it| {
         report(it).datanodes[0].last_contact_ms = 10_000
+    });
+}
+
+#[test]
+fn datanode_may_not_stop_while_writes_depend_on_it_because_another_is_down() {
+    use DatanodeState::{Dead, Decommissioned, Live, Stale};
+    for (states, min_write_replicas, is_refused) in [
+        (&[Live, Live, Live][..], 2, false),
+        (&[Live, Live, Stale], 2, true),
+        (&[Live, Live, Dead], 2, true),
+        (&[Live, Live, Dead], 1, false),
+        (&[Live, Live, Dead, Live], 2, false),
+        (&[Stale, Live, Dead], 2, false),
+        (&[Live, Live, Decommissioned], 2, false),
+        (&[Live, Live], 2, false),
+    ] {
+        let datanodes = states.iter().enumerate().map(|(at, it)| datanode(at, *it));
+        let report = Report {
+            datanodes: datanodes.collect(),
+            ..Report::default()
+        };
+        let mut config = Config::default();
+        config.namenode.min_write_replicas = min_write_replicas;
+        let obstacle = check_writes(&report, &[&"dn0".to_owned()].into(), &config);
+        assert_eq!(obstacle.is_some(), is_refused, "{states:?}");
+    }
+}
+
+#[test]
+fn bytes_that_recovery_has_lost_are_a_notice() {
+    expect("lost bytes", Poor, |it| {
+        nn1(it).stats.as_mut().unwrap().recovery_lost_bytes = 1;
     });
 }
 
