@@ -147,7 +147,7 @@ fn planted_faults_trip_each_availability_check() {
         ("long-lease", 3, "has not been replaced"),
         ("step-down-on-lapse", 0, "hiccups caused elections"),
         ("no-grace-for-silence", 19, "hiccups caused elections"),
-        ("keep-role-in-safe-mode", 15, "takes longer than"),
+        ("keep-role-in-safe-mode", 15, "is in safe mode"),
         ("never-probe", 5, "takes longer than"),
         ("ignore-silence", 1, "placement still chooses"),
         ("keep-silence", 3, "placement still avoids"),

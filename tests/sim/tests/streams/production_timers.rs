@@ -135,8 +135,11 @@ fn open_after_host_failure(count: usize, victim: usize, delay_ms: u64) -> usize 
             .await
             .expect("recover the leases");
         scene.env.sleep_until(deadline).await;
-        // The NameNode learns the length only when the file is closed.
-        let is_open = async |path: String| scene.length(&path).await != path.len() as u64;
+        let is_open = async |path: String| {
+            let status = scene.dfs.file_status(&path).await.expect("get the status");
+            assert!(status.under_construction || status.length == path.len() as u64);
+            status.under_construction
+        };
         let open = join_all(paths().map(is_open)).await;
         open.into_iter().filter(|it| *it).count()
     })
