@@ -239,7 +239,7 @@ fn awaited_holders(nameservice: &Nameservice) -> impl Iterator<Item = Finding> {
         };
         let detail = format!("open files may have flushed bytes on {holder}");
         let remedy =
-            format!("{fix}, and start any other DataNodes that are down; if the wait goes on, you can give up those bytes with `hadal nodes decommission {} --force'; `hadal dfsadmin -listOpenFiles' lists the files", shell_word(id));
+            format!("{fix}, and start any other DataNodes that are down; if recovery still waits, you can give up those bytes with `hadal nodes decommission {} --force'; `hadal dfsadmin -listOpenFiles' lists the files", shell_word(id));
         Finding::new("lease recovery is waiting", Degraded, detail, remedy)
     })
 }
