@@ -210,16 +210,6 @@ impl OpenOptions {
     }
 }
 
-/// When a [`File::prefetch`] goes to the device.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Prefetch {
-    /// At once, like any other read.
-    Now,
-    /// Once the disk has completed all earlier prefetches of this kind, from any shard. They
-    /// therefore do not interleave, and other I/O waits for at most one of them.
-    InTurn,
-}
-
 /// A directory entry.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct DirEntry {
@@ -522,7 +512,7 @@ pub trait File: 'static {
     /// Starts loading `range` into the page cache, even if the future is not polled. The future
     /// resolves once the reads are submitted, and dropping it earlier cancels them. This is only a
     /// hint: any error is reported by the read that needs the bytes.
-    fn prefetch(&self, _range: Range<u64>, _when: Prefetch) -> LocalBoxFuture<'static, ()> {
+    fn prefetch(&self, _range: Range<u64>) -> LocalBoxFuture<'static, ()> {
         Box::pin(async {})
     }
 

@@ -32,8 +32,8 @@ pub use address::{Address, InvalidAddress};
 pub use ballast::Ballast;
 pub use compute::Compute;
 pub use disk::{
-    ALIGN, Create, DirEntry, Disk, DiskBuf, DiskError, DiskOp, File, OpenOptions, Prefetch, Space,
-    WriteAt, write_each,
+    ALIGN, Create, DirEntry, Disk, DiskBuf, DiskError, DiskOp, File, OpenOptions, Space, WriteAt,
+    write_each,
 };
 pub use formats::formats;
 pub use io_watch::{DiskHealth, IoWatch};

@@ -3,7 +3,7 @@
 use crate::io_watch::IoClass;
 use crate::{
     ALIGN, Clock, Create, DirEntry, Disk, DiskError, DiskHealth, DiskOp, File, IoWatch,
-    OpenOptions, Prefetch, Space, WriteAt, within,
+    OpenOptions, Space, WriteAt, within,
 };
 use core::future::Future;
 use core::ops::Range;
@@ -277,12 +277,12 @@ impl<F: File> File for WatchedFile<F> {
         track(&self.watch, IoClass::Write, self.file.punch_hole(range))
     }
 
-    fn prefetch(&self, range: Range<u64>, when: Prefetch) -> LocalBoxFuture<'static, ()> {
+    fn prefetch(&self, range: Range<u64>) -> LocalBoxFuture<'static, ()> {
         if self.watch.is_closed() {
             return Box::pin(async {});
         }
-        // Not tracked, because waiting for a turn is not a hang. The reads that follow are tracked.
-        self.file.prefetch(range, when)
+        // The reads that follow are tracked.
+        self.file.prefetch(range)
     }
 
     fn is_cached(&self, range: Range<u64>) -> bool {

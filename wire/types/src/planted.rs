@@ -333,6 +333,8 @@ faults! {
     SkipSync,
     /// `hsync` does not sync, although finalizing a replica still does.
     SkipHsync,
+    /// An `hsync` that changes only the tail record leaves it in the page cache.
+    SkipTailSync,
     /// `hflush` is acknowledged while the data is still only in memory.
     SkipHflush,
     /// Packets from Hadoop clients are acknowledged while their data is still only in memory.

@@ -6,14 +6,13 @@ use super::page_cache;
 use super::volume::Volume;
 use crate::ShardBuf;
 use futures_util::future::{FutureExt, LocalBoxFuture, Shared};
-use hadal_env::{ALIGN, DiskError, DiskOp, File, Prefetch, WriteAt, write_each};
+use hadal_env::{ALIGN, DiskError, DiskOp, File, WriteAt, write_each};
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::retry_on_intr;
 use std::cell::RefCell;
 use std::io;
 use std::ops::Range;
 use std::os::fd::{AsFd, BorrowedFd};
-use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -281,25 +280,13 @@ impl File for ShardFile {
         }
     }
 
-    fn prefetch(&self, range: Range<u64>, when: Prefetch) -> LocalBoxFuture<'static, ()> {
-        let disk = self.volume();
-        let takes_turn = when == Prefetch::InTurn && !disk.is_turn_stuck();
-        let threads = if takes_turn { &disk.turns } else { &disk.reads };
+    fn prefetch(&self, range: Range<u64>) -> LocalBoxFuture<'static, ()> {
         let (tx, submitted) = tokio::sync::oneshot::channel::<()>();
         let file = self.file.clone();
-        threads.spawn(move || {
-            if tx.is_closed() || range.is_empty() {
-                return;
+        self.volume().reads.spawn(move || {
+            if !tx.is_closed() {
+                page_cache::prefetch(file.file(), range);
             }
-            if !takes_turn {
-                return page_cache::prefetch(file.file(), range);
-            }
-            disk.time_turn(|| {
-                page_cache::prefetch(file.file(), range.clone());
-                drop(tx);
-                // The turn lasts until its last page has arrived.
-                let _ = file.file().read_at(&mut [0], range.end - 1);
-            });
         });
         Box::pin(submitted.map(|_| ()))
     }

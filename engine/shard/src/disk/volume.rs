@@ -4,14 +4,10 @@ use super::lane::Lane;
 use super::route::{Operation, Placement, Route, route};
 use super::threads::{THREADS_MAX, Threads};
 use crate::{IoBackend, backend};
-use parking_lot::{Mutex, RwLock};
+use parking_lot::RwLock;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, LazyLock, OnceLock};
-use std::time::{Duration, Instant};
-
-/// After this long, a turn may be stuck on a bad sector, and readers stop queuing behind it.
-const TURN_MAX: Duration = Duration::from_secs(2);
 
 static DISKS: RwLock<Vec<(PathBuf, &Volume)>> = RwLock::new(Vec::new());
 static OTHER: LazyLock<Volume> = LazyLock::new(|| Volume::new("disk"));
@@ -115,9 +111,6 @@ pub(crate) struct Volume {
     /// Reads have their own threads, because a frozen file system still serves them.
     pub(crate) reads: Threads,
     pub(crate) writes: Threads,
-    /// A single thread, whose queue orders [`hadal_env::Prefetch::InTurn`].
-    pub(crate) turns: Threads,
-    turn_started: Mutex<Option<Instant>>,
     /// Started on first use. Holds `None` if that failed.
     lane: OnceLock<Option<Arc<Lane>>>,
     is_remote: AtomicBool,
@@ -132,8 +125,6 @@ impl Volume {
         Self {
             reads: Threads::new(format!("{name} read"), THREADS_MAX),
             writes: Threads::new(format!("{name} write"), THREADS_MAX),
-            turns: Threads::new(format!("{name} prefetch"), 1),
-            turn_started: Mutex::new(None),
             is_remote: AtomicBool::new(false),
             is_local: AtomicBool::new(false),
             has_siblings: AtomicBool::new(false),
@@ -176,19 +167,6 @@ impl Volume {
 
     pub(super) fn count_written(&self, route: Route, bytes: usize) {
         self.written_bytes[route as usize].fetch_add(bytes as u64, Relaxed);
-    }
-
-    /// Runs a turn where [`Self::is_turn_stuck`] can see it.
-    pub(crate) fn time_turn(&self, turn: impl FnOnce()) {
-        let set = |started| *self.turn_started.lock() = started;
-        set(Some(Instant::now()));
-        turn();
-        set(None);
-    }
-
-    pub(crate) fn is_turn_stuck(&self) -> bool {
-        let started = self.turn_started.lock();
-        started.is_some_and(|it| it.elapsed() > TURN_MAX)
     }
 
     /// See [`Placement::Remote`].

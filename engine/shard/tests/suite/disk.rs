@@ -4,7 +4,7 @@ use crate::common::{on_each_backend, on_each_route};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
-use hadal_env::{ALIGN, Disk, DiskOp, File, OpenOptions, Prefetch, WriteAt};
+use hadal_env::{ALIGN, Disk, DiskOp, File, OpenOptions, WriteAt};
 use hadal_shard::{IoBackend, ShardBuf, ShardDisk, ShardFile, ShardOptions, run_on_this_thread};
 use std::fs::{DirEntry, read_link};
 use std::io::ErrorKind;
@@ -60,7 +60,7 @@ fn direct_durable_writes_can_be_read_back() {
 }
 
 #[test]
-fn prefetch_completes_before_the_next_turn_without_being_polled() {
+fn prefetch_loads_its_whole_range() {
     on_each_route(async |shard, dir| {
         let (disk, path) = (shard.disk(), dir.path().join("data"));
         let options = OpenOptions::create_new().direct().dsync();
@@ -70,9 +70,11 @@ fn prefetch_completes_before_the_next_turn_without_being_polled() {
         }
         let file = disk.open(&path, OpenOptions::read()).await.unwrap();
         let end = 8 << 20;
-        let _first = file.prefetch(1 << 20..end, Prefetch::InTurn);
-        file.prefetch(0..1, Prefetch::InTurn).await;
-        assert!(file.is_cached(end - 1..end));
+        file.prefetch(1 << 20..end).await;
+        while !file.is_cached(1 << 20..end) {
+            std::thread::yield_now();
+        }
+        assert!(!file.is_cached(0..1));
     });
 }
 

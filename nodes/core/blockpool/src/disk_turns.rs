@@ -1,4 +1,4 @@
-//! Divides a contended disk's time among users.
+//! Divides a disk's time among users. Background work counts as one user, with a limit.
 //!
 //! An operation starts only while its user is not ahead of any other busy user, in weighted time.
 //! A plain fair queue would not do. A user with one stream has nothing queued between two
@@ -23,6 +23,44 @@ const COST_MAX_NS: u64 = 250 * MS;
 const TURN_MAX_MS: u64 = 2_000;
 /// How long an idle user is remembered.
 const MEMORY_MS: u64 = 5_000;
+/// The longest rest after a limited turn, so that one slow read does not delay repairs for long.
+const REST_MAX_NS: u64 = 1_000 * MS;
+
+/// A kind of background work.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum WorkClass {
+    /// Transfers of under-replicated blocks.
+    Rereplication,
+    /// Block moves for the balancer.
+    Balancing,
+    /// Block and directory scans.
+    Scan,
+}
+
+impl WorkClass {
+    /// Returns the [`Request::yields_to`] of this work. Repairs go first, because one more failure
+    /// could destroy an under-replicated block.
+    #[must_use]
+    pub const fn yields_to(self) -> u64 {
+        match self {
+            Self::Rereplication => 0,
+            Self::Balancing | Self::Scan => 6,
+        }
+    }
+}
+
+/// A request for a turn.
+#[derive(Clone, Copy, Debug)]
+pub struct Request {
+    /// How the operation shares the disk.
+    pub kind: TurnKind,
+    /// The user's weight.
+    pub weight: u16,
+    /// Below 100, the user gets one turn at a time, and at most this percentage of the disk's time.
+    pub percent: u8,
+    /// How many of the user's later requests may go first.
+    pub yields_to: u64,
+}
 
 /// How an operation shares the disk. A user has a queue for each kind, so the user's syncs do not
 /// wait behind all of their bulk transfers.
@@ -56,6 +94,9 @@ impl TurnKind {
 pub struct Run {
     /// From 1 to 8 of the replica store's groups.
     pub groups: u64,
+    /// Set unless the last run got its turn quickly. A single stream must prepare its next run while
+    /// the last one waits, to keep the disk busy. A crowd would only dirty more pages.
+    pub is_crowded: bool,
     /// A longer wait for a turn shortens the run.
     wait_max_ms: u64,
 }
@@ -64,18 +105,24 @@ impl Run {
     /// A reader's first run.
     pub const READS: Self = Self {
         groups: 2,
+        is_crowded: true,
         wait_max_ms: 4_000,
     };
     /// A writer's first run. Waiting runs are dirty pages, and if there are many of those, the kernel
     /// writes them back out of turn.
     pub const WRITES: Self = Self {
         groups: 1,
+        is_crowded: true,
         wait_max_ms: 1_000,
     };
 
     /// Adapts the run to the last turn.
     #[must_use]
-    pub fn next(mut self, waited_ms: u64, took_ms: u64) -> Self {
+    pub fn next(mut self, kind: TurnKind, waited_ms: u64, took_ms: u64) -> Self {
+        self.is_crowded = waited_ms >= 400;
+        if kind != TurnKind::Exclusive {
+            return self;
+        }
         if waited_ms >= self.wait_max_ms || took_ms >= 160 {
             self.groups = (self.groups / 2).max(1);
         } else if waited_ms < self.wait_max_ms / 2 && took_ms < 60 {
@@ -107,13 +154,19 @@ impl RunPrice {
     }
 }
 
-/// Identifies a request for a turn. Earlier requests have lower tickets.
+/// Identifies a request for a turn. Of a user's requests, the lowest goes first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct Ticket(u64);
+pub struct Ticket {
+    rank: u64,
+    number: u64,
+}
 
 #[derive(Debug, Default)]
 struct Account {
     weight: u16,
+    percent: u8,
+    /// When a limited user may start the next turn.
+    rest_until: Tick,
     /// Weighted disk time, in nanoseconds.
     used: u64,
     /// Indexed by [`TurnKind`].
@@ -132,6 +185,17 @@ impl Account {
 
     fn is_idle(&self) -> bool {
         self.running.is_empty() && !self.is_waiting()
+    }
+
+    /// Returns whether a limit keeps the user from starting a turn.
+    fn is_held(&self, now: Tick) -> bool {
+        self.percent < 100 && (now < self.rest_until || !self.running.is_empty())
+    }
+
+    /// Returns whether other users must keep in step with this one.
+    fn is_busy(&self, now: Tick) -> bool {
+        let wants_turn = self.is_waiting() || (!self.was_late && now < self.expected_until);
+        !self.running.is_empty() || (wants_turn && !self.is_held(now))
     }
 
     fn count(&self, kind: TurnKind) -> usize {
@@ -162,6 +226,9 @@ impl Account {
             *uncharged -= cost;
             self.used += self.weighted(price(cost));
             self.expected_until = Tick(now.0 + cost.min(ANTICIPATION_NS));
+            let percent = u64::from(self.percent);
+            let rest = (now.0 - started.0) * (100 - percent) / percent;
+            self.rest_until = Tick(now.0 + rest.min(REST_MAX_NS));
         }
     }
 }
@@ -182,21 +249,25 @@ pub struct DiskTurns<K> {
 
 impl<K: Ord + Clone> DiskTurns<K> {
     /// Queues an operation behind the user's others of the same kind.
-    pub fn request(&mut self, now: Tick, user: &K, weight: u16, kind: TurnKind) -> Ticket {
+    pub fn request(&mut self, now: Tick, user: &K, request: Request) -> Ticket {
         let now = self.advance(now);
         let account = self.users.entry(user.clone()).or_insert_with(|| Account {
             used: self.level,
             ..Account::default()
         });
-        account.weight = weight;
+        (account.weight, account.percent) = (request.weight, request.percent.clamp(1, 100));
         if account.is_idle() {
             account.was_late = now > account.expected_until;
-            let credit = account.weighted(CREDIT_NS);
-            account.used = account.used.max(self.level.saturating_sub(credit));
         }
+        let credit = account.weighted(CREDIT_NS);
+        account.used = account.used.max(self.level.saturating_sub(credit));
         self.tickets += 1;
-        account.waiting[kind as usize].insert(Ticket(self.tickets));
-        Ticket(self.tickets)
+        let ticket = Ticket {
+            rank: self.tickets + request.yields_to,
+            number: self.tickets,
+        };
+        account.waiting[request.kind as usize].insert(ticket);
+        ticket
     }
 
     /// Ends a turn, or withdraws the request for it. `groups` is the length of a bulk transfer,
@@ -217,7 +288,7 @@ impl<K: Ord + Clone> DiskTurns<K> {
     pub fn poll_grant(&mut self, now: Tick) -> Option<Ticket> {
         let (now, uncharged) = (self.advance(now), self.uncharged);
         let mut busy: Vec<_> = (self.users.values_mut())
-            .filter(|it| !it.is_idle() || (!it.was_late && now < it.expected_until))
+            .filter(|it| it.is_busy(now))
             .map(|it| (it.standing(now, uncharged), it))
             .collect();
         busy.sort_by_key(|it| it.0);
@@ -226,7 +297,8 @@ impl<K: Ord + Clone> DiskTurns<K> {
         let running: usize = busy.iter().map(|it| it.1.running.len()).sum();
         let owner = (busy.iter()).position(|it| it.1.count(TurnKind::Exclusive) > 0);
         for (at, (standing, account)) in busy.into_iter().enumerate() {
-            if standing > lowest + account.weighted(SLACK_NS) || owner.is_some_and(|it| it != at) {
+            let is_ahead = standing > lowest + account.weighted(SLACK_NS);
+            if is_ahead || account.is_held(now) || owner.is_some_and(|it| it != at) {
                 continue;
             }
             let can_start = |kind: &TurnKind| {
@@ -246,19 +318,16 @@ impl<K: Ord + Clone> DiskTurns<K> {
         None
     }
 
-    /// Returns whether any other user is waiting for a turn.
-    #[must_use]
-    pub fn has_others_waiting(&self, user: &K) -> bool {
-        self.users
-            .iter()
-            .any(|(other, it)| it.is_waiting() && other != user)
+    /// Returns the users who are waiting for a turn.
+    pub fn waiting(&self) -> impl Iterator<Item = &K> {
+        (self.users.iter()).filter_map(|(user, it)| it.is_waiting().then_some(user))
     }
 
     /// Returns when a waiting operation might be able to start even if nothing else happens.
     #[must_use]
     pub fn deadline(&self) -> Tick {
-        let expected = self.users.values().map(|it| it.expected_until);
-        expected
+        (self.users.values())
+            .flat_map(|it| [it.expected_until, it.rest_until])
             .filter(|it| *it > self.now)
             .fold(Tick(self.now.0 + SLACK_NS), Tick::min)
     }
@@ -293,12 +362,21 @@ mod tests {
     /// operation and the pause after it take.
     type Load = (usize, u16, TurnKind, u64, u64);
 
-    /// Returns the percentage of ten seconds that a first-come, first-served disk works for each user.
-    fn shares(loads: [Load; 2]) -> [u64; 2] {
-        shares_of_runs(loads, [0; 2])
+    fn request(kind: TurnKind, weight: u16) -> Request {
+        Request {
+            kind,
+            weight,
+            percent: 100,
+            yields_to: 0,
+        }
     }
 
-    fn shares_of_runs(loads: [Load; 2], groups: [u64; 2]) -> [u64; 2] {
+    /// Returns the percentage of ten seconds that a first-come, first-served disk works for each user.
+    fn shares(loads: [Load; 2]) -> [u64; 2] {
+        shares_with(loads, [0; 2], [100; 2])
+    }
+
+    fn shares_with(loads: [Load; 2], groups: [u64; 2], percents: [u8; 2]) -> [u64; 2] {
         let (mut turns, mut served) = (DiskTurns::default(), [0; 2]);
         let (mut owners, mut device) = (BTreeMap::new(), VecDeque::new());
         let mut due: Vec<(u64, usize)> = (0..2)
@@ -308,7 +386,11 @@ mod tests {
             let now = Tick::from_ms(ms);
             for (_, user) in due.extract_if(.., |it| it.0 <= ms) {
                 let (_, weight, kind, ..) = loads[user];
-                owners.insert(turns.request(now, &user, weight, kind), user);
+                let request = Request {
+                    percent: percents[user],
+                    ..request(kind, weight)
+                };
+                owners.insert(turns.request(now, &user, request), user);
             }
             while let Some(ticket) = turns.poll_grant(now) {
                 device.push_back((ticket, loads[owners[&ticket]].3));
@@ -346,7 +428,7 @@ mod tests {
         // A seek takes 8 ms, and a group 5 ms.
         let loads = [(256, 100, Exclusive, 13, 1), (1, 100, Exclusive, 48, 1)];
         let share = |[many, one]: [u64; 2]| 100 * many * 48 / (many * 48 + one * 8 * 13);
-        assert!((42..=50).contains(&share(shares_of_runs(loads, [1, 8]))));
+        assert!((42..=50).contains(&share(shares_with(loads, [1, 8], [100; 2]))));
         assert!(share(shares(loads)) < 35, "equal time is not enough");
     }
 
@@ -362,10 +444,68 @@ mod tests {
         assert!(busy + occasional >= 99 && occasional >= 5);
     }
 
+    /// Guarantee: while clients are active, transfers and scans use no more than their share of
+    /// disk time.
+    #[test]
+    fn limited_user_gets_its_percentage_and_leaves_the_rest() {
+        for kind in [Long, Exclusive] {
+            for percent in [1, 25, 50, 80] {
+                let loads = [(4, 100, kind, 4, 0), (0, 100, kind, 0, 0)];
+                let [alone, _] = shares_with(loads, [0; 2], [percent, 100]);
+                assert_eq!(alone, u64::from(percent), "{kind:?}");
+            }
+        }
+        let loads = [(4, 100, Exclusive, 40, 0), (8, 100, Exclusive, 40, 0)];
+        let [limited, other] = shares_with(loads, [0; 2], [25, 100]);
+        assert!(
+            (22..=25).contains(&limited) && other >= 74,
+            "{limited}, {other}"
+        );
+    }
+
+    /// Guarantee: no class of background work starves another.
+    #[test]
+    fn repairs_go_first_and_scans_do_not_starve() {
+        let (mut turns, mut served, now) = (DiskTurns::default(), [0; 2], Tick(0));
+        let ask = |turns: &mut DiskTurns<()>, task: usize| {
+            let yields_to = [WorkClass::Rereplication, WorkClass::Scan][task].yields_to();
+            let request = Request {
+                yields_to,
+                ..request(Exclusive, 100)
+            };
+            turns.request(now, &(), request)
+        };
+        let mut tickets = [0, 1].map(|task| ask(&mut turns, task));
+        for _ in 0..700 {
+            let granted = turns.poll_grant(now).unwrap();
+            let task = usize::from(granted == tickets[1]);
+            served[task] += 1;
+            turns.finish(now, &(), granted, 0);
+            tickets[task] = ask(&mut turns, task);
+        }
+        assert!((90..=130).contains(&served[1]), "{served:?}");
+    }
+
+    #[test]
+    fn rest_after_a_slow_turn_is_capped() {
+        let (mut turns, end) = (DiskTurns::default(), Tick::from_ms(1_500));
+        let limited = Request {
+            percent: 1,
+            ..request(Long, 100)
+        };
+        let [slow, next] = [(); 2].map(|user| turns.request(Tick(0), &user, limited));
+        assert_eq!(turns.poll_grant(Tick(0)), Some(slow));
+        assert_eq!(turns.poll_grant(end), None);
+        turns.finish(end, &(), slow, 0);
+        assert_eq!(turns.poll_grant(end.after_ms(999)), None);
+        assert_eq!(turns.poll_grant(end.after_ms(1_000)), Some(next));
+    }
+
     #[test]
     fn stuck_turn_ends_by_itself() {
         let mut turns = DiskTurns::default();
-        let [stuck, next] = [0, 1].map(|user| turns.request(Tick(0), &user, 100, Exclusive));
+        let [stuck, next] =
+            [0, 1].map(|user| turns.request(Tick(0), &user, request(Exclusive, 100)));
         assert_eq!(turns.poll_grant(Tick(0)), Some(stuck));
         assert_eq!(turns.poll_grant(Tick::from_ms(TURN_MAX_MS - 1)), None);
         assert_eq!(turns.poll_grant(turns.deadline()), Some(next));

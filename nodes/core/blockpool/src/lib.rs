@@ -7,7 +7,6 @@ extern crate alloc;
 
 mod ack_tracker;
 pub mod actor;
-pub mod background;
 pub mod cell_crcs;
 mod crc_math;
 pub mod disk_turns;
@@ -31,7 +30,7 @@ pub mod sharing;
 pub mod stream_budget;
 
 pub use actor::{Actor, ActorConfig, ActorOutput, Failure};
-pub use background::{DiskTime, WorkClass};
+pub use disk_turns::WorkClass;
 pub use isolation::Isolation;
 pub use offer_service::{Admission, ClaimOutcome, IdentityError, OfferService};
 pub use opened::OpenedBlocks;

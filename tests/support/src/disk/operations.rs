@@ -6,7 +6,7 @@ use crate::{BufTracker, GARBAGE, Rng};
 use bytes::Bytes;
 use hadal_env::{
     ALIGN, Create, DirEntry, Disk, DiskBuf, DiskError, DiskOp, File, Label, Leftover, OpenOptions,
-    Prefetch, Space, WriteBuffers,
+    Space, WriteBuffers,
 };
 use std::future::{pending, poll_fn};
 use std::io::{self, ErrorKind};
@@ -383,7 +383,7 @@ impl File for MemFile {
         (read.await, buf)
     }
 
-    fn prefetch(&self, range: Range<u64>, _: Prefetch) -> Pin<Box<dyn Future<Output = ()>>> {
+    fn prefetch(&self, range: Range<u64>) -> Pin<Box<dyn Future<Output = ()>>> {
         let Range { start, end } = range;
         self.check(DiskOp::Read, &(0..(end - start) as usize), start as usize);
         let state = &mut *self.disk.state();

@@ -1,6 +1,7 @@
 //! A replica stored in its own files. [`Geometry`] describes their layout.
 //!
-//! The meta file always goes through the page cache. The data file may start out with direct
+//! The meta file goes through the page cache, except for the tail records of a log that is
+//! otherwise synced. The data file may start out with direct
 //! writes, and continue with cached ones, so no page is written in both modes. A reader must use the
 //! same mode as any unsynced writes, but may use either mode after a sync. See
 //! [`ReplicaFile::required_access`].
@@ -13,7 +14,7 @@ use crate::volume::Volume;
 use crate::volume::lent_checksums::LentChecksums;
 use futures_util::future::join;
 use hadal_env::{Disk, File, OpenOptions};
-use hadal_types::{BlockId, GenerationStamp};
+use hadal_types::{BlockId, GenerationStamp, Planted};
 use std::cell::{Cell, RefCell};
 use std::ops::Range;
 use std::path::PathBuf;
@@ -222,6 +223,16 @@ impl<D: Disk> ReplicaFile<D> {
             .await
     }
 
+    /// Opens the meta file for direct writes that are durable when they complete.
+    pub(crate) async fn open_durable_meta(&self) -> Result<Rc<D::File>, StoreError> {
+        let options = match Planted::SkipTailSync.is_on() {
+            true => OpenOptions::write(),
+            false => OpenOptions::write().direct().dsync(),
+        };
+        self.open_once(&RefCell::default(), meta_path, options)
+            .await
+    }
+
     /// Opens the data file, or returns the existing handle.
     pub(crate) async fn open_data(&self, access: Access) -> Result<Rc<D::File>, StoreError> {
         let (cached_handle, options) = match access {
@@ -379,14 +390,15 @@ impl<D: Disk> ReplicaFile<D> {
     pub(crate) async fn reserve(&self, range: Range<u64>) -> Result<u64, StoreError> {
         let (Handles { meta, data, .. }, volume) = (self.open().await?, &self.volume);
         let meta_end = self.geometry.meta_end(range.end);
-        volume.check(meta.allocate(0, meta_end).await)?;
-        self.grow(&self.meta_length, meta_end);
-        if let Err(error) = volume.check(data.allocate(range.start, range.end - range.start).await)
-        {
+        let data_space = data.allocate(range.start, range.end - range.start);
+        let (meta_space, data_space) = join(meta.allocate(0, meta_end), data_space).await;
+        if let Err(error) = volume.check(meta_space).and(volume.check(data_space)) {
             // A failed allocation keeps what it got, and closing the replica must free that.
+            self.grow(&self.meta_length, volume.check(meta.length().await)?);
             self.grow(&self.data_length, volume.check(data.length().await)?);
             return Err(error);
         }
+        self.grow(&self.meta_length, meta_end);
         Ok(self.grow(&self.data_length, range.end))
     }
 

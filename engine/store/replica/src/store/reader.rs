@@ -2,7 +2,7 @@
 
 use crate::layout::format::verified;
 use crate::layout::geometry::{Geometry, round_up};
-use crate::pacer::Pacer;
+use crate::queue::DiskQueue;
 use crate::replica::Replica;
 use crate::replica::file::Access;
 use crate::replica::location::{
@@ -14,7 +14,7 @@ use crate::{Borrower, Loan, LocalReplicaFile, ReadPart, ReplicaStore, StoreError
 use bytes::Bytes;
 use futures_util::future::{LocalBoxFuture, ready};
 use futures_util::stream::{FuturesOrdered, StreamExt};
-use hadal_env::{Disk, File, Prefetch};
+use hadal_env::{Disk, File};
 use hadal_types::{Block, BlockId, GenerationStamp, StorageUuid, WriterCrc};
 use std::ops::Range;
 use std::rc::Rc;
@@ -42,7 +42,7 @@ pub struct ReplicaReader<D: Disk> {
     prefetch: Option<LocalBoxFuture<'static, Result<ReadPart, StoreError>>>,
     /// Replaces `prefetch` on a spinning disk.
     turns: Option<Box<Turns>>,
-    pacer: Option<Rc<dyn Pacer>>,
+    queue: Option<Rc<dyn DiskQueue>>,
     /// Whether reads bypass the page cache until the disk is no longer contended.
     avoids_cache: bool,
     /// The end of what [`Self::begin_turn`] has last loaded for limited parts.
@@ -204,7 +204,7 @@ impl<D: Disk> ReplicaReader<D> {
             part_max: None,
             prefetch: None,
             turns,
-            pacer: None,
+            queue: None,
             avoids_cache: false,
             loaded_end: None,
         })
@@ -222,10 +222,18 @@ impl<D: Disk> ReplicaReader<D> {
         self.replica.volume.shared.is_rotational()
     }
 
-    /// Whether the reader queues runs of read-ahead, as long reads on a spinning disk do.
+    /// Whether the reader loads runs of several parts, as long reads on a spinning disk do.
     #[must_use]
     pub fn reads_in_runs(&self) -> bool {
         self.turns.is_some()
+    }
+
+    /// Whether an earlier run has loaded the next part.
+    #[must_use]
+    pub fn has_loaded_next(&self) -> bool {
+        self.turns
+            .as_ref()
+            .is_some_and(|it| it.covers(self.position))
     }
 
     /// The storage that holds the replica.
@@ -272,13 +280,13 @@ impl<D: Disk> ReplicaReader<D> {
         self.policy = CachePolicy::ShortReads;
     }
 
-    /// Makes the reader read ahead only in the turns of `pacer` while the disk is contended. Other
-    /// reads are for the caller to schedule: see [`Self::needs_turn`].
-    pub fn set_pacer(&mut self, pacer: Rc<dyn Pacer>) {
-        self.pacer = Some(pacer);
+    /// Makes the reader load its runs in turns, and read nothing else ahead on a contended disk.
+    /// Other reads are for the caller to schedule: see [`Self::needs_turn`].
+    pub fn join_queue(&mut self, queue: impl FnOnce() -> Rc<dyn DiskQueue>) {
+        self.queue.get_or_insert_with(queue);
     }
 
-    /// Returns whether [`Self::next`] would start a read from the device without asking the pacer.
+    /// Returns whether [`Self::next`] would start a read from the device without taking a turn.
     #[must_use]
     pub fn needs_turn(&self) -> bool {
         let part = self.next_range();
@@ -329,9 +337,7 @@ impl<D: Disk> ReplicaReader<D> {
     }
 
     fn is_paced(&self) -> bool {
-        self.pacer
-            .as_ref()
-            .is_some_and(|it| it.turn_groups().is_some())
+        self.queue.as_ref().is_some_and(|it| it.pace().is_some())
     }
 
     /// Limits parts to about `bytes`, for a caller that is short of memory. Meanwhile, only the kernel
@@ -437,10 +443,9 @@ impl<D: Disk> ReplicaReader<D> {
     }
 
     async fn await_turn(&mut self) {
-        let (rest, pacer) = (self.range(), self.pacer.as_ref());
+        let (rest, queue) = (self.range(), self.queue.as_ref());
         if let Some(turns) = &mut self.turns {
-            Box::pin(turns.advance(&self.replica, &self.source, rest, self.reads_ahead, pacer))
-                .await;
+            Box::pin(turns.advance(&self.replica, &self.source, rest, queue)).await;
         }
     }
 
@@ -484,7 +489,7 @@ impl<D: Disk> ReplicaReader<D> {
                 .source
                 .checksum_span(self.position..self.end.min(self.position + span))
         {
-            meta.prefetch(range, Prefetch::Now).await;
+            meta.prefetch(range).await;
         }
         let starts = self
             .range()

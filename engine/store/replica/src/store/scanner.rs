@@ -14,6 +14,13 @@ impl<D: Disk> ReplicaStore<D> {
         self.volume(storage).is_ok()
     }
 
+    /// Returns whether `storage` is in service on a spinning disk.
+    #[must_use]
+    pub fn is_rotational(&self, storage: StorageUuid) -> bool {
+        self.volume(storage)
+            .is_ok_and(|it| it.shared.is_rotational())
+    }
+
     /// Returns the FINALIZED replica on `storage` with the lowest `mix(id)` greater than `after`.
     #[must_use]
     pub fn next_finalized(&self, storage: StorageUuid, after: Option<u64>) -> Option<ReplicaInfo> {
@@ -50,12 +57,12 @@ impl<D: Disk> ReplicaStore<D> {
             .await
     }
 
-    /// Like [`ReplicaStore::verify`], but awaits `ready` before each turn on the disk and `done`
-    /// afterward. `done` receives the number of bytes read. `inspect` sees each intact part.
-    pub async fn verify_paced(
+    /// Like [`ReplicaStore::verify`], but holds the result of `turn` during each read, and awaits
+    /// `done` with the number of bytes afterward. `inspect` sees each intact part.
+    pub async fn verify_paced<T>(
         &self,
         id: BlockId,
-        mut ready: impl AsyncFnMut(),
+        mut turn: impl AsyncFnMut() -> T,
         mut inspect: impl FnMut(&ReadPart),
         mut done: impl AsyncFnMut(u64),
     ) -> Result<VerifyOutcome, StoreError> {
@@ -82,13 +89,14 @@ impl<D: Disk> ReplicaStore<D> {
         let mut bytes = 0;
         while let Some(reader) = reader.as_mut().filter(|reader| !reader.range().is_empty()) {
             let chunk = reader.bytes_per_checksum();
-            ready().await;
-            let start = bytes;
-            let turn = reader.verify_turn(|part| {
+            let (turn, start) = (turn().await, bytes);
+            let read = reader.verify_turn(|part| {
                 inspect(part);
                 bytes += part.data.len() as u64;
             });
-            match turn.await {
+            let read = read.await;
+            drop(turn);
+            match read {
                 Ok(()) => done(bytes - start).await,
                 Err(StoreError::OutOfRange { .. }) => return Ok(VerifyOutcome::Gone),
                 Err(error) => {

@@ -1,12 +1,11 @@
 //! Writes to an open replica.
 
-use crate::pacer::Pacer;
+use crate::queue::DiskQueue;
 use crate::replica::Replica;
 use crate::replica::write::Body;
-use crate::replica::write::writeback::Scheduler;
+use crate::replica::write::writeback::Backlog;
 use crate::{ReplicaInfo, ReplicaStore, StoreError};
 use bytes::Bytes;
-use futures_util::future::LocalBoxFuture;
 use futures_util::lock::MutexGuard;
 use hadal_env::Disk;
 use hadal_types::{Block, ReplicaState};
@@ -80,41 +79,20 @@ impl<D: Disk> ReplicaWriter<D> {
         self.replica.volume.shared.is_rotational()
     }
 
-    /// Announces, before the first write, whether [`ReplicaWriter::finish`] will be `durable`. If so,
-    /// data goes to the device while more arrives. Otherwise, it is left to the kernel's writeback.
-    /// This is a hint, and affects no guarantee.
-    pub fn plan_close(&mut self, durable: bool, scheduler: impl Scheduler) {
-        self.try_body(|body| body.plan_close(&self.replica, durable, scheduler));
-    }
-
-    /// Calls `action` unless the replica is busy, or this writer has been stopped.
-    fn try_body<T>(&self, action: impl FnOnce(&mut Body<D>) -> T) -> Option<T> {
-        let mut guard = self.replica.body.try_lock().filter(|_| self.is_current())?;
-        guard.as_deref_mut().map(action)
-    }
-
-    /// Suspends the writeback that [`Self::plan_close`] has set up whenever the disk is contended.
-    pub fn set_pacer(&mut self, pacer: Rc<dyn Pacer>) {
-        self.try_body(|body| body.set_pacer(pacer));
-    }
-
-    /// Sends further data to the page cache, so that the caller decides when the device works.
-    /// Returns how many whole groups await [`Self::write_back`].
-    pub fn defer_writes(&mut self) -> u64 {
-        self.try_body(|body| body.defer_writes(&self.replica, self.inherited))
-            .unwrap_or(0)
-    }
-
-    /// Returns a transfer that moves up to `groups` of the deferred groups to the device, while the
-    /// writer continues. It makes nothing durable, so it may be dropped.
-    pub async fn write_back(
+    /// Makes the writer take its turns in `queue`. Call this before the first write. If it
+    /// `syncs_on_close`, data goes to the device while more arrives. That is a hint, and affects no
+    /// guarantee. The caller must heed [`Backlog::is_full`]. Returns `None` if the writer is being
+    /// stopped.
+    pub fn join_queue(
         &mut self,
-        groups: u64,
-    ) -> Result<LocalBoxFuture<'static, ()>, StoreError> {
-        let mut guard = self.hold().await?;
-        self.body(&mut guard)
-            .write_back(&self.replica, groups)
-            .await
+        queue: Rc<dyn DiskQueue>,
+        syncs_on_close: bool,
+    ) -> Option<Rc<Backlog>> {
+        let mut body = self.replica.body.try_lock().filter(|_| self.is_current())?;
+        Some(
+            body.as_mut()?
+                .join_queue(&self.replica, queue, syncs_on_close),
+        )
     }
 
     /// Writes one packet, which may be split into any number of slices. `checksums` holds a
@@ -131,8 +109,8 @@ impl<D: Disk> ReplicaWriter<D> {
     /// Resent bytes that predate this writer are not compared with the replica. The writer may lack
     /// read permission, and could otherwise work them out from which checksums are accepted.
     ///
-    /// This normally returns without waiting for the disk. It waits only if no buffer is free, if
-    /// the maximum number of writes is already in flight, or if writeback has fallen far behind.
+    /// This normally returns without waiting for the disk. It waits only if no buffer is free, or if
+    /// the maximum number of writes is already in flight.
     pub async fn write(
         &mut self,
         offset: u64,

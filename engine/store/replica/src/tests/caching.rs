@@ -86,26 +86,6 @@ fn readers_never_mix_direct_and_cached_io_with_a_writer() {
 
 #[test]
 fn paced_reader_keeps_its_file_when_the_replica_is_replaced() {
-    use futures_util::future::{LocalBoxFuture, ready};
-    use std::rc::Rc;
-
-    struct Contended;
-    impl crate::Pacer for Contended {
-        fn turn_groups(&self) -> Option<u64> {
-            Some(1)
-        }
-        fn contention(&self) -> LocalBoxFuture<'_, ()> {
-            Box::pin(ready(()))
-        }
-        fn in_turn(
-            self: Rc<Self>,
-            _groups: u64,
-            transfer: LocalBoxFuture<'static, ()>,
-        ) -> LocalBoxFuture<'static, ()> {
-            transfer
-        }
-    }
-
     block_on(async {
         let (store, _) = open(&MemDisk::default(), small()).await;
         let (old, new) = (content(1, LARGE_LEN), content(2, LARGE_LEN));
@@ -118,7 +98,9 @@ fn paced_reader_keeps_its_file_when_the_replica_is_replaced() {
         let deleted = store.delete(id(1), gs(10)).await.unwrap();
         store.collect(deleted).await.unwrap();
         put(&store, 1, 11, &new, chunk(512)).await;
-        reader.set_pacer(Rc::new(Contended));
+        let tasks = writeback::Tasks::default();
+        tasks.is_contended.set(true);
+        reader.join_queue(|| std::rc::Rc::new(tasks));
         reader.begin_turn().await;
         assert!(old.starts_with(&reader.next().await.unwrap().unwrap().data));
     });

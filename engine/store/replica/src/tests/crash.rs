@@ -96,7 +96,7 @@ async fn finish_tracked(
     n: u64,
     stamp: u64,
 ) -> Result<(), StoreError> {
-    writer.plan_close(true, writeback::Tasks::default());
+    writer.join_queue(std::rc::Rc::new(writeback::Tasks::default()), true);
     let block = writer.finish(true).await?;
     record(ledger, n, |g| {
         assert_eq!(block.length as usize, g.content.len());

@@ -11,6 +11,7 @@ mod frozen;
 mod full_disk;
 mod index;
 mod loans;
+mod logs;
 mod matrix;
 mod offline;
 mod repair;

@@ -2,18 +2,24 @@
 
 use super::shards::Shards;
 use super::*;
-use crate::Scheduler;
 use crate::replica::location::Location;
-use crate::replica::write::writeback::{BACKLOG_MAX, LONG_RUN, SHORT_RUN};
+use crate::replica::write::writeback;
+use crate::{DiskQueue, DiskWork, Pace};
 use futures_util::future::{LocalBoxFuture, join_all};
+use futures_util::lock::Mutex;
+use std::any::Any;
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::pin::pin;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::Poll;
 
 /// Too long for a slot, and too short for a run.
 const MEDIUM: usize = 20_000;
+const GROUP: u64 = 16 << 10;
+const SHORT_RUN: u64 = writeback::SHORT_RUN * GROUP;
+const LONG_RUN: u64 = writeback::LONG_RUN * GROUP;
 
 pub(super) fn rotational() -> StoreOptions {
     StoreOptions {
@@ -22,11 +28,15 @@ pub(super) fn rotational() -> StoreOptions {
     }
 }
 
-/// A scheduler on which a millisecond lasts ten polls.
+/// A queue that grants one turn at a time, and on which a millisecond lasts ten polls.
 #[derive(Clone, Default)]
 pub(super) struct Tasks {
     detached: Rc<RefCell<Vec<LocalBoxFuture<'static, ()>>>>,
     timeouts: Rc<Cell<u32>>,
+    disk: Arc<Mutex<()>>,
+    turns: Rc<RefCell<Vec<DiskWork>>>,
+    pub(super) is_contended: Rc<Cell<bool>>,
+    user: u64,
 }
 
 async fn polls(mut count: u64) {
@@ -42,8 +52,36 @@ async fn polls(mut count: u64) {
     .await;
 }
 
-impl Scheduler for Tasks {
-    fn detach(&self, task: LocalBoxFuture<'static, ()>) {
+impl DiskQueue for Tasks {
+    fn user(&self) -> u64 {
+        self.user
+    }
+
+    fn pace(&self) -> Option<Pace> {
+        self.is_contended.get().then_some(Pace {
+            groups: 1,
+            overlaps: false,
+        })
+    }
+
+    fn turn(&self, work: DiskWork) -> LocalBoxFuture<'_, Box<dyn Any>> {
+        Box::pin(async move {
+            let turn = self.disk.clone().lock_owned().await;
+            self.turns.borrow_mut().push(work);
+            Box::new(turn) as _
+        })
+    }
+
+    fn run_timeout_ms(&self) -> u64 {
+        // The crash tests run no tasks.
+        if Rc::strong_count(&self.detached) > 1 {
+            10_000
+        } else {
+            1
+        }
+    }
+
+    fn spawn(&self, task: LocalBoxFuture<'static, ()>) {
         self.detached.borrow_mut().push(task);
     }
 
@@ -62,6 +100,8 @@ struct Rig {
     tasks: Tasks,
     /// Whether writers flush before they close, as Hadoop clients do.
     flushes: bool,
+    /// The writers belong to this many users.
+    users: u64,
 }
 
 impl Rig {
@@ -73,6 +113,7 @@ impl Rig {
             shards,
             tasks: Tasks::default(),
             flushes: false,
+            users: 1,
         }
     }
 
@@ -94,10 +135,26 @@ impl Rig {
             .store_for(n)
             .create_rbw(id(n), gs(1), chunk(512))
             .await?;
-        writer.plan_close(durable, self.tasks.clone());
+        let queue = Tasks {
+            user: n % self.users,
+            ..self.tasks.clone()
+        };
+        let backlog = writer.join_queue(Rc::new(queue), durable).unwrap();
         // Writers start at different times.
         polls(2 + n % 8 * 10).await;
-        send(&mut writer, &content(n, length), 0, length).await?;
+        let data = content(n, length);
+        for start in (0..length).step_by(GROUP as usize) {
+            send(
+                &mut writer,
+                &data,
+                start,
+                length.min(start + GROUP as usize),
+            )
+            .await?;
+            if backlog.is_full() {
+                backlog.wait().await;
+            }
+        }
         Ok(writer)
     }
 
@@ -176,7 +233,7 @@ fn concurrent_bulk_writers_write_long_runs() {
 #[test]
 fn writer_waits_for_a_disk_that_is_far_behind() {
     let rig = Rig::new(rotational());
-    let mut write = pin!(rig.write(1, 2 * BACKLOG_MAX as usize, true));
+    let mut write = pin!(rig.write(1, 4 * LONG_RUN as usize, true));
     assert!(poll_and_drop(&mut write, 10_000).is_none());
     assert!(rig.run(write).is_ok());
 }
@@ -203,6 +260,33 @@ fn concurrent_closes_share_seeks_and_a_commit_across_shards() {
     );
     assert_eq!(is_meta, [[false; 8], [true; 8]].concat());
     assert_eq!((commits() - before, rig.tasks.timeouts.get()), (1, 0));
+    assert_eq!(rig.tasks.turns.borrow()[8..], [DiskWork::Batch]);
+}
+
+#[test]
+fn each_user_has_a_batch_of_closes() {
+    let rig = Rig {
+        users: 2,
+        ..Rig::new(rotational())
+    };
+    let closed = rig.run(join_all(
+        (1..=8).map(async |n| rig.put(n, MEDIUM).await.unwrap()),
+    ));
+    let turns = rig.tasks.turns.take();
+    assert_eq!(turns.iter().filter(|it| **it == DiskWork::Batch).count(), 2);
+    rig.check_durable(&closed, 0);
+}
+
+#[test]
+fn solid_state_disk_takes_turns_only_while_it_is_contended() {
+    let (rig, length) = (Rig::new(small()), 10 * GROUP as usize);
+    rig.run(rig.put(1, length)).unwrap();
+    assert_eq!(rig.tasks.turns.take(), []);
+    rig.tasks.is_contended.set(true);
+    rig.run(rig.put(2, length)).unwrap();
+    // The first group is on its way before the writer looks at the queue.
+    let expected = [&[DiskWork::Run(1); 9][..], &[DiskWork::Sync]].concat();
+    assert_eq!(rig.tasks.turns.take(), expected);
 }
 
 #[test]

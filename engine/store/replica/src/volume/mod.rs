@@ -2,6 +2,7 @@
 
 mod backlog;
 pub mod buffer_dirs;
+pub(crate) mod closes;
 pub(crate) mod counters;
 pub(crate) mod extent;
 pub(crate) mod group_sync;
@@ -14,7 +15,6 @@ pub(crate) mod shared;
 pub(crate) mod slot_lease;
 pub(crate) mod slot_space;
 pub(crate) mod trashed;
-pub(crate) mod write_queue;
 
 use crate::error::TRUNCATED;
 use crate::layout::geometry::{PAGE, SlotClass};

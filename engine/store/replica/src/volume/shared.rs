@@ -1,11 +1,11 @@
 //! Per-volume state that all shards share: failure status, space accounting, write ordering and
 //! free slots.
 
+use super::closes::Closes;
 use super::index::SharedIndex;
 use super::lent_checksums::LentFiles;
 use super::lower::LowerLayer;
 use super::trashed::Trashed;
-use super::write_queue::WriteQueue;
 use crate::layout::geometry::SlotClass;
 use crate::space::{DiskSpace, subtract};
 use Backing::{Allocated, Hole, Unknown};
@@ -34,7 +34,7 @@ pub(crate) struct SharedVolumeState {
     slots: Mutex<Slots>,
     /// Held while an extent is being added to a rotational volume.
     pub(super) growing: futures_util::lock::Mutex<()>,
-    pub(crate) write_queue: WriteQueue,
+    pub(crate) closes: Closes,
     pub(super) index: SharedIndex,
     pub(super) lent: LentFiles,
     /// The replicas in the trash, by upgrade.
@@ -52,6 +52,8 @@ pub(crate) struct SharedVolumeState {
     pub(crate) has_lost_buffers: AtomicBool,
     /// Counts the readers that are waiting for a turn on a spinning disk. Each holds a clone.
     pub(crate) turn_waiters: Arc<()>,
+    /// Likewise counts the writers that write runs.
+    pub(crate) bulk_writers: Arc<()>,
 }
 
 /// Whether the file system has space for a free slot.
@@ -152,12 +154,13 @@ impl SharedVolumeState {
             shards: AtomicU16::new(1),
             slots: Mutex::default(),
             growing: futures_util::lock::Mutex::new(()),
-            write_queue: WriteQueue::default(),
+            closes: Closes::default(),
             index: SharedIndex::default(),
             lent: LentFiles::default(),
             trash: Mutex::default(),
             lower: OnceLock::new(),
             turn_waiters: Arc::default(),
+            bulk_writers: Arc::default(),
         }
     }
 

@@ -1,7 +1,6 @@
-//! One disk's queue of client operations, across all shards and nameservices. [`DiskTurns`] decides
-//! their order. Streams bypass the queue unless several users contend for the disk.
+//! One disk's queue, across all shards and nameservices. [`DiskTurns`] decides its order.
 
-use hadal_blockpool::disk_turns::{DiskTurns, Ticket, TurnKind};
+use hadal_blockpool::disk_turns::{DiskTurns, Request, Ticket};
 use hadal_env::{Clock, Notify, until};
 use hadal_types::{Planted, Tick};
 use parking_lot::{Mutex, MutexGuard};
@@ -13,6 +12,19 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 const HOLD_MS: u64 = 3_000;
 /// A solid-state disk has time to spare while its operations are quicker than this.
 const CONGESTED_MS: u64 = 10;
+
+/// How long clients count as active after they last transferred data.
+pub(crate) const CLIENTS_ACTIVE_MS: u64 = 1_000;
+
+/// Who pays for a turn.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub(crate) enum TurnOwner {
+    User(Arc<str>),
+    /// Streams from other DataNodes, which are paced at their source.
+    Copies,
+    #[default]
+    Background,
+}
 
 /// The FNV-1a hash of a name. Two users with the same tag would only fail to notice each other.
 pub(crate) fn tag_of(user: &str) -> u64 {
@@ -27,7 +39,6 @@ pub(crate) struct DiskQueue {
     shared: ExpiringFlag,
     /// Set while they have to take turns.
     contended: ExpiringFlag,
-    contention: Notify,
     /// The [`tag_of`] [`Schedule::last_user`].
     last_user: AtomicU64,
     schedule: Mutex<Schedule>,
@@ -35,14 +46,17 @@ pub(crate) struct DiskQueue {
 
 /// Holds the [`Tick`] at which it expires, or 0. Reading it takes no clock read unless it is set.
 #[derive(Default)]
-struct ExpiringFlag(AtomicU64);
+pub(crate) struct ExpiringFlag(AtomicU64);
 
 impl ExpiringFlag {
-    fn set(&self, now: Tick) {
-        self.0.fetch_max(now.after_ms(HOLD_MS).0, Relaxed);
+    pub(crate) fn set(&self, now: Tick, hold_ms: u64) {
+        // Every shard reads the flag, so writing it is expensive.
+        if self.0.load(Relaxed) < now.after_ms(hold_ms - hold_ms / 10).0 {
+            self.0.fetch_max(now.after_ms(hold_ms).0, Relaxed);
+        }
     }
 
-    fn get(&self, clock: &impl Clock) -> bool {
+    pub(crate) fn get(&self, clock: &impl Clock) -> bool {
         let end = self.0.load(Relaxed);
         // Clearing fails if another shard has just set the flag again.
         end != 0
@@ -55,19 +69,20 @@ struct Schedule {
     last_user: Option<Arc<str>>,
     /// When one user last followed another.
     switched_at: Option<Tick>,
-    turns: DiskTurns<Arc<str>>,
-    /// At most one entry per stream. The oldest waiter keeps the timer for all of them.
+    turns: DiskTurns<TurnOwner>,
+    /// At most one entry per stream. The first waiter keeps the timer for all of them.
     waiters: BTreeMap<Ticket, Notify>,
 }
 
 impl Schedule {
     fn dispatch(&mut self, now: Tick) {
         while let Some(ticket) = self.turns.poll_grant(now) {
-            let waiter = self.waiters.remove(&ticket);
-            waiter.expect("every request has a waiter").notify();
+            if let Some(waiter) = self.waiters.remove(&ticket) {
+                waiter.notify();
+            }
         }
-        if let Some(oldest) = self.waiters.values().next() {
-            oldest.notify();
+        if let Some(first) = self.waiters.values().next() {
+            first.notify();
         }
     }
 }
@@ -81,14 +96,9 @@ impl DiskQueue {
         self.contended.get(clock)
     }
 
-    pub(crate) async fn contention(&self, clock: &impl Clock) {
-        self.contention.until(|| self.is_contended(clock)).await;
-    }
-
     fn mark_contended(&self, now: Tick) {
         if !Planted::IgnoreDiskTurns.is_on() {
-            self.contended.set(now);
-            self.contention.notify();
+            self.contended.set(now, HOLD_MS);
         }
     }
 
@@ -107,10 +117,11 @@ impl DiskQueue {
         let is_alternating = last.is_some_and(|it| it != *user)
             && (schedule.switched_at.replace(now)).is_some_and(|at| now < at.after_ms(HOLD_MS));
         // Streams that are waiting give no other sign of their user.
-        let has_others = is_alternating || schedule.turns.has_others_waiting(user);
+        let is_other = |owner: &TurnOwner| matches!(owner, TurnOwner::User(it) if it != user);
+        let has_others = is_alternating || schedule.turns.waiting().any(is_other);
         drop(schedule);
         if has_others {
-            self.shared.set(now);
+            self.shared.set(now, HOLD_MS);
             // The page cache would hide a spinning disk's queue until it is seconds long.
             if is_rotational {
                 self.mark_contended(now);
@@ -129,21 +140,22 @@ impl DiskQueue {
     }
 
     /// Requests a turn. The caller must pass the ticket to [`Self::wait`], and to [`Self::finish`].
-    pub(crate) fn request(
-        &self,
-        now: Tick,
-        user: &Arc<str>,
-        weight: u16,
-        kind: TurnKind,
-    ) -> Ticket {
+    pub(crate) fn request(&self, now: Tick, owner: &TurnOwner, request: Request) -> Ticket {
         let mut schedule = self.schedule();
-        let ticket = schedule.turns.request(now, user, weight, kind);
+        let ticket = schedule.turns.request(now, owner, request);
         schedule.waiters.insert(ticket, Notify::new());
         ticket
     }
 
-    /// Returns whether the turn began before `deadline`.
-    pub(crate) async fn wait(&self, clock: &impl Clock, ticket: Ticket, deadline: Tick) -> bool {
+    /// Returns whether the turn began before `deadline`, or the disk `is_hung`. A disk whose writes
+    /// hang still serves reads, which must not queue behind those writes.
+    pub(crate) async fn wait(
+        &self,
+        clock: &impl Clock,
+        ticket: Ticket,
+        deadline: Tick,
+        is_hung: impl Fn() -> bool,
+    ) -> bool {
         loop {
             let now = clock.now();
             let (mark, waiter, poll_at) = {
@@ -158,6 +170,12 @@ impl DiskQueue {
                 };
                 (waiter.mark(), waiter.clone(), poll_at)
             };
+            if is_hung() {
+                let mut schedule = self.schedule();
+                schedule.waiters.remove(&ticket);
+                schedule.dispatch(now);
+                return true;
+            }
             if now >= deadline {
                 return false;
             }
@@ -166,10 +184,10 @@ impl DiskQueue {
     }
 
     /// Ends a turn, or withdraws the request for it.
-    pub(crate) fn finish(&self, now: Tick, user: &Arc<str>, ticket: Ticket, groups: u64) {
+    pub(crate) fn finish(&self, now: Tick, owner: &TurnOwner, ticket: Ticket, groups: u64) {
         let mut schedule = self.schedule();
         schedule.waiters.remove(&ticket);
-        schedule.turns.finish(now, user, ticket, groups);
+        schedule.turns.finish(now, owner, ticket, groups);
         schedule.dispatch(now);
     }
 }

@@ -1,7 +1,6 @@
 //! State that all shards share across threads: counters, budgets, token keys, and writer eviction.
 
 pub(crate) mod activity;
-pub(crate) mod background;
 pub(crate) mod balance;
 pub(crate) mod disk_queue;
 pub(crate) mod eviction;
@@ -12,12 +11,12 @@ pub(crate) mod usage;
 
 use crate::config::DatanodeConfig;
 use activity::Activity;
-use background::Background;
 use balance::BalanceBudget;
+use disk_queue::{CLIENTS_ACTIVE_MS, ExpiringFlag};
 use hadal_blockpool::RecentLatency;
 use hadal_blockpool::drain::AwaitedBlocks;
 use hadal_proto::admin::ReportTimes;
-use hadal_types::StorageUuid;
+use hadal_types::{StorageUuid, Tick};
 use links::Links;
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
@@ -58,7 +57,8 @@ pub(crate) struct Common {
     /// Balancer moves.
     pub(crate) moves: Counter,
     pub(crate) balance: Arc<BalanceBudget>,
-    pub(crate) background: Arc<Background>,
+    /// Set while clients read or write, which limits background work.
+    pub(crate) clients_active: Arc<ExpiringFlag>,
     pub(crate) usage: Arc<Usage>,
     pub(crate) keys: Keys,
     pub(crate) activity: Activity,
@@ -95,7 +95,7 @@ impl Common {
             parity_checks: per_disk(GROUPS_PER_DISK),
             moves: Counter::default(),
             balance: Arc::new(BalanceBudget::new(config.balance_bytes_per_s)),
-            background: Arc::new(Background::new(config.background_percent)),
+            clients_active: Arc::default(),
             usage: Arc::default(),
             keys: Keys::new(config.block_tokens),
             activity: Activity::default(),
@@ -110,6 +110,11 @@ impl Common {
             awaited: Mutex::default(),
             address: Mutex::default(),
         })
+    }
+
+    /// Records that a client is reading or writing.
+    pub(crate) fn handle_client(&self, now: Tick) {
+        self.clients_active.set(now, CLIENTS_ACTIVE_MS);
     }
 
     pub(crate) fn running_copies(&self) -> u32 {
@@ -130,7 +135,7 @@ impl Common {
             parity_checks: self.parity_checks.clone(),
             moves: self.moves.clone(),
             balance: Arc::clone(&self.balance),
-            background: Arc::clone(&self.background),
+            clients_active: Arc::clone(&self.clients_active),
             usage: Arc::clone(&self.usage),
             keys: Keys::new(config.block_tokens),
             activity: Activity::default(),

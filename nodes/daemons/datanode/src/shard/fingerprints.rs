@@ -21,7 +21,7 @@ pub(crate) fn begin(info: &ReplicaInfo) -> Option<Box<RunningCrc>> {
 pub(super) async fn verify<E: Env>(
     shard: &Shard<E>,
     id: BlockId,
-    ready: impl AsyncFnMut(),
+    class: WorkClass,
     done: impl AsyncFnMut(u64),
 ) -> Result<VerifyOutcome, StoreError> {
     let store = shard.store().map_err(|_| StoreError::NotFound { id })?;
@@ -41,7 +41,8 @@ pub(super) async fn verify<E: Env>(
             running.add(part.offset, part.data.len() as u64, &part.checksums);
         }
     };
-    let outcome = store.verify_paced(id, ready, inspect, done).await?;
+    let turn = async || shard.background_turn(class, info.storage, true).await;
+    let outcome = store.verify_paced(id, turn, inspect, done).await?;
     let fingerprint = running.and_then(|it| it.fingerprint(info.block.length, info.writer_crc));
     if let (VerifyOutcome::Ok { .. }, Some(fingerprint)) = (&outcome, fingerprint) {
         shard.notices.send(Notice::Fingerprint(ReplicaFingerprint {
@@ -56,15 +57,8 @@ pub(super) async fn verify<E: Env>(
 
 /// Reports the fingerprint of a replica that did not arrive in one stream, as after a recovery.
 pub(crate) async fn read_back<E: Env>(shard: Rc<Shard<E>>, id: BlockId) {
-    let Some(info) = shard.store().ok().and_then(|store| store.get(id)) else {
-        return;
-    };
     // This is urgent, because a block without a fingerprint takes one more source to rebuild.
-    let reads = shard.begin_background(WorkClass::Rereplication, info.storage);
-    let ready = async || reads.turn(&shard.env).await;
-    let done = async |_: u64| reads.end_turn(shard.env.now());
-    let outcome = verify(&shard, id, ready, done).await;
-    drop(reads);
+    let outcome = verify(&shard, id, WorkClass::Rereplication, async |_| {}).await;
     if matches!(outcome, Ok(VerifyOutcome::Corrupt { .. }) | Err(_)) {
         shard.check_replica(id).await;
     }

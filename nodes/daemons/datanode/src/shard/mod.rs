@@ -20,17 +20,16 @@ pub(crate) mod timeouts;
 pub(crate) mod upkeep;
 
 use crate::common::activity::ShardActivity;
-use crate::common::background::BackgroundTask;
 use crate::common::eviction::Eviction;
 use crate::common::streams::{Owner, Stream};
 use crate::common::{Common, Counter, CounterGuard};
 use crate::config::{DatanodeConfig, volume_dir};
 use crate::volumes::dir::Device;
 use deletions::Deletions;
+use hadal_blockpool::BlockScanner;
 use hadal_blockpool::group::SilentPeers;
 use hadal_blockpool::recovery::RecoveryQueue;
 use hadal_blockpool::stream_budget::Admission;
-use hadal_blockpool::{BlockScanner, WorkClass};
 use hadal_env::{Env, Net, Notify, Runtime, WatchedDisk};
 use hadal_proto::client::BlockToken;
 use hadal_proto::datanode::ChangeKind;
@@ -447,16 +446,6 @@ impl<E: Env> Shard<E> {
         store
             .choose_storage(bytes, is_suitable)
             .or_else(|| store.choose_storage(bytes, |storage| self.type_of(storage) == wanted))
-    }
-
-    /// Registers a task that reads from this storage in the background.
-    pub(crate) fn begin_background(
-        &self,
-        class: WorkClass,
-        storage: StorageUuid,
-    ) -> BackgroundTask<'_> {
-        let disk = self.volume(storage).map(|it| it.device.number);
-        self.common.background.begin(class, disk.unwrap_or(0))
     }
 
     /// Counts an open block stream until the returned guard is dropped.

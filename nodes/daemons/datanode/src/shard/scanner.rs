@@ -225,14 +225,11 @@ async fn scan_blocks<E: Env>(shard: Rc<Shard<E>>, volume: Rc<ShardVolume<E>>) {
 /// If `paced` is set, the scanner's rate limit applies.
 async fn check<E: Env>(shard: &Rc<Shard<E>>, storage: StorageUuid, id: BlockId, paced: bool) {
     let Ok(store) = shard.store() else { return };
-    let reads = shard.begin_background(WorkClass::Scan, storage);
-    let ready = async || reads.turn(&shard.env).await;
     // Every restart rechecks the damaged replicas, which must not starve the regular scan.
     let is_charged = paced || !shard.is_damaged(storage, id);
     let done = async |bytes: u64| {
         let bytes = if is_charged { bytes } else { 0 };
         let now = shard.env.now();
-        reads.end_turn(now);
         let next = with_scanner(shard, storage, |scanner| scanner.handle_read(now, bytes));
         if let Some(next) = next.filter(|_| paced) {
             shard.env.sleep_until(next).await;
@@ -243,9 +240,7 @@ async fn check<E: Env>(shard: &Rc<Shard<E>>, storage: StorageUuid, id: BlockId, 
         done(MIN_BYTES).await;
         // Damage that is found during this pass may be in a part that it has already read.
         let was_damaged = shard.is_damaged(storage, id);
-        let verified = fingerprints::verify(shard, id, &ready, &done).await;
-        // Verification may have stopped in the middle of a part.
-        reads.end_turn(shard.env.now());
+        let verified = fingerprints::verify(shard, id, WorkClass::Scan, &done).await;
         let reading = match verified {
             Ok(VerifyOutcome::Ok { .. }) => {
                 shard.activity.update(|it| it.verified += 1);
@@ -318,11 +313,7 @@ async fn recheck_damage<E: Env>(shard: Rc<Shard<E>>, volume: Rc<ShardVolume<E>>)
         }
         let started = env.now();
         for id in damage.list() {
-            let reads = shard.begin_background(WorkClass::Scan, storage);
-            let ready = async || reads.turn(env).await;
-            let done = async |_: u64| reads.end_turn(env.now());
-            let outcome = fingerprints::verify(&shard, id, ready, done).await;
-            drop(reads);
+            let outcome = fingerprints::verify(&shard, id, WorkClass::Scan, async |_| {}).await;
             if matches!(outcome, Ok(VerifyOutcome::Ok { .. })) && shard.is_damaged(storage, id) {
                 shard.report_intact(storage, id).await;
             }
@@ -344,14 +335,8 @@ async fn scan_directories<E: Env>(shard: Rc<Shard<E>>, storage: StorageUuid, dir
         if has_failed(&shard, storage) {
             return;
         }
-        let steps = shard.begin_background(WorkClass::Scan, storage);
-        let pause = async |_| {
-            steps.end_turn(env.now());
-            env.sleep_until(env.now().after_ms(NAMES_PAUSE_MS)).await;
-            steps.turn(env).await;
-        };
+        let pause = async |_| env.sleep_until(env.now().after_ms(NAMES_PAUSE_MS)).await;
         let found = store.compare_directories(storage, pause).await;
-        drop(steps);
         let found = match found {
             Ok(found) => found,
             Err(error @ StoreError::NoStorage(_)) => {

@@ -7,7 +7,7 @@ use hadal_env::{Address, Env};
 use hadal_proto::client::ReplicaTarget;
 use hadal_proto::transfer::ack_timeout_step_ms;
 use hadal_proto::{Fault, FaultClass};
-use hadal_types::{BlockId, Tick};
+use hadal_types::BlockId;
 use std::fmt;
 use std::future::Future;
 
@@ -52,10 +52,10 @@ impl<E: Env> Shard<E> {
         (self.config.stream_timeout_ms / 2).max(1)
     }
 
-    /// Returns until when a writer may wait for a run on a contended disk. The next frame can also
+    /// Returns how long a writer may wait for a run to reach the disk. The next frame can also
     /// wait for a sync, and must still be acknowledged in time, or the pipeline would drop this node.
-    pub(crate) fn run_deadline(&self) -> Tick {
-        self.env.now().after_ms(self.config.stream_timeout_ms / 4)
+    pub(crate) fn run_timeout_ms(&self) -> u64 {
+        self.config.stream_timeout_ms / 4
     }
 
     /// Returns how long a failed stream may take to finish its disk work. This is less than the

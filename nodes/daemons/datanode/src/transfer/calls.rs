@@ -262,10 +262,7 @@ pub(crate) async fn transfer<E: Env>(
             let file = super::read::step(shard, block, file).await?;
             let storage = store.get(block.id).map(|it| it.storage).unwrap_or_default();
             // Short-circuit reads take no turns, and a gateway would offer them to all its users.
-            let is_contended = shard
-                .volume(storage)
-                .is_some_and(|it| it.device.queue.is_contended(&shard.env));
-            if is_contended && caller.role == Role::Gateway {
+            if shard.is_contended(storage) && caller.role == Role::Gateway {
                 let message =
                     format!("users contend for the disk of {block}: read it over the network");
                 return Err(Fault::new(FaultClass::Busy, message));
@@ -273,7 +270,7 @@ pub(crate) async fn transfer<E: Env>(
             let (now, high) = (shard.env.now(), shard.env.random_u64());
             let ticket = u128::from(high) << 64 | u128::from(shard.env.random_u64());
             let local = tickets.open(now, ticket, storage, file, block)?;
-            shard.common.background.handle_client(now);
+            shard.common.handle_client(now);
             Ok(Response::Local { local })
         }
         Request::CheckDisk { pool, id } => {

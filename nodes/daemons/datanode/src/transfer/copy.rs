@@ -3,7 +3,6 @@
 
 use super::relocate::relocate;
 use super::repair::repair;
-use crate::common::background::BackgroundTask;
 use crate::common::permit;
 use crate::error::fault_of;
 use crate::shard::notice::Notice;
@@ -322,14 +321,12 @@ async fn send_once<E: Env>(
         // A client is waiting for this transfer, so it is not background work.
         _ => None,
     };
-    let reads = class.map(|class| shard.begin_background(class, source.storage));
-    let reader = match &reads {
+    let reader = match class {
         Some(_) => reader.without_read_ahead(),
         None => reader,
     };
     let length = block.length;
-    let sent = stream(shard, reads.as_ref(), stage, &mut sender, reader, length).await;
-    drop(reads);
+    let sent = stream(shard, class, stage, &mut sender, reader, length).await;
     let last = match sent {
         Ok(last) => last,
         Err(CopyFailure::Source(error)) => {
@@ -376,35 +373,32 @@ pub(crate) async fn await_ack<E: Env, C: Conn>(
     }
 }
 
-/// Reads and verifies the next part. If `reads` is set, waits for the background scheduler first.
+/// Reads and verifies the next part. Background work of a `class` waits for its turn first.
 pub(super) async fn read_part<E: Env>(
     shard: &Shard<E>,
-    reads: Option<&BackgroundTask<'_>>,
+    class: Option<WorkClass>,
     reader: &mut ReplicaReader<VolumeDisk<E>>,
 ) -> Result<Result<Option<ReadPart>, StoreError>, Fault> {
-    if let Some(reads) = reads {
-        reads.turn(&shard.env).await;
-    }
+    let (storage, uses_device) = (reader.storage(), !reader.has_loaded_next());
+    let _turn = match class {
+        Some(class) => shard.background_turn(class, storage, uses_device).await,
+        None => None,
+    };
     let part = shard.within(shard.work_timeout_ms(), reader.next_verified());
-    let part = part.await;
-    if let Some(reads) = reads {
-        reads.end_turn(shard.env.now());
-    }
-    part.ok_or_else(|| shard.busy("a transfer"))
+    part.await.ok_or_else(|| shard.busy("a transfer"))
 }
 
-/// Sends all bytes and returns the sequence number of the last frame. If `reads` is set, each read
-/// waits until the background scheduler allows it.
+/// Sends all bytes and returns the sequence number of the last frame.
 async fn stream<E: Env, C: Conn>(
     shard: &Shard<E>,
-    reads: Option<&BackgroundTask<'_>>,
+    class: Option<WorkClass>,
     stage: WriteStage,
     sender: &mut AppendSender<C>,
     mut reader: ReplicaReader<VolumeDisk<E>>,
     length: u64,
 ) -> Result<u64, CopyFailure> {
     while !reader.range().is_empty() {
-        let part = read_part(shard, reads, &mut reader).await;
+        let part = read_part(shard, class, &mut reader).await;
         let part = part.map_err(CopyFailure::Local)?;
         let Some(part) = part.map_err(CopyFailure::Source)? else {
             break;

@@ -43,9 +43,7 @@ pub(crate) async fn open_with_timeout<E: Env>(
     let open = pin!(disk.run_for_writer(header, open));
     let opened = shard.within_work_timeout(header.block.id, open).await;
     let opened = opened.unwrap_or_else(|| Err(shard.busy(header.block)));
-    let mut writer = opened.map_err(PipelineError::here)??;
-    writer.plan_close(header.sync_on_close, shard.env.clone());
-    Ok(writer)
+    opened.map_err(PipelineError::here)?
 }
 
 async fn open_writer<E: Env>(

@@ -377,13 +377,9 @@ async fn next_in_background<E: Env>(
     if reader.range().is_empty() {
         return Ok(None);
     }
-    // Each part queues as a new task, so that streams take turns. If every source favored its
-    // oldest stream, each group could be held up by a different source.
-    let task = shard.begin_background(class, storage);
-    task.turn(&shard.env).await;
-    let part = guarded(shard, block, reader.next()).await;
-    task.end_turn(shard.env.now());
-    part
+    let uses_device = !reader.has_loaded_next();
+    let _turn = shard.background_turn(class, storage, uses_device).await;
+    guarded(shard, block, reader.next()).await
 }
 
 /// Like [`guarded`], but counts as client activity.
@@ -392,7 +388,7 @@ pub(crate) fn step<E: Env, T>(
     block: Block,
     read: impl Future<Output = Result<T, StoreError>>,
 ) -> impl Future<Output = Result<T, Fault>> {
-    shard.common.background.handle_client(shard.env.now());
+    shard.common.handle_client(shard.env.now());
     guarded(shard, block, read)
 }
 
@@ -478,8 +474,10 @@ pub(crate) async fn open_with<E: Env>(
     reply.visible_length = reply.visible_length.min(limit);
     let mut read = BlockRead {
         pacer: match &mut reader {
-            Reader::Stored(reader, _) => StreamPacer::for_reader(shard, &stream, reader),
-            Reader::Decoded(_) => None,
+            Reader::Stored(reader, _) if background_class(purpose).is_none() => {
+                StreamPacer::for_reader(shard, &stream, reader)
+            }
+            _ => None,
         },
         memory: ReadMemory::new(&stream, reply.end.saturating_sub(reply.start)),
         reply,
@@ -532,7 +530,7 @@ async fn open_stored<E: Env>(
     let visible = info.readable_length(header.block.length).unwrap_or(0);
     let length = length.min(visible.saturating_sub(header.offset));
     if background_class(header.purpose).is_none() {
-        shard.common.background.handle_client(shard.env.now());
+        shard.common.handle_client(shard.env.now());
     }
     let policy = match header.purpose {
         ReadPurpose::Check => CachePolicy::Never,

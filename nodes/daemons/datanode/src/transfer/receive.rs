@@ -200,7 +200,7 @@ async fn write_replica<E: Env>(
     let (syncs, slow_ms) = (header.sync_on_close, shard.config.slow_write_ms);
     let receiver = BlockReceiver::new(header.block, next_node, syncs, slow_ms);
     let _striped = (header.block.id.is_grouped()).then(|| shard.striped_writers.count());
-    let pacer = StreamPacer::for_writer(shard, stream, &writer);
+    let pacer = StreamPacer::new(shard, stream, writer.info().storage, writer.is_rotational());
     let stages = Stages::new(shard, header, stream, pacer.as_ref(), receiver, &writer);
     let (mut sender, mut next_acks) = downstream
         .map(|next| (next.sender, (next.acks, next.address)))
@@ -232,20 +232,10 @@ async fn write_replica<E: Env>(
     // one.
     let durably = stages.receiver.borrow().syncs_at_end();
     let (owner, request) = (Rc::clone(shard), header.clone());
-    let running = stages.running.take();
-    let closer = pacer.as_ref().and_then(StreamPacer::for_close);
+    let (running, closer) = (stages.running.take(), pacer.clone());
     let finalized = Box::pin(async move {
-        let _turn = match &closer {
-            Some(pacer) => {
-                let turn = Box::pin(pacer.closing_turn(&mut writer)).await;
-                if turn.is_none() {
-                    Box::pin(keep_for_recovery(&owner, &request, writer)).await;
-                    return Err(PipelineError::here(owner.busy(request.block)));
-                }
-                turn
-            }
-            None => None,
-        };
+        // A slow close reveals contention too.
+        let _turn = closer.as_ref().and_then(StreamPacer::bypass);
         finalize(&owner, &request, writer, running, durably).await
     });
     shard.detach_on(hang, finalized).await??;
@@ -373,7 +363,8 @@ pub(crate) async fn finalize<E: Env>(
     } else {
         let started = shard.env.now();
         let finished = writer.finish(durably).await;
-        if durably && finished.is_ok() {
+        // On a contended disk, the time includes waiting for other users.
+        if durably && finished.is_ok() && !shard.is_contended(storage) {
             shard.record_sync(storage, started);
         }
         (finished, ChangeKind::Received)

@@ -84,7 +84,7 @@ async fn move_between<E: Env>(
         corrupt @ Err(StoreError::Corrupt { .. }) => checked(shard, block, corrupt).await?,
         other => other.map_err(|error| fault_of(&error))?,
     };
-    if let Err(fault) = copy_data(shard, &moving, block, from).await {
+    if let Err(fault) = copy_data(shard, &moving, block).await {
         moving.abort().await.map_err(|error| fault_of(&error))?;
         return Err(fault);
     }
@@ -111,16 +111,14 @@ async fn copy_data<E: Env>(
     shard: &Shard<E>,
     moving: &ReplicaMove<VolumeDisk<E>>,
     block: Block,
-    from: StorageUuid,
 ) -> Result<(), Fault> {
     let store = shard.store()?;
     let reader = store.open_reader(block.id, block.generation_stamp, 0, block.length);
     let mut reader = checked(shard, block, reader.await)
         .await?
         .without_read_ahead();
-    let reads = shard.begin_background(WorkClass::Balancing, from);
     while !reader.range().is_empty() {
-        let part = read_part(shard, Some(&reads), &mut reader).await?;
+        let part = read_part(shard, Some(WorkClass::Balancing), &mut reader).await?;
         if let Some(part) = checked(shard, block, part).await? {
             moving.write(part).await.map_err(|error| fault_of(&error))?;
         }

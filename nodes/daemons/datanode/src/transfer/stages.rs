@@ -22,6 +22,7 @@ use crate::shard::timeouts::{ERROR_ACK_WAIT_MS, addresses_of};
 use crate::shard::{NetConn, Shard, VolumeDisk, fingerprints};
 use futures_util::FutureExt;
 use futures_util::future::{Either, FusedFuture, LocalBoxFuture, poll_immediate, select};
+use hadal_blockpool::disk_turns::{Run, TurnKind};
 use hadal_blockpool::fingerprints::RunningCrc;
 use hadal_blockpool::flushes::{Flushes, Upkeep};
 use hadal_blockpool::receiver::{Durability, Work, durability_of};
@@ -37,7 +38,7 @@ use std::future::{pending, poll_fn, ready};
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::task::Poll;
-use store_replica::{ReplicaWriter, StoreError, Visibility};
+use store_replica::{Backlog, ReplicaWriter, StoreError, Visibility};
 
 /// A stream that never has to wait yields after this many bytes, so that its frames and acks are sent.
 const YIELD_BYTES: u32 = 512 << 10;
@@ -185,6 +186,8 @@ impl<'a, E: Env> Stages<'a, E> {
         writer: &mut ReplicaWriter<VolumeDisk<E>>,
     ) -> Result<(), Stop> {
         let (shard, env) = (self.shard, &self.shard.env);
+        let syncs = self.header.sync_on_close;
+        let backlog = (self.pacer).and_then(|it| writer.join_queue(it.queue(Run::WRITES), syncs));
         let mut to = Destination {
             writer,
             flushes: Flushes::new(env.now(), shard.config.stream_timeout_ms),
@@ -231,10 +234,8 @@ impl<'a, E: Env> Stages<'a, E> {
                     .handle_done(head.sequence, busy_ms);
             }
             to.flushes.handle_ready(env.now());
-            if let Some(pacer) = self.pacer
-                && let Some(groups) = pacer.due_groups(to.writer, length)
-            {
-                Box::pin(self.write_back(&mut to, pacer, groups)).await?;
+            if let Some(backlog) = backlog.as_ref().filter(|it| it.is_full()) {
+                Box::pin(self.wait_for_disk(&mut to, backlog)).await?;
             }
             if Planted::ShowUnacked.is_on() {
                 self.visibility.extend_to(u64::MAX);
@@ -288,31 +289,22 @@ impl<'a, E: Env> Stages<'a, E> {
         }
     }
 
-    /// Moves deferred data to a contended disk. The frame has been forwarded by now, so the nodes of a
+    /// Waits for one run of the backlog. The frame has been forwarded by now, so the nodes of a
     /// pipeline wait for their turns at the same time.
-    async fn write_back<'s>(
+    async fn wait_for_disk<'s>(
         &'s self,
         to: &mut Destination<'s, E>,
-        pacer: &StreamPacer<E>,
-        groups: u64,
+        backlog: &Backlog,
     ) -> Result<(), Stop> {
-        let deadline = self.shard.run_deadline();
-        if !self.wait(to, pin!(pacer.wait_for_run(deadline))).await? {
-            // One more frame keeps the pipeline alive. Without a limit, enough writers could fill
-            // the page cache that way, and the kernel would write it back out of turn.
-            return match pacer.is_overdrawn(groups) {
-                true => Err(self.busy().into()),
-                false => Ok(()),
-            };
+        let run = pin!(
+            self.shard
+                .within(self.shard.run_timeout_ms(), backlog.wait())
+        );
+        // If the run is overdue, one more frame keeps the pipeline alive.
+        match self.wait(to, run).await? {
+            None if backlog.is_overdrawn() => Err(self.busy().into()),
+            _ => Ok(()),
         }
-        pacer
-            .queue_run(to.writer, groups)
-            .await
-            .map_err(failed_here)?;
-        if !pacer.overlaps_runs() {
-            self.wait(to, pin!(pacer.wait_for_run(deadline))).await?;
-        }
-        Ok(())
     }
 
     fn busy(&self) -> PipelineError {
@@ -385,7 +377,7 @@ impl<'a, E: Env> Stages<'a, E> {
         is_forwarded: bool,
     ) -> Result<(), PipelineError> {
         if !is_copy(self.header) {
-            self.shard.common.background.handle_client(arrived);
+            self.shard.common.handle_client(arrived);
         }
         let turn = self.pacer.and_then(StreamPacer::bypass);
         self.write(to.writer, frame, is_forwarded).await?;
@@ -464,7 +456,7 @@ impl<'a, E: Env> Stages<'a, E> {
     ) -> Result<u64, Stop> {
         let _turn = match self.pacer.filter(|_| durability == Durability::Synced) {
             Some(pacer) if pacer.is_contended() => {
-                let mut turn = Box::pin(pacer.sync_turn());
+                let mut turn = Box::pin(pacer.sync_turn(TurnKind::Short));
                 let turn = self.wait(to, turn.as_mut()).await?;
                 Some(turn.ok_or_else(|| self.busy())?)
             }

@@ -9,7 +9,7 @@ use crate::replica::write::Body;
 use crate::volume::slot_lease::SlotLease;
 use crate::volume::trashed::Trashed;
 use crate::{ReadPart, StoreError};
-use hadal_env::{Disk, File, Prefetch};
+use hadal_env::{Disk, File};
 use hadal_types::{ReplicaState, TxId};
 use std::rc::Rc;
 
@@ -67,7 +67,7 @@ async fn prefetch_neighbors<D: Disk>(lease: &SlotLease<D>, file: &D::File) {
         // With fixed boundaries, concurrent readers on all shards ask for the same pages.
         let first = slot / count * count;
         let range = extent.offset(first)..extent.offset(first + count);
-        file.prefetch(range, Prefetch::Now).await;
+        file.prefetch(range).await;
     }
 }
 

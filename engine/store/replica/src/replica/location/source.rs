@@ -8,7 +8,7 @@ use crate::replica::file::{Access, Handles, ReplicaFile};
 use crate::volume::slot_lease::SlotLease;
 use crate::{ReadPart, StoreError};
 use futures_util::future::{LocalBoxFuture, ready};
-use hadal_env::{Disk, File, Prefetch};
+use hadal_env::{Disk, File};
 use std::cell::Cell;
 use std::ops::Range;
 use std::rc::Rc;
@@ -180,14 +180,11 @@ impl<D: Disk> Source<D> {
 
     /// Loads `range` into the page cache, and nothing beyond it.
     pub(crate) async fn load(&self, replica: &Rc<Replica<D>>, range: Range<u64>) {
-        if let Some((data, range)) = self.data_span(range) {
-            data.prefetch(range.clone(), Prefetch::Now).await;
-            self.arrival(replica, range).await;
-        }
-    }
-
-    /// Waits until a prefetch of `range` has completed.
-    pub(super) async fn arrival(&self, replica: &Rc<Replica<D>>, range: Range<u64>) {
+        let Some((data, range)) = self.data_span(range) else {
+            return;
+        };
+        data.prefetch(range.clone()).await;
+        // Reading the last unit waits until all of the range has arrived.
         let geometry = self.own_geometry().unwrap_or(replica.geometry);
         let end = geometry.whole(range.end);
         let last = end.saturating_sub(geometry.unit as u64)..end;

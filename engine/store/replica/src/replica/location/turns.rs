@@ -5,12 +5,12 @@
 //! slow reader then holds no pooled buffers, and the kernel can reclaim what it has not consumed.
 
 use super::Source;
-use crate::pacer::Pacer;
+use crate::queue::{DiskQueue, DiskWork};
 use crate::replica::Replica;
-use futures_util::FutureExt;
-use futures_util::future::{Either, LocalBoxFuture, OptionFuture, join, select};
-use hadal_env::{Disk, File, Prefetch};
+use futures_util::future::{Either, LocalBoxFuture, select};
+use hadal_env::{Disk, File};
 use std::ops::Range;
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -33,10 +33,8 @@ pub(crate) struct Turns {
     may_stop_early: bool,
     data_end: u64,
     checksums_end: u64,
-    /// The start of the last turn, until the reader has seen it submitted.
+    /// The start of the last turn, until the reader has seen its data arrive.
     queued: Option<(u64, LocalBoxFuture<'static, ()>)>,
-    /// Whether `queued` waits for a [`Pacer`]. It then resolves only once its data has arrived.
-    is_paced: bool,
 }
 
 impl Turns {
@@ -48,60 +46,40 @@ impl Turns {
             data_end: start,
             checksums_end: start,
             queued: None,
-            is_paced: false,
         }
     }
 
-    /// Waits until the first part of `rest` is cached or on its way. Unless `reads_ahead` is set,
-    /// the disk works only during this call, so that the caller can account for its time.
-    /// Cancel-safe.
+    /// Returns whether the byte at `position` has been requested already.
+    pub(crate) fn covers(&self, position: u64) -> bool {
+        position < self.data_end
+    }
+
+    /// Waits until the first part of `rest` is cached. Without a `queue`, the disk works only during
+    /// this call, so that the caller can take the turn. Cancel-safe.
     pub(crate) async fn advance<D: Disk>(
         &mut self,
         replica: &Rc<Replica<D>>,
         source: &Source<D>,
         rest: Range<u64>,
-        reads_ahead: bool,
-        pacer: Option<&Rc<dyn Pacer>>,
+        queue: Option<&Rc<dyn DiskQueue>>,
     ) {
         loop {
-            let paced = pacer.and_then(|it| Some((it, it.turn_groups()?)));
-            // Other users must not wait for the turns that were queued before they arrived.
-            if let Some((start, _)) = self.queued.take_if(|_| paced.is_some() && !self.is_paced) {
-                (self.data_end, self.checksums_end) = (start, start);
-            }
             let consumed = rest.start - self.start;
-            let lead = match paced {
-                _ if !reads_ahead => 0,
+            let lead = match queue.map(|it| it.pace()) {
+                None => 0,
                 // A reader that asks late loses its turn to another user.
-                Some((_, groups)) => consumed.min(groups * self.group),
-                None => (consumed / 4).min(TURN_GROUPS / 2 * self.group),
+                Some(Some(pace)) => consumed.min(pace.groups * self.group),
+                Some(None) => (consumed / 4).min(TURN_GROUPS * self.group),
             };
-            if self.queued.is_none()
-                && self.data_end < rest.end
-                && self.data_end <= rest.start + lead
-            {
-                self.request(replica, source, &rest, paced);
+            if self.queued.is_none() && self.data_end < rest.end.min(rest.start + lead + 1) {
+                self.request(replica, source, &rest, queue);
             }
-            let Some((_, submitted)) = self.queued.as_mut().filter(|it| it.0 <= rest.start) else {
+            let Some((_, loaded)) = self.queued.as_mut().filter(|it| it.0 <= rest.start) else {
                 return;
             };
-            let _waiting =
-                (!self.is_paced).then(|| Arc::clone(&replica.volume.shared.turn_waiters));
-            match pacer.filter(|_| !self.is_paced) {
-                Some(pacer) => {
-                    if let Either::Right(_) = select(submitted, pacer.contention()).await {
-                        continue;
-                    }
-                }
-                None => submitted.await,
-            }
+            let _waiting = Arc::clone(&replica.volume.shared.turn_waiters);
+            loaded.await;
             self.queued = None;
-            if !self.is_paced {
-                if !reads_ahead {
-                    source.arrival(replica, 0..self.data_end).await;
-                }
-                return;
-            }
         }
     }
 
@@ -110,7 +88,7 @@ impl Turns {
         replica: &Rc<Replica<D>>,
         source: &Source<D>,
         rest: &Range<u64>,
-        paced: Option<(&Rc<dyn Pacer>, u64)>,
+        queue: Option<&Rc<dyn DiskQueue>>,
     ) {
         let (start, group) = (self.data_end, self.group);
         let readers = Arc::strong_count(&replica.volume.shared.turn_waiters) as u64;
@@ -118,8 +96,9 @@ impl Turns {
         if self.may_stop_early {
             groups = groups.min(2 * (rest.start - self.start).div_ceil(group));
         }
+        let pace = queue.and_then(|it| it.pace());
         let groups = groups.clamp(TURN_GROUPS_MIN, TURN_GROUPS);
-        let groups = paced.map_or(groups, |it| groups.min(it.1));
+        let groups = pace.map_or(groups, |it| groups.min(it.groups));
         let mut end = (start / group + groups) * group;
         // A short remainder is not worth a seek of its own.
         if rest.end <= end + groups / 2 * group {
@@ -127,46 +106,35 @@ impl Turns {
         }
         self.data_end = end;
         let data = source.data_span(start..end);
-        let Some((data, range)) = data.filter(|(data, range)| !data.is_cached(range.clone()))
-        else {
+        let Some((_, range)) = data.filter(|(data, range)| !data.is_cached(range.clone())) else {
             return;
-        };
-        // The first bytes of a stream do not wait for the turns of all the others.
-        let when = if end - self.start <= (TURN_GROUPS_MIN + 1) * group {
-            Prefetch::Now
-        } else {
-            Prefetch::InTurn
         };
         let mut checksums = None;
         if self.checksums_end < end {
             self.checksums_end = rest.end.min(end + CHECKSUM_GROUPS * group);
             checksums = Some(start..self.checksums_end);
         }
-        self.is_paced = paced.is_some();
-        if let Some((pacer, _)) = paced {
-            let (replica, source) = (replica.clone(), source.clone());
-            let load = Box::pin(async move {
-                if let Some((meta, range)) = checksums.and_then(|it| source.checksum_span(it)) {
-                    meta.prefetch(range, Prefetch::Now).await;
-                }
-                source.load(&replica, range).await;
-            });
-            let groups = (end - start).div_ceil(group);
-            self.queued = Some((start, Rc::clone(pacer).in_turn(groups, load)));
-            return;
-        }
-        let span = checksums.and_then(|it| source.checksum_span(it));
-        let checksums = span.map(|(meta, range)| meta.prefetch(range, when));
-        let (checksums, data) = (OptionFuture::from(checksums), data.clone());
-        let submitted = match when {
-            // Submitted concurrently, the checksums could interrupt the data.
-            Prefetch::Now => checksums
-                .then(move |_| data.prefetch(range, when))
-                .boxed_local(),
-            Prefetch::InTurn => join(checksums, data.prefetch(range, when))
-                .map(drop)
-                .boxed_local(),
+        let (replica, source) = (replica.clone(), source.clone());
+        let load = async move {
+            if let Some((meta, range)) = checksums.and_then(|it| source.checksum_span(it)) {
+                meta.prefetch(range).await;
+            }
+            source.load(&replica, range).await;
         };
-        self.queued = Some((start, submitted));
+        // A lone user's first bytes do not wait for the turns of all their other streams.
+        let is_first = end - self.start <= (TURN_GROUPS_MIN + 1) * group;
+        let Some(queue) = queue.filter(|_| pace.is_some() || !is_first) else {
+            self.queued = Some((start, Box::pin(load)));
+            return;
+        };
+        // Nothing is sent. Each side only learns that the other is gone.
+        let ((tx, rx), owner) = (async_channel::bounded::<()>(1), queue.clone());
+        queue.spawn(Box::pin(async move {
+            let turn = owner.turn(DiskWork::Run((end - start).div_ceil(group)));
+            if let Either::Right((_turn, _)) = select(pin!(tx.closed()), turn).await {
+                load.await;
+            }
+        }));
+        self.queued = Some((start, Box::pin(async move { _ = rx.recv().await })));
     }
 }

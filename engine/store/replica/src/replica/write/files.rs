@@ -104,28 +104,7 @@ impl<D: Disk> Body<D> {
         }
         self.marks.next_group();
         self.checksums.clear();
-        self.advance_writeback(replica, &file).await
-    }
-
-    /// Lets writeback follow the cached writes that have completed.
-    async fn advance_writeback(
-        &mut self,
-        replica: &Replica<D>,
-        file: &ReplicaFile<D>,
-    ) -> Result<(), StoreError> {
-        if let (Access::Cached, Some(writeback), Some(handles)) =
-            (self.mode.access(), &self.writeback, &self.handles)
-        {
-            writeback.advance(file, &handles.data);
-        }
-        if self.writeback.as_ref().is_some_and(|it| it.is_behind()) {
-            // The wait can take seconds, and the shard's other disks need the buffers.
-            self.drain(replica).await?;
-            if let Some(writeback) = &self.writeback {
-                writeback.wait_for_run().await;
-            }
-        }
-        Ok(())
+        self.advance_writeback(replica).await
     }
 
     /// Starts writing the current group's head (its checksums), along with its unwritten whole
@@ -247,19 +226,53 @@ impl<D: Disk> Body<D> {
             (tail.unit, tail.bytes) == (index, bytes) && tail.sequence >= floor && !self.cut
         });
         if bytes > 0 && !written {
-            self.ensure_gather(replica).await?;
-            let handle = file.open_meta().await?;
-            let mut buf = self.gather.take().expect("gather buffer is present");
-            let (tail, range) = self.fill_tail(replica, file, &mut buf);
-            let offset = self.geometry.tail_offset(tail.slot);
-            let write = async move { handle.write_at(buf, range, offset).await };
-            self.submit(replica, write, WriteKind::Tail(tail)).await?;
-            self.drain(replica).await?;
+            self.write_tail(replica, file, file.open_meta().await?)
+                .await?;
         }
         file.in_place.set(self.marks.submitted());
         self.moved_to_file(replica, file, self.received());
         self.retract_if_written(replica);
         Ok(())
+    }
+
+    /// Writes a tail record to `meta`, and waits for it.
+    async fn write_tail(
+        &mut self,
+        replica: &Replica<D>,
+        file: &ReplicaFile<D>,
+        meta: Rc<D::File>,
+    ) -> Result<(), StoreError> {
+        self.ensure_gather(replica).await?;
+        let mut buf = self.gather.take().expect("gather buffer is present");
+        let (tail, range) = self.fill_tail(replica, file, &mut buf);
+        let offset = self.geometry.tail_offset(tail.slot);
+        let write = async move { meta.write_at(buf, range, offset).await };
+        self.submit(replica, write, WriteKind::Tail(tail)).await?;
+        self.drain(replica).await
+    }
+
+    /// Syncs a log whose new bytes all fit in its tail record, with one write that needs no worker
+    /// thread. Returns `false` if anything else has to be written or synced.
+    pub(super) async fn sync_tail(&mut self, replica: &Replica<D>) -> Result<bool, StoreError> {
+        let (tail, durable) = (self.marks.tail(), replica.meta.borrow().durable);
+        let is_enough = self.is_synced && tail.contains(&durable);
+        let Some(file) = self.file.clone().filter(|_| is_enough) else {
+            return Ok(false);
+        };
+        self.check_usable(replica)?;
+        assert_eq!(tail.start, self.marks.submitted());
+        let meta = match self.durable_meta.clone() {
+            Some(meta) => meta,
+            None => Box::pin(file.open_durable_meta()).await?,
+        };
+        self.durable_meta = Some(meta.clone());
+        self.write_tail(replica, &file, meta).await?;
+        replica.volume.counters.update(|c| c.syncs += 1);
+        file.durable_tail.set(file.tail.get().map(|it| it.slot));
+        self.moved_to_file(replica, &file, tail.end);
+        replica.meta.borrow_mut().durable = tail.end;
+        self.retract_if_written(replica);
+        Ok(true)
     }
 
     /// Copies the incomplete last unit to the data file, so that the file contains the entire
@@ -326,13 +339,10 @@ impl<D: Disk> Body<D> {
         // A single flush makes both the data and the header durable. A second header then marks the
         // replica as settled (known to be durable). That header needs no flush of its own. If it is
         // lost, the next startup simply verifies the data.
+        let turn = Box::pin(self.close_turn(Some(file), durable)).await?;
         if durable {
-            let batch = match &self.writeback {
-                Some(writeback) => Box::pin(writeback.prepare_sync(file)).await?,
-                None => None,
-            };
             replica.sync_data().await?;
-            drop(batch);
+            turn.end().await;
             file.truncate_to(length).await?;
             let settled = FileHeader {
                 settled: true,

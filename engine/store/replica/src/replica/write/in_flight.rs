@@ -149,6 +149,7 @@ impl<D: Disk> Body<D> {
         write: impl Future<Output = (Result<(), DiskError>, D::Buf)> + 'static,
         kind: WriteKind<D>,
     ) -> Result<(), StoreError> {
+        self.is_synced = false;
         self.in_flight.push_back(Box::pin(async move {
             let (result, buf) = write.await;
             CompletedWrite { result, buf, kind }

@@ -23,8 +23,6 @@ pub(super) struct Marks {
     received: u64,
     /// The end of the last group that was submitted without being published.
     unpublished: u64,
-    /// Where the next transfer from the page cache to a contended disk begins.
-    written_back: u64,
 }
 
 impl Marks {
@@ -38,7 +36,6 @@ impl Marks {
             submitted: 0,
             received: length,
             unpublished: 0,
-            written_back: 0,
         };
         marks.check();
         marks
@@ -69,7 +66,7 @@ impl Marks {
             group_end,
         ];
         assert!(
-            order.is_sorted() && self.unpublished.max(self.written_back) <= self.received,
+            order.is_sorted() && self.unpublished <= self.received,
             "{self:?}"
         );
         debug_assert!(
@@ -125,17 +122,6 @@ impl Marks {
     /// `on_disk` bytes or in published buffers.
     pub(super) fn has_no_gap(&self, on_disk: u64) -> bool {
         self.unpublished <= on_disk
-    }
-
-    /// Returns the submitted bytes that may be only in the page cache.
-    pub(super) fn deferred(&self) -> Range<u64> {
-        self.written_back.min(self.submitted)..self.submitted
-    }
-
-    /// Records that the bytes before `end` need no transfer from the page cache.
-    pub(super) fn skip_writeback(&mut self, end: u64) {
-        self.written_back = self.written_back.max(end.min(self.received));
-        self.check();
     }
 
     pub(super) fn receive(&mut self, bytes: usize) {

@@ -30,7 +30,7 @@ use in_flight::CompletedWrite;
 use marks::Marks;
 use mode::{Event, Mode};
 use std::rc::Rc;
-use writeback::Writeback;
+use writeback::Backlog;
 
 /// The disk space that is set aside for the gathered bytes.
 enum Reserved<D: Disk> {
@@ -61,8 +61,8 @@ pub(crate) struct Body<D: Disk> {
     head_encoder: HeadEncoder,
     file: Option<Rc<ReplicaFile<D>>>,
     handles: Option<Handles<D>>,
-    /// Present if the writer will sync on close.
-    writeback: Option<Writeback>,
+    /// Present if the writer has joined its disk's queue.
+    backlog: Option<Rc<Backlog>>,
     /// The number of slots that flushes have written so far.
     flushes: u32,
     /// Completions are handled in order, so a buffer stays published until all bytes before it have
@@ -78,6 +78,10 @@ pub(crate) struct Body<D: Disk> {
     cut_inside_unit: Option<u64>,
     /// How many bytes syncs have made durable since [`Body::record_sync`] last ran.
     newly_synced: u64,
+    /// Set while nothing has been written since the last sync.
+    is_synced: bool,
+    /// The meta file, opened for writes that are durable when they complete.
+    durable_meta: Option<Rc<D::File>>,
 }
 
 impl<D: Disk> Body<D> {
@@ -95,13 +99,15 @@ impl<D: Disk> Body<D> {
             head_encoder: HeadEncoder::default(),
             file: None,
             handles: None,
-            writeback: None,
+            backlog: None,
             flushes: 0,
             in_flight: FuturesOrdered::new(),
             broken: false,
             cut: false,
             cut_inside_unit: None,
             newly_synced: 0,
+            is_synced: false,
+            durable_meta: None,
         }
     }
 

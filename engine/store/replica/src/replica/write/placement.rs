@@ -75,12 +75,15 @@ impl<D: Disk> Body<D> {
     /// Like [`Self::flush`], but also waits until all received data is on the device.
     pub(crate) async fn sync(&mut self, replica: &Replica<D>) -> Result<(), StoreError> {
         self.prefer_cache();
-        self.flush(replica).await?;
         let before = replica.meta.borrow().durable;
-        replica.sync_data().await?;
+        if !self.sync_tail(replica).await? {
+            self.flush(replica).await?;
+            replica.sync_data().await?;
+        }
+        self.is_synced = true;
         self.newly_synced += replica.meta.borrow().durable.saturating_sub(before);
-        if let Some(writeback) = &self.writeback {
-            writeback.synced(self.marks.submitted());
+        if let Some(backlog) = &self.backlog {
+            backlog.skip_to(self.marks.submitted());
         }
         Self::free_stale(replica).await?;
         if self.newly_synced >= self.geometry.group as u64 {
@@ -169,6 +172,7 @@ impl<D: Disk> Body<D> {
             self.write_slot(replica, class, StoredState::Finalized, stamp)
                 .await?;
             if durable {
+                let _turn = Box::pin(self.close_turn(None, durable)).await?;
                 replica.sync_data().await?;
             }
             replica.volume.counters.update(|c| c.slots_finalized += 1);

@@ -198,7 +198,7 @@ impl<E: Env> DecodedRead<E> {
             None => self.connect().await?,
         };
         let (shard, timeout_ms) = (&self.shard, self.timeout_ms(QUICK_STEP_MS));
-        shard.common.background.handle_client(shard.env.now());
+        shard.common.handle_client(shard.env.now());
         reads.step_bytes = self.part_max.map_or(STEP_BYTES, |it| it as u64);
         let Some((range, inputs)) = reads.read(shard, &mut self.plan, timeout_ms).await else {
             return Ok(None);

@@ -155,17 +155,20 @@ impl<E: Env> Worker<'_, E> {
             );
             chunkers.insert(index, Chunker::new(chunk, 0..length));
         }
-        let storage = work.targets.first().map(|it| it.target.storage);
-        let steps = shard.begin_background(self.class, storage.unwrap_or_default());
+        let storage = work
+            .targets
+            .first()
+            .map(|it| it.target.storage)
+            .unwrap_or_default();
         while !reads.is_finished() {
             // A source may wait a long time for its turn. If it dies, the connection fails sooner.
             let (range, inputs) = reads.read(shard, plan, shard.send_timeout_ms() / 2).await?;
-            steps.turn(&shard.env).await;
+            let turn = shard.background_turn(self.class, storage, false).await;
             let outputs = reads.pass.step(range, inputs).into_iter();
             let parts: BTreeMap<u8, ReadPart> = outputs
                 .filter_map(|(index, data)| Some((index, chunkers.get_mut(&index)?.push(data)?)))
                 .collect();
-            steps.end_turn(shard.env.now());
+            drop(turn);
             for target in &mut self.targets {
                 if let Some(part) = parts.get(&target.member.index)
                     && let Err(fault) = target.write(part).await
