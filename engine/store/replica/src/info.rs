@@ -270,21 +270,14 @@ pub fn checksums_of(data: &[u8], chunk: usize) -> bytes::Bytes {
 /// Cumulative counters since startup.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct StoreCounters {
-    /// Payload bytes copied by the store (into aligned buffers).
+    /// Payload bytes copied by the store (into aligned buffers). Normally, each is copied once.
     pub bytes_copied: u64,
-    /// Payload bytes received from writers. `bytes_copied / bytes_stored` is 1.0 on the normal
-    /// write path.
-    pub bytes_stored: u64,
-    /// Payload bytes returned to readers.
-    pub bytes_read: u64,
     /// Device flushes of extents and files.
     pub syncs: u64,
     /// Directory flushes.
     pub dir_syncs: u64,
     /// Files created.
     pub files_created: u64,
-    /// Replicas finalized into slots.
-    pub slots_finalized: u64,
     /// Calls to [`crate::ReplicaWriter::flush`] that left their bytes in a write buffer.
     pub flushes_buffered: u64,
     /// Calls to [`crate::ReplicaWriter::flush`] that waited for a disk write.

@@ -56,7 +56,7 @@ pub use options::{CreateSpec, StoreIdentity, StoreOptions, VolumeSpec};
 pub use queue::{DiskQueue, DiskWork, Pace};
 pub use replica::location::{CachePolicy, CachedPart};
 pub use replica::names::meta_path;
-pub use replica::write::writeback::Backlog;
+pub use replica::write::writeback::Writeback;
 pub use space::{DiskSpace, default_reserve};
 pub use store::ReplicaStore;
 pub use store::directory::DirectoryFindings;

@@ -85,8 +85,7 @@ impl InspectedFile {
     pub(crate) fn into_file<D: Disk>(self, volume: &Rc<Volume<D>>, length: u64) -> ReplicaFile<D> {
         let geometry = self.geometry.expect("a valid replica has a geometry");
         let snapshot = self.snapshot(&geometry, length);
-        let file = ReplicaFile::new(volume, self.id, self.path, geometry);
-        file.restore_snapshot(snapshot);
+        let file = ReplicaFile::new(volume, self.id, self.path, geometry, snapshot);
         file.tail_floor
             .set(self.header.map_or(0, |it| it.tail_floor));
         volume.shared.use_bytes(file.bytes());

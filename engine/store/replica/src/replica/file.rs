@@ -123,7 +123,8 @@ impl<D: Disk> ReplicaFile<D> {
         volume.alive()?;
         // An earlier replica may have been lost without being deleted.
         LentChecksums(volume).revoke(id).await?;
-        let file = Self::new(volume, id, volume.replica_path(id), geometry);
+        let state = FileSnapshot::default();
+        let file = Self::new(volume, id, volume.replica_path(id), geometry, state);
         let create = async |path: PathBuf| {
             let opened = volume.check(volume.disk.open(&path, OpenOptions::create()).await)?;
             let length = volume.check(opened.length().await)?;
@@ -149,12 +150,13 @@ impl<D: Disk> ReplicaFile<D> {
         }
     }
 
-    /// Creates the in-memory state for an empty replica file, without opening anything.
+    /// Creates the in-memory state of a replica's files, without opening anything.
     pub(crate) fn new(
         volume: &Rc<Volume<D>>,
         id: BlockId,
         path: PathBuf,
         geometry: Geometry,
+        state: FileSnapshot,
     ) -> Self {
         Self {
             volume: volume.clone(),
@@ -164,18 +166,18 @@ impl<D: Disk> ReplicaFile<D> {
             data: RefCell::default(),
             direct: RefCell::default(),
             geometry,
-            data_length: Cell::new(0),
-            meta_length: Cell::new(0),
-            dirty: Cell::new(false),
-            direct_end: Cell::new(0),
-            was_scanned: Cell::new(false),
-            in_place: Cell::new(0),
-            tail: Cell::new(None),
-            durable_tail: Cell::new(None),
-            next_page: Cell::new(0),
-            name_durable: Cell::new(false),
-            has_stale_trailing_data: Cell::new(false),
-            tail_floor: Cell::new(0),
+            data_length: Cell::new(state.data_length),
+            meta_length: Cell::new(state.meta_length),
+            dirty: Cell::new(state.dirty),
+            direct_end: Cell::new(state.direct_end),
+            was_scanned: Cell::new(state.was_scanned),
+            in_place: Cell::new(state.in_place),
+            tail: Cell::new(state.tail),
+            durable_tail: Cell::new(state.durable_tail),
+            next_page: Cell::new(state.next_page),
+            name_durable: Cell::new(state.name_durable),
+            has_stale_trailing_data: Cell::new(state.has_stale_trailing_data),
+            tail_floor: Cell::new(state.tail_floor),
         }
     }
 
@@ -194,22 +196,6 @@ impl<D: Disk> ReplicaFile<D> {
             direct_end: self.direct_end.get(),
             was_scanned: self.was_scanned.get(),
         }
-    }
-
-    pub(crate) fn restore_snapshot(&self, snapshot: FileSnapshot) {
-        self.data_length.set(snapshot.data_length);
-        self.meta_length.set(snapshot.meta_length);
-        self.in_place.set(snapshot.in_place);
-        self.tail.set(snapshot.tail);
-        self.durable_tail.set(snapshot.durable_tail);
-        self.next_page.set(snapshot.next_page);
-        self.name_durable.set(snapshot.name_durable);
-        self.has_stale_trailing_data
-            .set(snapshot.has_stale_trailing_data);
-        self.tail_floor.set(snapshot.tail_floor);
-        self.dirty.set(snapshot.dirty);
-        self.direct_end.set(snapshot.direct_end);
-        self.was_scanned.set(snapshot.was_scanned);
     }
 
     /// The combined size of both files on disk, in bytes.

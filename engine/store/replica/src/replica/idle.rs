@@ -111,8 +111,8 @@ impl IdleReplica {
                 (geometry, Location::Slot(Rc::new(lease)))
             }
             IdleLocation::File(geometry, snapshot) => {
-                let file = ReplicaFile::new(volume, id, volume.replica_path(id), geometry);
-                file.restore_snapshot(snapshot);
+                let file =
+                    ReplicaFile::new(volume, id, volume.replica_path(id), geometry, snapshot);
                 (geometry, Location::File(Rc::new(file)))
             }
             IdleLocation::Adopted { was_scanned } => {

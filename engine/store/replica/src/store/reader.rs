@@ -216,12 +216,6 @@ impl<D: Disk> ReplicaReader<D> {
         self.length
     }
 
-    /// Whether the replica is on a spinning disk.
-    #[must_use]
-    pub fn is_rotational(&self) -> bool {
-        self.replica.volume.shared.is_rotational()
-    }
-
     /// Whether the reader loads runs of several parts, as long reads on a spinning disk do.
     #[must_use]
     pub fn reads_in_runs(&self) -> bool {
@@ -394,10 +388,6 @@ impl<D: Disk> ReplicaReader<D> {
                 Poll::Pending => read,
             });
         }
-        self.replica
-            .volume
-            .counters
-            .update(|c| c.bytes_read += part.data.len() as u64);
         Ok(Some(part))
     }
 
@@ -419,8 +409,6 @@ impl<D: Disk> ReplicaReader<D> {
         };
         let part = self.source.cached_part(range.clone()).await?;
         self.position = range.end;
-        let counters = &self.replica.volume.counters;
-        counters.update(|c| c.bytes_read += range.end - range.start);
         Ok(Some(part))
     }
 
@@ -511,9 +499,6 @@ impl<D: Disk> ReplicaReader<D> {
             }
             self.verify(&part)?;
             self.position += part.data.len() as u64;
-            volume
-                .counters
-                .update(|c| c.bytes_read += part.data.len() as u64);
             inspect(&part);
         }
         Ok(())

@@ -3,7 +3,7 @@
 use crate::queue::DiskQueue;
 use crate::replica::Replica;
 use crate::replica::write::Body;
-use crate::replica::write::writeback::Backlog;
+use crate::replica::write::writeback::Writeback;
 use crate::{ReplicaInfo, ReplicaStore, StoreError};
 use bytes::Bytes;
 use futures_util::lock::MutexGuard;
@@ -73,21 +73,15 @@ impl<D: Disk> ReplicaWriter<D> {
         self.replica.info()
     }
 
-    /// Whether the replica is on a spinning disk.
-    #[must_use]
-    pub fn is_rotational(&self) -> bool {
-        self.replica.volume.shared.is_rotational()
-    }
-
     /// Makes the writer take its turns in `queue`. Call this before the first write. If it
     /// `syncs_on_close`, data goes to the device while more arrives. That is a hint, and affects no
-    /// guarantee. The caller must heed [`Backlog::is_full`]. Returns `None` if the writer is being
+    /// guarantee. The caller must heed [`Writeback::is_full`]. Returns `None` if the writer is being
     /// stopped.
     pub fn join_queue(
         &mut self,
         queue: Rc<dyn DiskQueue>,
         syncs_on_close: bool,
-    ) -> Option<Rc<Backlog>> {
+    ) -> Option<Rc<Writeback>> {
         let mut body = self.replica.body.try_lock().filter(|_| self.is_current())?;
         Some(
             body.as_mut()?

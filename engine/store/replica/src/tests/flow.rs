@@ -118,8 +118,7 @@ fn small_replicas_share_a_file_and_its_flushes() {
             "{} flushes for 64 replicas",
             after.syncs - before.syncs
         );
-        assert_eq!(after.slots_finalized - before.slots_finalized, 64);
-        assert_eq!(after.bytes_copied, after.bytes_stored);
+        assert_eq!(after.bytes_copied - before.bytes_copied, 64 * 65536);
         for n in 1..=64 {
             assert_eq!(read_all(&store, n).await, Ok(content(n, 65536)));
         }
@@ -146,8 +145,7 @@ fn a_large_replica_is_copied_once_and_flushed_once() {
         }
         writer.finish(true).await.unwrap();
         let after = store.counters();
-        assert_eq!(after.bytes_stored, data.len() as u64);
-        assert_eq!(after.bytes_copied, after.bytes_stored);
+        assert_eq!(after.bytes_copied, data.len() as u64);
         assert_eq!(
             (
                 after.syncs - before.syncs,

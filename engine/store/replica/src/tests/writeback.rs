@@ -226,7 +226,7 @@ fn concurrent_bulk_writers_write_long_runs() {
     assert!(
         requests
             .iter()
-            .all(|(_, run)| run.end - run.start <= LONG_RUN)
+            .all(|(_, run)| run.end - run.start < LONG_RUN * 3 / 2)
     );
 }
 

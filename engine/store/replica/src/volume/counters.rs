@@ -18,12 +18,9 @@ impl Counters {
         let own = self.0.get();
         StoreCounters {
             bytes_copied: sum.bytes_copied + own.bytes_copied,
-            bytes_stored: sum.bytes_stored + own.bytes_stored,
-            bytes_read: sum.bytes_read + own.bytes_read,
             syncs: sum.syncs + own.syncs,
             dir_syncs: sum.dir_syncs + own.dir_syncs,
             files_created: sum.files_created + own.files_created,
-            slots_finalized: sum.slots_finalized + own.slots_finalized,
             flushes_buffered: sum.flushes_buffered + own.flushes_buffered,
             flushes_written: sum.flushes_written + own.flushes_written,
         }

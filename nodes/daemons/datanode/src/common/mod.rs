@@ -83,9 +83,13 @@ pub(crate) struct Common {
 
 impl Common {
     pub(crate) fn new(config: &DatanodeConfig) -> Arc<Self> {
+        Arc::new(Self::unshared(config))
+    }
+
+    fn unshared(config: &DatanodeConfig) -> Self {
         let disks = config.dirs.len().max(1);
         let per_disk = |permits| Arc::new(Semaphore::new(permits * disks));
-        Arc::new(Self {
+        Self {
             streams: Streams::new(config),
             writers: Counter::default(),
             copies: per_disk(COPIES_PER_DISK),
@@ -109,7 +113,7 @@ impl Common {
             is_closed: Arc::default(),
             awaited: Mutex::default(),
             address: Mutex::default(),
-        })
+        }
     }
 
     /// Records that a client is reading or writing.
@@ -137,18 +141,9 @@ impl Common {
             balance: Arc::clone(&self.balance),
             clients_active: Arc::clone(&self.clients_active),
             usage: Arc::clone(&self.usage),
-            keys: Keys::new(config.block_tokens),
-            activity: Activity::default(),
-            loading_volumes: Counter::default(),
-            unloaded_volumes: Counter::default(),
-            has_all_disks: AtomicBool::new(false),
-            links: Links::new(config),
-            syncs: Mutex::default(),
-            report_times: Mutex::default(),
             shutdown: Arc::clone(&self.shutdown),
             is_closed: Arc::clone(&self.is_closed),
-            awaited: Mutex::default(),
-            address: Mutex::default(),
+            ..Self::unshared(config)
         })
     }
 

@@ -92,12 +92,7 @@ pub(crate) struct StreamPacer<E: Env> {
 
 impl<E: Env> StreamPacer<E> {
     /// Returns `None` if the volume is gone.
-    pub(crate) fn new(
-        shard: &Rc<Shard<E>>,
-        stream: &Stream,
-        storage: StorageUuid,
-        is_rotational: bool,
-    ) -> Option<Self> {
+    pub(crate) fn new(shard: &Rc<Shard<E>>, stream: &Stream, storage: StorageUuid) -> Option<Self> {
         Some(Self {
             shard: Rc::clone(shard),
             device: Arc::clone(&shard.volume(storage)?.device),
@@ -106,7 +101,7 @@ impl<E: Env> StreamPacer<E> {
                 false => TurnOwner::User(Arc::clone(stream.user())),
             },
             tag: tag_of(stream.user()),
-            is_rotational,
+            is_rotational: shard.store().ok()?.is_rotational(storage),
             announce_at: Cell::default(),
         })
     }
@@ -116,7 +111,7 @@ impl<E: Env> StreamPacer<E> {
         stream: &Stream,
         reader: &mut Reader<E>,
     ) -> Option<Self> {
-        let pacer = Self::new(shard, stream, reader.storage(), reader.is_rotational())?;
+        let pacer = Self::new(shard, stream, reader.storage())?;
         if reader.reads_in_runs() {
             reader.join_queue(|| pacer.queue(Run::READS));
         }

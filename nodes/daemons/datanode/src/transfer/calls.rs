@@ -116,6 +116,9 @@ pub(crate) async fn transfer<E: Env>(
     request: Request,
 ) -> Result<Response, Fault> {
     let store = shard.store();
+    let check_peer = |name: &str, pool: &BlockPoolId, id| {
+        require_datanode(caller.role, name).and_then(|()| shard.check_block(pool, id))
+    };
     match request {
         Request::GetVisibleLength { pool, block, token } => {
             check(shard, caller, &pool, block, &token, Access::Read).await?;
@@ -155,15 +158,8 @@ pub(crate) async fn transfer<E: Env>(
             kind,
             token,
         } => {
-            check(
-                shard,
-                caller,
-                &pool,
-                group.group.block,
-                &token,
-                Access::Read,
-            )
-            .await?;
+            let block = group.group.block;
+            check(shard, caller, &pool, block, &token, Access::Read).await?;
             let stream = shard.open_stream(Owner::of(caller, host, &token))?;
             let checksum =
                 Box::pin(group_checksum(shard, &stream, *group, length, kind, &token)).await?;
@@ -177,17 +173,9 @@ pub(crate) async fn transfer<E: Env>(
             accepts_damage,
             expects_all_disks,
         } => {
-            require_datanode(caller.role, "InitReplicaRecovery")?;
-            shard.check_block(&pool, block.id)?;
-            let info = recovery::init_replica(
-                shard,
-                block,
-                recovery_id,
-                source,
-                accepts_damage,
-                expects_all_disks,
-            )
-            .await?;
+            check_peer("InitReplicaRecovery", &pool, block.id)?;
+            let rules = (accepts_damage, expects_all_disks);
+            let info = recovery::init_replica(shard, block, recovery_id, source, rules).await?;
             Ok(Response::ReplicaInfo { info })
         }
         Request::ReadPatch {
@@ -197,8 +185,7 @@ pub(crate) async fn transfer<E: Env>(
             start,
             end,
         } => {
-            require_datanode(caller.role, "ReadPatch")?;
-            shard.check_block(&pool, id)?;
+            check_peer("ReadPatch", &pool, id)?;
             patches::read_patch(shard, id, recovery_id, start..end).await
         }
         Request::PatchReplica {
@@ -209,16 +196,9 @@ pub(crate) async fn transfer<E: Env>(
             start,
             end,
         } => {
-            require_datanode(caller.role, "PatchReplica")?;
-            shard.check_block(&pool, id)?;
-            Box::pin(patches::patch_replica(
-                shard,
-                id,
-                recovery_id,
-                &source,
-                start..end,
-            ))
-            .await?;
+            check_peer("PatchReplica", &pool, id)?;
+            let patched = patches::patch_replica(shard, id, recovery_id, &source, start..end);
+            Box::pin(patched).await?;
             Ok(Response::Done)
         }
         Request::ExtendReplica {
@@ -229,8 +209,7 @@ pub(crate) async fn transfer<E: Env>(
             start,
             end,
         } => {
-            require_datanode(caller.role, "ExtendReplica")?;
-            shard.check_block(&pool, id)?;
+            check_peer("ExtendReplica", &pool, id)?;
             let extended = patches::extend_replica(shard, id, recovery_id, &source, start..end);
             Box::pin(extended).await?;
             Ok(Response::Done)
@@ -242,8 +221,7 @@ pub(crate) async fn transfer<E: Env>(
             new_length,
             upgrade,
         } => {
-            require_datanode(caller.role, "UpdateReplica")?;
-            shard.check_block(&pool, block.id)?;
+            check_peer("UpdateReplica", &pool, block.id)?;
             let updated = recovery::update_replica(shard, block, recovery_id, new_length, upgrade);
             let storage = updated.await?;
             Ok(Response::Updated { storage })
@@ -274,8 +252,7 @@ pub(crate) async fn transfer<E: Env>(
             Ok(Response::Local { local })
         }
         Request::CheckDisk { pool, id } => {
-            require_datanode(caller.role, "CheckDisk")?;
-            shard.check_block(&pool, id)?;
+            check_peer("CheckDisk", &pool, id)?;
             if store?.is_on_failed_volume(id) {
                 let message = format!("{id} is on a failed volume");
                 return Err(Fault::new(FaultClass::DiskFailed, message));

@@ -200,7 +200,7 @@ async fn write_replica<E: Env>(
     let (syncs, slow_ms) = (header.sync_on_close, shard.config.slow_write_ms);
     let receiver = BlockReceiver::new(header.block, next_node, syncs, slow_ms);
     let _striped = (header.block.id.is_grouped()).then(|| shard.striped_writers.count());
-    let pacer = StreamPacer::new(shard, stream, writer.info().storage, writer.is_rotational());
+    let pacer = StreamPacer::new(shard, stream, writer.info().storage);
     let stages = Stages::new(shard, header, stream, pacer.as_ref(), receiver, &writer);
     let (mut sender, mut next_acks) = downstream
         .map(|next| (next.sender, (next.acks, next.address)))

@@ -214,21 +214,12 @@ async fn query_location<E: Env>(
     let accepts_damage = work.group.is_none();
     let expects_all_disks = work.with_all_disks.contains(&target.datanode);
     let result = if is_local(shard, target, block.id) {
+        let rules = (accepts_damage, expects_all_disks);
         // Stopping the local writer can hang on a bad disk, which must not delay recovery on the
         // other DataNodes.
-        with_timeout(
-            shard,
-            init_replica(
-                shard,
-                block,
-                recovery_id,
-                source,
-                accepts_damage,
-                expects_all_disks,
-            ),
-        )
-        .await
-        .unwrap_or_else(|| Err(Fault::new(FaultClass::Retry, "the disk is not responding")))
+        let init = init_replica(shard, block, recovery_id, source, rules);
+        let timed_out = || Err(Fault::new(FaultClass::Retry, "the disk is not responding"));
+        with_timeout(shard, init).await.unwrap_or_else(timed_out)
     } else {
         let request = Request::InitReplicaRecovery {
             pool: pool_of(shard),
@@ -339,8 +330,7 @@ pub(crate) async fn init_replica<E: Env>(
     block: Block,
     recovery_id: GenerationStamp,
     source: Option<Block>,
-    accepts_damage: bool,
-    expects_all_disks: bool,
+    (accepts_damage, expects_all_disks): (bool, bool),
 ) -> Result<Option<ReplicaInfo>, Fault> {
     if let Some(source) = source {
         return init_copy(shard, block, source, recovery_id).await.map(Some);

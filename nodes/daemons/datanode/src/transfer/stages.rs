@@ -38,7 +38,7 @@ use std::future::{pending, poll_fn, ready};
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::task::Poll;
-use store_replica::{Backlog, ReplicaWriter, StoreError, Visibility};
+use store_replica::{ReplicaWriter, StoreError, Visibility, Writeback};
 
 /// A stream that never has to wait yields after this many bytes, so that its frames and acks are sent.
 const YIELD_BYTES: u32 = 512 << 10;
@@ -187,7 +187,7 @@ impl<'a, E: Env> Stages<'a, E> {
     ) -> Result<(), Stop> {
         let (shard, env) = (self.shard, &self.shard.env);
         let syncs = self.header.sync_on_close;
-        let backlog = (self.pacer).and_then(|it| writer.join_queue(it.queue(Run::WRITES), syncs));
+        let writeback = (self.pacer).and_then(|it| writer.join_queue(it.queue(Run::WRITES), syncs));
         let mut to = Destination {
             writer,
             flushes: Flushes::new(env.now(), shard.config.stream_timeout_ms),
@@ -234,8 +234,8 @@ impl<'a, E: Env> Stages<'a, E> {
                     .handle_done(head.sequence, busy_ms);
             }
             to.flushes.handle_ready(env.now());
-            if let Some(backlog) = backlog.as_ref().filter(|it| it.is_full()) {
-                Box::pin(self.wait_for_disk(&mut to, backlog)).await?;
+            if let Some(writeback) = writeback.as_ref().filter(|it| it.is_full()) {
+                Box::pin(self.wait_for_disk(&mut to, writeback)).await?;
             }
             if Planted::ShowUnacked.is_on() {
                 self.visibility.extend_to(u64::MAX);
@@ -294,15 +294,15 @@ impl<'a, E: Env> Stages<'a, E> {
     async fn wait_for_disk<'s>(
         &'s self,
         to: &mut Destination<'s, E>,
-        backlog: &Backlog,
+        writeback: &Writeback,
     ) -> Result<(), Stop> {
         let run = pin!(
             self.shard
-                .within(self.shard.run_timeout_ms(), backlog.wait())
+                .within(self.shard.run_timeout_ms(), writeback.wait())
         );
         // If the run is overdue, one more frame keeps the pipeline alive.
         match self.wait(to, run).await? {
-            None if backlog.is_overdrawn() => Err(self.busy().into()),
+            None if writeback.is_overdrawn() => Err(self.busy().into()),
             _ => Ok(()),
         }
     }

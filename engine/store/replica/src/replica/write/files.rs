@@ -251,8 +251,8 @@ impl<D: Disk> Body<D> {
         self.drain(replica).await
     }
 
-    /// Syncs a log whose new bytes all fit in its tail record, with one write that needs no worker
-    /// thread. Returns `false` if anything else has to be written or synced.
+    /// Syncs a log whose new bytes all fit in its tail record, with one durable write.
+    /// Returns `false` if anything else has to be written or synced.
     pub(super) async fn sync_tail(&mut self, replica: &Replica<D>) -> Result<bool, StoreError> {
         let (tail, durable) = (self.marks.tail(), replica.meta.borrow().durable);
         let is_enough = self.is_synced && tail.contains(&durable);
@@ -339,10 +339,8 @@ impl<D: Disk> Body<D> {
         // A single flush makes both the data and the header durable. A second header then marks the
         // replica as settled (known to be durable). That header needs no flush of its own. If it is
         // lost, the next startup simply verifies the data.
-        let turn = Box::pin(self.close_turn(Some(file), durable)).await?;
+        Box::pin(self.sync_on_close(replica, Some(file), durable)).await?;
         if durable {
-            replica.sync_data().await?;
-            turn.end().await;
             file.truncate_to(length).await?;
             let settled = FileHeader {
                 settled: true,

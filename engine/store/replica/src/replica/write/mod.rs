@@ -30,7 +30,7 @@ use in_flight::CompletedWrite;
 use marks::Marks;
 use mode::{Event, Mode};
 use std::rc::Rc;
-use writeback::Backlog;
+use writeback::Writeback;
 
 /// The disk space that is set aside for the gathered bytes.
 enum Reserved<D: Disk> {
@@ -62,7 +62,7 @@ pub(crate) struct Body<D: Disk> {
     file: Option<Rc<ReplicaFile<D>>>,
     handles: Option<Handles<D>>,
     /// Present if the writer has joined its disk's queue.
-    backlog: Option<Rc<Backlog>>,
+    writeback: Option<Rc<Writeback>>,
     /// The number of slots that flushes have written so far.
     flushes: u32,
     /// Completions are handled in order, so a buffer stays published until all bytes before it have
@@ -99,7 +99,7 @@ impl<D: Disk> Body<D> {
             head_encoder: HeadEncoder::default(),
             file: None,
             handles: None,
-            backlog: None,
+            writeback: None,
             flushes: 0,
             in_flight: FuturesOrdered::new(),
             broken: false,

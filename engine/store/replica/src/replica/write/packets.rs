@@ -239,10 +239,8 @@ impl<D: Disk> Body<D> {
     fn record_received(&mut self, replica: &Replica<D>, bytes: usize) {
         self.marks.receive(bytes);
         replica.meta.borrow_mut().received = self.received();
-        replica.volume.counters.update(|c| {
-            c.bytes_copied += bytes as u64;
-            c.bytes_stored += bytes as u64;
-        });
+        let counters = &replica.volume.counters;
+        counters.update(|c| c.bytes_copied += bytes as u64);
     }
 
     /// Appends `bytes` bytes, all within one chunk, if their checksum matches `expected`. That

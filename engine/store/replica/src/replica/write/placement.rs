@@ -82,8 +82,8 @@ impl<D: Disk> Body<D> {
         }
         self.is_synced = true;
         self.newly_synced += replica.meta.borrow().durable.saturating_sub(before);
-        if let Some(backlog) = &self.backlog {
-            backlog.skip_to(self.marks.submitted());
+        if let Some(writeback) = &self.writeback {
+            writeback.skip_to(self.marks.submitted());
         }
         Self::free_stale(replica).await?;
         if self.newly_synced >= self.geometry.group as u64 {
@@ -171,11 +171,7 @@ impl<D: Disk> Body<D> {
         if let Some(class) = self.slot_class(replica, self.received()) {
             self.write_slot(replica, class, StoredState::Finalized, stamp)
                 .await?;
-            if durable {
-                let _turn = Box::pin(self.close_turn(None, durable)).await?;
-                replica.sync_data().await?;
-            }
-            replica.volume.counters.update(|c| c.slots_finalized += 1);
+            Box::pin(self.sync_on_close(replica, None, durable)).await?;
         } else {
             let file = self.ensure_file(replica).await?;
             self.flush_file(replica, &file).await?;

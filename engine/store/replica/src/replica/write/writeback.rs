@@ -13,10 +13,9 @@ use crate::queue::{DiskQueue, DiskWork};
 use crate::replica::Replica;
 use crate::replica::file::{Access, ReplicaFile};
 use crate::volume::Volume;
-use crate::volume::closes::{Closer, Member};
-use futures_util::future::{Either, select};
+use crate::volume::closes::Closer;
+use futures_util::future::{Either, OptionFuture, select};
 use hadal_env::{Disk, File, Notify};
-use std::any::Any;
 use std::cell::{Cell, OnceCell};
 use std::pin::pin;
 use std::rc::Rc;
@@ -35,8 +34,8 @@ const OVERDRAFT_GROUPS: u64 = 4;
 /// The longest that a close waits for others, which is about what four batches cost the disk.
 const LINGER_MS: u64 = 100;
 
-/// The bytes that a writer has in the page cache, on their way to the device.
-pub struct Backlog {
+/// Tracks a writer's backlog: the bytes in the page cache that are on their way to the device.
+pub struct Writeback {
     queue: Rc<dyn DiskQueue>,
     group: u64,
     is_rotational: bool,
@@ -55,15 +54,10 @@ pub struct Backlog {
     closer: Cell<Option<Closer>>,
 }
 
-/// The bytes to write in one turn, and the backlog to allow.
-struct Runs {
-    length: u64,
-    backlog: u64,
-}
-
-impl Backlog {
-    /// Returns `None` if this writer takes no turns.
-    fn runs(&self) -> Option<Runs> {
+impl Writeback {
+    /// Returns the bytes to write in one turn and the backlog to allow, unless this writer takes no
+    /// turns.
+    fn runs(&self) -> Option<(u64, u64)> {
         let (length, backlog) = match self.queue.pace() {
             Some(pace) => (pace.groups, pace.groups * (1 + u64::from(pace.overlaps))),
             None if self.is_rotational && self.syncs_on_close => {
@@ -74,10 +68,7 @@ impl Backlog {
             }
             None => return None,
         };
-        Some(Runs {
-            length: length * self.group,
-            backlog: backlog * self.group,
-        })
+        Some((length * self.group, backlog * self.group))
     }
 
     fn length(&self) -> u64 {
@@ -94,7 +85,7 @@ impl Backlog {
     /// could fill the page cache, and the kernel would write it back out of turn.
     #[must_use]
     pub fn is_overdrawn(&self) -> bool {
-        let overdraft = self.runs().map_or(0, |it| it.length) + OVERDRAFT_GROUPS * self.group;
+        let overdraft = self.runs().map_or(0, |(run, _)| run) + OVERDRAFT_GROUPS * self.group;
         self.length() >= self.limit.get().saturating_add(overdraft)
     }
 
@@ -120,14 +111,16 @@ impl Backlog {
         let (this, volume, data) = (self.clone(), volume.clone(), data.clone());
         self.queue.spawn(Box::pin(async move {
             // Once the writer is gone, the kernel can choose its own time.
-            while let Some(runs) = this.runs()
+            while let Some((usual, _)) = this.runs()
                 && this.length() > 0
                 && Rc::strong_count(&this) > 1
                 && !volume.is_failed()
             {
-                let run = this.done.get()..this.done.get() + this.length().min(runs.length);
-                let groups = (run.end - run.start) / this.group;
-                let _turn = this.queue.turn(DiskWork::Run(groups)).await;
+                // A short remainder is not worth a seek of its own.
+                let is_last = this.length() < usual * 3 / 2;
+                let length = if is_last { this.length() } else { usual };
+                let run = this.done.get()..this.done.get() + length;
+                let _turn = this.queue.turn(DiskWork::Run(length / this.group)).await;
                 if let Err(error) = volume.check(data.write_back(run.clone()).await) {
                     volume.fail(&error);
                 }
@@ -140,21 +133,6 @@ impl Backlog {
     }
 }
 
-/// The right to sync a closed replica.
-pub(super) enum CloseTurn {
-    Unneeded,
-    Alone { _turn: Box<dyn Any> },
-    InBatch(Member),
-}
-
-impl CloseTurn {
-    pub(super) async fn end(self) {
-        if let Self::InBatch(member) = self {
-            member.leave().await;
-        }
-    }
-}
-
 impl<D: Disk> Body<D> {
     /// See [`crate::ReplicaWriter::join_queue`].
     pub(crate) fn join_queue(
@@ -162,7 +140,7 @@ impl<D: Disk> Body<D> {
         replica: &Replica<D>,
         queue: Rc<dyn DiskQueue>,
         syncs_on_close: bool,
-    ) -> Rc<Backlog> {
+    ) -> Rc<Writeback> {
         let shared = &replica.volume.shared;
         let is_rotational = shared.is_rotational();
         // Direct writes wait for the device, and are too short to be worth a seek each.
@@ -170,7 +148,7 @@ impl<D: Disk> Body<D> {
             self.prefer_cache();
         }
         let closer = (syncs_on_close && is_rotational).then(|| shared.closes.expect(queue.user()));
-        let backlog = Backlog {
+        let writeback = Writeback {
             queue,
             group: self.geometry.group as u64,
             is_rotational,
@@ -183,7 +161,7 @@ impl<D: Disk> Body<D> {
             bulk: OnceCell::new(),
             closer: Cell::new(closer),
         };
-        self.backlog.insert(Rc::new(backlog)).clone()
+        self.writeback.insert(Rc::new(writeback)).clone()
     }
 
     /// Lets writeback follow the groups that have been submitted.
@@ -191,87 +169,96 @@ impl<D: Disk> Body<D> {
         &mut self,
         replica: &Replica<D>,
     ) -> Result<(), StoreError> {
-        let (Some(backlog), Some(handles)) = (self.backlog.clone(), self.handles.clone()) else {
+        let (Some(writeback), Some(handles)) = (self.writeback.clone(), self.handles.clone())
+        else {
             return Ok(());
         };
         let (volume, submitted) = (&replica.volume, self.marks.submitted());
         if self.mode.access() == Access::Direct {
-            backlog.skip_to(submitted);
-            if backlog.queue.pace().is_some() {
+            writeback.skip_to(submitted);
+            if writeback.queue.pace().is_some() {
                 self.prefer_cache();
             }
             return Ok(());
         }
-        let done = backlog.done.get();
-        if submitted >= done + SHORT_RUN * backlog.group {
-            backlog.closer.take();
-            backlog
+        let done = writeback.done.get();
+        if submitted >= done + SHORT_RUN * writeback.group {
+            writeback.closer.take();
+            writeback
                 .bulk
                 .get_or_init(|| volume.shared.bulk_writers.clone());
         }
-        let Some(runs) = backlog.runs() else {
+        let Some((run, allowed)) = writeback.runs() else {
             let written = self.file.as_ref().map_or(0, |it| it.in_place.get());
-            if backlog.syncs_on_close && written >= done + SHORT_RUN * backlog.group {
+            if writeback.syncs_on_close && written >= done + SHORT_RUN * writeback.group {
                 handles.data.start_writeback(done..written);
-                backlog.skip_to(written);
+                writeback.skip_to(written);
             }
-            backlog.limit.set(u64::MAX);
+            writeback.limit.set(u64::MAX);
             return Ok(());
         };
-        let start = done.max(backlog.target.get());
-        if submitted >= start + runs.length {
+        let start = done.max(writeback.target.get());
+        if submitted >= start + run {
             self.drain(replica).await?;
-            backlog.start(volume, &handles.data, submitted);
+            writeback.start(volume, &handles.data, submitted);
             // A writer keeps the lead that it had when the limit fell. Otherwise, its client would
             // stall for seconds.
-            (backlog.limit).update(|it| it.min(backlog.length()).max(runs.backlog));
+            (writeback.limit).update(|it| it.min(writeback.length()).max(allowed));
         }
         Ok(())
     }
 
-    /// Waits for the turn to sync a complete replica, which is in `file` or else in a slot. Any
-    /// backlog is first written in turns of its own, to keep that turn short.
+    /// If `durable` is set, syncs a complete replica, which is in `file` or else in a slot. Any
+    /// backlog is first written in turns of its own, to keep the turn for the sync short.
     ///
     /// On a spinning disk, data files, meta files and the file system's journal lie in three regions.
     /// A batch visits each region once. Its directory sync commits the journal, which leaves nothing
     /// for the syncs of its files to write.
-    pub(super) async fn close_turn(
+    pub(super) async fn sync_on_close(
         &self,
+        replica: &Replica<D>,
         file: Option<&ReplicaFile<D>>,
         durable: bool,
-    ) -> Result<CloseTurn, StoreError> {
-        let Some(backlog) = self.backlog.as_ref().filter(|it| it.runs().is_some()) else {
-            return Ok(CloseTurn::Unneeded);
+    ) -> Result<(), StoreError> {
+        let sync = async || {
+            if durable {
+                replica.sync_data().await
+            } else {
+                Ok(())
+            }
         };
-        let queue = &backlog.queue;
+        let Some(writeback) = self.writeback.as_ref().filter(|it| it.runs().is_some()) else {
+            return sync().await;
+        };
+        let queue = &writeback.queue;
         if let Some(file) = file {
             let (volume, handles) = (&file.volume, file.open().await?);
             if self.mode.access() == Access::Cached {
-                backlog.start(volume, &handles.data, file.data_length.get());
+                writeback.start(volume, &handles.data, file.data_length.get());
             }
-            while backlog.is_running.get() {
+            while writeback.is_running.get() {
                 let overdue = queue.delay(queue.run_timeout_ms());
-                if let Either::Right(_) = select(pin!(backlog.wait()), overdue).await {
+                if let Either::Right(_) = select(pin!(writeback.wait()), overdue).await {
                     break;
                 }
             }
-            if durable && backlog.is_rotational {
+            if durable && writeback.is_rotational {
                 let expect = || volume.shared.closes.expect(queue.user());
-                let mut member = backlog.closer.take().unwrap_or_else(expect).join_batch();
+                let mut member = writeback.closer.take().unwrap_or_else(expect).join_batch();
                 let turn = queue.turn(DiskWork::Batch);
                 member.gather(queue.delay(LINGER_MS), turn).await;
                 volume.check(handles.meta.write_back(0..file.meta_length.get()).await)?;
                 if member.commit(volume.sync_replicas_dir()).await? {
                     file.name_durable.set(true);
                 }
-                return Ok(CloseTurn::InBatch(member));
+                sync().await?;
+                member.leave().await;
+                return Ok(());
             }
         }
-        backlog.closer.take();
-        if !durable || queue.pace().is_none() {
-            return Ok(CloseTurn::Unneeded);
-        }
-        let _turn = queue.turn(DiskWork::Sync).await;
-        Ok(CloseTurn::Alone { _turn })
+        writeback.closer.take();
+        let takes_turn = durable && queue.pace().is_some();
+        let _turn = OptionFuture::from(takes_turn.then(|| queue.turn(DiskWork::Sync))).await;
+        sync().await
     }
 }
