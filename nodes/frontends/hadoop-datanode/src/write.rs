@@ -396,6 +396,10 @@ impl Drop for ClearOnDrop<'_> {
 }
 
 impl<E: Sockets> FrameSource for PacketSource<'_, E> {
+    fn is_local_hadoop_client(&self) -> bool {
+        self.pipeline.client.is_local()
+    }
+
     async fn next_frame(&mut self, max_bytes: usize) -> Result<Arrival, PipelineError> {
         let phase = &self.pipeline.phase;
         self.pipeline.is_reading.set(true);

@@ -82,11 +82,18 @@ impl<D: Disk> ReplicaWriter<D> {
         queue: Rc<dyn DiskQueue>,
         syncs_on_close: bool,
     ) -> Option<Rc<Writeback>> {
-        let mut body = self.replica.body.try_lock().filter(|_| self.is_current())?;
-        Some(
-            body.as_mut()?
-                .join_queue(&self.replica, queue, syncs_on_close),
-        )
+        self.try_body(|body| body.join_queue(&self.replica, queue, syncs_on_close))
+    }
+
+    /// Keeps the replica in the page cache, for a reader that is expected soon.
+    pub fn prefer_cache(&mut self) {
+        self.try_body(Body::prefer_cache);
+    }
+
+    /// Calls `action` unless the replica is busy, or this writer has been stopped.
+    fn try_body<T>(&self, action: impl FnOnce(&mut Body<D>) -> T) -> Option<T> {
+        let mut guard = self.replica.body.try_lock().filter(|_| self.is_current())?;
+        guard.as_deref_mut().map(action)
     }
 
     /// Writes one packet, which may be split into any number of slices. `checksums` holds a
@@ -197,10 +204,7 @@ impl<D: Disk> ReplicaWriter<D> {
     /// Returns the size of the buffer that [`Self::rest`] would free.
     #[must_use]
     pub fn buffer_bytes(&self) -> usize {
-        let guard = self.replica.body.try_lock();
-        guard
-            .and_then(|it| Some(it.as_ref()?.buffer_bytes()))
-            .unwrap_or(0)
+        self.try_body(|body| body.buffer_bytes()).unwrap_or(0)
     }
 
     /// Flushes the received data and frees the buffers of an idle writer. The next write acquires

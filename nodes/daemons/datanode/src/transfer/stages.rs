@@ -186,6 +186,9 @@ impl<'a, E: Env> Stages<'a, E> {
         writer: &mut ReplicaWriter<VolumeDisk<E>>,
     ) -> Result<(), Stop> {
         let (shard, env) = (self.shard, &self.shard.env);
+        if frames.is_local_hadoop_client() {
+            writer.prefer_cache();
+        }
         let syncs = self.header.sync_on_close;
         let writeback = (self.pacer).and_then(|it| writer.join_queue(it.queue(Run::WRITES), syncs));
         let mut to = Destination {

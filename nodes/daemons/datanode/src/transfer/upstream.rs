@@ -41,6 +41,12 @@ pub trait FrameSource {
         max_bytes: usize,
     ) -> impl Future<Output = Result<Arrival, PipelineError>>;
 
+    /// Returns whether the writer is a Hadoop client on this host. Such programs tend to read their
+    /// files soon, by short circuit and without read-ahead.
+    fn is_local_hadoop_client(&self) -> bool {
+        false
+    }
+
     /// Limits the transport's receive window, or lifts the limit. Returns `false` if the window is
     /// fixed.
     fn limit_window(&mut self, _bytes: Option<usize>) -> bool {
