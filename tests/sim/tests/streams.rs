@@ -18,6 +18,7 @@ mod sick_nodes;
 mod striped;
 mod syncs;
 mod tokens;
+mod uncommitted;
 mod undone_appends;
 
 use hadal_client_core::{

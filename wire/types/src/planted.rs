@@ -102,6 +102,18 @@ faults! {
     SkipCommitBarrier,
     /// Responses to reads are sent before the edits that the reads observed are committed.
     SkipReadBarrier,
+    /// Reads do not wait for a rename that they saw.
+    ShowUncommittedRename,
+    /// Reads do not wait for a delete that they saw.
+    ShowUncommittedDelete,
+    /// Reads do not wait for a change of permissions that they saw.
+    ShowUncommittedPermission,
+    /// Reads do not wait for a new block that they saw.
+    ShowUncommittedBlock,
+    /// A lookup of a missing name does not wait for changes to its directory.
+    ShowUncommittedAbsence,
+    /// A listing does not wait for changes within the directories that it lists.
+    ShowUncommittedEntry,
     /// A deposed NameNode assumes that the journal has its own edits under their txids.
     TrustUnconfirmedEdits,
     /// An active NameNode saves an image without waiting for its edits to commit.

@@ -8,6 +8,7 @@ pub mod inherited;
 pub mod status;
 
 use crate::inode::FileRef;
+use crate::tree::dependencies::Part;
 use crate::tree::snapshot::Snapshot;
 use crate::tree::{Entry, Tree};
 use alloc::format;
@@ -17,7 +18,7 @@ use hadal_proto::bucket::BucketRecord;
 use hadal_proto::client::{PATH_DEPTH_MAX, PATH_LEN_MAX};
 use hadal_proto::snapshot::SNAPSHOT_DIR;
 use hadal_proto::{Fault, FaultClass, JavaException};
-use hadal_types::InodeId;
+use hadal_types::{InodeId, Planted};
 use smallvec::SmallVec;
 
 /// The name of the virtual directory that HDFS reserves under the root.
@@ -296,6 +297,8 @@ impl<'a> Resolved<'a> {
     /// Replaces `/.reserved/.inodes/NUMBER` with the current path of that inode.
     fn start_at_inode(&mut self, number: &str) -> Result<(), Fault> {
         let tree = self.tree;
+        // The inode may be staged, retired or only in a snapshot.
+        tree.dependencies.note_everything();
         let Some(mut id) = parse_inode(number) else {
             return Err(not_found("Invalid inode path", self));
         };
@@ -351,15 +354,20 @@ impl<'a> Resolved<'a> {
 
     /// Continues resolving from the last resolved entry.
     fn descend(&mut self) {
+        let dependencies = &self.tree.dependencies;
         while let Some(name) = self.components.get(self.entries.len() - 1) {
             let Some(next) = self.tree.child(self.last().inode, name) else {
                 if self.is_in_snapshots() {
+                    dependencies.note_everything();
                     self.descend_into_snapshot();
+                } else if !Planted::ShowUncommittedAbsence.is_on() {
+                    dependencies.note(self.last().id.0, Part::Entries);
                 }
                 return;
             };
             self.entries.push(next);
         }
+        dependencies.note(self.last().id.0, Part::Entries);
     }
 
     /// Continues resolving from a `.snapshot` component.

@@ -3,6 +3,7 @@
 pub mod access_keys;
 pub mod ancestors;
 pub mod buckets;
+pub mod dependencies;
 pub mod ec_policies;
 pub mod effect;
 mod encryption;
@@ -27,6 +28,7 @@ use access_keys::AccessKeys;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use buckets::Buckets;
+use dependencies::{Dependencies, Part};
 use ec_policies::EcPolicies;
 use effect::Effect;
 use encryption::KeyVersions;
@@ -126,6 +128,7 @@ pub struct Tree {
     pub(crate) uses_digests: bool,
     /// The lookup cache used by [`crate::path::Resolved`].
     pub(crate) hints: Arc<PathHints>,
+    pub(crate) dependencies: Dependencies,
 }
 
 /// Read-only access for other crates, which can change the namespace only by applying edits.
@@ -133,6 +136,11 @@ impl Tree {
     /// Returns the totals, including detached directories and what snapshots retain.
     pub fn counts(&self) -> Counts {
         self.counts
+    }
+
+    /// Returns the record of which edits a read has seen.
+    pub fn dependencies(&self) -> &Dependencies {
+        &self.dependencies
     }
 
     /// Returns the names under which S3 clients reach directories.
@@ -273,12 +281,14 @@ impl Tree {
 
     /// Looks up an inode and its name by ID.
     pub fn get(&self, id: InodeId) -> Option<Entry<'_>> {
+        self.dependencies.note(id.0, Part::Own);
         let (inode, name) = self.inodes.page(id.0)?.raw(slot(id.0))?;
         Some(Entry { id, inode, name })
     }
 
     /// Looks up an inode by ID, without its name.
     pub fn inode(&self, id: u64) -> Option<InodeRef<'_>> {
+        self.dependencies.note(id, Part::Own);
         self.inodes.page(id)?.inode_at(slot(id))
     }
 
@@ -360,6 +370,7 @@ impl Tree {
         id: InodeId,
         change: impl FnOnce(&mut InodePage, u32) -> R,
     ) -> R {
+        self.dependencies.stamp(id.0, Part::Own);
         let page = self.inodes.page_mut(id.0);
         let page = page.unwrap_or_else(|| panic!("inode {id} does not exist"));
         self.ledger.remove(charge_in(page, id));
@@ -463,6 +474,18 @@ impl Tree {
     /// # Panics
     /// Panics if the inode does not exist, which indicates an invalid edit.
     pub(crate) fn get_mut(&mut self, id: InodeId) -> InodeMut<'_> {
+        self.dependencies.stamp(id.0, Part::Own);
+        self.get_mut_unseen(id)
+    }
+
+    /// Like [`Self::get_mut`], for a change to nothing but [`Part::Entries`].
+    pub(crate) fn entries_mut(&mut self, id: InodeId) -> InodeMut<'_> {
+        self.dependencies.stamp(id.0, Part::Entries);
+        self.get_mut_unseen(id)
+    }
+
+    /// Like [`Self::get_mut`], for a change that no reply shows.
+    fn get_mut_unseen(&mut self, id: InodeId) -> InodeMut<'_> {
         self.inodes
             .page_mut(id.0)
             .and_then(|page| page.get_mut(slot(id.0)))
@@ -501,7 +524,13 @@ impl Tree {
         let ids = found
             .into_iter()
             .flat_map(|(children, place)| children.from(place));
-        (remaining, ids.map(|id| self.expect(InodeId(id))))
+        let entries = ids.map(|id| {
+            if !Planted::ShowUncommittedEntry.is_on() {
+                self.dependencies.note(id, Part::Entries);
+            }
+            self.expect(InodeId(id))
+        });
+        (remaining, entries)
     }
 
     /// Iterates over the IDs of the directory entries that sort after `name`.
@@ -577,6 +606,7 @@ impl Tree {
                 self.counts.blocks += file.blocks.as_slice().len() as u64;
             }
         }
+        self.dependencies.stamp(id.0, Part::Own);
         let page = self.inodes.page_or_default(id.0);
         page.insert(slot(id.0), inode, name);
         self.ledger.add(charge_in(page, id));
@@ -593,6 +623,7 @@ impl Tree {
 
     /// Returns the page that holds `id`.
     pub(crate) fn page(&self, id: u64) -> Option<&InodePage> {
+        self.dependencies.note_everything();
         self.inodes.page(id)
     }
 
@@ -640,7 +671,7 @@ impl Tree {
                 Ok((_, other)) => panic!("cannot link inode {id} as {name} in {parent}: the name is already used by {other}"),
             }
         });
-        let mut directory = self.get_mut(parent);
+        let mut directory = self.entries_mut(parent);
         match place {
             Some(place) => {
                 let children = directory
@@ -668,11 +699,11 @@ impl Tree {
             found == id.0,
             "the parent's entry refers to a different inode"
         );
-        let list = self.get_mut(parent).children();
+        let list = self.entries_mut(parent).children();
         let list = list.expect("the parent contains the child");
         list.remove(place);
         if list.len() == 0 {
-            self.get_mut(parent).set_children(None);
+            self.entries_mut(parent).set_children(None);
         }
         parent
     }
@@ -713,6 +744,7 @@ impl Tree {
     /// Returns the inode page that covers `id`, or else the next existing page, along with the
     /// page's first ID.
     pub(crate) fn next_page(&self, id: u64) -> Option<(u64, &InodePage)> {
+        self.dependencies.note_everything();
         self.inodes.next_page(id)
     }
 

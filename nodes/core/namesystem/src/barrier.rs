@@ -55,8 +55,10 @@ pub(crate) struct Barrier {
     /// The sum of the sizes in `batches`.
     batch_bytes: usize,
     /// Responses that are waiting for a commit. Each entry holds the last txid that the call could
-    /// have observed, the call's ticket, and the response. The txids never decrease.
+    /// have observed, the call's ticket, and the response. They are sorted by txid.
     awaiting_commit: VecDeque<(TxId, u64, Answer)>,
+    /// Where in `awaiting_commit` the latest response was put.
+    newest: usize,
     /// Whether the driver holds client responses until their edits commit. If so, they are not
     /// queued here.
     pub(crate) driver_holds: bool,
@@ -145,13 +147,9 @@ impl Barrier {
             self.send(ticket, answer);
         } else if self.driver_holds && matches!(answer, Answer::Client(_)) {
             self.held_count += 1;
-            match self
-                .held
-                .back_mut()
-                .filter(|(last, _)| *last == observed_txid)
-            {
-                Some((_, count)) => *count += 1,
-                None => self.held.push_back((observed_txid, 1)),
+            match self.held.binary_search_by_key(&observed_txid, |it| it.0) {
+                Ok(at) => self.held[at].1 += 1,
+                Err(at) => self.held.insert(at, (observed_txid, 1)),
             }
             self.ready.push_back(Output::Reply {
                 ticket,
@@ -159,13 +157,9 @@ impl Barrier {
                 after: observed_txid,
             });
         } else {
-            debug_assert!(
-                self.awaiting_commit
-                    .back()
-                    .is_none_or(|(last, ..)| *last <= observed_txid)
-            );
-            self.awaiting_commit
-                .push_back((observed_txid, ticket, answer));
+            let queue = &mut self.awaiting_commit;
+            self.newest = queue.partition_point(|it| it.0 <= observed_txid);
+            queue.insert(self.newest, (observed_txid, ticket, answer));
         }
     }
 
@@ -180,7 +174,7 @@ impl Barrier {
 
     /// Returns the latest response, if it has this ticket, and the edit that it waits for.
     pub(crate) fn latest(&self, ticket: u64) -> Option<(&Answer, TxId)> {
-        match (self.ready.back(), self.awaiting_commit.back()) {
+        match (self.ready.back(), self.awaiting_commit.get(self.newest)) {
             (
                 Some(Output::Reply {
                     ticket: last,

@@ -41,6 +41,7 @@ impl State {
         self.counters.txid = txid;
         let time_ms = edit.time_ms.min(U48::MAX);
         let op = &edit.op;
+        self.tree.dependencies.begin_edit(txid, op);
         // List every variant explicitly, so that adding a new one causes a compile error here.
         match op {
             EditOp::EndSegment | EditOp::Outcome => {}
@@ -777,7 +778,7 @@ impl State {
 
     /// Sets the modification time of an inode that the edit has already preserved.
     fn touch(&mut self, id: InodeId, time_ms: u64) {
-        self.tree.get_mut(id).set_modified_ms(time_ms);
+        self.tree.entries_mut(id).set_modified_ms(time_ms);
     }
 
     fn claim_inode_id(&mut self, id: InodeId) {

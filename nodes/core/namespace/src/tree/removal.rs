@@ -1,5 +1,6 @@
 //! Deletes inodes, either at once or in steps.
 
+use super::dependencies::Part;
 use super::effect::{Cleanup, Effect};
 use super::footprint::Charge;
 use super::retired::{Retired, Retirement};
@@ -244,6 +245,7 @@ impl Tree {
 
     /// Removes an inode that has no children. Does not update its parent's entries.
     fn remove_leaf(&mut self, id: u64, remaining: &mut u64, cleanup: &mut Cleanup<'_>) {
+        self.dependencies.stamp(id, Part::Own);
         let page = self
             .inodes
             .page_mut(id)

@@ -30,6 +30,29 @@ use hadal_types::{Planted, Principal, Tick, TxId};
 /// How long a caller should wait when the journal is behind.
 const BUSY_RETRY_MS: u64 = 100;
 
+/// Returns whether a call changes nothing, and reads nothing that edits to other inodes can change.
+/// The reply to any other call waits for all edits.
+fn reads_only_inodes(request: &Request) -> bool {
+    matches!(
+        request,
+        Request::GetFileInfo { .. }
+            | Request::GetLocatedFileInfo { .. }
+            | Request::GetObject { .. }
+            | Request::GetListing { .. }
+            | Request::GetBatchedListing { .. }
+            | Request::GetBlockLocations { .. }
+            | Request::GetPreferredBlockSize { .. }
+            | Request::IsFileClosed { .. }
+            | Request::CheckAccess { .. }
+            | Request::GetAclStatus { .. }
+            | Request::GetXAttrs { .. }
+            | Request::ListXAttrs { .. }
+            | Request::GetStoragePolicy { .. }
+            | Request::GetErasureCodingPolicy { .. }
+            | Request::GetEncryptionZone { .. }
+    )
+}
+
 impl Namesystem {
     /// Handles a client call. Once every edit that the call could have observed is committed,
     /// [`Self::poll_output`] yields the reply, tagged with `ticket`.
@@ -116,12 +139,16 @@ impl Namesystem {
         let rounds = checked.as_ref().map_or(0, |checked| checked.rounds);
         let opens = opens_file(&call.request);
         let unwritten = unwritten_block(self.reader(), context, &call.request);
+        if self.committed() < self.applied() && reads_only_inodes(&call.request) {
+            self.state.tree().dependencies().watch();
+        }
         let outcome = client_call(
             &mut self.transaction(now, wall_ms),
             context,
             call.request,
             checked,
         );
+        let seen = self.state.tree().dependencies().finish();
         if meters_bytes {
             let added = self.barrier.uncommitted_bytes() - bytes_before;
             self.throttles
@@ -134,7 +161,7 @@ impl Namesystem {
         {
             self.holders.keep(&peer.caller.user, call.client, *holder);
         }
-        let outcome = match outcome {
+        let mut outcome = match outcome {
             Ok(_)
                 if unwritten.is_some_and(|block| {
                     hold_for_recovery(&mut self.transaction(now, wall_ms), ticket, block)
@@ -173,9 +200,12 @@ impl Namesystem {
         if skip_barrier {
             return self.barrier.send(ticket, Answer::Client(outcome));
         }
-        let observed_txid = self.applied();
-        // Update the access time only after reading the applied txid, so that the reply does not
-        // wait for the access time edit to commit.
+        let observed_txid = seen.map_or(self.applied(), |it| it.max(self.committed()));
+        if let Ok(reply) = &mut outcome {
+            // An observer would wait in vain for an edit that a failover has taken back.
+            reply.txid = reply.txid.min(observed_txid);
+        }
+        // The access time comes last, so that the reply does not wait for that edit.
         if opens && let Ok(reply) = &outcome {
             record_access(&mut self.transaction(now, wall_ms), &reply.response);
         }

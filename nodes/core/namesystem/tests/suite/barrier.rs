@@ -3,7 +3,8 @@
 
 use crate::datanode::recover_lease;
 use crate::support::{
-    World, client_call, config, create, delete, fresh, info, mkdirs, random_call, root,
+    World, check_access, client_call, config, create, delete, fresh, info, list, mkdirs,
+    random_call, random_path, root,
 };
 use hadal_namesystem::{Answer, Event, Output};
 use hadal_proto::client::{Request, Response};
@@ -88,6 +89,49 @@ fn replies_never_overtake_the_journal_under_random_load() {
         world.commit(world.ns.applied());
         assert_eq!(answered + world.answers.len(), sent);
     }
+}
+
+/// Guarantee: a read that does not wait gets the reply that the committed namespace would give.
+#[test]
+fn early_replies_match_the_committed_namespace() {
+    let (mut early, mut held) = (0, 0);
+    for seed in 0..effort::count(6, 60) {
+        let mut rng = Rng::new(seed);
+        let (mut world, mut committed) = (World::new(), World::new());
+        let mut uncommitted = Vec::new();
+        world.auto_commit = false;
+        for call in 1..500 {
+            let request = random_call(&mut rng);
+            world.wall_ms = 1_700_000_000_000 + call;
+            world.send(&root(), 1, call, request.clone());
+            uncommitted.push((call, request, world.ns.applied()));
+            while uncommitted.len() > rng.below(12) as usize {
+                let (call, request, txid) = uncommitted.remove(0);
+                committed.wall_ms = 1_700_000_000_000 + call;
+                committed.send(&root(), 1, call, request);
+                assert_eq!(committed.ns.applied(), txid);
+                world.commit(txid);
+            }
+            let (path, user) = (random_path(&mut rng), *rng.one_of(&["alice", "bob"]));
+            let caller = hadal_namesystem::Caller::user(user, &[]);
+            for read in [
+                info(&path),
+                list(&path, "", 0),
+                list("/", "", 0),
+                check_access(&path, 4),
+            ] {
+                let ticket = world.send(&caller, 2, 0, read.clone());
+                let Some(reply) = world.answer(ticket) else {
+                    held += 1;
+                    continue;
+                };
+                early += u64::from(world.ns.committed() < world.ns.applied());
+                let expected = committed.exchange(&caller, 2, 0, read.clone());
+                assert_eq!(reply, expected, "seed {seed}, call {call}: {read:?}");
+            }
+        }
+    }
+    assert!(early > held / 4 && held > early / 20, "{early}, {held}");
 }
 
 /// Guarantee: mutations do not wait for earlier mutations to be synced.

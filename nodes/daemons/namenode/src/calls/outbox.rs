@@ -69,8 +69,8 @@ impl<A> Outbox<A> {
                 if after <= state.committed {
                     state.ready.push(response);
                 } else {
-                    debug_assert!(state.held.back().is_none_or(|(last, _)| *last <= after));
-                    state.held.push_back((after, response));
+                    let at = state.held.partition_point(|it| it.0 <= after);
+                    state.held.insert(at, (after, response));
                 }
             }
         });
@@ -186,9 +186,9 @@ mod tests {
         outboxes.add(Arc::clone(&outbox));
         outbox.put([
             (TxId(0), "a"),
-            (TxId(5), "b"),
-            (TxId(0), "c"),
             (TxId(7), "d"),
+            (TxId(0), "c"),
+            (TxId(5), "b"),
         ]);
         assert_eq!(take_ready(&outbox), ["a", "c"]);
         assert_eq!(take_ready(&outbox), [""; 0]);

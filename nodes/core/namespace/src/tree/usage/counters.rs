@@ -372,7 +372,7 @@ impl Tree {
                 resized.extend((counter.weight < LARGE / 2).then_some(id));
             } else if change.weight != 0 {
                 let weight = inode.weight().wrapping_add(change.weight);
-                self.get_mut(id).set_weight(weight);
+                self.get_mut_unseen(id).set_weight(weight);
                 resized.extend((weight > LARGE).then_some(id));
             }
             let share = self.share_of_parent(id, change.under(policy));
@@ -394,7 +394,7 @@ impl Tree {
             }
             Some(weight) if !has_quota && weight < LARGE / 2 => {
                 self.counters.counted.remove_mut(&id);
-                self.get_mut(id).set_weight(weight);
+                self.get_mut_unseen(id).set_weight(weight);
             }
             _ => {}
         }
@@ -426,7 +426,7 @@ impl Tree {
         }
         self.counters.counted = counted;
         for (id, weight) in weights {
-            self.get_mut(id).set_weight(weight);
+            self.get_mut_unseen(id).set_weight(weight);
         }
     }
 
