@@ -1,6 +1,7 @@
 //! `small-files`: creates, writes and closes 64 KiB files, which are made durable on all replicas.
 //!
-//! The create call also allocates the first block, as it does for `put`.
+//! The create call also allocates the first block. Two more rows write files of 4 and 64 KiB in
+//! batches, as `put` does.
 
 use crate::cluster::{Cluster, runtime};
 use crate::device;
@@ -9,7 +10,10 @@ use crate::report::{BenchmarkResult, Better, Row, Run};
 use crate::settings::{Settings, values_or_default};
 use anyhow::{Result, ensure};
 use bytes::Bytes;
+use futures_util::stream;
+use hadal_client::{Client, StageOptions};
 use hadal_client_core::{CreateOptions, Dfs};
+use std::time::Instant;
 
 /// The caller counts to measure: a single caller, and the count used in the performance goals.
 const THREADS: [usize; 2] = [1, 16];
@@ -21,6 +25,8 @@ const FILES: usize = 2_000;
 const FILES_PER_THREAD: usize = 200;
 /// The size of each file.
 const FILE_BYTES: usize = 64 << 10;
+/// The size and the number of the files that are written in batches.
+const BATCHES: [(usize, usize); 2] = [(4 << 10, 10_000), (FILE_BYTES, 4_000)];
 const ROOT: &str = "/bench/small-files";
 
 /// Runs the benchmark.
@@ -53,6 +59,13 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
             "1000 files",
             &runs,
         )?);
+    }
+    for (bytes, files) in BATCHES {
+        let files = settings.files.unwrap_or(files);
+        let runs = runtime()?.block_on(measure_batches(&cluster, settings, bytes, files))?;
+        let load = format!("{files} files of {} KiB", bytes >> 10);
+        let unit = ("files/s", Better::Higher);
+        rows.push(Row::new("write_many", load, unit, "1000 files", &runs)?);
     }
     Ok(BenchmarkResult {
         name: "small-files".into(),
@@ -109,5 +122,36 @@ async fn measure_runs(
         }
         clients[0].delete(&base, true).await?;
     }
+    Ok(measured)
+}
+
+async fn measure_batches(
+    cluster: &Cluster,
+    settings: &Settings,
+    bytes: usize,
+    files: usize,
+) -> Result<Vec<Run>> {
+    let dfs = cluster.clients(1, true)?.remove(0);
+    let (client, content) = (Client::from(dfs.clone()), Bytes::from(vec![0x5A; bytes]));
+    let (base, mut measured) = (format!("{ROOT}/batches"), Vec::new());
+    for round in 0..=settings.runs {
+        device::wait_until_idle(&settings.dir)?;
+        let (cpu, started) = (cluster.cpu_seconds()?, Instant::now());
+        let paths = (0..files).map(|number| format!("{base}/r{round}/f{number}"));
+        let inputs = stream::iter(paths.map(|path| (path, content.clone())));
+        let mut results = client.write_many(inputs, &StageOptions::new());
+        while let Some((_, result)) = results.next_file().await {
+            result?;
+        }
+        if round > 0 {
+            measured.push(Run {
+                value: files as f64 / started.elapsed().as_secs_f64(),
+                cpu: Some((cluster.cpu_seconds()? - cpu) / files as f64 * 1e3),
+                latencies: None,
+            });
+        }
+    }
+    // Only now, so that no round pays for the deletions of another.
+    dfs.delete(&base, true).await?;
     Ok(measured)
 }

@@ -2,6 +2,7 @@
 //! client and the real daemons in virtual time.
 
 mod access_control;
+mod batches;
 mod damage;
 mod dials;
 mod disk_turns;

@@ -1,9 +1,10 @@
-//! The client's background task, which drives call streams and renews leases.
+//! The client's background task, which drives call streams, sends batches and renews leases.
 
+use crate::batches;
 use crate::dfs::ClientInner;
 use crate::error::AttemptError;
 use futures_channel::{mpsc, oneshot};
-use futures_util::future::{Either, select};
+use futures_util::future::select;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{StreamExt, select_biased};
 use hadal_env::{Net, Runtime};
@@ -44,16 +45,16 @@ pub struct Background<R: Runtime> {
     pub(crate) shared: Weak<ClientInner<R>>,
     pub(crate) opens: mpsc::Receiver<Open<<R::Net as Net>::Conn>>,
     pub(crate) first_opened: mpsc::Receiver<()>,
+    pub(crate) queued_blocks: mpsc::Receiver<batches::Queued>,
 }
 
 impl<R: Runtime> Background<R> {
     /// Runs the background task until every handle to the client has been dropped.
     pub async fn run(self) {
+        let batches = batches::run(self.shared.clone(), self.queued_blocks);
         let renewal = renew_leases(self.runtime.clone(), self.shared, self.first_opened);
         let streams = drive_streams::<R>(self.opens);
-        match select(pin!(streams), pin!(renewal)).await {
-            Either::Left(_) | Either::Right(_) => {}
-        }
+        select(pin!(streams), select(pin!(batches), pin!(renewal))).await;
     }
 }
 

@@ -1,6 +1,7 @@
 //! The file system client and its operations on paths.
 
 use crate::background::{Background, OPEN_QUEUE};
+use crate::batches;
 use crate::budget::Budget;
 use crate::error::ClientError;
 use crate::input::{DfsInputStream, SharedHedging};
@@ -52,6 +53,7 @@ pub(crate) struct ClientInner<R: Runtime> {
     parent: Option<Arc<Self>>,
     defaults: OnceLock<ServerDefaults>,
     pub(crate) writers: Arc<Writers>,
+    pub(crate) small_blocks: mpsc::Sender<batches::Queued>,
     /// Held while a task reclaims a file from a dropped or failed stream.
     reclaiming: AsyncMutex<()>,
     /// The interval between lease renewals, in milliseconds.
@@ -147,6 +149,7 @@ impl<R: Runtime> DistributedFileSystem<R> {
         );
         let (opens, queue) = mpsc::channel(OPEN_QUEUE);
         let (writers, first_opened) = Writers::new();
+        let (small_blocks, queued_blocks) = mpsc::channel(batches::BLOCK_QUEUE);
         // Set the low bit, because an ID of 0 means "no client".
         let id = (u128::from(runtime.random_u64()) << 64) | u128::from(runtime.random_u64()) | 1;
         let mut inner = ClientInner {
@@ -165,6 +168,7 @@ impl<R: Runtime> DistributedFileSystem<R> {
             options,
             defaults: OnceLock::new(),
             writers,
+            small_blocks,
             reclaiming: AsyncMutex::default(),
             renewal_ms: AtomicU64::new(RENEWAL_MAX_MS),
         };
@@ -184,6 +188,7 @@ impl<R: Runtime> DistributedFileSystem<R> {
             shared: Arc::downgrade(&shared),
             opens: queue,
             first_opened,
+            queued_blocks,
         };
         (
             Self {

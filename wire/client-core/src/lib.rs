@@ -10,6 +10,7 @@
 mod admin;
 mod attributes;
 mod background;
+mod batches;
 mod budget;
 mod checksum;
 mod delegation;

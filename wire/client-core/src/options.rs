@@ -293,6 +293,8 @@ pub struct StageOptions {
     pub expected_length: Option<u64>,
     /// Whether to use a temporary name even if the cluster can stage files.
     pub needs_name: bool,
+    /// Whether a small file may share a stream with others that are written at the same time.
+    pub is_batched: bool,
 }
 
 impl StageOptions {
@@ -306,6 +308,7 @@ impl StageOptions {
             is_relayed: false,
             expected_length: None,
             needs_name: false,
+            is_batched: false,
         }
     }
 }

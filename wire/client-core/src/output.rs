@@ -1,5 +1,6 @@
 //! The output stream, which writes, flushes and closes a file.
 
+mod batched;
 mod opening;
 mod staged;
 mod striped;

@@ -40,6 +40,7 @@ mod dir;
 mod encryption;
 mod error;
 mod file;
+mod many;
 mod metadata;
 mod multipart;
 mod object;
@@ -65,6 +66,7 @@ pub use hadal_client_core::{FileChecksum, Order, Part, Restored, Stats};
 pub use hadal_proto::bucket::{BucketName, BucketNameError};
 pub use hadal_proto::key::{KEY_LEN_MAX, Key, KeyError, shown_name, stored_name};
 pub use hadal_proto::object::ChecksumAlgorithm;
+pub use many::WrittenFiles;
 pub use metadata::{Capacity, Metadata, Permissions, Usage};
 pub use multipart::{
     CompleteOptions, PartInfo, PartList, PartWriter, Upload, UploadId, UploadInfo, Uploads,

@@ -27,6 +27,7 @@ pub struct StageOptions {
     relayed: bool,
     expected_len: Option<u64>,
     temporary_name: bool,
+    batched: bool,
 }
 
 impl StageOptions {
@@ -92,6 +93,20 @@ impl StageOptions {
         self
     }
 
+    /// Sets whether a file of up to 256 KiB may share its stream, and the DataNodes' syncs and reports,
+    /// with others that this client writes at the same time. This pays off from about a dozen files,
+    /// and needs [`CreateOptions::preallocate`]. [`Client::write_many`] does all that for you.
+    pub fn batched(mut self, batched: bool) -> Self {
+        self.batched = batched;
+        self
+    }
+
+    /// Returns these options for one of many files, which has `len` bytes.
+    pub(crate) fn for_batch(&self, len: u64) -> Self {
+        let file = self.file.clone().preallocate(len > 0);
+        self.clone().file(file).expected_len(len).batched(true)
+    }
+
     pub(crate) fn destination(&self, settings: &Settings) -> Destination {
         Destination {
             parents: match (self.file.creates_parents(), self.implicit_parents) {
@@ -111,6 +126,7 @@ impl StageOptions {
             is_relayed: self.relayed,
             expected_length: self.expected_len,
             needs_name: self.temporary_name,
+            is_batched: self.batched,
             ..core::StageOptions::new(self.file.resolve(settings), self.destination(settings))
         }
     }

@@ -93,6 +93,12 @@ impl Packetizer {
         self.length - self.resent
     }
 
+    /// Returns the bytes of the current packet.
+    #[must_use]
+    pub fn pieces(&self) -> &[Bytes] {
+        &self.pieces
+    }
+
     /// Moves as many bytes as fit from the front of `data` into the current packet.
     pub fn fill(&mut self, data: &mut Bytes) {
         let take = (self.packet - self.length).min(data.len());

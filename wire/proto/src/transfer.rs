@@ -153,6 +153,70 @@ wire_enum! {
         /// Copies a replica for the balancer, subject to the balancing bandwidth limit. Once the
         /// new replica is reported, the one on `delete_hint` should be deleted.
         7 => Replace { delete_hint: DatanodeUuid },
+        /// Creates and finalizes this many small blocks, one per `Data` frame, whose `aux` is a
+        /// [`BatchedBlock`]. The header describes the first, except that its `expected_length` covers
+        /// all. The ack of the last frame confirms every block on all of its nodes.
+        @since(9) 8 => Batch { blocks: u16 },
+    }
+}
+
+/// The most bytes in a [`BatchedBlock`].
+pub const BATCHED_BLOCK_MAX: usize = 256 << 10;
+/// The most blocks in a [`WriteStage::Batch`].
+pub const BATCH_BLOCKS_MAX: usize = 32;
+/// The most bytes in all of them.
+pub const BATCH_BYTES_MAX: usize = 1 << 20;
+
+wire_struct! {
+    /// A whole block in a [`WriteStage::Batch`].
+    pub struct BatchedBlock {
+        /// The block ID, the generation stamp and the final length.
+        pub block: Block,
+        /// The pipeline from the receiver on.
+        pub targets: Vec<ReplicaTarget>,
+        /// Grants write access.
+        pub token: BlockToken,
+        /// One little-endian CRC32C per chunk.
+        pub checksums: Bytes,
+    }
+}
+
+impl WriteBlock {
+    /// Returns the header that sends `blocks` to the first of their targets. It keeps the writer's
+    /// settings from this one.
+    ///
+    /// # Panics
+    /// Panics if there is no block, or if the first has no target.
+    #[must_use]
+    pub fn for_batch<'a>(&self, blocks: impl Iterator<Item = &'a BatchedBlock> + Clone) -> Self {
+        let first = blocks.clone().next().expect("a batch has a block");
+        Self {
+            stage: WriteStage::Batch {
+                blocks: blocks.clone().count() as u16,
+            },
+            expected_length: blocks.map(|it| it.block.length).sum(),
+            ..self.for_block(first)
+        }
+    }
+
+    /// Like [`Self::for_batch`], but returns the header that would create one block alone.
+    #[must_use]
+    pub fn for_block(&self, batched: &BatchedBlock) -> Self {
+        Self {
+            pool: self.pool.clone(),
+            block: Block {
+                length: 0,
+                ..batched.block
+            },
+            stage: WriteStage::Create,
+            storage: batched.targets[0].storage,
+            storage_type: batched.targets[0].storage_type,
+            targets: batched.targets[1..].to_vec(),
+            expected_length: batched.block.length,
+            token: batched.token.clone(),
+            upstream: Vec::new(),
+            ..*self
+        }
     }
 }
 

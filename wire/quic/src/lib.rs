@@ -46,6 +46,7 @@ pub use streams::append::{
     AckReceiver, AckSender, AppendReceiver, AppendSender, Frame, FrameReceiver, StreamError,
     open_append,
 };
+pub use streams::batch::{SmallBlock, send_batch};
 pub use streams::cached_stream::CachedStream;
 pub use streams::calls::{CallClient, CallError};
 pub use streams::dial_log::{DialLog, STARTUP_GRACE_MS};

@@ -347,6 +347,8 @@ faults! {
     SkipHsync,
     /// An `hsync` that changes only the tail record leaves it in the page cache.
     SkipTailSync,
+    /// The blocks of a batch are acknowledged without a sync.
+    SkipBatchSync,
     /// `hflush` is acknowledged while the data is still only in memory.
     SkipHflush,
     /// Packets from Hadoop clients are acknowledged while their data is still only in memory.

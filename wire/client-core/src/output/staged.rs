@@ -59,6 +59,7 @@ pub struct StagedFile<R: Runtime> {
     gathered_end: u64,
     /// The memory for the unfinished stripe of a relayed file.
     stripe: Option<Reservation>,
+    is_batched: bool,
 }
 
 impl<R: Runtime> StagedFile<R> {
@@ -70,6 +71,7 @@ impl<R: Runtime> StagedFile<R> {
             gathered: Vec::new(),
             gathered_end: 0,
             stripe: None,
+            is_batched: false,
         }
     }
 
@@ -92,7 +94,9 @@ impl<R: Runtime> StagedFile<R> {
                 writer_host: dfs.shared.namenodes.host(),
             };
             let target = Target::Path(destination, options.headers);
-            return Self::open(dfs, path, request, target, options.is_relayed).await;
+            let mut file = Self::open(dfs, path, request, target, options.is_relayed).await?;
+            file.is_batched = options.is_batched;
+            return Ok(file);
         }
         if !can_rename {
             return Err(needs_staging(path, "attributes and conditional updates"));
@@ -252,7 +256,12 @@ impl<R: Runtime> StagedFile<R> {
             }
             match self.target {
                 Target::Rename { .. } => Box::pin(self.stream.close()).await?,
-                Target::Path(..) | Target::Upload => self.stream.finish_blocks().await?,
+                Target::Path(..) | Target::Upload => {
+                    if self.is_batched {
+                        Box::pin(self.stream.write_in_batch()).await?;
+                    }
+                    self.stream.finish_blocks().await?;
+                }
             }
             (self.phase, self.stripe) = (Phase::Finished, None);
             Ok(())

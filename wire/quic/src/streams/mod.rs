@@ -5,6 +5,7 @@
 
 pub mod answers;
 pub mod append;
+pub(crate) mod batch;
 pub(crate) mod cached_stream;
 pub(crate) mod call_frame;
 pub mod calls;

@@ -6,6 +6,7 @@
 use super::incoming::is_copy;
 use super::upstream::is_node_failure;
 use crate::common::streams::{Owner, Stream};
+use crate::common::tokens::{check_pipeline, require_datanode};
 use crate::shard::Shard;
 use crate::shard::reservations::Reservation;
 use hadal_blockpool::PipelineError;
@@ -14,7 +15,8 @@ use hadal_env::{Env, pause};
 use hadal_proto::Fault;
 use hadal_proto::sharing::Shortage;
 use hadal_proto::transfer::{WriteBlock, WriteStage};
-use hadal_types::{Planted, ReplicaState, Role};
+use hadal_token::Access;
+use hadal_types::{Planted, Principal, ReplicaState, Role};
 use std::rc::Rc;
 
 /// The windows that a new writer leaves free for each node downstream. Otherwise, the first nodes
@@ -23,6 +25,24 @@ const SPARE_WINDOWS: usize = 4;
 const SPARE_WINDOWS_MAX: usize = 32;
 /// The average interval at which a waiting stream asks again.
 const RETRY_MS: u64 = 100;
+
+/// Checks that the block is served here, and that the caller may write it.
+pub(super) async fn authorize<E: Env>(
+    shard: &Shard<E>,
+    caller: &Principal,
+    header: &WriteBlock,
+) -> Result<(), Fault> {
+    shard.check_block(&header.pool, header.block.id)?;
+    if is_copy(header) {
+        require_datanode(caller.role, "replica transfer")?;
+    } else {
+        let (token, id) = (&header.token, header.block.id);
+        let access = Access::Write(header.block.generation_stamp);
+        shard.check_token(caller, token, id, access).await?;
+        check_pipeline(id, &header.targets)?;
+    }
+    Ok(())
+}
 
 /// Reserves a stream and a receive window of `window_bytes`.
 pub(super) async fn reserve<E: Env>(

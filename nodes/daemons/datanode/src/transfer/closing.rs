@@ -1,16 +1,74 @@
-//! Recovers a pipeline that failed while closing a block.
+//! Closes a replica, and recovers a pipeline that failed while doing so.
 
 use super::downstream::open_downstream;
+use super::incoming::{discard_copy, is_copy, join_pipeline};
 use super::upstream::AckSink;
 use crate::error::fault_of;
-use crate::shard::Shard;
+use crate::shard::{Shard, VolumeDisk};
 use hadal_blockpool::PipelineError;
+use hadal_blockpool::fingerprints::RunningCrc;
 use hadal_env::Env;
 use hadal_proto::datanode::ChangeKind;
 use hadal_proto::frame::Ack;
-use hadal_proto::transfer::WriteBlock;
-use hadal_types::{Block, GenerationStamp};
+use hadal_proto::transfer::{WriteBlock, WriteStage};
+use hadal_types::{Block, DatanodeUuid, GenerationStamp};
 use std::rc::Rc;
+use store_replica::{ReplicaInfo, ReplicaWriter};
+
+/// Finalizes and reports the replica once all bytes have arrived. A replica transferred for a
+/// pipeline becomes an open replica instead.
+pub(crate) async fn finalize<E: Env>(
+    shard: &Rc<Shard<E>>,
+    header: &WriteBlock,
+    writer: ReplicaWriter<VolumeDisk<E>>,
+    running: Option<Box<RunningCrc>>,
+    durably: bool,
+) -> Result<(), PipelineError> {
+    let ReplicaInfo {
+        storage,
+        writer_crc,
+        ..
+    } = writer.info();
+    let (finished, kind) = if header.stage == WriteStage::TransferRbw {
+        (
+            Box::pin(join_pipeline(shard, header, writer)).await,
+            ChangeKind::Receiving,
+        )
+    } else {
+        let started = shard.env.now();
+        let finished = writer.finish(durably).await;
+        // On a contended disk, the time includes waiting for other users.
+        if durably && finished.is_ok() && !shard.is_contended(storage) {
+            shard.record_sync(storage, started);
+        }
+        (finished, ChangeKind::Received)
+    };
+    let block = match finished {
+        Ok(block) => block,
+        Err(error) => {
+            if let Some(suppressed) = shard.may_log() {
+                tracing::warn!("cannot finalize {}: {error}{suppressed}", header.block);
+            }
+            if is_copy(header) {
+                Box::pin(discard_copy(shard, header)).await;
+            }
+            return Err(PipelineError::here(fault_of(&error)));
+        }
+    };
+    if is_copy(header) {
+        // The copy may have replaced an outdated replica that was damaged.
+        shard.clear_damage(storage, block.id);
+    }
+    let delete_hint = match header.stage {
+        WriteStage::Replace { delete_hint } => delete_hint,
+        _ => DatanodeUuid(0),
+    };
+    let fingerprint = running.and_then(|it| it.fingerprint(block.length, writer_crc));
+    shard
+        .report_with_hint(storage, block, kind, delete_hint, fingerprint)
+        .await;
+    Ok(())
+}
 
 /// Finalizes the replica under the new generation stamp. After a close fails on one node, the
 /// client repeats it on all remaining nodes without sending any data.

@@ -139,7 +139,9 @@ async fn open_writer<E: Env>(
                 other => other,
             }
         }
-        WriteStage::CloseRecovery { .. } => unreachable!("a close recovery has no writer"),
+        WriteStage::CloseRecovery { .. } | WriteStage::Batch { .. } => {
+            unreachable!("{:?} has no writer of its own", header.stage)
+        }
     };
     if let Err(StoreError::Corrupt { .. }) = opened {
         scanner::verify(shard, id);

@@ -1,6 +1,7 @@
 //! The data path: receives, serves, copies and recovers blocks on the shard that owns them.
 
 pub(crate) mod admission;
+mod batch;
 pub(crate) mod block_checksum;
 pub(crate) mod calls;
 mod catch_up;

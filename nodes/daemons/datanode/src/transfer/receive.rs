@@ -2,27 +2,23 @@
 //! and then acknowledged once this node and all downstream nodes have it. [`BlockReceiver`] makes
 //! the decisions, and [`Stages`] moves the data.
 
-use super::admission::{expects_rebuild, keep_for_rebuild, reserve};
-use super::closing::close_recovery;
+use super::admission::{authorize, expects_rebuild, keep_for_rebuild, reserve};
+use super::batch::receive_batch;
+use super::closing::{close_recovery, finalize};
 use super::downstream::{NextNode, forget_downstream, open_downstream};
-use super::incoming::{
-    discard_copy, earlier_attempt, is_copy, join_pipeline, keep_for_recovery, open_with_timeout,
-};
+use super::incoming::{earlier_attempt, is_copy, keep_for_recovery, open_with_timeout};
 use super::reopening::{finalized_stamp, require_writable};
 use super::stages::{Stages, first};
 use super::upstream::{AckSink, FrameSource, NODE_FAILED};
 use super::{group, kept_stamp};
 use crate::common::CounterGuard;
 use crate::common::streams::{Owner, Stream};
-use crate::common::tokens::{check_pipeline, require_datanode};
-use crate::error::fault_of;
 use crate::shard::members::join_upstream;
 use crate::shard::pacing::StreamPacer;
 use crate::shard::reservations::Reservation;
 use crate::shard::{Shard, VolumeDisk};
 use futures_util::FutureExt;
 use futures_util::future::{Either, select};
-use hadal_blockpool::fingerprints::RunningCrc;
 use hadal_blockpool::receiver::Downstream;
 use hadal_blockpool::{BlockReceiver, PipelineError};
 use hadal_env::{Conn, Env, when_woken};
@@ -31,12 +27,11 @@ use hadal_proto::frame::Ack;
 use hadal_proto::transfer::{WriteBlock, WriteStage};
 use hadal_proto::{Fault, FaultClass};
 use hadal_quic::AppendReceiver;
-use hadal_token::Access;
-use hadal_types::{Block, DatanodeUuid, Principal, Role};
+use hadal_types::{Block, Principal, Role};
 use std::net::IpAddr;
 use std::pin::pin;
 use std::rc::Rc;
-use store_replica::{ReplicaInfo, ReplicaWriter};
+use store_replica::ReplicaWriter;
 use tracing::Instrument;
 
 /// Serves a stream on which a client or the upstream DataNode writes a block.
@@ -167,6 +162,10 @@ async fn receive_block<E: Env>(
     // Calls from front ends carry this DataNode's own identity.
     let is_first = caller.role != Role::Datanode || caller.name == shard.config.name;
     let stream = &reservation.stream;
+    if let WriteStage::Batch { blocks } = header.stage {
+        let batch = (header, blocks.into());
+        return Box::pin(receive_batch(shard, caller, batch, stream, frames, acks)).await;
+    }
     let outcome = write_replica(shard, header, stream, is_first, mark, frames, acks).await;
     if let Err(failure) = &outcome {
         keep_for_rebuild(shard, header, reservation, failure, is_first);
@@ -254,15 +253,7 @@ async fn admit<E: Env>(
     header: &WriteBlock,
     window_bytes: usize,
 ) -> Result<(Rc<Reservation>, Option<CounterGuard>), Fault> {
-    shard.check_block(&header.pool, header.block.id)?;
-    if is_copy(header) {
-        require_datanode(caller.role, "replica transfer")?;
-    } else {
-        let (token, id) = (&header.token, header.block.id);
-        let access = Access::Write(header.block.generation_stamp);
-        shard.check_token(caller, token, id, access).await?;
-        check_pipeline(id, &header.targets)?;
-    }
+    authorize(shard, caller, header).await?;
     let owner = match is_copy(header) {
         true => Owner::internal(),
         false => Owner::of(caller, host, &header.token),
@@ -339,61 +330,6 @@ async fn set_up<E: Env>(
             .await;
     }
     Ok((writer, downstream))
-}
-
-/// Finalizes and reports the replica once all bytes have arrived. A replica transferred for a
-/// pipeline becomes an open replica instead.
-pub(crate) async fn finalize<E: Env>(
-    shard: &Rc<Shard<E>>,
-    header: &WriteBlock,
-    writer: ReplicaWriter<VolumeDisk<E>>,
-    running: Option<Box<RunningCrc>>,
-    durably: bool,
-) -> Result<(), PipelineError> {
-    let ReplicaInfo {
-        storage,
-        writer_crc,
-        ..
-    } = writer.info();
-    let (finished, kind) = if header.stage == WriteStage::TransferRbw {
-        (
-            Box::pin(join_pipeline(shard, header, writer)).await,
-            ChangeKind::Receiving,
-        )
-    } else {
-        let started = shard.env.now();
-        let finished = writer.finish(durably).await;
-        // On a contended disk, the time includes waiting for other users.
-        if durably && finished.is_ok() && !shard.is_contended(storage) {
-            shard.record_sync(storage, started);
-        }
-        (finished, ChangeKind::Received)
-    };
-    let block = match finished {
-        Ok(block) => block,
-        Err(error) => {
-            if let Some(suppressed) = shard.may_log() {
-                tracing::warn!("cannot finalize {}: {error}{suppressed}", header.block);
-            }
-            if is_copy(header) {
-                Box::pin(discard_copy(shard, header)).await;
-            }
-            return Err(PipelineError::here(fault_of(&error)));
-        }
-    };
-    if is_copy(header) {
-        // The copy may have replaced an outdated replica that was damaged.
-        shard.clear_damage(storage, block.id);
-    }
-    let delete_hint = match header.stage {
-        WriteStage::Replace { delete_hint } => delete_hint,
-        _ => DatanodeUuid(0),
-    };
-    let fingerprint = running.and_then(|it| it.fingerprint(block.length, writer_crc));
-    shard
-        .report_with_hint(storage, block, kind, delete_hint, fingerprint)
-        .await;
-    Ok(())
 }
 
 /// Resolves when the writer is evicted from this node at any point after `mark`. Transfers between

@@ -121,6 +121,7 @@ impl<D: Disk> Body<D> {
         let wanted = match replica.state() {
             ReplicaState::Temporary if self.expected == 0 => self.geometry.group,
             ReplicaState::Temporary => self.expected.min(self.geometry.group as u64) as usize,
+            _ if self.expected == self.received() + bytes as u64 => needed,
             _ => (GROWTH * needed).max(self.recent),
         };
         let size = self.buffer_size(wanted.max(needed));

@@ -3,10 +3,10 @@
 
 use crate::error::fault_of;
 use crate::shard::{Shard, VolumeDisk};
+use crate::transfer::closing::finalize;
 use crate::transfer::copy::{CopyFailure, await_ack, copy_header, read_fault, send_end, send_part};
 use crate::transfer::downstream::{NextNode, open_downstream};
 use crate::transfer::incoming::{keep_for_recovery, open_with_timeout};
-use crate::transfer::receive::finalize;
 use hadal_blockpool::fingerprints::RunningCrc;
 use hadal_env::{DiskHealth, Env};
 use hadal_proto::Fault;

@@ -4,6 +4,7 @@ use super::tree::{BIG_BYTES, Entry, Tree, big_bytes};
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
+use hadal_client::{Client, StageOptions};
 use hadal_client_core::{CreateOptions, Dfs};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -30,19 +31,48 @@ where
 }
 
 pub(super) async fn write_tree(dfs: Dfs, tree: Arc<Tree>, progress: Arc<AtomicU64>) -> Result<()> {
-    for directory in &tree.directories {
-        dfs.mkdirs(directory, 0o755, true).await?;
-    }
+    stream::iter(0..tree.directories.len())
+        .map(|at| dfs.mkdirs(&tree.directories[at], 0o755, true))
+        .buffer_unordered(MAX_CONCURRENT_FILES)
+        .try_for_each(async |_| Ok(()))
+        .await?;
+    write_small_files(&dfs, &tree, &progress).await?;
     for_each_file(&tree, |tree, at| {
         let (dfs, progress) = (dfs.clone(), Arc::clone(&progress));
         async move {
             let entry = &tree.files[at];
+            if entry.length <= CHUNK_BYTES as u64 {
+                return Ok(());
+            }
             write_file(&dfs, entry, &progress)
                 .await
                 .with_context(|| entry.remote.clone())
         }
     })
     .await
+}
+
+/// Writes the files that fit in one chunk.
+async fn write_small_files(dfs: &Dfs, tree: &Arc<Tree>, progress: &AtomicU64) -> Result<()> {
+    let (tx, mut rx) = tokio::sync::mpsc::channel(MAX_CONCURRENT_FILES);
+    let tree = Arc::clone(tree);
+    let reader = tokio::task::spawn_blocking(move || {
+        for entry in tree
+            .files
+            .iter()
+            .filter(|it| it.length <= CHUNK_BYTES as u64)
+        {
+            let data = std::fs::read(&entry.local).with_context(|| entry.remote.clone())?;
+            tx.blocking_send((entry.remote.clone(), Bytes::from(data)))?;
+        }
+        Ok(())
+    });
+    let files = stream::poll_fn(move |cx| rx.poll_recv(cx));
+    let mut results = Client::from(dfs.clone()).write_many(files, &StageOptions::new());
+    while let Some((path, result)) = results.next_file().await {
+        progress.fetch_add(result.context(path)?.len(), Ordering::Relaxed);
+    }
+    reader.await?
 }
 
 async fn write_file(dfs: &Dfs, entry: &Entry, progress: &AtomicU64) -> Result<()> {
