@@ -79,6 +79,7 @@ impl Draft {
         };
         let options = StageOptions {
             headers: headers(change),
+            is_batched: change.is_multiple_of(2),
             ..StageOptions::new(file, destination(condition))
         };
         Self {
