@@ -17,7 +17,7 @@ use crate::local::LocalReads;
 use crate::snapshot::{check_same_snapshot, relocating_path};
 use bytes::{Buf, Bytes};
 use fetch::Fetch;
-use hadal_datastream::{ReplicaChoice, SuspectReplicas};
+use hadal_datastream::{ReplicaChoice, SeekWindow, SuspectReplicas};
 use hadal_env::Runtime;
 use hadal_proto::client::{BadReplica, LocatedBlock, LocatedBlocks, ReplicaTarget, Request};
 use hadal_proto::erasure::EcPolicy;
@@ -67,6 +67,7 @@ pub struct DfsInputStream<R: Runtime> {
     source: Option<Source<R>>,
     /// Replaces `source` if the file is striped.
     group: Option<Box<GroupReader<R>>>,
+    window: SeekWindow,
     choice: ReplicaChoice,
     suspects: SuspectReplicas,
     /// The number of data bytes per checksum in the most recently opened replica.
@@ -87,6 +88,20 @@ impl<R: Runtime> DfsInputStream<R> {
         }
         stream.cache.insert(&stream.located);
         Ok(stream)
+    }
+
+    /// Opens the same file again, in order to see what has been appended since.
+    pub(crate) async fn reopen(&self) -> Result<Self, ClientError> {
+        let path = self.path.clone();
+        match Self::open(self.dfs.clone(), &self.pinned_path()).await {
+            // Not every path can be pinned, so it may lead to another file by now.
+            Ok(stream) if stream.inode() == self.inode() => {
+                check_same_snapshot(&path, &self.located, &stream.located)?;
+                Ok(Self { path, ..stream })
+            }
+            Err(error) if !error.is_not_found() => Err(error),
+            _ => Err(ClientError::FileGone { path }),
+        }
     }
 
     /// Creates the stream for a file that the NameNode has opened. It ends at the recorded length.
@@ -195,6 +210,7 @@ impl<R: Runtime> DfsInputStream<R> {
             cipher: None,
             source: None,
             group: None,
+            window: SeekWindow::default(),
             choice: ReplicaChoice::default(),
             suspects: SuspectReplicas::default(),
             chunk: None,
@@ -250,6 +266,11 @@ impl<R: Runtime> DfsInputStream<R> {
         }
     }
 
+    /// Returns whether the file had a writer when its blocks were last located.
+    pub(crate) fn is_being_written(&self) -> bool {
+        self.located.under_construction
+    }
+
     pub(crate) fn ec_policy(&self) -> Option<EcPolicy> {
         self.located.ec_policy
     }
@@ -285,9 +306,11 @@ impl<R: Runtime> DfsInputStream<R> {
     /// Sets the offset at which the next read starts.
     ///
     /// Seeking past the end is allowed, and subsequent reads then return no data. A short forward
-    /// seek reuses the current stream from the DataNode.
+    /// seek reuses the current stream from the DataNode. After any other, read-ahead starts small
+    /// and grows while the reads are sequential.
     pub fn seek(&mut self, position: u64) {
         let Some(mut skipped) = position.checked_sub(self.position) else {
+            self.window.handle_seek(self.position, position);
             self.position = position;
             self.ready.clear();
             self.source = None;
@@ -307,6 +330,9 @@ impl<R: Runtime> DfsInputStream<R> {
             let next = source.block.offset + source.next;
             position < source.block.offset + source.end && position.saturating_sub(next) <= SKIP_MAX
         });
+        if self.source.is_none() {
+            self.window.handle_seek(position - skipped, position);
+        }
     }
 
     /// Returns the next bytes without copying them, or `None` at the end of the file.
@@ -365,6 +391,7 @@ impl<R: Runtime> DfsInputStream<R> {
     /// # Errors
     /// Returns the same errors as [`DfsInputStream::read_chunk`].
     pub async fn read_to_end(&mut self) -> Result<Vec<u8>, ClientError> {
+        self.window = SeekWindow::default();
         let remaining = usize::try_from(self.length.saturating_sub(self.position)).unwrap_or(0);
         let mut contents = Vec::with_capacity(remaining.min(64 << 20));
         while let Some(bytes) = self.read_chunk().await? {
@@ -404,7 +431,8 @@ impl<R: Runtime> DfsInputStream<R> {
         }
         while self.ready.is_empty() {
             // Ignore any bytes that were appended after the file was opened.
-            let end = block.block.length.min(self.length - block.offset);
+            let end = self.length.min(self.window.end(self.position));
+            let end = block.block.length.min(end - block.offset);
             let fetch = Fetch {
                 shared: &self.dfs.shared,
                 pool: &self.located.pool,

@@ -35,7 +35,7 @@ impl<R: Runtime> DfsInputStream<R> {
             .as_deref_mut()
             .expect("the reader was created above");
         let shared = &*self.dfs.shared;
-        let mut read = reader.plan(shared, &self.choice, position);
+        let mut read = reader.plan(shared, &self.choice, position..self.window.end(position));
         let failures = reader.load(shared, &self.located.pool, &mut read).await;
         if read.is_done() {
             let members = &reader.members;
@@ -130,7 +130,7 @@ impl<R: Runtime> GroupReader<R> {
                     group: None,
                     ..block
                 },
-                end: group.policy.internal_length(length, index),
+                end: 0,
                 chosen: None,
                 source: None,
                 local: LocalReads::default(),
@@ -148,16 +148,20 @@ impl<R: Runtime> GroupReader<R> {
         })
     }
 
-    /// Chooses a replica of each member, and plans the read at file offset `position`.
+    /// Chooses a replica of each member, and plans a read of the first bytes of `window`, which
+    /// holds the file offsets that may be requested.
     fn plan(
         &mut self,
         shared: &ClientInner<R>,
         choice: &ReplicaChoice,
-        position: u64,
+        window: Range<u64>,
     ) -> StripeRead {
+        let (start, is_sequential) = (self.range.start, window.start == self.next);
+        let range = window.start - start..window.end.min(self.range.end) - start;
         let (hedging, now) = (shared.hedging.lock(), shared.runtime.now());
         let mut available = Vec::new();
         for (index, member) in (0u8..).zip(&mut self.members) {
+            member.end = self.group.policy.internal_length(range.end, index);
             let replicas = member.block.locations.iter().enumerate();
             let best = replicas
                 .filter(|(_, node)| !choice.has_failed(node.datanode))
@@ -169,8 +173,7 @@ impl<R: Runtime> GroupReader<R> {
             }
             available.extend(best.map(|(is_slow, _)| (index, is_slow)));
         }
-        let range = position - self.range.start..self.range.end - self.range.start;
-        StripeRead::new(&self.group, range, position == self.next, available)
+        StripeRead::new(&self.group, range, is_sequential, available)
     }
 
     /// Loads members concurrently until `read` is done or has none left. Returns the replicas that

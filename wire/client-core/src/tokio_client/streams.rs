@@ -49,6 +49,7 @@ impl Reader {
         fn ec_policy() -> Option<EcPolicy>;
         fn pinned_path() -> String;
         fn short_circuit_bytes() -> u64;
+        fn is_being_written() -> bool;
         fn has_next() -> bool;
         fn peek() -> &[u8];
     }
@@ -69,6 +70,11 @@ impl Reader {
     #[must_use]
     pub fn range(&self, range: Range<u64>) -> Self {
         Self::new(self.0.range(range))
+    }
+
+    /// Opens the same file again, in order to see what has been appended since.
+    pub fn reopen(&self) -> Operation<'_, Self> {
+        Box::pin(async { Ok(Self::new(self.0.reopen().await?)) })
     }
 
     /// See [`DfsInputStream::read_chunk`].
