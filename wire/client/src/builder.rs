@@ -2,7 +2,7 @@
 
 use crate::client::Client;
 use crate::error::{Error, Result};
-use hadal_client_core::connect_as_configured;
+use hadal_client_core::{ClientError, connect_as_configured};
 use hadal_config::config::Member;
 use hadal_config::{Config, search};
 use std::path::PathBuf;
@@ -145,7 +145,7 @@ impl ClientBuilder {
             let mut views = config.cluster.nameservice_views().into_iter();
             let view = views.find(|view| view.nameservice.eq_ignore_ascii_case(&name));
             config.cluster =
-                view.ok_or_else(|| Error::setup(format!("unknown nameservice `{name}'")))?;
+                view.ok_or_else(|| ClientError::Setup(format!("unknown nameservice `{name}'")))?;
         }
         if !self.namenodes.is_empty() {
             config.cluster.namenodes.clear();

@@ -7,7 +7,7 @@ use crate::error::{Error, Result};
 use crate::file::File;
 use crate::metadata::{Capacity, Metadata, Usage};
 use crate::options::{CreateOptions, DirOptions};
-use crate::staged::StageOptions;
+use crate::staged::{StageOptions, StagedWriter};
 use crate::writer::FileWriter;
 use bytes::Bytes;
 use hadal_client_core::{
@@ -146,19 +146,32 @@ impl Client {
 
     /// Reads a whole file. Fails with `InvalidData` if it is not UTF-8.
     pub async fn read_to_string(&self, path: &str) -> Result<String> {
-        String::from_utf8(self.read(path).await?)
-            .map_err(|error| Error::new(FaultClass::Corrupt, format!("`{path}': {error}")))
+        String::from_utf8(self.read(path).await?).map_err(|error| {
+            Error::new(FaultClass::Corrupt, format!("`{path}': {error}"))
+                .caused_by(error.utf8_error())
+        })
     }
 
     /// Atomically creates or replaces a file, by [staging](Self::stage) and publishing it.
     pub async fn write(&self, path: &str, contents: impl AsRef<[u8]>) -> Result<()> {
         let contents = contents.as_ref();
-        let file = CreateOptions::new().preallocate(!contents.is_empty());
-        let mut writer = self.stage(path, &StageOptions::new().file(file)).await?;
+        let mut writer = self.stage_whole(path, contents).await?;
         for piece in contents.chunks(FileWriter::COPY_MAX) {
             writer.write_bytes(Bytes::copy_from_slice(piece)).await?;
         }
         writer.publish().await.map(drop)
+    }
+
+    /// Like [`write`](Self::write), but does not copy the contents.
+    pub async fn write_bytes(&self, path: &str, contents: Bytes) -> Result<()> {
+        let mut writer = self.stage_whole(path, &contents).await?;
+        writer.write_bytes(contents).await?;
+        writer.publish().await.map(drop)
+    }
+
+    async fn stage_whole(&self, path: &str, contents: &[u8]) -> Result<StagedWriter> {
+        let file = CreateOptions::new().preallocate(!contents.is_empty());
+        self.stage(path, &StageOptions::new().file(file)).await
     }
 
     /// Creates or replaces a file, and opens it for writing.

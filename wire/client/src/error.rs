@@ -9,9 +9,13 @@ use std::ops::RangeInclusive;
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// A failed operation. It converts into an [`io::Error`] of the same [kind](Self::kind).
-#[derive(thiserror::Error)]
-#[error(transparent)]
-pub struct Error(ClientError);
+///
+/// The message is complete by itself. If another error in this process caused the failure, such as
+/// an invalid configuration or a broken write pipeline, [`source`](std::error::Error::source)
+/// returns it. A node's refusal has no source.
+pub struct Error(ClientError, Option<Cause>);
+
+type Cause = Box<dyn std::error::Error + Send + Sync>;
 
 /// Why an operation on an object failed, where [`ErrorKind`] is not specific enough.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -38,9 +42,24 @@ impl fmt::Debug for Error {
     }
 }
 
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(&self.0, f)
+    }
+}
+
+impl std::error::Error for Error {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        match &self.1 {
+            Some(cause) => Some(&**cause),
+            None => self.0.source(),
+        }
+    }
+}
+
 impl Error {
     pub(crate) fn new(class: FaultClass, message: String) -> Self {
-        Self(Fault::new(class, message).into())
+        Self(Fault::new(class, message).into(), None)
     }
 
     pub(crate) fn not_a_directory(path: &str) -> Self {
@@ -48,8 +67,13 @@ impl Error {
         Self::new(FaultClass::ParentNotDirectory, message)
     }
 
-    pub(crate) fn setup(cause: impl ToString) -> Self {
-        Self(ClientError::Setup(cause.to_string()))
+    pub(crate) fn setup(cause: impl Into<Cause>) -> Self {
+        let cause = cause.into();
+        Self(ClientError::Setup(cause.to_string()), Some(cause))
+    }
+
+    pub(crate) fn caused_by(self, cause: impl Into<Cause>) -> Self {
+        Self(self.0, Some(cause.into()))
     }
 
     /// Classifies the error. Most kinds mean the same as on a local file system. In addition:
@@ -143,7 +167,7 @@ impl From<Error> for io::Error {
 #[doc(hidden)]
 impl From<ClientError> for Error {
     fn from(error: ClientError) -> Self {
-        Self(error)
+        Self(error, None)
     }
 }
 

@@ -28,8 +28,9 @@ const PARALLEL_MIN: u64 = 4 << 20;
 /// Clones have their own position, but share the block locations. A read calls the NameNode only
 /// for blocks that have not been located yet, or whose locations no longer work.
 ///
-/// A `File` ends where the file did when it was opened, and is not affected by a rename. If the
-/// file is removed or replaced, reads fail with `NotFound` once the DataNodes have dropped its data.
+/// A `File` ends where the file did when it was opened or [refreshed](Self::refresh), and is not
+/// affected by a rename. If the file is removed or replaced, reads fail with `NotFound` once the
+/// DataNodes have dropped its data.
 /// After a [publish](crate::StagedWriter::publish) or [`remove_object`](crate::Client::remove_object),
 /// they keep it for up to `namenode.grace_period`, so that readers can finish.
 pub struct File {
@@ -46,14 +47,47 @@ impl File {
         }
     }
 
-    /// The length in bytes when the file was opened, including what a writer had flushed.
+    /// The length in bytes when the file was opened or refreshed, including what was flushed.
     pub fn len(&self) -> u64 {
         self.origin.length()
     }
 
-    /// Whether the file had no bytes when it was opened.
+    /// Whether the file had no bytes when it was opened or refreshed.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
+    }
+
+    /// Whether the file had a writer when it was opened or refreshed. If not, [`len`](Self::len) is
+    /// the length at which it was closed.
+    pub fn is_being_written(&self) -> bool {
+        self.origin.is_being_written()
+    }
+
+    /// Extends this `File` to what has been flushed by now, and returns the new length. The position
+    /// does not move. Clones and streams that already exist keep their length.
+    ///
+    /// If the future is dropped, nothing changes, and the next call starts over.
+    ///
+    /// ```no_run
+    /// # async fn follow(client: hadal_client::Client) -> std::io::Result<()> {
+    /// let mut log = client.open("/log").await?;
+    /// loop {
+    ///     tokio::io::copy(&mut log, &mut tokio::io::sink()).await?;
+    ///     if !log.is_being_written() {
+    ///         return Ok(());
+    ///     }
+    ///     tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+    ///     log.refresh().await?;
+    /// }
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// Fails with `NotFound` if the file has been removed or replaced.
+    pub async fn refresh(&mut self) -> Result<u64> {
+        self.origin = Arc::new(self.origin.reopen().await?);
+        self.cursor = Cursor::new(self.origin.range(self.cursor.position..u64::MAX));
+        Ok(self.len())
     }
 
     /// The inode number.
@@ -217,7 +251,8 @@ impl AsyncRead for File {
     }
 }
 
-/// No request is sent until the next read. Seeking past the end is allowed.
+/// No request is sent until the next read. Seeking past the end is allowed. After a seek, read-ahead
+/// starts small and grows while the reads are sequential.
 impl AsyncSeek for File {
     fn start_seek(mut self: Pin<&mut Self>, to: SeekFrom) -> io::Result<()> {
         let position = match to {

@@ -27,6 +27,20 @@
 //! * A writer must be [closed](FileWriter::close).
 //! * To replace a file atomically, [stage](Client::stage) it. You need no temporary name.
 //! * Creating a file also creates its parent directories, as in HDFS.
+//!
+//! # Cancellation
+//!
+//! Any future may be dropped, for example by `select!` or a timeout. Unless a method says otherwise:
+//!
+//! * **Methods that take `&mut self` on a reader, a writer or a stream are cancel safe, and keep
+//!   their progress.** The operation pauses, and the next call continues it and reports its error.
+//!   A canceled `write_bytes` has accepted all of its data or none, and `position` shows which.
+//! * **All other calls start over**, such as those on [`Client`], [`File::read_at`] and
+//!   [`File::refresh`]. A canceled read has no effect. A canceled change may still be made, and a
+//!   canceled `create` or `append` may leave the file open until its lease expires. To wait for
+//!   such a call in a `select!` loop, pin its future outside the loop.
+//!
+//! Tokio's `read_exact` and `write_all` are not cancel safe on any type.
 #![forbid(unsafe_code)]
 
 mod access_keys;
@@ -48,6 +62,7 @@ mod options;
 mod polled;
 mod snapshot;
 mod staged;
+mod staged_stream;
 mod writer;
 
 pub use access_keys::{AccessKey, AccessKeyInfo, AccessKeyOptions, Gateway};

@@ -4,9 +4,10 @@ use crate::error::{Error, Result};
 use crate::metadata::{Metadata, time};
 use crate::object::{Checksum, ChecksumKind, Condition};
 use crate::staged::Published;
+use crate::staged_stream::StagedStream;
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, Stream, StreamExt, TryStreamExt};
-use hadal_client_core::{Dfs, FaultClass, Staged, multipart_md5, unexpected};
+use hadal_client_core::{Dfs, FaultClass, multipart_md5, unexpected};
 use hadal_proto::client::{Request, Response};
 use hadal_proto::staging::{self as wire, Completion, PartTag, UploadCursor};
 use std::fmt;
@@ -183,7 +184,7 @@ impl Upload {
             .stage_part(&self.path, upload, preallocate, expected_len, self.source)
             .await?;
         Ok(PartWriter {
-            file,
+            file: StagedStream::new(file),
             upload,
             number,
         })
@@ -251,28 +252,36 @@ impl fmt::Debug for Upload {
 /// Writes one part of an [`Upload`], like a [relayed](crate::StageOptions::relayed) staged file.
 #[must_use = "the part is discarded unless it is finished"]
 pub struct PartWriter {
-    file: Staged,
+    file: StagedStream,
     upload: wire::UploadId,
     number: u16,
 }
 
 impl PartWriter {
+    /// The number of bytes accepted so far.
+    pub fn position(&self) -> u64 {
+        self.file.position()
+    }
+
     /// See [`StagedWriter::write_bytes`](crate::StagedWriter::write_bytes).
     pub async fn write_bytes(&mut self, data: Bytes) -> Result<()> {
-        Ok(self.file.write_bytes(data).await?)
+        self.file.write_bytes(data).await
     }
 
     /// See [`StagedWriter::wait_for`](crate::StagedWriter::wait_for).
     pub async fn wait_for<T>(&mut self, source: impl Future<Output = T>) -> Result<T> {
-        Ok(self.file.wait_for(source).await?)
+        Ok(self.file.idle().await?.wait_for(source).await?)
     }
 
     /// Adds the part to its upload, in place of any other with its number. It is then as durable as
     /// a published file. The caller computes `md5` and `checksum`.
+    ///
+    /// This method is not cancel safe: the part is either added or discarded.
     pub async fn finish(mut self, md5: [u8; 16], checksum: Option<Checksum>) -> Result<()> {
         let (number, checksum) = (self.number, checksum.map(Checksum::into_wire));
         let tag = PartTag { number, md5 };
-        Ok(self.file.commit_part(self.upload, tag, checksum).await?)
+        let file = self.file.idle().await?;
+        Ok(file.commit_part(self.upload, tag, checksum).await?)
     }
 }
 

@@ -1,9 +1,11 @@
-//! Adapts async operations to tokio's poll-based `AsyncRead` and `AsyncWrite` traits.
+//! Keeps a stream's operation alive between polls, for tokio's poll-based traits and for futures
+//! that may be canceled.
 
 use crate::error::Result;
-use futures_util::future::BoxFuture;
+use futures_util::future::{AbortHandle, Abortable, BoxFuture};
 use hadal_client_core::ClientError;
 use parking_lot::Mutex;
+use std::future::poll_fn;
 use std::task::{Context, Poll, ready};
 
 type Outcome<T> = (Result<(), ClientError>, T);
@@ -16,6 +18,8 @@ pub(crate) struct Polled<T> {
     idle: Option<T>,
     /// Never locked. The mutex exists only to keep the stream `Sync`.
     operation: Option<Mutex<BoxFuture<'static, Outcome<T>>>>,
+    /// Set if the operation may be interrupted.
+    abort: Option<AbortHandle>,
 }
 
 impl<T> Polled<T> {
@@ -23,6 +27,7 @@ impl<T> Polled<T> {
         Self {
             idle: Some(stream),
             operation: None,
+            abort: None,
         }
     }
 
@@ -43,6 +48,39 @@ impl<T> Polled<T> {
     {
         let stream = self.idle.take().expect("no operation is in progress");
         self.operation = Some(Mutex::new(Box::pin(operation(stream))));
+    }
+
+    /// Runs an operation, which stays in progress if the future is dropped, until it is finished or
+    /// [interrupted](Self::interrupt). [`Self::poll_idle`] must have been ready.
+    pub(crate) async fn run<F>(&mut self, operation: F) -> Result<&mut T>
+    where
+        T: Send + 'static,
+        F: FnOnce(&mut T) -> BoxFuture<'_, Result<(), ClientError>> + Send + 'static,
+    {
+        let (abort, registration) = AbortHandle::new_pair();
+        self.begin(|mut stream| async move {
+            let result = Abortable::new(operation(&mut stream), registration).await;
+            (result.unwrap_or(Ok(())), stream)
+        });
+        self.abort = Some(abort);
+        self.finish().await
+    }
+
+    /// Finishes the operation in progress, if any, and returns the stream.
+    pub(crate) async fn finish(&mut self) -> Result<&mut T> {
+        poll_fn(|cx| self.poll_idle(cx)).await?;
+        Ok(self.idle())
+    }
+
+    /// Returns the stream to a caller that is giving it up. Stops an operation from [`Self::run`],
+    /// which may be waiting for a stalled node, and waits for any other.
+    pub(crate) async fn interrupt(&mut self) -> &mut T {
+        if let Some(abort) = &self.abort {
+            abort.abort();
+        }
+        // Whether the operation succeeds no longer matters.
+        drop(self.finish().await);
+        self.idle()
     }
 
     /// Finishes the operation in progress, if any, and returns its result.

@@ -7,8 +7,9 @@ use crate::metadata::{Permissions, time};
 use crate::multipart::{Upload, UploadId, Uploads};
 use crate::object::{Attributes, Checksum, ChecksumKind, Condition, ETag, Version};
 use crate::options::CreateOptions;
+use crate::staged_stream::StagedStream;
 use bytes::Bytes;
-use hadal_client_core::{self as core, EcPolicy, Staged};
+use hadal_client_core::{self as core, EcPolicy};
 use hadal_config::config::Client as Settings;
 use hadal_proto::object::Digests;
 use hadal_proto::staging::{Destination, Overrides, Parents, Receipt};
@@ -234,7 +235,7 @@ impl Published {
 /// its target and then renamed, and a program that dies leaves it behind. Attributes,
 /// [`PublishOptions`] and conditions other than `Any` and `Absent` then fail with `Unsupported`.
 #[must_use = "the file is discarded unless it is published"]
-pub struct StagedWriter(Staged);
+pub struct StagedWriter(StagedStream);
 
 impl StagedWriter {
     /// The number of bytes accepted so far.
@@ -245,31 +246,32 @@ impl StagedWriter {
     /// For Hadal's own front ends. Not part of the stable API.
     #[doc(hidden)]
     pub fn ec_policy(&self) -> Option<EcPolicy> {
-        self.0.ec_policy()
+        self.0.ec_policy
     }
 
     /// Writes all of `data`, copying it only if it is small. If the future is dropped,
-    /// [`position`](Self::position) shows how much was accepted.
+    /// [`position`](Self::position) shows whether `data` was accepted, and the next call finishes
+    /// writing it.
     pub async fn write_bytes(&mut self, data: Bytes) -> Result<()> {
-        Ok(self.0.write_bytes(data).await?)
+        self.0.write_bytes(data).await
     }
 
     /// Awaits `source`, which supplies the next data. If the source is slow, the writer returns its
     /// window to the memory budget, and keeps only an unfinished packet (`client.packet_size`) or
-    /// stripe.
+    /// stripe. This method is cancel safe if `source` is.
     pub async fn wait_for<T>(&mut self, source: impl Future<Output = T>) -> Result<T> {
-        Ok(self.0.wait_for(source).await?)
+        Ok(self.0.idle().await?.wait_for(source).await?)
     }
 
     /// Sends the remaining data, after which nothing more may be written. Publishing does this too.
     /// Call it first if you need to cancel the slow step without risking an unknown outcome.
     pub async fn finish(&mut self) -> Result<()> {
-        Ok(self.0.finish().await?)
+        self.0.finish().await
     }
 
     /// The file's [temporary path](Self#temporary-names), if it has one.
     pub fn temporary_path(&self) -> Option<&str> {
-        self.0.temporary_path()
+        self.0.temporary_path.as_deref()
     }
 
     /// Atomically puts the file at its path.
@@ -280,7 +282,8 @@ impl StagedWriter {
     /// # Errors
     /// Fails if the [`Condition`] does not hold, and with `IsADirectory` or `NotADirectory` if the
     /// path conflicts with another. The file is then still staged. After `TimedOut`, or if the
-    /// future is dropped, it may have been published.
+    /// future is dropped, it may have been published. The next call continues a dropped one, with
+    /// that one's options, and returns its result.
     pub async fn publish(&mut self) -> Result<Published> {
         self.publish_with(&PublishOptions::new()).await
     }
@@ -298,8 +301,9 @@ impl StagedWriter {
     }
 
     /// Like dropping the writer, but waits for the NameNode. Never removes a published file.
+    /// If the future is dropped, the file may remain staged until its lease expires.
     pub async fn discard(mut self) -> Result<()> {
-        Ok(self.0.discard().await?)
+        self.0.discard().await
     }
 }
 
@@ -318,7 +322,8 @@ impl Client {
     /// trip through its DataNodes.
     pub async fn stage(&self, path: &str, options: &StageOptions) -> Result<StagedWriter> {
         let options = options.resolve(&self.settings);
-        Ok(StagedWriter(self.core().stage(path, options).await?))
+        let file = self.core().stage(path, options).await?;
+        Ok(StagedWriter(StagedStream::new(file)))
     }
 
     /// Starts a multipart upload to `path`. `checksum` is recorded for its completion.

@@ -10,6 +10,14 @@ use std::task::{Context, Poll, ready};
 use std::{fmt, io};
 use tokio::io::AsyncWrite;
 
+/// How far a flush takes the data. Each level includes those before it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum FlushLevel {
+    Visible,
+    Durable,
+    LengthRecorded,
+}
+
 /// A file that is open for appending, returned by [`Client::create`](crate::Client::create) and
 /// [`Client::append`](crate::Client::append). It has its own buffer.
 ///
@@ -28,10 +36,11 @@ pub struct FileWriter {
     dfs: Dfs,
     writer: Polled<Writer>,
     pinned_path: String,
+    ec_policy: Option<EcPolicy>,
     /// The position once the operation in progress has finished.
     pending_position: u64,
-    /// Whether the operation in progress is a flush.
-    is_flushing: bool,
+    /// Set if the operation in progress is a flush or a sync.
+    flushing: Option<FlushLevel>,
     /// The position of the last successful flush.
     flushed: Option<u64>,
 }
@@ -45,9 +54,10 @@ impl FileWriter {
         Self {
             dfs,
             pinned_path: pinned_inode_path(&file.path, file.inode),
+            ec_policy: writer.ec_policy(),
             writer: Polled::new(writer),
             pending_position: 0,
-            is_flushing: false,
+            flushing: None,
             flushed: None,
         }
     }
@@ -62,7 +72,7 @@ impl FileWriter {
     /// For Hadal's own front ends. Not part of the stable API.
     #[doc(hidden)]
     pub fn ec_policy(&self) -> Option<EcPolicy> {
-        self.writer.get()?.ec_policy()
+        self.ec_policy
     }
 
     /// A path that refers to this file even after a rename.
@@ -71,32 +81,47 @@ impl FileWriter {
     }
 
     /// Writes all of `data` without copying it. If the future is dropped,
-    /// [`position`](Self::position) shows how much was accepted.
+    /// [`position`](Self::position) shows whether `data` was accepted, and the next call finishes
+    /// writing it.
     pub async fn write_bytes(&mut self, data: Bytes) -> Result<()> {
-        Ok(self.idle().await?.write_bytes(data).await?)
+        self.idle().await?;
+        self.pending_position += data.len() as u64;
+        self.writer.run(|it| it.write_bytes(data)).await.map(drop)
     }
 
     /// Flushes the data and waits until it is on the disk of every replica, like `hsync` in HDFS.
     /// For a striped file, this fails with `Unsupported` and leaves the writer usable.
     pub async fn sync_data(&mut self) -> Result<()> {
-        Ok(self.idle().await?.hsync().await?)
+        self.sync(FlushLevel::Durable).await
     }
 
     /// Like [`sync_data`](Self::sync_data), but also updates the length in the file's metadata.
     pub async fn sync_all(&mut self) -> Result<()> {
+        self.sync(FlushLevel::LengthRecorded).await
+    }
+
+    async fn sync(&mut self, level: FlushLevel) -> Result<()> {
+        // If every retry started a new sync, an impatient caller would never see one finish.
+        let is_resumed = self.flushing >= Some(level);
+        self.idle().await?;
+        if is_resumed {
+            return Ok(());
+        }
         let options = SyncOptions {
-            update_length: true,
+            update_length: level == FlushLevel::LengthRecorded,
             end_block: false,
         };
-        Ok(self.idle().await?.hsync_with(options).await?)
+        self.flushing = Some(level);
+        let synced = self.writer.run(move |it| it.hsync_with(options)).await;
+        self.flushing = None;
+        synced.map(drop)
     }
 
     /// Writes the remaining data and closes the file. The data is then on disk, unless
     /// `client.sync_on_close` is off. Closing the file again has no effect.
     pub async fn close(&mut self) -> Result<()> {
-        let writer = self.idle().await?;
-        if !writer.is_closed() {
-            writer.close().await?;
+        if !self.idle().await?.is_closed() {
+            self.writer.run(Writer::close).await?;
         }
         Ok(())
     }
@@ -105,17 +130,16 @@ impl FileWriter {
     /// front ends. Not part of the stable API.
     #[doc(hidden)]
     pub async fn undo_append(&mut self, len: u64) -> Result<()> {
-        // Whether an unfinished write succeeds no longer matters.
-        drop(self.idle().await);
-        Ok(self.writer.idle().undo_append(len).await?)
+        self.flushing = None;
+        Ok(self.writer.interrupt().await.undo_append(len).await?)
     }
 
     /// Removes the whole file, even if the writer has failed or was closed. Does nothing if the
     /// file has been renamed or replaced, or if another writer has taken it over.
+    ///
+    /// This method is not cancel safe: the file may remain, and stay open until its lease expires.
     pub async fn discard(mut self) -> Result<()> {
-        // An unfinished write may still add a block, but whether it succeeds no longer matters.
-        drop(self.idle().await);
-        let file = self.writer.idle().written_file();
+        let file = self.writer.interrupt().await.written_file();
         drop(self.writer);
         self.dfs.discard(&file).await?;
         Ok(())
@@ -129,7 +153,7 @@ impl FileWriter {
     fn poll_idle(&mut self, cx: &mut Context<'_>) -> Poll<Result<()>> {
         let result = ready!(self.writer.poll_idle(cx));
         self.pending_position = self.writer.idle().position();
-        if std::mem::take(&mut self.is_flushing) && result.is_ok() {
+        if self.flushing.take().is_some() && result.is_ok() {
             self.flushed = Some(self.pending_position);
         }
         Poll::Ready(result)
@@ -155,14 +179,14 @@ impl AsyncWrite for FileWriter {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if !self.is_flushing {
+        if self.flushing.is_none() {
             ready!(self.poll_idle(cx))?;
             let is_flushed = self.flushed == Some(self.position());
             let writer = self.writer.idle();
             // Generic code such as `tokio::io::copy` flushes routinely, so this must not fail for a
             // striped file.
             if !is_flushed && !writer.is_closed() && writer.ec_policy().is_none() {
-                self.is_flushing = true;
+                self.flushing = Some(FlushLevel::Visible);
                 self.writer.begin(async |mut it| (it.hflush().await, it));
             }
         }

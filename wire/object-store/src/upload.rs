@@ -94,7 +94,8 @@ impl Parts {
             return Ok(());
         };
         while staged.position() < length {
-            let written = staged.position() - *start;
+            // The position falls back if a canceled write fails. The next write then fails too.
+            let written = staged.position().saturating_sub(*start);
             let mut remaining = piece.clone();
             remaining.advance(
                 usize::try_from(written).expect("the position is within the current piece"),
