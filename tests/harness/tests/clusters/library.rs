@@ -1,5 +1,6 @@
 //! Tests the client library the way tokio programs use it.
 
+mod cancellation;
 mod objects;
 
 use futures_util::TryStreamExt;
@@ -9,6 +10,7 @@ use hadal_client::{
     Permissions, ReadDir, XAttrMode,
 };
 use harness::{TestClient, TestCluster, example, run, take_turn};
+use std::error::Error;
 use std::io::{ErrorKind, SeekFrom};
 use std::process::Command;
 use std::time::{Duration, UNIX_EPOCH};
@@ -56,6 +58,91 @@ fn examples_find_the_development_cluster() {
     };
     assert_eq!(output("hello"), "hello, world\n");
     assert_eq!(output("ends"), "/hello [b\"hell\", b\"rld\\n\"]\n");
+}
+
+#[test]
+fn examples_recover_a_log_and_ingest_files() {
+    let _turn = take_turn();
+    let cluster = TestCluster::start(3);
+    let config = cluster.root().join("client.toml");
+    let output = |name, args: &[&str]| {
+        let mut program = Command::new(example("hadal-client", name));
+        run(program.env("HADAL_CONFIG", &config).args(args))
+            .ok()
+            .stdout
+    };
+    let host = TestClient::new(&cluster);
+    let builder = Client::builder().config_file(&config);
+    let client = host.block_on(builder.build()).unwrap();
+
+    assert_eq!(output("wal", &["/wal", "one"]), "committed one\n");
+    // This writer stops in the middle of a record, and keeps its lease.
+    let mut stalled = host.block_on(client.append("/wal")).unwrap();
+    host.block_on(stalled.write_bytes("two\nthr".into()))
+        .unwrap();
+    host.block_on(stalled.sync_data()).unwrap();
+    let recovered = output("wal", &["/wal", "three"]);
+    assert_eq!(recovered, "replayed one\nreplayed two\ncommitted three\n");
+    host.block_on(async move { drop(stalled) });
+    let read = |path| host.block_on(client.read_to_string(path)).unwrap();
+    assert_eq!(read("/wal"), "one\ntwo\nthree\n");
+
+    assert_eq!(output("ingest", &[]), "wrote 200 files to /events\n");
+    assert_eq!(read("/events/199.json"), "{\"id\": 199}\n");
+}
+
+#[test]
+fn reader_follows_a_log_until_it_is_closed() {
+    with_cluster(3, async |builder| {
+        let client = builder.set("client.block_size", "1MiB").build().await?;
+        let data = content(1_500_000);
+        let mut writer = client.create("/log").await?;
+        let (mut log, mut seen) = (client.open("/log").await?, Vec::new());
+        client.rename("/log", "/rotated").await?;
+        for end in [10, 700, 1_200_000] {
+            writer.write_all(&data[seen.len()..end]).await?;
+            writer.flush().await?;
+            assert_eq!(log.refresh().await?, end as u64);
+            assert!(log.is_being_written());
+            log.read_to_end(&mut seen).await?;
+        }
+        writer.write_all(&data[seen.len()..]).await?;
+        writer.close().await?;
+        log.refresh().await?;
+        assert!(!log.is_being_written());
+        log.read_to_end(&mut seen).await?;
+        assert!(seen == data);
+
+        client.remove("/rotated").await?;
+        assert_eq!(kind(log.refresh().await), ErrorKind::NotFound);
+        Ok(())
+    });
+}
+
+#[test]
+fn reads_after_a_seek_cross_windows_and_blocks() {
+    with_cluster(1, async |builder| {
+        let builder = builder.set("client.local_reads", false);
+        let client = builder.set("client.block_size", "2MiB").build().await?;
+        let data = content(5_000_000);
+        client.write_bytes("/f", data.clone().into()).await?;
+        let mut file = client.open("/f").await?;
+        // A stream reserves as much memory as it has requested, up to its read-ahead.
+        let idle = client.stats().reserved_memory;
+        file.seek(SeekFrom::Start(2 << 20)).await?;
+        assert_eq!(file.read_u8().await?, data[2 << 20]);
+        assert!(client.stats().reserved_memory <= idle + (256 << 10));
+        for (start, len) in [(3_000_001, 4096), (77, 3_000_000), (4_100_000, 900_000)] {
+            let mut bytes = vec![0; len];
+            file.seek(SeekFrom::Start(start as u64)).await?;
+            file.read_exact(&mut bytes).await?;
+            assert!(bytes == data[start..][..len], "{len} bytes at {start}");
+        }
+
+        let error = client.read_to_string("/f").await.unwrap_err();
+        assert!(error.source().unwrap().is::<std::str::Utf8Error>());
+        Ok(())
+    });
 }
 
 #[test]
