@@ -4,6 +4,7 @@
 //! `hadal fsck` prints its [`Event`]s, and the `/fsck` servlet streams them to Hadoop's tool.
 #![forbid(unsafe_code)]
 
+mod ahead;
 mod args;
 mod availability_zones;
 mod block;

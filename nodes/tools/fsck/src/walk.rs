@@ -1,5 +1,6 @@
 //! Walks a tree depth-first. It holds one page of names for each level, however large the tree is.
 
+use crate::ahead;
 use crate::session::{CONCURRENT_CHECKS, Event, Fsck, if_found};
 use anyhow::Result;
 use futures_util::future::join_all;
@@ -30,6 +31,10 @@ struct Subdirectory {
     name: String,
     inode: InodeId,
     is_snapshottable: bool,
+    /// The number of its entries, or `None` if it is not to be fetched ahead, or not again.
+    children: Option<u64>,
+    /// All of its entries, if they were fetched ahead.
+    entries: Option<Vec<FileStatus>>,
 }
 
 /// A directory that the walk is inside of.
@@ -41,6 +46,10 @@ struct Level {
     after: Option<String>,
     /// The subdirectories left to visit, last first.
     directories: Vec<Subdirectory>,
+    /// [`Walk::listed`] when its subdirectories were last fetched ahead.
+    fetched_at: usize,
+    /// All of its entries, if they were fetched ahead.
+    entries: Option<Vec<FileStatus>>,
 }
 
 pub(crate) struct Walk<'a> {
@@ -49,6 +58,8 @@ pub(crate) struct Walk<'a> {
     /// The path of the directory that was entered last.
     path: String,
     levels: Vec<Level>,
+    /// The number of entries so far.
+    listed: usize,
     /// The current page's files. A file that has been deleted since is `None`.
     files: BoxStream<'a, Result<Option<Entry>, ClientError>>,
 }
@@ -62,6 +73,7 @@ impl<'a> Walk<'a> {
             root,
             path: fsck.path.clone(),
             levels: Vec::new(),
+            listed: 0,
             files: stream::empty().boxed(),
         }))
     }
@@ -69,7 +81,7 @@ impl<'a> Walk<'a> {
     pub(crate) async fn next(&mut self) -> Result<Option<Entry>> {
         if let Some(root) = self.root.take() {
             if root.is_dir {
-                return Ok(Some(self.enter(root.inode, root.is_snapshottable)));
+                return Ok(Some(self.enter(root.inode, root.is_snapshottable, None)));
             }
             self.locate(vec![(self.path.clone(), root)]);
         }
@@ -84,14 +96,21 @@ impl<'a> Walk<'a> {
                 return Ok(None);
             };
             self.path.truncate(level.path_len);
+            // A repair changes the tree, and must not act on old locations.
+            if !(is_deep || self.fsck.args.move_corrupt || self.fsck.args.delete) {
+                level.fetch_ahead(self.fsck, &self.path, self.listed).await;
+            }
             if let Some(directory) = level.directories.pop() {
                 if !self.path.ends_with('/') {
                     self.path.push('/');
                 }
                 self.path.push_str(&directory.name);
-                return Ok(Some(
-                    self.enter(directory.inode, directory.is_snapshottable),
-                ));
+                let is_fresh = self.listed - level.fetched_at <= ahead::AGE_MAX;
+                return Ok(Some(self.enter(
+                    directory.inode,
+                    directory.is_snapshottable,
+                    directory.entries.filter(|_| is_fresh),
+                )));
             }
             let Some(after) = level.after.take() else {
                 self.levels.pop();
@@ -99,6 +118,12 @@ impl<'a> Walk<'a> {
             };
             let (dfs, after) = (&self.fsck.dfs, &after);
             self.fsck.emit(Event::Progress(self.path.clone())).await?;
+            if let Some(entries) = level.entries.take() {
+                self.listed += entries.len();
+                let files = level.add_page(&self.path, entries, false, is_deep);
+                self.locate(files);
+                continue;
+            }
             let list = move |path: String| async move { dfs.list_page(&path, after).await };
             let page = match by_path_or_inode(&self.path, level.inode, list).await {
                 Err(error) if error.is_path_too_long() => {
@@ -107,6 +132,7 @@ impl<'a> Walk<'a> {
                 page => if_found(page)?,
             };
             if let Some(page) = page {
+                self.listed += page.entries.len();
                 let files = level.add_page(&self.path, page.entries, page.remaining > 0, is_deep);
                 self.locate(files);
             }
@@ -114,13 +140,20 @@ impl<'a> Walk<'a> {
     }
 
     /// Enters the directory at `self.path`.
-    fn enter(&mut self, inode: InodeId, is_snapshottable: bool) -> Entry {
+    fn enter(
+        &mut self,
+        inode: InodeId,
+        is_snapshottable: bool,
+        entries: Option<Vec<FileStatus>>,
+    ) -> Entry {
         let mut directories = Vec::new();
         if self.fsck.args.include_snapshots && is_snapshottable && !is_snapshot_path(&self.path) {
             directories.push(Subdirectory {
                 name: SNAPSHOT_DIR.to_owned(),
                 inode,
                 is_snapshottable: false,
+                children: None,
+                entries: None,
             });
         }
         self.levels.push(Level {
@@ -128,6 +161,8 @@ impl<'a> Walk<'a> {
             inode,
             after: Some(String::new()),
             directories,
+            fetched_at: 0,
+            entries,
         });
         Entry::Directory(self.path.clone())
     }
@@ -138,8 +173,11 @@ impl<'a> Walk<'a> {
             dfs.locations_page(&path, 0..u64::MAX, None, None).await
         };
         let all_pages = move |path: String| async move { dfs.locations(&path, 0, u64::MAX).await };
-        let locate = move |(path, status): (String, FileStatus)| async move {
-            let page = by_path_or_inode(&path, status.inode, first_page).await;
+        let locate = move |(path, mut status): (String, FileStatus)| async move {
+            let page = match status.locations.take() {
+                Some(located) => Ok((*located, None)),
+                None => by_path_or_inode(&path, status.inode, first_page).await,
+            };
             (path, status, page)
         };
         // Each batch finishes before any of it is reported. Calls left in flight would time out
@@ -168,6 +206,32 @@ impl<'a> Walk<'a> {
 }
 
 impl Level {
+    /// Fetches a batch of small subdirectories, if the next one is small and was in no batch yet.
+    async fn fetch_ahead(&mut self, fsck: &Fsck, path: &str, listed: usize) {
+        if self
+            .directories
+            .last()
+            .is_none_or(|it| it.children.is_none())
+        {
+            return;
+        }
+        let (mut batch, mut room) = (Vec::new(), ahead::ENTRIES_MAX);
+        for directory in self.directories.iter_mut().rev().take(CONCURRENT_CHECKS) {
+            let Some(children) = directory.children else {
+                continue;
+            };
+            let Some(rest) = room.checked_sub(children) else {
+                break;
+            };
+            (room, directory.children) = (rest, None);
+            let path = join(path, &directory.name);
+            batch
+                .push(async move { directory.entries = ahead::fetch(fsck, &path, children).await });
+        }
+        join_all(batch).await;
+        self.fetched_at = listed;
+    }
+
     /// Queues a page's directories, and returns its files with their paths.
     fn add_page(
         &mut self,
@@ -187,6 +251,8 @@ impl Level {
                     name: entry.name,
                     inode: entry.inode,
                     is_snapshottable: entry.is_snapshottable,
+                    children: Some(entry.children).filter(|it| *it <= ahead::ENTRIES_MAX),
+                    entries: None,
                 });
                 if is_deep && self.directories.len() == DEEP_DIRECTORIES_MAX {
                     self.after = self.directories.last().map(|it| it.name.clone());
@@ -241,6 +307,6 @@ pub(crate) fn out_of_reach(path: &str) -> Event {
     ))
 }
 
-fn join(directory: &str, name: &str) -> String {
+pub(crate) fn join(directory: &str, name: &str) -> String {
     format!("{}/{name}", directory.trim_end_matches('/'))
 }
