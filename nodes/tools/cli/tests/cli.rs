@@ -847,3 +847,36 @@ fn non_utf8_arguments_are_rejected() {
     assert_eq!(output.status.code(), Some(255));
     assert!(String::from_utf8_lossy(&output.stderr).contains("not valid UTF-8"));
 }
+
+#[test]
+fn update_replaces_only_the_files_that_differ() {
+    use std::os::unix::fs::MetadataExt;
+    let shell = Shell::new();
+    let large = vec![7; 3 << 20];
+    let changed = [&large[1..], &[8]].concat();
+    let files: [(&str, &[u8], &[u8]); 6] = [
+        ("empty", b"", b""),
+        ("same", b"abc", b"abc"),
+        ("other", b"abc", b"abd"),
+        ("shorter", b"abc", b"ab"),
+        ("large-same", &large, &large),
+        ("large-other", &large, &changed),
+    ];
+    for directory in ["tree", "out/tree"] {
+        std::fs::create_dir_all(shell.path(directory)).unwrap();
+    }
+    let target = |name: &str| shell.path(&format!("out/tree/{name}"));
+    let inode = |name: &str| std::fs::metadata(target(name)).unwrap().ino();
+    // The open files keep their inode numbers from being reused.
+    let before = files.map(|(name, new, old)| {
+        std::fs::write(shell.path(&format!("tree/{name}")), new).unwrap();
+        std::fs::write(target(name), old).unwrap();
+        (inode(name), std::fs::File::open(target(name)).unwrap())
+    });
+    let result = shell.local("-cp -update tree out");
+    assert_eq!(result.code, 0, "{}", result.err);
+    for ((name, new, old), (old_inode, _)) in files.into_iter().zip(&before) {
+        assert!(std::fs::read(target(name)).unwrap() == new, "{name}");
+        assert_eq!(inode(name) == *old_inode, new == old, "{name}");
+    }
+}

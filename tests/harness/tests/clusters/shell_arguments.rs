@@ -24,6 +24,8 @@ fn arguments_are_interpreted_as_in_hdfs() {
     setrep_does_not_wait_for_impossible_replication(&cluster);
     concat_explains_its_failure(&cluster);
     rm_safely_prompts_before_deleting_many_files(&cluster);
+    overlapped_commands_keep_their_order(&cluster);
+    update_compares_contents(&cluster);
 }
 
 fn uris_for_another_cluster_are_rejected(cluster: &TestCluster) {
@@ -312,4 +314,58 @@ fn rm_safely_prompts_before_deleting_many_files(cluster: &TestCluster) {
     assert_contains(&prompted.stderr, &["101 files"]);
     cluster.dfs(&["-test", "-d", "/many"]).ok();
     cluster.dfs(&["-rm", "-skipTrash", "-r", "/many"]).ok();
+}
+
+fn overlapped_commands_keep_their_order(cluster: &TestCluster) {
+    let (mut all, mut files) = (Vec::new(), Vec::new());
+    for number in 10..60 {
+        let directory = format!("wide/d{number}");
+        std::fs::create_dir_all(cluster.local(&directory)).unwrap();
+        cluster.write_local(&format!("{directory}/f"), number.to_string());
+        all.extend([format!("/{directory}"), format!("/{directory}/f")]);
+        files.push(format!("/{directory}/f"));
+    }
+    let lines = |args: &[&str]| -> Vec<String> {
+        let output = cluster.dfs(args).ok();
+        output.stdout.lines().map(String::from).collect()
+    };
+    let prefixed = |prefix: &str| -> Vec<String> {
+        files.iter().map(|file| format!("{prefix}{file}")).collect()
+    };
+    cluster.dfs(&["-put", "wide", "/"]).ok();
+    assert_eq!(cluster.cat("/wide/d59/f"), "59");
+    assert_eq!(lines(&["-ls", "-R", "-C", "/wide"]), all);
+    assert_eq!(lines(&["-find", "/wide", "-name", "f"]), files);
+    assert_eq!(
+        lines(&["-setrep", "2", "/wide"]),
+        prefixed("Replication 2 set: ")
+    );
+    let report = cluster.hadal("fsck /wide -files").ok().stdout;
+    let checked = report.lines().filter_map(|line| line.split(' ').next());
+    let checked: Vec<&str> = checked
+        .filter(|it| it.starts_with("/wide/d") && !it.ends_with(':'))
+        .collect();
+    assert_eq!(checked, all);
+    assert_eq!(
+        lines(&["-rm", "-skipTrash", "/wide/*/f"]),
+        prefixed("Deleted ")
+    );
+    let nested = cluster.dfs(&["-rm", "-r", "-skipTrash", "/wide", "/wide/d10"]);
+    assert_eq!(nested.stdout, "Deleted /wide\n");
+    nested.fails(1, &["`/wide/d10': No such file or directory"]);
+}
+
+fn update_compares_contents(cluster: &TestCluster) {
+    let modified = |path: &str| cluster.dfs(&["-stat", "%Y", path]).ok().stdout;
+    cluster.dfs(&["-put", "-f", "one", "two", "/"]).ok();
+    for (command, same, other) in [("-put", "one", "two"), ("-cp", "/one", "/two")] {
+        let update = |source| cluster.dfs(&[command, "-update", source, "/updated"]).ok();
+        update(same);
+        cluster.hadal("dfs -touch -t 20200102:030405 /updated").ok();
+        let before = modified("/updated");
+        update(same);
+        assert_eq!(modified("/updated"), before, "{command}");
+        update(other);
+        assert_eq!(cluster.cat("/updated"), "two\n", "{command}");
+    }
 }

@@ -14,12 +14,14 @@ use super::failure::Failure;
 use super::fs::FileSystems;
 use super::fs::path::PathData;
 use super::interrupt::Interrupt;
+use super::overlap::ordered;
 use super::syntax::{Verb, VerbArgs};
 use crate::common::console::Console;
 use crate::common::exit::USAGE;
-use futures_util::{Stream, stream};
+use futures_util::StreamExt;
 use parking_lot::Mutex;
 use serde_json::Value;
+use std::pin::pin;
 use std::str::FromStr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
@@ -75,6 +77,12 @@ impl Shell {
             }
             Failure::Fatal(text) => self.console.error(format!("{}: {text}", verb.name)),
             _ => self.notify(&format!("{}: {}", verb.name, failure.message())),
+        }
+    }
+
+    pub(crate) fn print_errors(&self, failures: &[Failure]) {
+        for failure in failures {
+            self.print_error(failure);
         }
     }
 
@@ -177,9 +185,7 @@ impl Shell {
     pub(crate) async fn expand(&self, argument: &str) -> Result<Vec<PathData>, Failure> {
         let mut skipped = Vec::new();
         let found = self.file_systems.expand(argument, &mut skipped).await;
-        for failure in &skipped {
-            self.print_error(failure);
-        }
+        self.print_errors(&skipped);
         found
     }
 
@@ -203,14 +209,29 @@ impl Shell {
 
     /// Expands all arguments, printing any errors.
     pub(crate) async fn expand_all(&self, arguments: &[String]) -> Vec<PathData> {
+        self.expand_each(arguments, |failure| self.print_error(&failure))
+            .await
+    }
+
+    /// Expands all arguments, and calls `report` for each that fails.
+    pub(crate) async fn expand_each(
+        &self,
+        arguments: &[String],
+        report: impl Fn(Failure),
+    ) -> Vec<PathData> {
+        let mut expansions = pin!(ordered(arguments, |argument| async move {
+            let mut skipped = Vec::new();
+            let found = self.file_systems.expand(argument, &mut skipped).await;
+            (found, skipped)
+        }));
         let mut all = Vec::new();
-        for argument in arguments {
-            if self.should_stop() {
-                break;
-            }
-            match self.expand(argument).await {
+        while !self.should_stop()
+            && let Some((found, skipped)) = expansions.next().await
+        {
+            self.print_errors(&skipped);
+            match found {
                 Ok(paths) => all.extend(paths),
-                Err(failure) => self.print_error(&failure),
+                Err(failure) => report(failure),
             }
         }
         all
@@ -228,46 +249,4 @@ impl Shell {
         });
         all
     }
-}
-
-/// Walks paths recursively in name order, visiting parents before their children.
-struct Walk {
-    pending: Vec<PathData>,
-}
-
-impl Walk {
-    /// Returns the next path. For a directory, this first fetches its entries and prints any error
-    /// that occurs.
-    async fn next(&mut self, shell: &Shell) -> Option<PathData> {
-        if shell.should_stop() {
-            return None;
-        }
-        let path = self.pending.pop()?;
-        // Do not follow a symbolic link, which could lead out of the tree or form a cycle.
-        if path.is_link() {
-            return Some(path);
-        }
-        match shell.children(&path).await {
-            Ok(children) => self.pending.extend(children.into_iter().rev()),
-            Err(failure) => shell.print_error(&failure),
-        }
-        Some(path)
-    }
-}
-
-/// Yields the paths in `roots`, and if `recursive` is set, everything under them.
-pub(crate) fn paths(
-    shell: &Shell,
-    roots: Vec<PathData>,
-    recursive: bool,
-) -> impl Stream<Item = PathData> {
-    let pending = roots.into_iter().rev().collect();
-    stream::unfold(Walk { pending }, move |mut walk| async move {
-        let path = match recursive {
-            true => walk.next(shell).await?,
-            false if shell.should_stop() => return None,
-            false => walk.pending.pop()?,
-        };
-        Some((path, walk))
-    })
 }

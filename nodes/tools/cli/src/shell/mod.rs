@@ -6,7 +6,9 @@ pub(crate) mod failure;
 pub(crate) mod fs;
 mod glob;
 mod interrupt;
+mod overlap;
 pub(crate) mod syntax;
+mod walk;
 
 use crate::common::console::Console;
 use crate::common::exit::USAGE;

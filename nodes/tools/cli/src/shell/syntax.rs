@@ -58,12 +58,12 @@ static DEPRECATED: [Deprecated; 3] = [
 ];
 
 const DU_FLAGS: [&str; 4] = ["s", "h", "v", "x"];
-const GET_FLAGS: [&str; 4] = ["f", "p", "crc", "ignoreCrc"];
+const GET_FLAGS: [&str; 5] = ["f", "p", "crc", "ignoreCrc", "update"];
 const LS_FLAGS: [&str; 10] = ["C", "d", "h", "q", "R", "t", "S", "r", "u", "e"];
-const PUT_FLAGS: [&str; 4] = ["f", "p", "l", "d"];
+const PUT_FLAGS: [&str; 5] = ["f", "p", "l", "d", "update"];
 const RM_FLAGS: [&str; 5] = ["f", "r", "R", "skipTrash", "safely"];
-const GET_USAGE: &str = "[-f] [-p] [-t <thread count>] <src> ... <localdst>";
-const PUT_USAGE: &str = "[-f] [-p] [-l] [-d] [-t <thread count>] <localsrc> ... <dst>";
+const GET_USAGE: &str = "[-f] [-p] [-update] [-t <thread count>] <src> ... <localdst>";
+const PUT_USAGE: &str = "[-f] [-p] [-l] [-d] [-update] [-t <thread count>] <localsrc> ... <dst>";
 
 /// All commands, in alphabetical order.
 #[rustfmt::skip]
@@ -78,7 +78,7 @@ pub(crate) static VERBS: &[Verb] = &[
     verb!("copyFromLocal", PUT_FLAGS, ["t", "q"], 1, UNLIMITED, PUT_USAGE, "Same as -put"),
     verb!("copyToLocal", GET_FLAGS, ["t", "q"], 1, UNLIMITED, GET_USAGE, "Same as -get"),
     verb!("count", ["q", "h", "v", "u", "x", "e", "s"], ["t"], 1, UNLIMITED, "[-q] [-h] [-v] [-t [<storage type>]] [-u] [-x] [-e] [-s] <path> ...", "Count the directories, files and bytes under each path. Use -q to include quotas, -u to show only quotas, -h for human-readable sizes, and -v to print a header. With -q or -u, use -t to show the quotas for a comma-separated list of storage types, or for all of them. Use -x to exclude what exists only in snapshots, and -s to show it in extra columns. Use -e to show the erasure coding policy"),
-    verb!("cp", ["f", "p", "d"], ["t", "q", "preserve"], 2, UNLIMITED, "[-f] [-p | -p[topax]] [-d] [-t <thread count>] <src> ... <dst>", "Copy files and directories within or between file systems. Use -f to overwrite existing files, -d to write directly to the destination, where the unfinished file is visible, and -t to set how many files are copied in parallel. Use -p to preserve timestamps, ownership and permissions, or add letters to choose among timestamps (t), ownership (o), permissions (p), ACLs (a) and extended attributes (x)"),
+    verb!("cp", ["f", "p", "d", "update"], ["t", "q", "preserve"], 2, UNLIMITED, "[-f] [-p | -p[topax]] [-d] [-update] [-t <thread count>] <src> ... <dst>", "Copy files and directories within or between file systems. Use -f to overwrite existing files, -d to write directly to the destination, where the unfinished file is visible, and -t to set how many files are copied in parallel. Use -p to preserve timestamps, ownership and permissions, or add letters to choose among timestamps (t), ownership (o), permissions (p), ACLs (a) and extended attributes (x). Use -update to skip files that already have the same contents, and to overwrite the others"),
     verb!("createSnapshot", [], [], 0, UNLIMITED, "<snapshotDir> [<snapshotName>]", "Take a snapshot of a directory. The default name is based on the current time"),
     verb!("deleteSnapshot", [], [], 0, UNLIMITED, "<snapshotDir> <snapshotName>", "Delete a snapshot, and free the data that only it retained"),
     verb!("df", ["h"], [], 0, UNLIMITED, "[-h] [<path> ...]", "Show capacity, used space and free space"),
@@ -86,7 +86,7 @@ pub(crate) static VERBS: &[Verb] = &[
     verb!("dus", DU_FLAGS, [], 0, UNLIMITED, "<path> ...", "Deprecated: use -du -s"),
     verb!("expunge", ["immediate"], [], 0, 0, "[-immediate] [-fs <path>]", "Delete files from the trash that are older than the retention threshold, and make a new checkpoint. With -immediate, delete everything in the trash"),
     verb!("find", ["print", "print0", "a", "and", "H", "L"], ["name", "iname"], 0, UNLIMITED, "<path> ... <expression> ...", "Find files and directories that match an expression. The supported expressions are -name PATTERN, -iname PATTERN, -print and -print0"),
-    verb!("get", GET_FLAGS, ["t", "q"], 1, UNLIMITED, GET_USAGE, "Copy files and directories to the local file system, reading several blocks of a file at once (client.parallel_blocks). If the destination is -, write to standard output"),
+    verb!("get", GET_FLAGS, ["t", "q"], 1, UNLIMITED, GET_USAGE, "Copy files and directories to the local file system, reading several blocks of a file at once (client.parallel_blocks). If the destination is -, write to standard output. Use -update to skip files that already have the same contents, and to overwrite the others"),
     verb!("getfacl", ["R"], [], 0, UNLIMITED, "[-R] <path>", "Show the access control list (ACL) of a file or directory. With -R, list recursively"),
     verb!("getfattr", ["R", "d"], ["n", "e"], 0, UNLIMITED, "[-R] {-n name | -d} [-e en] <path>", "Show one extended attribute (-n) or all of them (-d). Use -e to encode values as text, hex or base64, and -R to list recursively"),
     verb!("getmerge", ["nl", "skip-empty-file"], [], 2, UNLIMITED, "[-nl] [-skip-empty-file] <src> ... <localdst>", "Concatenate files into one local file. With -nl, add a newline after each file"),
@@ -95,10 +95,10 @@ pub(crate) static VERBS: &[Verb] = &[
     verb!("ls", LS_FLAGS, [], 0, UNLIMITED, "[-C] [-d] [-h] [-q] [-R] [-t] [-S] [-r] [-u] [-e] [<path> ...]", "List files and directories. Use -R to list recursively, or -d to list directories themselves instead of their contents. Use -C to print only paths, -h for human-readable sizes, and -q to print ? in place of unprintable characters. Use -t to sort by time, -S to sort by size, and -r to reverse the order. With -u, use access times instead of modification times. Use -e to show erasure coding policies"),
     verb!("lsr", LS_FLAGS, [], 0, UNLIMITED, "[<path> ...]", "Deprecated: use -ls -R"),
     verb!("mkdir", ["p"], [], 1, UNLIMITED, "[-p] <path> ...", "Create directories. With -p, create parent directories as needed, and do not fail if a directory already exists"),
-    verb!("moveFromLocal", PUT_FLAGS, ["t", "q"], 1, UNLIMITED, PUT_USAGE, "Like -put, but remove each local file once it has been copied"),
-    verb!("moveToLocal", GET_FLAGS, ["t", "q"], 2, UNLIMITED, GET_USAGE, "Like -get, but remove each source file once it has been copied"),
+    verb!("moveFromLocal", ["f", "p", "l", "d"], ["t", "q"], 1, UNLIMITED, "[-f] [-p] [-l] [-d] [-t <thread count>] <localsrc> ... <dst>", "Like -put, but remove each local file once it has been copied"),
+    verb!("moveToLocal", ["f", "p", "crc", "ignoreCrc"], ["t", "q"], 2, UNLIMITED, "[-f] [-p] [-t <thread count>] <src> ... <localdst>", "Like -get, but remove each source file once it has been copied"),
     verb!("mv", [], [], 2, UNLIMITED, "<src> ... <dst>", "Rename files and directories"),
-    verb!("put", PUT_FLAGS, ["t", "q"], 1, UNLIMITED, PUT_USAGE, "Copy local files and directories to the cluster. If the source is -, read from standard input. Use -f to overwrite existing files, -p to preserve timestamps, ownership and permissions, and -l to store only one replica. Use -d to write directly to the destination, where the unfinished file is visible, and -t to set how many files are copied in parallel"),
+    verb!("put", PUT_FLAGS, ["t", "q"], 1, UNLIMITED, PUT_USAGE, "Copy local files and directories to the cluster. If the source is -, read from standard input. Use -f to overwrite existing files, -p to preserve timestamps, ownership and permissions, and -l to store only one replica. Use -d to write directly to the destination, where the unfinished file is visible, and -t to set how many files are copied in parallel. Use -update to skip files that already have the same contents, and to overwrite the others"),
     verb!("renameSnapshot", [], [], 0, UNLIMITED, "<snapshotDir> <oldName> <newName>", "Rename a snapshot"),
     verb!("restore", [], [], 1, UNLIMITED, "<path> ...", "Move files and directories from the trash back to where they were. Give either the original path, which restores the newest copy, or a path in the trash. Existing files are never overwritten"),
     verb!("rm", RM_FLAGS, [], 1, UNLIMITED, "[-f] [-r|-R] [-skipTrash] [-safely] <src> ...", "Remove files. Use -r to remove directories recursively, and -f to ignore paths that do not exist. If the trash is on, files are moved there unless you use -skipTrash"),

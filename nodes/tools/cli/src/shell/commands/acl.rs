@@ -1,13 +1,13 @@
 //! `-getfacl` and `-setfacl`, which show and change access control lists.
 
-use super::attributes::{change, check_single_path};
-use crate::shell::context::{Shell, paths};
+use super::attributes::check_single_path;
+use super::change::change;
+use crate::shell::context::Shell;
 use crate::shell::failure::{At, Failure};
 use crate::shell::fs::path::PathData;
-use futures_util::StreamExt;
+use crate::shell::walk::inspect;
 use hadal_client_core::{AclEntry, AclKind};
 use hadal_proto::acl::access_symbols;
-use std::pin::pin;
 
 /// What `-setfacl` does to each path.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -31,14 +31,16 @@ const ACTIONS: [(&str, Action); 5] = [
 pub(crate) async fn getfacl(shell: &Shell) -> Result<(), Failure> {
     check_single_path(&shell.args.args, "")?;
     let roots = shell.existing(&shell.args.args).await;
-    let mut found = pin!(paths(shell, roots, shell.args.has("R")));
-    while let Some(path) = found.next().await {
-        shell.report_error(print_acl(shell, &path).await);
-    }
+    let print = |path: &PathData, acl| print_acl(shell, path, acl);
+    inspect(shell, roots, shell.args.has("R"), PathData::acl, print).await;
     Ok(())
 }
 
-async fn print_acl(shell: &Shell, path: &PathData) -> Result<(), Failure> {
+fn print_acl(
+    shell: &Shell,
+    path: &PathData,
+    acl: Result<Vec<AclEntry>, Failure>,
+) -> Result<(), Failure> {
     let status = path.require()?;
     shell.line(format!("# file: {}", path.display_path));
     shell.line(format!("# owner: {}", status.owner));
@@ -47,7 +49,7 @@ async fn print_acl(shell: &Shell, path: &PathData) -> Result<(), Failure> {
         let sticky = if status.permission & 1 == 0 { 'T' } else { 't' };
         shell.line(format!("# flags: --{sticky}"));
     }
-    let acl = path.acl().await?;
+    let acl = acl?;
     for entry in &acl {
         let mask = acl
             .iter()

@@ -1,51 +1,22 @@
 //! `-chmod`, `-chown`, `-chgrp` and `-setrep`, which change the attributes of files and
 //! directories.
 
+use super::change::change;
 use super::mode::Mode;
 use crate::common::operator::Operator;
-use crate::shell::context::{Shell, paths};
+use crate::shell::context::Shell;
 use crate::shell::failure::{At, Failure};
 use crate::shell::fs::path::PathData;
 use crate::shell::fs::system::Connection;
-use futures_util::StreamExt;
 use hadal_proto::admin::DatanodeState;
 use parking_lot::Mutex;
-use std::future::Future;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Maximum number of concurrent changes.
-const MAX_CONCURRENT_CHANGES: usize = 16;
 /// Interval between checks of a file's replicas.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Number of checks between progress messages.
 const CHECKS_PER_MESSAGE: u32 = 40;
-
-/// Applies `work` to the paths in `arguments`, and if `recursive` is set, to everything under them.
-/// `work` may return a line to print.
-pub(super) async fn change<F, W>(shell: &Shell, arguments: &[String], recursive: bool, work: W)
-where
-    F: Future<Output = Result<Option<String>, Failure>>,
-    W: Fn(PathData) -> F,
-{
-    let roots = shell.existing(arguments).await;
-    let mut changes = pin!(
-        paths(shell, roots, recursive)
-            // Skip local symlinks. Changing one would change its target, which may be outside the
-            // tree.
-            .filter(|path| std::future::ready(!path.is_link()))
-            .map(work)
-            .buffered(MAX_CONCURRENT_CHANGES)
-    );
-    while let Some(outcome) = changes.next().await {
-        match outcome {
-            Ok(Some(line)) => shell.line(line),
-            Ok(None) => {}
-            Err(failure) => shell.print_error(&failure),
-        }
-    }
-}
 
 /// Checks that there is exactly one path. Some FsShell commands end the message with a period and
 /// others do not, so the caller supplies the `punctuation`.

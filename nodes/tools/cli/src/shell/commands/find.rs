@@ -1,8 +1,9 @@
 //! `-find`: searches directory trees by name.
 
-use crate::shell::context::{Shell, paths};
+use crate::shell::context::Shell;
 use crate::shell::failure::Failure;
 use crate::shell::glob::Pattern;
+use crate::shell::walk::{Visit, visits};
 use futures_util::StreamExt;
 use serde_json::json;
 use std::pin::pin;
@@ -24,8 +25,9 @@ pub(crate) async fn run(shell: &Shell) -> Result<(), Failure> {
     if roots.iter().any(|root| root.fs.is_local()) {
         shell.reject_options(&["L"])?;
     }
-    let mut found = pin!(paths(shell, roots, true));
-    while let Some(path) = found.next().await {
+    let mut found = pin!(visits(shell, roots, true));
+    while let Some(Visit { path, failures }) = found.next().await {
+        shell.print_errors(&failures);
         let is_match = names.iter().all(|it| it.matches(path.name()))
             && case_insensitive_names
                 .iter()

@@ -5,6 +5,7 @@ use crate::common::humanize;
 use crate::shell::context::Shell;
 use crate::shell::failure::Failure;
 use crate::shell::fs::path::PathData;
+use crate::shell::walk::Walk;
 use hadal_client_core::FileStatus;
 use serde_json::{Value, json};
 use std::borrow::Cow;
@@ -107,23 +108,16 @@ impl Listing<'_> {
             return Ok(());
         }
         self.update_widths(&entries);
-        let mut pending: Vec<PathData> = entries.into_iter().rev().collect();
-        while let Some(entry) = pending.pop() {
-            if self.shell.should_stop() {
-                break;
-            }
-            self.line(&entry);
-            if entry.is_link() {
-                continue;
-            }
-            match self.shell.children(&entry).await {
-                Ok(children) => {
-                    let children = self.sorted(children);
-                    self.update_widths(&children);
-                    pending.extend(children.into_iter().rev());
-                }
-                Err(failure) => self.shell.print_error(&failure),
-            }
+        let mut walk = Walk::default();
+        walk.push(entries);
+        while !self.shell.should_stop()
+            && let Some((visit, children)) = walk.next().await
+        {
+            self.line(&visit.path);
+            self.shell.print_errors(&visit.failures);
+            let children = self.sorted(children);
+            self.update_widths(&children);
+            walk.push(children);
         }
         Ok(())
     }

@@ -2,6 +2,7 @@
 
 pub(crate) mod acl;
 pub(crate) mod attributes;
+mod change;
 pub(crate) mod copy;
 pub(crate) mod count;
 pub(crate) mod find;

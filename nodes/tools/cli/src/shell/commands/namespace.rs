@@ -4,7 +4,9 @@ use crate::common::humanize;
 use crate::shell::context::Shell;
 use crate::shell::failure::Failure;
 use crate::shell::fs::path::PathData;
+use crate::shell::overlap::{WIDTH, are_independent};
 use chrono::{Local, NaiveDateTime, TimeZone};
+use futures_util::{StreamExt, stream};
 use std::path::Path;
 
 /// `-rm -safely` removes up to this many files without prompting (Hadoop's
@@ -44,39 +46,51 @@ pub(crate) async fn rm(shell: &Shell) -> Result<(), Failure> {
             shell.print_error(&failure);
         }
     };
-    let mut found = Vec::new();
-    for argument in &shell.args.args {
-        match shell.expand(argument).await {
-            Ok(paths) => found.extend(paths),
+    let found = shell.expand_each(&shell.args.args, print_error).await;
+    // Moving a path to the trash changes what is in there, and prompts must not interleave.
+    let is_sequential = shell.args.has("safely")
+        || found.iter().any(|it| it.path.contains("/.Trash"))
+        || !are_independent(&found);
+    let mut removals = stream::iter(&found)
+        .take_while(|_| std::future::ready(!shell.should_stop()))
+        .map(|path| async move { (path, remove(shell, path).await) })
+        .buffered(if is_sequential { 1 } else { WIDTH });
+    while let Some((path, removal)) = removals.next().await {
+        match removal {
+            // FsShell logs this line, so scripts do not expect it on standard output.
+            Ok(Removal::Trashed(message)) => shell.console.remark(hadal_types::one_line(&message)),
+            Ok(Removal::Declined) => shell.console.error("Delete aborted at user request."),
+            Ok(Removal::Deleted) if shell.console.quiet => {}
+            Ok(Removal::Deleted) => shell.line(format!("Deleted {}", path.display_path)),
             Err(failure) => print_error(failure),
         }
-    }
-    for path in found {
-        if shell.should_stop() {
-            break;
-        }
-        remove(shell, &path).await.unwrap_or_else(print_error);
     }
     Ok(())
 }
 
-async fn remove(shell: &Shell, path: &PathData) -> Result<(), Failure> {
+/// What `-rm` did with a path.
+enum Removal {
+    /// Holds the message that says where the path is.
+    Trashed(String),
+    Declined,
+    Deleted,
+}
+
+async fn remove(shell: &Shell, path: &PathData) -> Result<Removal, Failure> {
     let recursive = shell.args.has("r") || shell.args.has("R");
     if path.require()?.is_dir && !recursive {
         return Err(Failure::is_directory(&path.display_path));
     }
-    if !shell.args.has("skipTrash") && super::trash::move_to_trash(shell, path).await? {
-        return Ok(());
+    if !shell.args.has("skipTrash")
+        && let Some(message) = super::trash::move_to_trash(path).await?
+    {
+        return Ok(Removal::Trashed(message));
     }
     if shell.args.has("safely") && !confirm_delete(shell, path).await? {
-        shell.console.error("Delete aborted at user request.");
-        return Ok(());
+        return Ok(Removal::Declined);
     }
     path.delete(recursive).await?;
-    if !shell.console.quiet {
-        shell.line(format!("Deleted {}", path.display_path));
-    }
-    Ok(())
+    Ok(Removal::Deleted)
 }
 
 /// Implements `-safely`: asks for confirmation before removing more than `SAFE_DELETE_LIMIT` files.

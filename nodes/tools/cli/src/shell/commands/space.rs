@@ -4,26 +4,25 @@ use crate::common::humanize::{self, Table};
 use crate::shell::context::Shell;
 use crate::shell::failure::Failure;
 use crate::shell::fs::path::PathData;
-use futures_util::{Stream, StreamExt, stream};
+use crate::shell::overlap::ordered;
+use futures_util::{Stream, StreamExt};
 use hadal_client_core::ContentSummary;
 use serde_json::json;
-
-/// Maximum number of concurrent summary requests.
-const MAX_CONCURRENT_SUMMARIES: usize = 16;
 
 /// Runs `-du`.
 pub(crate) async fn du(shell: &Shell) -> Result<(), Failure> {
     let (totals_only, human) = (shell.args.has("s"), shell.args.has("h"));
     let mut targets = Vec::new();
-    for path in shell.existing(&shell.paths_or(".")).await {
-        if totals_only || !path.is_dir() {
-            targets.push(path);
-            continue;
+    let roots = shell.existing(&shell.paths_or(".")).await;
+    let mut listings = ordered(roots, |path| async move {
+        match totals_only || !path.is_dir() {
+            true => (vec![path], Vec::new()),
+            false => path.split_listing(path.list().await),
         }
-        match shell.children(&path).await {
-            Ok(children) => targets.extend(children),
-            Err(failure) => shell.print_error(&failure),
-        }
+    });
+    while let Some((paths, failures)) = listings.next().await {
+        shell.print_errors(&failures);
+        targets.extend(paths);
     }
     let mut table = Table::new(&[false, false, false]);
     if shell.args.has("v") && !targets.is_empty() && !shell.console.json {
@@ -99,9 +98,7 @@ pub(super) fn summaries(
         };
         (path, outcome)
     };
-    stream::iter(paths)
-        .map(summary)
-        .buffered(MAX_CONCURRENT_SUMMARIES)
+    ordered(paths, summary)
 }
 
 /// Runs `-df`.

@@ -2,9 +2,10 @@
 
 use super::ls::to_json;
 use crate::common::humanize;
-use crate::shell::context::{Shell, paths};
+use crate::shell::context::Shell;
 use crate::shell::failure::Failure;
 use crate::shell::fs::path::PathData;
+use crate::shell::walk::{Visit, visits};
 use futures_util::StreamExt;
 use hadal_client_core::FileStatus;
 use serde_json::json;
@@ -25,8 +26,9 @@ pub(crate) async fn stat(shell: &Shell) -> Result<(), Failure> {
         ));
     }
     let roots = shell.existing(arguments).await;
-    let mut found = pin!(paths(shell, roots, shell.args.has("R")));
-    while let Some(path) = found.next().await {
+    let mut found = pin!(visits(shell, roots, shell.args.has("R")));
+    while let Some(Visit { path, failures }) = found.next().await {
+        shell.print_errors(&failures);
         let status = path.require()?;
         if shell.console.json {
             shell.row(to_json(&path, status))

@@ -15,10 +15,11 @@ fn require_trash(path: &PathData) -> Result<&Client, Failure> {
     client_of(path).ok_or_else(|| Failure::unsupported("a trash on the local file system"))
 }
 
-/// Moves a path to the trash. Returns `false` if the caller should delete it instead.
-pub(super) async fn move_to_trash(shell: &Shell, path: &PathData) -> Result<bool, Failure> {
+/// Moves a path to the trash. Returns the message about that, or `None` if the caller should delete
+/// it instead.
+pub(super) async fn move_to_trash(path: &PathData) -> Result<Option<String>, Failure> {
     let Some(client) = client_of(path) else {
-        return Ok(false);
+        return Ok(None);
     };
     let moved = client
         .move_to_trash(&path.path)
@@ -37,13 +38,8 @@ pub(super) async fn move_to_trash(shell: &Shell, path: &PathData) -> Result<bool
                 Failure::Client(error).message().trim_end_matches('.')
             )),
         })?;
-    if let Some(target) = &moved {
-        // FsShell logs this line, so scripts do not expect it on standard output.
-        let (source, prefix) = (path.qualified(), path.fs.prefix());
-        let moved = format!("Moved: '{source}' to trash at: {prefix}{target}");
-        shell.console.remark(hadal_types::one_line(&moved));
-    }
-    Ok(moved.is_some())
+    let (source, prefix) = (path.qualified(), path.fs.prefix());
+    Ok(moved.map(|target| format!("Moved: '{source}' to trash at: {prefix}{target}")))
 }
 
 /// Runs `-expunge`.

@@ -1,13 +1,13 @@
 //! `-getfattr` and `-setfattr`, which show and change extended attributes.
 
-use super::attributes::{change, check_single_path};
-use crate::shell::context::{Shell, paths};
+use super::attributes::check_single_path;
+use super::change::change;
+use crate::shell::context::Shell;
 use crate::shell::failure::{At, Failure};
 use crate::shell::fs::path::PathData;
-use futures_util::StreamExt;
+use crate::shell::walk::inspect;
 use hadal_client_core::XAttrEncoding;
 use hadal_proto::xattr::split_name;
-use std::pin::pin;
 
 /// Runs `-getfattr`.
 pub(crate) async fn getfattr(shell: &Shell) -> Result<(), Failure> {
@@ -29,22 +29,23 @@ pub(crate) async fn getfattr(shell: &Shell) -> Result<(), Failure> {
     };
     check_single_path(&args.args, ".")?;
     let roots = shell.existing(&args.args).await;
-    let mut found = pin!(paths(shell, roots, args.has("R")));
-    while let Some(path) = found.next().await {
-        shell.report_error(print_xattrs(shell, &path, name, encoding).await);
-    }
+    let fetch = async |path: &PathData| {
+        name.map_or(Ok(()), check_name)?;
+        path.xattrs(name.as_slice()).await
+    };
+    let print = |path: &PathData, xattrs| print_xattrs(shell, path, xattrs, encoding);
+    inspect(shell, roots, args.has("R"), fetch, print).await;
     Ok(())
 }
 
-async fn print_xattrs(
+fn print_xattrs(
     shell: &Shell,
     path: &PathData,
-    name: Option<&str>,
+    xattrs: Result<Vec<(String, Vec<u8>)>, Failure>,
     encoding: XAttrEncoding,
 ) -> Result<(), Failure> {
     shell.line(format!("# file: {}", path.display_path));
-    name.map_or(Ok(()), check_name)?;
-    let mut xattrs = path.xattrs(name.as_slice()).await?;
+    let mut xattrs = xattrs?;
     xattrs.sort();
     for (name, value) in xattrs {
         if value.is_empty() {

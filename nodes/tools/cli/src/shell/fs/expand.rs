@@ -6,6 +6,9 @@ use crate::common::paths::normalize;
 use crate::common::uri;
 use crate::shell::failure::Failure;
 use crate::shell::glob;
+use crate::shell::overlap::ordered;
+use futures_util::StreamExt;
+use std::pin::pin;
 
 impl FileSystems {
     /// Like [`Self::resolve`], but also looks up the path's status.
@@ -32,8 +35,17 @@ impl FileSystems {
             }]);
         }
         let mut found = Vec::new();
-        for pattern in glob::expand_braces(path).map_err(illegal_pattern)? {
-            found.extend(self.expand_pattern(uri, &pattern, skipped).await?);
+        let patterns = glob::expand_braces(path).map_err(illegal_pattern)?;
+        let mut expansions = pin!(ordered(patterns, |pattern| async move {
+            let mut skipped = Vec::new();
+            (
+                self.expand_pattern(uri, &pattern, &mut skipped).await,
+                skipped,
+            )
+        }));
+        while let Some((matches, invalid)) = expansions.next().await {
+            skipped.extend(invalid);
+            found.extend(matches?);
         }
         if found.is_empty() {
             return Err(Failure::not_found(argument));
@@ -79,8 +91,11 @@ impl FileSystems {
             let mut next = Vec::new();
             if glob::is_pattern(component) {
                 let compiled = glob::Pattern::new(component).map_err(illegal_pattern)?;
-                for directory in level {
-                    let listing = match directory.list().await {
+                let mut listings = pin!(ordered(level, |directory| async move {
+                    (directory.list().await, directory)
+                }));
+                while let Some((listing, directory)) = listings.next().await {
+                    let listing = match listing {
                         Err(Failure::NotFound(_)) => continue,
                         listing => listing?,
                     };
@@ -92,10 +107,13 @@ impl FileSystems {
                     }));
                 }
             } else {
-                for directory in level {
+                let mut children = pin!(ordered(level, |directory| {
                     let child = directory.child(&glob::unescape(component));
                     let path = normalize("/", &child.path);
-                    let child = PathData { path, ..child }.refresh().await?;
+                    PathData { path, ..child }.refresh()
+                }));
+                while let Some(child) = children.next().await {
+                    let child = child?;
                     if child.status.is_some() {
                         next.push(child);
                     }

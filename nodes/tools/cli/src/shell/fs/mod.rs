@@ -10,7 +10,7 @@ pub(crate) mod path;
 mod reader;
 pub(super) mod system;
 
-pub(super) use reader::Reader;
+pub(super) use reader::{Reader, SMALL_FILE_MAX};
 
 use super::failure::Failure;
 use crate::common::paths::home_of;

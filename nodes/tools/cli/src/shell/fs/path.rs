@@ -66,6 +66,20 @@ impl PathData {
         }
     }
 
+    /// Splits the result of listing this directory into its entries and the errors to print.
+    pub(crate) fn split_listing(
+        &self,
+        listing: Result<Listing, Failure>,
+    ) -> (Vec<Self>, Vec<Failure>) {
+        match listing {
+            Ok(Listing { entries, invalid }) => {
+                let failure = |name: &String| Failure::not_utf8(&self.child(name).display_path);
+                (entries, invalid.iter().map(failure).collect())
+            }
+            Err(failure) => (Vec::new(), vec![failure]),
+        }
+    }
+
     /// Returns the parent directory, displayed as a URI, or `None` for the root.
     pub(crate) fn parent(&self) -> Option<Self> {
         let path = parent_of(&self.path)?;

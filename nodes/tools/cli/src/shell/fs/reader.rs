@@ -6,7 +6,12 @@ use crate::shell::failure::{At, Failure};
 use bytes::Bytes;
 use hadal_client::{Chunks, Client, File, Order, Parts};
 use hadal_types::InodeId;
+use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+/// The length of the largest file that the cluster writes in a batch.
+pub(crate) const SMALL_FILE_MAX: u64 = 256 << 10;
 
 /// An open file, or standard input.
 pub(crate) struct Reader {
@@ -23,6 +28,8 @@ pub(crate) struct Reader {
 enum Source {
     Cluster(Client, File, Chunks),
     Local(LocalReader),
+    /// The unread bytes of a small local file.
+    Memory(Bytes),
 }
 
 impl Reader {
@@ -55,6 +62,23 @@ impl Reader {
         })
     }
 
+    /// Like [`Self::open`], but reads a small local file in the same blocking call, and closes it.
+    pub(crate) async fn open_to_copy(path: &PathData) -> Result<Self, Failure> {
+        if path.fs.is_local()
+            && path.require()?.length <= SMALL_FILE_MAX
+            && let Some((bytes, inode)) = path.on_disk(read_small).await?
+        {
+            return Ok(Self {
+                display_path: path.display_path.clone(),
+                position: 0,
+                length: bytes.len() as u64,
+                inode: Some(inode),
+                source: Source::Memory(bytes),
+            });
+        }
+        Self::open(path).await
+    }
+
     pub(crate) fn standard_input() -> Self {
         Self {
             display_path: "-".into(),
@@ -71,6 +95,7 @@ impl Reader {
         self.position = position;
         match &mut self.source {
             Source::Cluster(_, file, chunks) => *chunks = file.chunks(position..),
+            Source::Memory(bytes) => *bytes = bytes.slice(position.min(self.length) as usize..),
             // A pipe cannot seek, even to offset 0.
             Source::Local(_) if position == 0 => {}
             Source::Local(file) => file.seek(position).at(&self.display_path)?,
@@ -83,6 +108,7 @@ impl Reader {
         let bytes = match &mut self.source {
             Source::Cluster(_, _, chunks) => chunks.next_chunk().await.at(&self.display_path)?,
             Source::Local(file) => file.next().await.at(&self.display_path)?,
+            Source::Memory(bytes) => Some(std::mem::take(bytes)).filter(|it| !it.is_empty()),
         };
         self.position += bytes.as_ref().map_or(0, |bytes| bytes.len() as u64);
         Ok(bytes)
@@ -92,7 +118,7 @@ impl Reader {
     pub(crate) fn parts(&self, order: Order) -> Option<Parts> {
         match &self.source {
             Source::Cluster(_, file, _) => Some(file.parts(self.position.., order)),
-            Source::Local(_) => None,
+            Source::Local(_) | Source::Memory(_) => None,
         }
     }
 
@@ -107,6 +133,20 @@ impl Reader {
                 Ok(())
             }
             Source::Local(file) => file.seek(self.position).at(&self.display_path),
+            Source::Memory(_) => Ok(()),
         }
     }
+}
+
+/// Reads a whole file. Returns `None` unless it is small and regular.
+fn read_small(path: &Path) -> io::Result<Option<(Bytes, InodeId)>> {
+    // Opening a pipe and closing it again would break its writer.
+    if !path.metadata()?.is_file() {
+        return Ok(None);
+    }
+    let file = std::fs::File::open(path)?;
+    let metadata = file.metadata()?;
+    let mut data = Vec::with_capacity(metadata.len().min(SMALL_FILE_MAX) as usize);
+    let length = file.take(SMALL_FILE_MAX + 1).read_to_end(&mut data)?;
+    Ok((length as u64 <= SMALL_FILE_MAX).then(|| (data.into(), InodeId(metadata.ino()))))
 }

@@ -39,7 +39,7 @@ pub(crate) async fn run(shell: &Shell) -> Result<(), Failure> {
         ..CopyFlags::default()
     };
     let attributes = Attributes::default();
-    let mut merged = TargetFile::create(shell, &target, flags, &attributes, false).await?;
+    let mut merged = TargetFile::create(shell, &target, flags, &attributes, 0).await?;
     let merging = merge(shell, &files, &target, &mut merged);
     let outcome = shell.interrupt.unless_stopped(merging).await;
     merged.finish(outcome).await

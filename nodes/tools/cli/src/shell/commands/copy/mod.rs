@@ -2,6 +2,7 @@
 
 mod access;
 mod append;
+mod compare;
 mod jobs;
 mod local_target;
 mod local_writer;
@@ -9,6 +10,7 @@ mod merge;
 mod progress;
 mod source;
 mod target_file;
+mod totals;
 mod tree;
 
 pub(crate) use append::run as append;

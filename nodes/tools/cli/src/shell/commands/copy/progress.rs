@@ -1,11 +1,15 @@
 //! A progress bar on standard error, shown only in interactive use.
 
+use super::totals::Totals;
 use crate::common::console::Console;
 use crate::shell::context::Shell;
 use crate::shell::failure::Failure;
-use indicatif::ProgressBar;
+use indicatif::{ProgressBar, ProgressStyle};
+use parking_lot::Mutex;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+
+/// What the bar shows until the totals are known.
+const COUNTING: &str = "{bytes} {binary_bytes_per_sec} {msg} {elapsed}";
 
 /// Tracks the bytes copied so far. Clones share one bar. The bar is shown only on a terminal.
 #[derive(Clone)]
@@ -13,8 +17,24 @@ pub(super) struct Progress(Option<Arc<Bar>>);
 
 struct Bar {
     bar: ProgressBar,
-    files: AtomicU64,
-    total_files: AtomicU64,
+    style_with_totals: ProgressStyle,
+    files: Mutex<FileCount>,
+}
+
+#[derive(Default)]
+struct FileCount {
+    done: u64,
+    total: Option<u64>,
+}
+
+impl FileCount {
+    fn message(&self) -> String {
+        match self.total {
+            // Files may have appeared since they were counted.
+            Some(total) => format!("{}/{} files", self.done, total.max(self.done)),
+            None => format!("{} files", self.done),
+        }
+    }
 }
 
 impl Drop for Bar {
@@ -28,34 +48,50 @@ impl Progress {
         let Some(bar) = console.byte_progress() else {
             return Self(None);
         };
+        let style_with_totals = bar.style();
+        bar.set_style(ProgressStyle::with_template(COUNTING).expect("the template is valid"));
         Self(Some(Arc::new(Bar {
             bar,
-            files: AtomicU64::new(0),
-            total_files: AtomicU64::new(0),
+            style_with_totals,
+            files: Mutex::default(),
         })))
     }
 
-    /// Adds a file of `bytes` bytes to the total.
-    pub(super) fn expect(&self, bytes: u64) {
+    pub(super) fn is_shown(&self) -> bool {
+        self.0.is_some()
+    }
+
+    /// Shows the totals and the time left.
+    pub(super) fn set_totals(&self, totals: Totals) {
         if let Some(bar) = &self.0 {
-            bar.total_files.fetch_add(1, Ordering::Relaxed);
-            bar.bar.inc_length(bytes);
+            let mut files = bar.files.lock();
+            files.total = Some(totals.files);
+            bar.bar.set_length(totals.bytes);
+            bar.bar.set_style(bar.style_with_totals.clone());
+            bar.bar.set_message(files.message());
+        }
+    }
+
+    /// Takes back the bytes of a copy that failed.
+    pub(super) fn take_back(&self, bytes: u64) {
+        if let Some(bar) = &self.0 {
+            bar.bar.dec(bytes);
         }
     }
 
     /// Records that `bytes` more bytes were copied.
-    pub(super) fn add(&self, bytes: usize) {
+    pub(super) fn add(&self, bytes: u64) {
         if let Some(bar) = &self.0 {
-            bar.bar.inc(bytes as u64);
+            bar.bar.inc(bytes);
         }
     }
 
     /// Records that a file has finished.
     pub(super) fn file_done(&self) {
         if let Some(bar) = &self.0 {
-            let done = bar.files.fetch_add(1, Ordering::Relaxed) + 1;
-            let total_files = bar.total_files.load(Ordering::Relaxed);
-            bar.bar.set_message(format!("{done}/{total_files} files"));
+            let mut files = bar.files.lock();
+            files.done += 1;
+            bar.bar.set_message(files.message());
         }
     }
 
@@ -67,5 +103,18 @@ impl Progress {
             Some(bar) => bar.bar.suspend(|| shell.print_error(&failure)),
             None => shell.print_error(&failure),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn total_appears_only_once_it_is_known() {
+        let message = |total| FileCount { done: 3, total }.message();
+        assert_eq!(message(None), "3 files");
+        assert_eq!(message(Some(400)), "3/400 files");
+        assert_eq!(message(Some(2)), "3/3 files");
     }
 }

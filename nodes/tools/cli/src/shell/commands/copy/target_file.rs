@@ -36,6 +36,10 @@ pub(super) struct CopyFlags {
     pub(super) preserve: Preserve,
     /// Remove each source once its copy is on disk.
     pub(super) is_move: bool,
+    /// Skip a file whose target has the same contents.
+    pub(super) update: bool,
+    /// Share streams, syncs and reports with other small files.
+    pub(super) batched: bool,
 }
 
 impl CopyFlags {
@@ -383,14 +387,14 @@ pub(super) struct TargetFile<'a> {
 }
 
 impl<'a> TargetFile<'a> {
-    /// Creates the file. `attributes` are applied once it is complete. If `has_data` is set, the
-    /// first block is allocated in the same call.
+    /// Creates the file. `attributes` are applied once it is complete. `length` is 0 if it is
+    /// unknown. Otherwise, the first block is allocated in the same call.
     pub(super) async fn create(
         shell: &'a Shell,
         target: &'a PathData,
         flags: CopyFlags,
         attributes: &'a Attributes,
-        has_data: bool,
+        length: u64,
     ) -> Result<Self, Failure> {
         let unfinished = shell.interrupt.begin()?;
         let output = match target.fs.client() {
@@ -404,7 +408,7 @@ impl<'a> TargetFile<'a> {
                 let options = CreateOptions::new()
                     .create_parents(false)
                     .overwrite(flags.overwrite)
-                    .preallocate(has_data)
+                    .preallocate(length > 0)
                     .replication(flags.one_replica.then_some(1))
                     .mode(attributes.limit.map(|it| (it & 0o666) | writable));
                 // Do not let a signal interrupt these calls. An interrupted call could leave behind
@@ -421,6 +425,8 @@ impl<'a> TargetFile<'a> {
                             Condition::Absent
                         })
                         .force(true)
+                        .batched(flags.batched)
+                        .expected_len(flags.batched.then_some(length))
                         .temporary_name(attributes.need_path());
                     let staged = client.dfs.stage(&target.path, &options).await;
                     Output::Staged(staged.at(&target.display_path)?)

@@ -1,28 +1,41 @@
 //! `-put`, `-get`, `-cp` and related commands, which copy or move files and trees between any two
 //! file systems. They differ only in how they interpret their arguments.
 
+use super::compare::is_up_to_date;
 use super::jobs::Jobs;
 use super::progress::Progress;
 use super::source::local_argument;
 use super::target_file::{Attributes, CopyFlags, Preserve, TargetFile, is_raw_copy, zone_key};
+use super::totals::Totals;
 use crate::common::session;
 use crate::shell::commands::namespace::{check_destination, check_not_into_itself, target_of};
 use crate::shell::commands::read;
 use crate::shell::context::Shell;
 use crate::shell::failure::{At, Failure};
-use crate::shell::fs::Reader;
 use crate::shell::fs::path::{Kind, PathData};
+use crate::shell::fs::{Reader, SMALL_FILE_MAX};
+use crate::shell::overlap::{WIDTH, are_disjoint};
 use bytes::Bytes;
+use futures_util::{StreamExt, stream};
 use hadal_client::Order;
+use hadal_client_core::FaultClass;
 use hadal_proto::bucket::is_bucket_path;
 use hadal_proto::encryption::ZONE_XATTR;
 use std::collections::HashSet;
 use std::sync::Arc;
+use tokio::sync::RwLock;
+use tokio::task::JoinSet;
+use tracing::Instrument;
 
 /// Maximum number of concurrent local-to-local copies. Each copy needs a reader thread and a writer
 /// thread, and the two threads wait for each other. Without a limit, the copies could exhaust the
 /// thread pool and deadlock.
 const LOCAL_COPIES_MAX: usize = session::BLOCKING_THREADS_MAX / 4;
+/// Maximum number of small local files in flight. Each holds at most [`SMALL_FILE_MAX`] bytes, and
+/// a descriptor only while a blocking thread reads it.
+const SMALL_UPLOADS_MAX: usize = 256;
+/// The same for small files that are read from the cluster, which takes a stream or descriptors.
+const SMALL_COPIES_MAX: usize = 128;
 
 /// Runs `-put` or `-copyFromLocal`, or `-moveFromLocal` if `is_move` is set.
 pub(crate) async fn put(shell: &Arc<Shell>, is_move: bool) -> Result<(), Failure> {
@@ -39,7 +52,7 @@ pub(crate) async fn put(shell: &Arc<Shell>, is_move: bool) -> Result<(), Failure
         copier.check_replaceable(&destination)?;
         let reader = Reader::standard_input();
         return copier
-            .write(reader, &destination, &Attributes::default())
+            .write(reader, &destination, &Attributes::default(), false)
             .await;
     }
     let mut sources = Vec::new();
@@ -96,7 +109,8 @@ fn split_destination(shell: &Shell) -> (&[String], &str) {
 fn common_flags(shell: &Shell, is_move: bool) -> CopyFlags {
     CopyFlags {
         is_move,
-        overwrite: shell.args.has("f"),
+        overwrite: shell.args.has("f") || shell.args.has("update"),
+        update: shell.args.has("update"),
         preserve: Preserve::all_if(shell.args.has("p")),
         ..CopyFlags::default()
     }
@@ -113,11 +127,21 @@ struct Transfer {
     removes: bool,
 }
 
+/// How much of a copy runs at once.
+struct Limits {
+    files: Jobs,
+    /// `None` unless small files are written in batches.
+    small_files: Option<Jobs>,
+    directories: usize,
+}
+
 struct Copier {
     shell: Arc<Shell>,
     flags: CopyFlags,
     threads: usize,
     progress: Progress,
+    /// Every file in flight shares this, except one that needs the quota to itself.
+    quota: RwLock<()>,
 }
 
 impl Copier {
@@ -127,6 +151,7 @@ impl Copier {
             flags,
             threads: shell.threads()?,
             progress: Progress::new(&shell.console),
+            quota: RwLock::default(),
         }))
     }
 
@@ -140,13 +165,6 @@ impl Copier {
         destination: &PathData,
     ) -> Result<(), Failure> {
         check_destination(destination, sources.len(), self.flags.overwrite).await?;
-        let is_local = destination.fs.is_local() && sources.iter().any(|it| it.fs.is_local());
-        let limit = if is_local {
-            LOCAL_COPIES_MAX
-        } else {
-            usize::MAX
-        };
-        let mut jobs = Jobs::new(self.threads.min(limit));
         let (mut pending, mut targets) = (Vec::new(), HashSet::new());
         for source in sources {
             let target = target_of(destination, source.name());
@@ -168,28 +186,112 @@ impl Copier {
                 removes: self.flags.is_move,
             });
         }
-        pending.reverse();
-        let mut directories = Vec::new();
-        while let Some(transfer) = pending.pop().filter(|_| !self.shell.should_stop()) {
-            if !transfer.source.is_dir() {
-                self.start(&mut jobs, transfer).await;
-                continue;
+        let mut counting = JoinSet::new();
+        if self.progress.is_shown() {
+            let sources = pending.iter().map(|it| it.source.clone()).collect();
+            let progress = self.progress.clone();
+            counting.spawn(async move { progress.set_totals(Totals::of(sources).await) });
+            // A move would remove files before they are counted.
+            if self.flags.is_move {
+                counting.join_next().await;
             }
-            match self.enter(&transfer).await {
-                Ok(entries) => {
+        }
+        let mut limits = self.limits(&pending, destination);
+        let (totals, directories) = self.copy_trees(pending, &mut limits).await;
+        counting.shutdown().await;
+        self.progress.set_totals(totals);
+        limits.files.finish().await;
+        if let Some(small_files) = limits.small_files {
+            small_files.finish().await;
+        }
+        self.leave_all(directories, limits.directories).await;
+        Ok(())
+    }
+
+    fn limits(&self, roots: &[Transfer], destination: &PathData) -> Limits {
+        let has_local_source = roots.iter().any(|it| it.source.fs.is_local());
+        let is_local = destination.fs.is_local() && has_local_source;
+        let is_limited = self.shell.args.value("t").is_some();
+        let is_bulk = roots.len() > 1 || roots.iter().any(|it| it.source.is_dir());
+        let is_batched = is_bulk && !(is_limited || self.flags.direct || destination.fs.is_local());
+        let small_files = match has_local_source && !self.flags.update {
+            true => SMALL_UPLOADS_MAX,
+            false => SMALL_COPIES_MAX,
+        };
+        // Trees that overlap, perhaps through local links, are entered in the arguments' order.
+        let paths = roots.iter().flat_map(|it| [&it.source, &it.target]);
+        Limits {
+            files: Jobs::new(if is_local {
+                self.threads.min(LOCAL_COPIES_MAX)
+            } else {
+                self.threads
+            }),
+            small_files: is_batched.then(|| Jobs::new(small_files)),
+            directories: if is_local || !are_disjoint(paths) {
+                1
+            } else if is_limited {
+                self.threads.min(WIDTH)
+            } else {
+                WIDTH
+            },
+        }
+    }
+
+    /// Creates the directories and starts every file. Returns the totals of the files, and the
+    /// directories with parents before their children.
+    async fn copy_trees(
+        self: &Arc<Self>,
+        mut pending: Vec<Transfer>,
+        limits: &mut Limits,
+    ) -> (Totals, Vec<Transfer>) {
+        pending.reverse();
+        let (mut totals, mut directories) = (Totals::default(), Vec::new());
+        let mut entering = JoinSet::new();
+        while !self.shell.should_stop() {
+            if let Some(transfer) = pending.pop() {
+                if !transfer.source.is_dir() {
+                    totals.add(&transfer.source);
+                    self.start(limits, transfer).await;
+                    continue;
+                }
+                let copier = Arc::clone(self);
+                let enter = async move { (copier.enter(&transfer).await, transfer) };
+                entering.spawn(enter.in_current_span());
+                if entering.len() < limits.directories {
+                    continue;
+                }
+            }
+            let Some(entered) = entering.join_next().await else {
+                break;
+            };
+            match entered.expect("entering a directory does not panic") {
+                (Ok(entries), transfer) => {
                     pending.extend(entries.into_iter().rev());
                     directories.push(transfer);
                 }
-                Err(failure) => self.report(Err(failure)),
+                (Err(failure), _) => self.report(Err(failure)),
             }
         }
-        jobs.finish().await;
-        // Finish directories last, from the bottom up. Creating files changes a directory's
-        // timestamps, and a directory must be empty before it can be removed.
-        while let Some(directory) = directories.pop().filter(|_| !self.shell.should_stop()) {
-            self.report(self.leave(&directory).await);
+        (totals, directories)
+    }
+
+    /// Finishes directories last, from the bottom up. Creating files changes a directory's
+    /// timestamps, and a directory must be empty before it can be removed.
+    async fn leave_all(&self, mut directories: Vec<Transfer>, width: usize) {
+        let depth = |it: &Transfer| it.target.path.trim_end_matches('/').matches('/').count();
+        if width > 1 {
+            directories.sort_by_cached_key(depth);
         }
-        Ok(())
+        directories.reverse();
+        for level in directories.chunk_by(|a, b| depth(a) == depth(b)) {
+            let mut outcomes = stream::iter(level)
+                .take_while(|_| std::future::ready(!self.shell.should_stop()))
+                .map(|directory| self.leave(directory))
+                .buffered(width);
+            while let Some(outcome) = outcomes.next().await {
+                self.report(outcome);
+            }
+        }
     }
 
     async fn look_up_target(&self, transfer: &Transfer) -> Result<PathData, Failure> {
@@ -273,22 +375,39 @@ impl Copier {
     }
 
     /// Starts copying a file as soon as a job slot is free.
-    async fn start(self: &Arc<Self>, jobs: &mut Jobs, transfer: Transfer) {
-        match transfer.source.require() {
-            Ok(status) => self.progress.expect(status.length),
+    async fn start(self: &Arc<Self>, limits: &mut Limits, transfer: Transfer) {
+        let length = match transfer.source.require() {
+            Ok(status) => status.length,
             Err(failure) => return self.report(Err(failure)),
-        }
+        };
+        // A pipe has no length, and cannot be read twice.
+        let may_retry = limits.small_files.is_some() && length > 0;
+        let (jobs, batched) = match &mut limits.small_files {
+            Some(jobs) if (1..=SMALL_FILE_MAX).contains(&length) => (jobs, true),
+            _ => (&mut limits.files, false),
+        };
         let copier = Arc::clone(self);
         jobs.start(async move {
-            if !copier.shell.should_stop() {
-                copier.report(copier.file(&transfer).await);
+            let shared = copier.quota.read().await;
+            let mut outcome = copier.file(&transfer, batched).await;
+            drop(shared);
+            // Each file in flight reserves quota, which may be all that this one lacked.
+            if may_retry && outcome.as_ref().is_err_and(is_over_quota) {
+                let _alone = copier.quota.write().await;
+                outcome = copier.file(&transfer, batched).await;
+            }
+            if !matches!(outcome, Err(Failure::Stopped)) {
+                copier.report(outcome);
                 copier.progress.file_done();
             }
         })
         .await;
     }
 
-    async fn file(&self, transfer: &Transfer) -> Result<(), Failure> {
+    async fn file(&self, transfer: &Transfer, batched: bool) -> Result<(), Failure> {
+        if self.shell.should_stop() {
+            return Err(Failure::Stopped);
+        }
         let source = &transfer.source;
         // Skip special files inside a tree, because reading a pipe could block forever. A pipe
         // named on the command line is still read to the end.
@@ -313,12 +432,16 @@ impl Copier {
             false => source.clone(),
         };
         let attributes = Attributes::read(&source, &target, self.flags).await?;
-        let reader = Reader::open(&source).await?;
+        if self.flags.update && is_up_to_date(&source, &target).await {
+            self.progress.add(source.require()?.length);
+            return attributes.apply(&target).await;
+        }
+        let reader = Reader::open_to_copy(&source).await?;
         if self.flags.is_limited() && reader.inode != Some(source.require()?.inode) {
             let problem = "not copied, because it was replaced while it was being opened";
             return Err(Failure::path(&source.display_path, problem));
         }
-        self.write(reader, &target, &attributes).await?;
+        self.write(reader, &target, &attributes, batched).await?;
         if transfer.removes {
             check_removable(&source)?;
             if !source.delete_if_unchanged().await? {
@@ -343,30 +466,45 @@ impl Copier {
         mut reader: Reader,
         target: &PathData,
         attributes: &Attributes,
+        batched: bool,
     ) -> Result<(), Failure> {
-        // Allocate the first block up front only if the source is known to contain data. Standard
-        // input and pipes may turn out to be empty.
-        let has_data = reader.length > 0;
+        let flags = CopyFlags {
+            batched,
+            ..self.flags
+        };
         let mut file =
-            TargetFile::create(&self.shell, target, self.flags, attributes, has_data).await?;
+            TargetFile::create(&self.shell, target, flags, attributes, reader.length).await?;
+        let mut counted = 0;
+        let mut count = |bytes: usize| {
+            counted += bytes as u64;
+            self.progress.add(bytes as u64);
+        };
         let copied = self.shell.interrupt.unless_stopped(async {
             if let Some((mut parts, writer)) = reader.parts(Order::Any).zip(file.random_access()) {
                 while let Some(part) = parts.next_part().await.at(&reader.display_path)? {
-                    self.progress.add(part.pieces.iter().map(Bytes::len).sum());
+                    count(part.pieces.iter().map(Bytes::len).sum());
                     let written = writer.write_at(part.offset, part.pieces).await;
                     written.at(&target.display_path)?;
                 }
                 return Ok(());
             }
             while let Some(bytes) = reader.next().await? {
-                self.progress.add(bytes.len());
+                count(bytes.len());
                 file.write(bytes).await?;
             }
             Ok(())
         });
         let copied = copied.await;
-        file.finish(copied).await
+        let finished = file.finish(copied).await;
+        if finished.as_ref().is_err_and(is_over_quota) {
+            self.progress.take_back(counted);
+        }
+        finished
     }
+}
+
+fn is_over_quota(failure: &Failure) -> bool {
+    matches!(failure, Failure::Client(error) if error.class() == Some(FaultClass::QuotaExceeded))
 }
 
 /// A path that starts at a bucket cannot be pinned, so it may lead to something else by now.
