@@ -107,10 +107,11 @@ fn split_destination(shell: &Shell) -> (&[String], &str) {
 }
 
 fn common_flags(shell: &Shell, is_move: bool) -> CopyFlags {
+    let update = !is_move && shell.args.has("update");
     CopyFlags {
         is_move,
-        overwrite: shell.args.has("f") || shell.args.has("update"),
-        update: shell.args.has("update"),
+        overwrite: update || shell.args.has("f"),
+        update,
         preserve: Preserve::all_if(shell.args.has("p")),
         ..CopyFlags::default()
     }
