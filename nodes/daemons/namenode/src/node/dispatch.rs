@@ -153,6 +153,11 @@ impl<E: Env> Node<E> {
             }
             self.calls.limits.reached(now, Limit::WaitingCalls, 1);
         }
+        // A read's txid must cover every edit that the journal thread has already acknowledged.
+        let lags = |it: &Namesystem| it.committed() < it.applied();
+        if !mutation && self.namesystem.borrow().as_ref().is_some_and(lags) {
+            self.note_commits();
+        }
         let mut slot = self.namesystem.borrow_mut();
         let Some(namesystem) = slot.as_mut() else {
             let fault = self.starting();
