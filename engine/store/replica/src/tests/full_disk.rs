@@ -163,6 +163,28 @@ fn startup_on_a_full_disk_survives_indexed_duplicates() {
     });
 }
 
+#[test]
+fn extents_stay_within_the_capacity_of_their_volume() {
+    block_on(async {
+        let (disk, capacity_bytes) = (MemDisk::default(), 2 << 20);
+        let options = StoreOptions {
+            extent_bytes: 4 << 20,
+            capacity_bytes,
+            ..small()
+        };
+        let (store, _) = open(&disk, options).await;
+        let available = async || {
+            let space = hadal_env::Disk::space(&disk, "/d1".as_ref()).await;
+            space.unwrap().available
+        };
+        let before = available().await;
+        for (n, length) in [(1, 100), (2, 5_000), (3, 16_000)] {
+            put(&store, n, 10, &content(n, length), chunk(512)).await;
+        }
+        assert!(before - available().await < capacity_bytes);
+    });
+}
+
 /// Leaves replicas 0, 4 and 8 with freed slots between them, on a disk with little room.
 async fn thinned_out(disk: &MemDisk) -> Store {
     disk.set_room(300 << 10);

@@ -129,10 +129,10 @@ impl<D: Disk> SlotSpace<'_, D> {
     }
 
     /// Returns how many bytes of slots to allocate at a time. They are of no use to replicas of
-    /// other sizes, so the step shrinks as the disk fills.
+    /// other sizes, so the step shrinks as the volume fills.
     pub(super) fn step(&self) -> u64 {
         let lists = SlotClass::all().count() as u64 * u64::from(self.0.shared.shards());
-        (self.0.unclaimed() / AHEAD_PARTS / lists).min(self.0.options.extent_bytes)
+        (self.0.remaining() / AHEAD_PARTS / lists).min(self.0.options.extent_bytes)
     }
 
     /// Allocates some free slots, and returns whether there were any.
