@@ -67,7 +67,8 @@ fn failed_and_lost(seed: u64, fault: Fault, delay_ms: u64) -> (usize, usize) {
         let (mut failed, mut lost) = (0, 0);
         for (n, result) in (0..).zip(results) {
             let path = format!("/d/{n}");
-            if result.is_err() {
+            if let Err(error) = result {
+                println!("{path}: {error}");
                 assert_eq!(scene.dfs.try_file_status(&path).await.expect("stat"), None);
                 failed += 1;
                 continue;
@@ -89,8 +90,13 @@ fn files_survive_a_fault_at_any_time() {
         Fault::RestartedNamenode,
     ] {
         for delay_ms in [0, 2, 4, 6, 9, 14] {
-            let outcome = failed_and_lost(delay_ms, fault, delay_ms);
-            assert_eq!(outcome, (0, 0), "{fault:?} after {delay_ms} ms");
+            let (failed, lost) = failed_and_lost(delay_ms, fault, delay_ms);
+            // The only NameNode may be back before it knows any DataNode, and then refuses files.
+            let may_fail = fault == Fault::RestartedNamenode;
+            assert!(
+                lost == 0 && (failed == 0 || may_fail),
+                "{fault:?} after {delay_ms} ms: {failed} failed, {lost} lost"
+            );
         }
     }
 }
