@@ -18,7 +18,7 @@
 //! * `replica`: the replica map, and the buffers and the location of each replica.
 //! * `volume`: one data directory, with its extents, slots, restart index, and group commit.
 //! * `adopted`: the formats of the read-only layer that holds the files of an imported HDFS volume.
-//! * `pacer`: lets the caller schedule read-ahead and writeback.
+//! * `queue`: how the store takes its turns in the disk's queue.
 //! * `options`: options for the store, its volumes, and new replicas.
 //! * `space`: disk space accounting.
 //! * `info`: types that report on replicas and volumes.
