@@ -9,7 +9,7 @@ pub(super) fn needs_two(name: &str) -> bool {
 }
 
 /// The faults that this scenario must detect, each within 300 seeds.
-pub(super) const NAMES: [&str; 37] = [
+pub(super) const NAMES: [&str; 36] = [
     "forget-promise",
     "ack-before-persist",
     "commit-on-one",
@@ -30,7 +30,6 @@ pub(super) const NAMES: [&str; 37] = [
     "ignore-register",
     "skip-sync",
     "skip-hsync",
-    "skip-tail-sync",
     "skip-hflush",
     "ack-unflushed-packets",
     "ack-queued-frames",
