@@ -719,7 +719,7 @@ impl Collector for RouteMetrics {
             /// (`lane`), or `threads`
             Counter "disk_route_written" in Bytes by "route" =
                 routes.map(|(name, it)| (name, it.written_bytes as f64));
-            /// Bytes read from files on each route. Excludes what `sendfile` sends
+            /// Bytes read from files on each route. Excludes `sendfile` and local reads, such as WebHDFS's
             Counter "disk_route_read" in Bytes by "route" =
                 routes.map(|(name, it)| (name, it.read_bytes as f64));
         }
