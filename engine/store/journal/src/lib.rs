@@ -23,7 +23,7 @@
 //! file system metadata. The file grows in fixed steps, so a length that does not match a step
 //! means that the file was truncated.
 //!
-//! The [`RECOVERY`] table defines how a scan interprets what it finds.
+//! [`Facts::decide`] defines how a scan interprets what it finds.
 #![forbid(unsafe_code)]
 
 mod copy;
@@ -52,7 +52,7 @@ pub use journal::Journal;
 pub use records::{
     BATCH_BYTES_MAX, Batch, Digest, EMPTY_DIGEST, PAYLOAD_BYTES_MAX, RECORD_HEAD_LEN, Record, frame,
 };
-pub use recovery::{End, Facts, RECOVERY, Row, Stop};
+pub use recovery::{End, Facts, Stop};
 pub use types::{Appended, Chunk, InstallAs, Options, Purged, SegmentInfo, Start, Tail};
 pub use view::{SegmentView, ViewError};
 pub use writer::QUEUE_BYTES_MAX;

@@ -12,4 +12,4 @@ mod record;
 mod slot;
 
 pub use record::{Contents, Record, RecordError, peek};
-pub use slot::{Decision, PAYLOAD_MAX, Pair, RECOVERY, Row, SLOT_LEN, SlotChoice, SlotCondition};
+pub use slot::{PAYLOAD_MAX, SLOT_LEN};

@@ -1,7 +1,7 @@
 //! Reads and writes a record on disk.
 
 use crate::checksum::crc32c;
-use crate::slot::{PAYLOAD_MAX, Pair, SLOT_LEN, Slot, SlotChoice, SlotCondition};
+use crate::slot::{PAYLOAD_MAX, SLOT_LEN, Slot, choose};
 use hadal_env::{Disk, DiskError, File, OpenOptions};
 use std::path::{Path, PathBuf};
 
@@ -69,15 +69,14 @@ enum RecordState {
 ///
 /// A new file is written under a temporary name, with both slots valid and marked "never stored",
 /// and is then renamed. Every file that has its final name therefore started out with two valid
-/// slots, so a corrupt file is never mistaken for a new one. The [`crate::RECOVERY`] table defines
-/// what each combination of slots means.
+/// slots, so a corrupt file is never mistaken for a new one. `slot::choose` defines what
+/// each combination of slots means.
 pub struct Record<D: Disk> {
     path: PathBuf,
     name_crc: u32,
     file: D::File,
     disk: D,
     sequence: u64,
-    condition: SlotCondition,
     state: RecordState,
 }
 
@@ -120,14 +119,7 @@ impl Contents {
 }
 
 fn contents_of(slots: [Option<Slot>; 2]) -> Contents {
-    let decision = Pair::of(slots[0].as_ref(), slots[1].as_ref()).decide();
-    let [a, b] = slots;
-    let slot = match decision.take {
-        SlotChoice::A => a,
-        SlotChoice::B => b,
-        SlotChoice::Nothing => None,
-    };
-    match slot {
+    match choose(slots).map(|(slot, _)| slot) {
         None => Contents::Unreadable,
         Some(slot) if slot.sequence == 0 => Contents::Empty,
         Some(slot) => Contents::Present {
@@ -172,32 +164,25 @@ impl<D: Disk> Record<D> {
                 Err(error) => return Err(error.into()),
             }
         }
-        let decision = Pair::of(slots[0].as_ref(), slots[1].as_ref()).decide();
-        if let (SlotChoice::Nothing, Some(error)) = (decision.take, first_error) {
+        let chosen = choose(slots);
+        if let (None, Some(error)) = (&chosen, first_error) {
             return Err(error.into());
         }
-        let [a, b] = slots;
-        let (chosen, other) = match decision.take {
-            SlotChoice::A => (a, 1),
-            SlotChoice::B => (b, 0),
-            SlotChoice::Nothing => (None, 0),
-        };
         let mut record = Self {
             path: path.to_owned(),
             name_crc,
             file,
             disk: disk.clone(),
             sequence: 0,
-            condition: decision.condition,
             state: RecordState::Ready,
         };
-        let Some(slot) = chosen else {
+        let Some((slot, outdated)) = chosen else {
             record.state = RecordState::Unreadable;
             return Ok((record, Contents::Unreadable));
         };
         record.sequence = slot.sequence;
-        if decision.heal {
-            record.write_slot(&slot, other).await?;
+        if let Some(index) = outdated {
+            record.write_slot(&slot, index).await?;
         }
         let contents = match slot.sequence {
             0 => {
@@ -245,7 +230,6 @@ impl<D: Disk> Record<D> {
             file,
             disk: disk.clone(),
             sequence: 0,
-            condition: SlotCondition::Settled,
             state: RecordState::Ready,
         };
         let empty = Slot {
@@ -316,13 +300,6 @@ impl<D: Disk> Record<D> {
     #[must_use]
     pub fn sequence(&self) -> u64 {
         self.sequence
-    }
-
-    /// The state of the slots when the record was opened. Anything other than
-    /// [`SlotCondition::Settled`] is worth logging.
-    #[must_use]
-    pub fn condition(&self) -> SlotCondition {
-        self.condition
     }
 
     /// The path of the record's file.

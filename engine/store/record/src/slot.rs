@@ -1,6 +1,7 @@
 //! The slot format, and the rules for deciding which of the two slots to trust.
 
 use crate::block;
+use core::cmp::Ordering;
 use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 
@@ -66,250 +67,61 @@ impl Slot {
     }
 }
 
-/// The state of the two slots, which is the only input to the decision.
+/// Returns the slot to trust, and the index of the other slot if that must be rewritten before the
+/// content is used. Returns `None` if neither slot can be trusted.
 ///
-/// The fields are in write order: slot A is durable before slot B is touched, and an update is
-/// acknowledged only once both slots hold it.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Pair {
-    /// Slot A is valid.
-    pub a_valid: bool,
-    /// Slot B is valid.
-    pub b_valid: bool,
-    /// How A's sequence number compares with B's. Meaningful only if both slots are valid.
-    pub order: core::cmp::Ordering,
-    /// The payloads are equal. Meaningful only if both slots are valid.
-    pub same: bool,
-}
-
-/// Which slot to trust.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum SlotChoice {
-    /// Use slot A. If the slots differ, slot B is rewritten from it before the content is returned.
-    A,
-    /// Use slot B. Slot A is rewritten from it before the content is returned.
-    B,
-    /// Neither slot can be trusted.
-    Nothing,
-}
-
-/// The explanation for the state of the two slots.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum SlotCondition {
-    /// The last update completed.
-    Settled,
-    /// The node crashed after A was durable but before B was. The update was never acknowledged.
-    /// Its payload is returned only after it has been copied to B.
-    StoreInterrupted,
-    /// Either the node crashed while writing A, or A was corrupted later. In the first case, B
-    /// holds the previous version and the new one was never acknowledged. In the second case, B
-    /// holds the version that A had, because both slots are identical after every completed `store`
-    /// or `open` call.
-    AUnreadable,
-    /// Either the node crashed while writing B, or B was corrupted later. In both cases, A has the
-    /// newest version.
-    BUnreadable,
-    /// The disk reported a write to A as durable and then lost it. B was written afterward and has
-    /// the newest version.
-    ALost,
-    /// Two different payloads have the same sequence number. No combination of writes and crashes
-    /// can produce this.
-    Conflict,
-    /// Both slots are corrupt. The record may have held an epoch promise, so the node must not act
-    /// as if it never promised anything.
-    BothUnreadable,
-}
-
-/// What to do with a [`Pair`].
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Decision {
-    /// Which slot to trust.
-    pub take: SlotChoice,
-    /// Whether the other slot must be rewritten first.
-    pub heal: bool,
-    /// The explanation for this state.
-    pub condition: SlotCondition,
-}
-
-/// One row of the table. A `None` field matches anything.
-#[derive(Clone, Copy, Debug)]
-pub struct Row {
-    a_valid: bool,
-    b_valid: bool,
-    order: Option<core::cmp::Ordering>,
-    same: Option<bool>,
-    decision: Decision,
-}
-
-impl Row {
-    /// Returns whether `pair` matches this row.
-    #[must_use]
-    pub fn matches(&self, pair: &Pair) -> bool {
-        self.a_valid == pair.a_valid
-            && self.b_valid == pair.b_valid
-            && self.order.is_none_or(|order| order == pair.order)
-            && self.same.is_none_or(|same| same == pair.same)
-    }
-}
-
-const fn row(
-    a_valid: bool,
-    b_valid: bool,
-    order: Option<core::cmp::Ordering>,
-    same: Option<bool>,
-    take: SlotChoice,
-    heal: bool,
-    condition: SlotCondition,
-) -> Row {
-    Row {
-        a_valid,
-        b_valid,
-        order,
-        same,
-        decision: Decision {
-            take,
-            heal,
-            condition,
-        },
-    }
-}
-
-/// The decision table. Every [`Pair`] matches exactly one row, which a test checks exhaustively.
+/// `slots` is `[A, B]`, in write order: A is durable before B is touched.
 ///
 /// One readable slot is always enough. A version is written to both slots before `store`
 /// acknowledges it or `open` returns it, so losing one slot never loses a version that a caller has
 /// seen. An interrupted write corrupts only the slot being written. If that was A, then B still
 /// holds the last acknowledged version. If it was B, then A already holds the new version.
-pub const RECOVERY: [Row; 7] = {
-    use core::cmp::Ordering::{Equal, Greater, Less};
-    [
-        row(
-            true,
-            true,
-            Some(Equal),
-            Some(true),
-            SlotChoice::A,
-            false,
-            SlotCondition::Settled,
-        ),
-        row(
-            true,
-            true,
-            Some(Equal),
-            Some(false),
-            SlotChoice::Nothing,
-            false,
-            SlotCondition::Conflict,
-        ),
-        row(
-            true,
-            true,
-            Some(Greater),
-            None,
-            SlotChoice::A,
-            true,
-            SlotCondition::StoreInterrupted,
-        ),
-        row(
-            true,
-            true,
-            Some(Less),
-            None,
-            SlotChoice::B,
-            true,
-            SlotCondition::ALost,
-        ),
-        row(
-            true,
-            false,
-            None,
-            None,
-            SlotChoice::A,
-            true,
-            SlotCondition::BUnreadable,
-        ),
-        row(
-            false,
-            true,
-            None,
-            None,
-            SlotChoice::B,
-            true,
-            SlotCondition::AUnreadable,
-        ),
-        row(
-            false,
-            false,
-            None,
-            None,
-            SlotChoice::Nothing,
-            false,
-            SlotCondition::BothUnreadable,
-        ),
-    ]
-};
-
-impl Pair {
-    pub(crate) fn of(a: Option<&Slot>, b: Option<&Slot>) -> Self {
-        let order = match (a, b) {
-            (Some(a), Some(b)) => a.sequence.cmp(&b.sequence),
-            _ => core::cmp::Ordering::Equal,
-        };
-        let same = matches!((a, b), (Some(a), Some(b)) if a.payload == b.payload);
-        Self {
-            a_valid: a.is_some(),
-            b_valid: b.is_some(),
-            order,
-            same,
-        }
-    }
-
-    /// Returns the decision from the row that matches this pair.
-    ///
-    /// # Panics
-    /// Panics if no row matches, which would mean that the table is incomplete.
-    #[must_use]
-    pub fn decide(&self) -> Decision {
-        RECOVERY
-            .iter()
-            .find(|row| row.matches(self))
-            .expect("the recovery table covers every pair")
-            .decision
+pub(crate) fn choose(slots: [Option<Slot>; 2]) -> Option<(Slot, Option<usize>)> {
+    match slots {
+        [Some(a), Some(b)] => match a.sequence.cmp(&b.sequence) {
+            // The last update completed.
+            Ordering::Equal if a.payload == b.payload => Some((a, None)),
+            // No combination of writes and crashes gives two payloads the same sequence number.
+            Ordering::Equal => None,
+            // The node crashed after A was durable but before B was, so the update was never
+            // acknowledged.
+            Ordering::Greater => Some((a, Some(1))),
+            // The disk reported a write to A as durable and then lost it.
+            Ordering::Less => Some((b, Some(0))),
+        },
+        // The node crashed while writing the other slot, or that slot was corrupted later.
+        [Some(a), None] => Some((a, Some(1))),
+        [None, Some(b)] => Some((b, Some(0))),
+        // The record may have held an epoch promise, so the node must not act as if it never
+        // promised anything.
+        [None, None] => None,
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use core::cmp::Ordering;
 
-    /// Every input matches exactly one row, and every row is reachable.
     #[test]
-    fn every_pair_matches_exactly_one_row() {
-        let mut reached = [false; RECOVERY.len()];
-        for bits in 0..24u32 {
-            let order = [Ordering::Less, Ordering::Equal, Ordering::Greater][bits as usize / 8];
-            let pair = Pair {
-                a_valid: bits & 1 != 0,
-                b_valid: bits & 2 != 0,
-                order,
-                same: bits & 4 != 0,
-            };
-            let rows: Vec<_> = RECOVERY
-                .iter()
-                .enumerate()
-                .filter(|(_, row)| row.matches(&pair))
-                .collect();
-            assert_eq!(rows.len(), 1, "{pair:?} matches {rows:?}");
-            reached[rows[0].0] = true;
-            let decision = pair.decide();
-            match decision.take {
-                SlotChoice::A => assert!(pair.a_valid),
-                SlotChoice::B => assert!(pair.b_valid),
-                SlotChoice::Nothing => assert!(!decision.heal && (pair.a_valid == pair.b_valid)),
-            }
+    fn newest_valid_slot_wins_and_heals_the_other() {
+        let slot = |sequence, byte| Slot {
+            sequence,
+            payload: vec![byte],
+        };
+        let (old, new, rival) = (slot(1, 1), slot(2, 2), slot(2, 3));
+        let cases = [
+            ([Some(&new), Some(&new)], Some((&new, None))),
+            ([Some(&new), Some(&rival)], None),
+            ([Some(&new), Some(&old)], Some((&new, Some(1)))),
+            ([Some(&old), Some(&new)], Some((&new, Some(0)))),
+            ([Some(&new), None], Some((&new, Some(1)))),
+            ([None, Some(&new)], Some((&new, Some(0)))),
+            ([None, None], None),
+        ];
+        for (slots, expected) in cases {
+            let expected = expected.map(|(slot, outdated)| (slot.clone(), outdated));
+            assert_eq!(choose(slots.map(|it| it.cloned())), expected, "{slots:?}");
         }
-        assert!(reached.iter().all(|r| *r), "unreachable row: {reached:?}");
     }
 
     /// The encoding must never change, because existing disks use it.
