@@ -1,20 +1,18 @@
 //! Receives an image from another NameNode.
 
 use crate::directory::{image_name, recv_name};
-use crate::reader::Image;
 use crate::writer::Sink;
 use crate::{Digest, ImageError, ImageInfo};
 use bytes::Bytes;
-use hadal_env::{ALIGN, Disk, File};
+use hadal_env::{ALIGN, Disk};
 use hadal_types::TxId;
 use std::path::Path;
 
-/// Receives an image file that the sending NameNode reads with [`Image::read_raw`].
+/// Receives an image file that the sending NameNode reads with [`crate::Image::read_raw`].
 ///
 /// An interrupted transfer can resume at [`ImageCopy::offset`], as long as the `ImageCopy` has not
 /// been dropped.
 pub struct ImageCopy<D: Disk> {
-    disk: D,
     sink: Sink<D>,
     txid: TxId,
 }
@@ -26,11 +24,7 @@ impl<D: Disk> ImageCopy<D> {
     /// Returns an error if the disk fails.
     pub async fn create(disk: &D, directory: &Path, txid: TxId) -> Result<Self, ImageError> {
         let sink = Sink::create(disk, directory.join(recv_name(txid))).await?;
-        Ok(Self {
-            disk: disk.clone(),
-            sink,
-            txid,
-        })
+        Ok(Self { sink, txid })
     }
 
     /// The number of bytes received so far, which is the offset at which to resume the transfer.
@@ -53,8 +47,8 @@ impl<D: Disk> ImageCopy<D> {
     /// expected namespace and txid, and the digest that the sender announced.
     ///
     /// # Errors
-    /// Returns [`ImageError::OtherImage`] or any error from [`Image::open`] or [`Image::verify`].
-    /// In that case, the file is removed and nothing is published.
+    /// Returns [`ImageError::OtherImage`] or any error from [`crate::Image::open`] or
+    /// [`crate::Image::verify`]. In that case, the file is removed and nothing is published.
     pub async fn finish(
         self,
         namespace_id: u64,
@@ -64,7 +58,7 @@ impl<D: Disk> ImageCopy<D> {
             .await
     }
 
-    /// Like [`ImageCopy::finish`], but reads the file back with [`Image::verify_paced`].
+    /// Like [`ImageCopy::finish`], but reads the file back with [`crate::Image::verify_paced`].
     ///
     /// # Errors
     /// See [`ImageCopy::finish`].
@@ -102,8 +96,7 @@ impl<D: Disk> ImageCopy<D> {
             });
         }
         self.sink.flush_all().await?;
-        self.sink.file.sync_data().await?;
-        let image = Image::open_path(&self.disk, &self.sink.path, self.txid, namespace_id).await?;
+        let image = self.sink.reopen(self.txid, namespace_id).await?;
         image.verify_paced(pace).await?;
         if image.info().file_digest != file_digest {
             return Err(ImageError::OtherImage { txid: self.txid });

@@ -11,6 +11,7 @@ use hadal_env::{ALIGN, Disk, DiskError, File, OpenOptions};
 use hadal_types::{FormatVersion, NamespaceInfo, TxId};
 use std::path::{Path, PathBuf};
 use store_record::checksum::crc32c;
+use store_record::file::create_afresh;
 use xxhash_rust::xxh3::Xxh3;
 
 /// The number of bytes to buffer before writing. It is kept small because copying and hashing the
@@ -20,8 +21,8 @@ const STAGE_LEN: usize = 256 << 10;
 /// An append-only file that is written in whole blocks and hashed as it is written.
 pub(crate) struct Sink<D: Disk> {
     disk: D,
-    pub(crate) file: D::File,
-    pub(crate) path: PathBuf,
+    file: D::File,
+    path: PathBuf,
     stage: Vec<u8>,
     /// The file offset of the staged bytes.
     offset: u64,
@@ -31,12 +32,7 @@ pub(crate) struct Sink<D: Disk> {
 impl<D: Disk> Sink<D> {
     /// Creates the file, replacing any left over from an earlier attempt.
     pub(crate) async fn create(disk: &D, path: PathBuf) -> Result<Self, DiskError> {
-        match disk.remove_file(&path).await {
-            Ok(()) => {}
-            Err(error) if error.is_not_found() => {}
-            Err(error) => return Err(error),
-        }
-        let file = disk.open(&path, OpenOptions::create_new().direct()).await?;
+        let file = create_afresh(disk, &path, OpenOptions::create_new().direct()).await?;
         Ok(Self {
             disk: disk.clone(),
             file,
@@ -95,6 +91,12 @@ impl<D: Disk> Sink<D> {
         }
         self.stage.drain(..bytes);
         Ok(())
+    }
+
+    /// Makes the content durable, and opens the file so that it can be verified.
+    pub(crate) async fn reopen(&self, txid: TxId, namespace: u64) -> Result<Image<D>, ImageError> {
+        self.file.sync_data().await?;
+        Image::open_path(&self.disk, &self.path, txid, namespace).await
     }
 
     /// Makes the content durable and then renames the file to its published name. This order
@@ -308,9 +310,8 @@ impl<D: Disk> ImageWriter<D> {
     ) -> Result<Option<ImageInfo>, ImageError> {
         let info = self.write_footer().await?;
         if !stop() {
-            let (sink, id) = (&self.sink, self.namespace.namespace_id);
-            sink.file.sync_data().await?;
-            let image = Image::open_path(&sink.disk, &sink.path, self.txid, id).await?;
+            let id = self.namespace.namespace_id;
+            let image = self.sink.reopen(self.txid, id).await?;
             image.verify_paced(pace).await?;
         }
         if stop() {

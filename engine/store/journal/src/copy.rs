@@ -6,9 +6,10 @@ use crate::segment::Segment;
 use crate::{Batch, Digest, InstallAs, JournalError, SegmentInfo};
 use bytes::Bytes;
 use hadal_env::{ALIGN, Disk, DiskError, File, OpenOptions};
-use hadal_types::{Epoch, FormatVersion, TxId};
+use hadal_types::{Epoch, TxId};
 use std::path::PathBuf;
 use std::rc::Rc;
+use store_record::file::create_afresh;
 
 /// The number of bytes to buffer before writing.
 const STAGE_LEN: usize = 1 << 20;
@@ -23,11 +24,8 @@ pub struct SegmentCopy<D: Disk> {
     disk: D,
     file: D::File,
     path: PathBuf,
-    namespace_id: u64,
-    version: FormatVersion,
-    first: TxId,
-    writer_epoch: Epoch,
-    digest_before: Digest,
+    /// Its `initial_length` is known only once the copy is finished.
+    header: SegmentHeader,
     next: TxId,
     digest: Digest,
     epoch: Epoch,
@@ -44,7 +42,7 @@ impl<D: Disk> SegmentCopy<D> {
     /// First txid of the segment.
     #[must_use]
     pub fn first(&self) -> TxId {
-        self.first
+        self.header.first
     }
 
     /// The next txid expected.
@@ -103,7 +101,7 @@ impl<D: Disk> SegmentCopy<D> {
     /// different txid, [`JournalError::DigestDiffers`] if the digest does not match, or a disk
     /// error.
     pub async fn finish(&mut self, last: TxId, digest: Digest) -> Result<(), JournalError> {
-        let (first, have) = (self.first, TxId(self.next.0 - 1));
+        let (first, have) = (self.header.first, TxId(self.next.0 - 1));
         if have < last || have < first {
             return Err(JournalError::NotWritten {
                 first,
@@ -126,7 +124,8 @@ impl<D: Disk> SegmentCopy<D> {
             .resize(self.stage.len().next_multiple_of(ALIGN), 0);
         self.flush(self.stage.len()).await?;
         self.file.sync_data().await?;
-        self.write_header(end.next_multiple_of(BLOCK)).await?;
+        self.header.initial_length = end.next_multiple_of(BLOCK);
+        self.header.write(&self.disk, &self.file).await?;
         self.disk
             .sync_dir(
                 self.path
@@ -136,21 +135,6 @@ impl<D: Disk> SegmentCopy<D> {
             .await?;
         self.finished = true;
         Ok(())
-    }
-
-    async fn write_header(&self, initial_length: u64) -> Result<(), DiskError> {
-        let header = SegmentHeader {
-            version: self.version,
-            namespace_id: self.namespace_id,
-            first: self.first,
-            writer_epoch: self.writer_epoch,
-            digest_before: self.digest_before,
-            initial_length,
-        };
-        let mut buf = self.disk.buf(HEADER_LEN).await;
-        header.encode(buf.as_mut());
-        self.file.write_at(buf, 0..HEADER_LEN, 0).await.0?;
-        self.file.sync_data().await
     }
 
     /// Aborts the copy and removes its file.
@@ -177,15 +161,7 @@ impl<D: Disk> Journal<D> {
         assert!(first.0 > 0, "txids start at 1");
         self.inner.borrow().check_poison()?;
         let path = self.directory.join(copy_name(first));
-        match self.disk.remove_file(&path).await {
-            Ok(()) => {}
-            Err(error) if error.is_not_found() => {}
-            Err(error) => return Err(error.into()),
-        }
-        let file = self
-            .disk
-            .open(&path, OpenOptions::create_new().direct())
-            .await?;
+        let file = create_afresh(&self.disk, &path, OpenOptions::create_new().direct()).await?;
         let liveness_token = Rc::new(());
         let copying = &mut self.inner.borrow_mut().copying;
         copying.retain(|_, copy| copy.strong_count() > 0);
@@ -194,11 +170,14 @@ impl<D: Disk> Journal<D> {
             disk: self.disk.clone(),
             file,
             path,
-            namespace_id: self.options.namespace_id,
-            version: self.version.get(),
-            first,
-            writer_epoch,
-            digest_before,
+            header: SegmentHeader {
+                version: self.version.get(),
+                namespace_id: self.options.namespace_id,
+                first,
+                writer_epoch,
+                digest_before,
+                initial_length: 0,
+            },
             next: first,
             digest: digest_before,
             epoch: Epoch(0),
@@ -223,14 +202,9 @@ impl<D: Disk> Journal<D> {
         install_as: InstallAs,
     ) -> Result<SegmentInfo, JournalError> {
         assert!(copy.finished, "an unfinished copy may be torn");
-        let (first, last) = (copy.first, TxId(copy.next.0 - 1));
+        let (first, last) = (copy.header.first, TxId(copy.next.0 - 1));
         let mut guard = self.exclusive().await?;
-        let existing = self
-            .inner
-            .borrow()
-            .segment(first)
-            .ok()
-            .map(|segment| segment.info.clone());
+        let existing = self.segment(first);
         if !self.disk.exists(&copy.path).await? {
             // The file was removed by a purge or by a newer copy of the same segment.
             return Err(JournalError::NoSegment { first });

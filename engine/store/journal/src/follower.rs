@@ -4,15 +4,15 @@
 //! every read reopens its file and verifies each record. On a network file system, reopening is
 //! also necessary to see writes from another host.
 
-use crate::header::{HEADER_LEN, Name, finalized_name, in_progress_name};
+use crate::header::{Name, finalized_name, in_progress_name};
 use crate::read::next_record;
-use crate::records::chain_framed;
 use crate::scan::{Entry, Stream, read_header};
 use crate::{Batch, JournalError};
 use bytes::{Bytes, BytesMut};
 use hadal_env::{Disk, DiskError, OpenOptions};
 use hadal_types::TxId;
 use std::path::{Path, PathBuf};
+use store_record::file::if_found;
 
 /// The target size of a read, in bytes. A read can exceed it by one record.
 const READ_BYTES_MAX: usize = 1 << 20;
@@ -104,25 +104,14 @@ impl<D: Disk> Follower<D> {
             return Ok(Some(batch));
         }
         let segments = list(&self.disk, &self.directory).await?;
-        let Some(listed) = segments.iter().rfind(|listed| listed.first <= from) else {
-            return match segments.first() {
-                None => Ok(None),
-                Some(oldest) => Err(JournalError::TxidUnavailable {
-                    txid: from,
-                    oldest: Some(oldest.first),
-                }),
-            };
+        let newest = segments.iter().rfind(|listed| listed.first <= from);
+        let Some(listed) = newest.filter(|it| it.last.is_none_or(|last| from <= last)) else {
+            if segments.iter().any(|listed| listed.first > from) {
+                let oldest = Some(segments[0].first);
+                return Err(JournalError::TxidUnavailable { txid: from, oldest });
+            }
+            return Ok(None);
         };
-        if listed.last.is_some_and(|last| last < from) {
-            return if segments.iter().any(|listed| listed.first > from) {
-                Err(JournalError::TxidUnavailable {
-                    txid: from,
-                    oldest: Some(segments[0].first),
-                })
-            } else {
-                Ok(None)
-            };
-        }
         let Some(file) = self.open(*listed).await? else {
             return Ok(None);
         };
@@ -130,27 +119,18 @@ impl<D: Disk> Follower<D> {
         let Some(header) = header else {
             return self.unreadable(*listed, listed.first);
         };
-        let position = Entry {
-            txid: listed.first,
-            offset: HEADER_LEN as u64,
-            digest: header.digest_before,
-        };
-        self.read_at(*listed, position, from, up_to).await
+        self.read_at(*listed, header.start(), from, up_to).await
     }
 
     /// Opens a segment's file, or returns `None` if it no longer exists.
-    async fn open(&self, listed: Listed) -> Result<Option<D::File>, JournalError> {
+    async fn open(&self, listed: Listed) -> Result<Option<D::File>, DiskError> {
         let name = match listed.last {
             Some(last) => finalized_name(listed.first, last),
             None => in_progress_name(listed.first),
         };
         let path = self.directory.join(name);
-        match self.disk.open(&path, OpenOptions::read().direct()).await {
-            Ok(file) => Ok(Some(file)),
-            // The segment was finalized, replaced or purged after it was listed.
-            Err(error) if error.is_not_found() => Ok(None),
-            Err(error) => Err(error.into()),
-        }
+        // The segment may have been finalized, replaced or purged after it was listed.
+        if_found(self.disk.open(&path, OpenOptions::read().direct()).await)
     }
 
     /// Skips from a known position to `from`, and then collects records.
@@ -172,17 +152,10 @@ impl<D: Disk> Follower<D> {
             let Some(length) = next_record(&mut stream, position.txid).await? else {
                 break;
             };
-            let record = &stream.rest()[..length];
-            let digest = chain_framed(&position.digest, record);
             if position.txid >= from {
-                collected.extend_from_slice(record);
+                collected.extend_from_slice(&stream.rest()[..length]);
             }
-            stream.consume(length);
-            position = Entry {
-                txid: position.txid.next(),
-                offset: stream.offset(),
-                digest,
-            };
+            position = stream.advance(position, length);
             if position.txid == from {
                 begin = position;
             }

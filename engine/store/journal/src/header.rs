@@ -1,7 +1,8 @@
 //! The segment header, and the names of journal files.
 
 use crate::Digest;
-use hadal_env::ALIGN;
+use crate::scan::Entry;
+use hadal_env::{ALIGN, Disk, DiskError, File};
 use hadal_types::{Epoch, FormatVersion, TxId};
 use store_record::block;
 use zerocopy::little_endian::U64;
@@ -47,6 +48,23 @@ pub struct SegmentHeader {
 }
 
 impl SegmentHeader {
+    /// Returns the position of the segment's first record.
+    pub(crate) fn start(&self) -> Entry {
+        Entry {
+            txid: self.first,
+            offset: HEADER_LEN as u64,
+            digest: self.digest_before,
+        }
+    }
+
+    /// Writes the header to the start of `file`, and syncs the file.
+    pub(crate) async fn write<D: Disk>(&self, disk: &D, file: &D::File) -> Result<(), DiskError> {
+        let mut buf = disk.buf(HEADER_LEN).await;
+        self.encode(buf.as_mut());
+        file.write_at(buf, 0..HEADER_LEN, 0).await.0?;
+        file.sync_data().await
+    }
+
     pub(crate) fn encode(&self, out: &mut [u8]) {
         let fields = HeaderLayout {
             namespace_id: self.namespace_id.into(),

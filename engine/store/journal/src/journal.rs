@@ -405,13 +405,7 @@ impl<D: Disk> Journal<D> {
                     first,
                     from: position.txid,
                 })?;
-            let digest = crate::records::chain_framed(&position.digest, &stream.rest()[..length]);
-            stream.consume(length);
-            position = Entry {
-                txid: position.txid.next(),
-                offset: stream.offset(),
-                digest,
-            };
+            position = stream.advance(position, length);
             visited.push(position);
         }
         let mut inner = self.inner.borrow_mut();

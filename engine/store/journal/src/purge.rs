@@ -10,6 +10,7 @@ use std::collections::VecDeque;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
+use store_record::file::if_found;
 
 /// Pending work for [`Journal::sweep`]. Its size is bounded by the number of segments.
 pub(crate) struct Leftovers<D: Disk> {
@@ -177,10 +178,8 @@ impl<D: Disk> Journal<D> {
             Ok(file) => file,
             Err(error) if error.is_full() => {
                 // The file may not even have been created.
-                return match self.disk.remove_file(&path).await {
-                    Err(error) if !error.is_not_found() => Err(error),
-                    Ok(()) | Err(_) => Ok(false),
-                };
+                if_found(self.disk.remove_file(&path).await)?;
+                return Ok(false);
             }
             Err(error) => return Err(error),
         };

@@ -40,11 +40,7 @@ pub(crate) struct Index {
 impl Index {
     pub(crate) fn starting(header: &SegmentHeader) -> Self {
         Self {
-            entries: vec![Entry {
-                txid: header.first,
-                offset: HEADER,
-                digest: header.digest_before,
-            }],
+            entries: vec![header.start()],
             hint: None,
         }
     }
@@ -148,6 +144,17 @@ impl<'a, D: Disk> Stream<'a, D> {
             self.at <= self.window.len(),
             "consumed more bytes than were read"
         );
+    }
+
+    /// Consumes the record at `position`, which has `length` bytes, and returns the next position.
+    pub(crate) fn advance(&mut self, position: Entry, length: usize) -> Entry {
+        let digest = chain_framed(&position.digest, &self.rest()[..length]);
+        self.consume(length);
+        Entry {
+            txid: position.txid.next(),
+            offset: self.offset(),
+            digest,
+        }
     }
 
     /// Reads until at least `bytes` bytes are buffered. Returns false if the file ends first.

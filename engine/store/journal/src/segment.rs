@@ -15,8 +15,6 @@ pub(crate) struct Segment<D: Disk> {
     pub(crate) offset: u64,
     /// The offset just past the last nonzero byte, or 0 if not yet scanned.
     pub(crate) data_end: u64,
-    /// Whether the file's length matches one of the growth steps.
-    pub(crate) length_legal: bool,
     pub(crate) file: Option<Rc<D::File>>,
 }
 
@@ -40,7 +38,6 @@ impl<D: Disk> Segment<D> {
             index: Index::default(),
             offset: 0,
             data_end: 0,
-            length_legal: true,
             file: None,
         }
     }
@@ -48,24 +45,18 @@ impl<D: Disk> Segment<D> {
     /// Creates the state for an empty in-progress segment.
     pub(crate) fn started(header: &SegmentHeader, file: Rc<D::File>) -> Self {
         let info = SegmentInfo {
-            first: header.first,
-            last: None,
-            finalized: false,
             writer_epoch: Some(header.writer_epoch),
             digest_before: Some(header.digest_before),
             digest: Some(header.digest_before),
             bytes: Some(0),
-            doubtful_bytes: None,
-            epochs: None,
             end: Some(End::Clean),
-            closed_gap: None,
+            ..Self::unscanned(header.first, None).info
         };
         Self {
             info,
             index: Index::starting(header),
             offset: HEADER_LEN as u64,
             data_end: HEADER_LEN as u64,
-            length_legal: true,
             file: Some(file),
         }
     }
@@ -84,7 +75,6 @@ impl<D: Disk> Segment<D> {
         self.index = scanned.index;
         self.offset = scanned.offset;
         self.data_end = scanned.data_end;
-        self.length_legal = scanned.length_legal;
     }
 
     pub(crate) fn appended(&mut self, end: Entry, epoch: Epoch) {

@@ -1,6 +1,6 @@
 //! Operations on segments: start, resume, finalize and truncate.
 
-use crate::header::{HEADER_LEN, SPARE_NAME, SegmentHeader, finalized_name, in_progress_name};
+use crate::header::{SPARE_NAME, SegmentHeader, finalized_name, in_progress_name};
 use crate::journal::Journal;
 use crate::lock::Guard;
 use crate::scan::{Entry, zero};
@@ -11,6 +11,7 @@ use hadal_env::{ALIGN, Disk, DiskError, File, OpenOptions};
 use hadal_types::{Epoch, TxId};
 use std::path::Path;
 use std::rc::Rc;
+use store_record::file::create_afresh;
 
 impl<D: Disk> Journal<D> {
     /// Starts a segment and opens it for appending. Any previously open segment remains in
@@ -62,23 +63,15 @@ impl<D: Disk> Journal<D> {
             digest_before,
             initial_length: length,
         };
-        let mut buf = self.disk.buf(HEADER_LEN).await;
-        header.encode(buf.as_mut());
-        file.write_at(buf, 0..HEADER_LEN, 0).await.0?;
-        file.sync_data().await?;
+        header.write(&self.disk, &file).await?;
         self.disk.rename(&temporary, &name).await?;
         self.disk.sync_dir(&self.directory).await?;
         let file = Rc::new(file);
-        let end = Entry {
-            txid: first,
-            offset: HEADER_LEN as u64,
-            digest: digest_before,
-        };
         let open = Open::new(
             first,
             writer_epoch,
             file.clone(),
-            end,
+            header.start(),
             Epoch(0),
             Vec::new(),
             length,
@@ -110,15 +103,8 @@ impl<D: Disk> Journal<D> {
 
     /// Creates a file with the initial length of a segment, and explicitly fills it with zeros.
     pub(crate) async fn zeroed_file(&self, path: &Path) -> Result<D::File, DiskError> {
-        match self.disk.remove_file(path).await {
-            Ok(()) => {}
-            Err(error) if error.is_not_found() => {}
-            Err(error) => return Err(error),
-        }
-        let file = self
-            .disk
-            .open(path, OpenOptions::create_new().direct().dsync())
-            .await?;
+        let options = OpenOptions::create_new().direct().dsync();
+        let file = create_afresh(&self.disk, path, options).await?;
         file.allocate(0, self.initial_length()).await?;
         zero(&self.disk, &file, 0, self.initial_length()).await?;
         Ok(file)
@@ -219,10 +205,8 @@ impl<D: Disk> Journal<D> {
             )
             .await?;
         self.disk.sync_dir(&self.directory).await?;
+        self.close(first, &mut guard);
         let mut inner = self.inner.borrow_mut();
-        if inner.is_open(first) {
-            inner.open = None;
-        }
         let segment = inner.segment_mut(first)?;
         segment.info.finalized = true;
         segment.file = None;

@@ -8,6 +8,7 @@
 
 pub mod block;
 pub mod checksum;
+pub mod file;
 mod record;
 mod slot;
 

@@ -1,6 +1,7 @@
 //! Reads and writes a record on disk.
 
 use crate::checksum::crc32c;
+use crate::file::{create_afresh, if_found};
 use crate::slot::{PAYLOAD_MAX, SLOT_LEN, Slot, choose};
 use hadal_env::{Disk, DiskError, File, OpenOptions};
 use std::path::{Path, PathBuf};
@@ -87,21 +88,25 @@ pub struct Record<D: Disk> {
 /// # Errors
 /// Returns [`RecordError::Disk`] if the disk fails.
 pub async fn peek<D: Disk>(disk: &D, path: &Path) -> Result<Contents, RecordError> {
-    let file = match disk.open(path, OpenOptions::read().direct()).await {
-        Ok(file) => file,
-        Err(error) if error.is_not_found() => return Ok(Contents::Empty),
-        Err(error) => return Err(error.into()),
+    let Some(file) = if_found(disk.open(path, OpenOptions::read().direct()).await)? else {
+        return Ok(Contents::Empty);
     };
-    let name_crc = name_crc(path);
-    let mut slots = [None, None];
-    for (index, slot) in slots.iter_mut().enumerate() {
-        let buf = disk.buf(SLOT_LEN).await;
-        let (read, buf) = file
-            .read_at(buf, 0..SLOT_LEN, (index * SLOT_LEN) as u64)
-            .await;
-        *slot = Slot::decode(&buf.as_ref()[..read?], name_crc, index_u32(index));
-    }
-    Ok(contents_of(slots))
+    let a = read_slot(disk, &file, name_crc(path), 0).await?;
+    let b = read_slot(disk, &file, name_crc(path), 1).await?;
+    Ok(contents_of([a, b]))
+}
+
+/// Returns `None` if the slot is corrupt.
+async fn read_slot<D: Disk>(
+    disk: &D,
+    file: &D::File,
+    name_crc: u32,
+    index: usize,
+) -> Result<Option<Slot>, DiskError> {
+    let (buf, offset) = (disk.buf(SLOT_LEN).await, (index * SLOT_LEN) as u64);
+    let (read, buf) = file.read_at(buf, 0..SLOT_LEN, offset).await;
+    let bytes = &buf.as_ref()[..read?];
+    Ok(Slot::decode(bytes, name_crc, index_u32(index)))
 }
 
 impl Contents {
@@ -138,7 +143,7 @@ impl<D: Disk> Record<D> {
     /// [`Contents::Unreadable`].
     pub async fn open(disk: &D, path: &Path) -> Result<(Self, Contents), RecordError> {
         if !disk.exists(path).await? {
-            let record = Self::create(disk, path).await?;
+            let record = Self::recreate(disk, path).await?;
             return Ok((record, Contents::Empty));
         }
         // If the previous process was killed, the name may be visible but not yet durable.
@@ -150,14 +155,8 @@ impl<D: Disk> Record<D> {
         let mut slots = [None, None];
         let mut first_error = None;
         for (index, slot) in slots.iter_mut().enumerate() {
-            let buf = disk.buf(SLOT_LEN).await;
-            let (read, buf) = file
-                .read_at(buf, 0..SLOT_LEN, (index * SLOT_LEN) as u64)
-                .await;
-            match read {
-                Ok(length) => {
-                    *slot = Slot::decode(&buf.as_ref()[..length], name_crc, index_u32(index))
-                }
+            match read_slot(disk, &file, name_crc, index).await {
+                Ok(found) => *slot = found,
                 // Treat one unreadable slot as corrupt. If both reads fail, the device itself has
                 // failed.
                 Err(error) if first_error.is_none() => first_error = Some(error),
@@ -209,20 +208,10 @@ impl<D: Disk> Record<D> {
     /// Returns an error if the disk fails, in which case either the old record or the new one is in
     /// place.
     pub async fn recreate(disk: &D, path: &Path) -> Result<Self, RecordError> {
-        Self::create(disk, path).await
-    }
-
-    async fn create(disk: &D, path: &Path) -> Result<Self, RecordError> {
         let temporary = path.with_added_extension("tmp");
-        match disk.remove_file(&temporary).await {
-            Ok(()) => {}
-            Err(error) if error.is_not_found() => {}
-            Err(error) => return Err(error.into()),
-        }
         let name_crc = name_crc(path);
-        let file = disk
-            .open(&temporary, OpenOptions::create_new().direct().dsync())
-            .await?;
+        let options = OpenOptions::create_new().direct().dsync();
+        let file = create_afresh(disk, &temporary, options).await?;
         file.allocate(0, 2 * SLOT_LEN as u64).await?;
         let record = Self {
             path: path.to_owned(),
