@@ -344,11 +344,7 @@ async fn verify_extent<D: Disk>(
                     outcome(verified_len, it.length, it.bytes_per_checksum)
                 };
                 StoredReplica {
-                    block: Some(Block {
-                        id: it.id,
-                        generation_stamp: it.stamp,
-                        length: it.length,
-                    }),
+                    block: Some(it.block()),
                     offset,
                     bytes_per_checksum: it.bytes_per_checksum,
                     crc_type: CrcType::Crc32c,

@@ -17,6 +17,7 @@ use hadal_env::{Disk, DiskError, File, OpenOptions};
 use hadal_types::{Block, BlockId, StorageUuid};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use store_record::file::if_found;
 
 /// An approximation of [`super::Inventory`]. It may list a replica twice, or miss one that changes.
 #[derive(Debug)]
@@ -59,14 +60,6 @@ pub async fn indexed_blocks<D: Disk>(
     // Startup does without an unreadable index too.
     let _ = scan.read_restart_index().await;
     scan.own.iter().map(|it| it.block.id).collect()
-}
-
-/// Files come and go during the scan, and a volume that was never opened lacks its directories.
-pub(super) fn if_found<T>(result: Result<T, DiskError>) -> Result<Option<T>, DiskError> {
-    match result {
-        Err(error) if error.is_not_found() => Ok(None),
-        result => result.map(Some),
-    }
 }
 
 struct Scan<'a, D> {
@@ -202,11 +195,7 @@ impl<'a, D: Disk> Scan<'a, D> {
             && header.upgrade.is_none()
         {
             self.own.push(Shape {
-                block: Block {
-                    id: header.id,
-                    generation_stamp: header.stamp,
-                    length: header.length,
-                },
+                block: header.block(),
                 is_open: header.state != StoredState::Finalized,
                 is_in_file: false,
                 bytes_per_checksum: header.bytes_per_checksum,

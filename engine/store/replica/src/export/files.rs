@@ -1,7 +1,6 @@
 //! Computes HDFS's meta file for a replica without opening its store, which a DataNode may be using.
 
 use super::Shape;
-use super::census::if_found;
 use crate::StoreError;
 use crate::adopted::ChunkCrcs;
 use crate::layout::format::{
@@ -14,6 +13,7 @@ use crate::volume::REPLICAS;
 use hadal_env::{Disk, File, OpenOptions};
 use hadal_types::BlockId;
 use std::path::{Path, PathBuf};
+use store_record::file::if_found;
 
 /// A FINALIZED replica that has its own files, as its header described it at one moment.
 #[derive(Debug)]

@@ -375,6 +375,10 @@ pub(crate) struct SlotLocation {
     pub(crate) slot: u32,
 }
 
+fn encode_upgrade(upgrade: Option<TxId>) -> U64 {
+    upgrade.map_or(0, |upgrade| upgrade.0).into()
+}
+
 impl SlotHeader {
     pub(crate) fn encode(&self, out: &mut [u8]) {
         out.fill(0);
@@ -398,38 +402,41 @@ impl SlotHeader {
             class: u32::from(self.slot_location.class).into(),
             slot: self.slot_location.slot.into(),
             storage: self.slot_location.storage.0.into(),
+            upgrade: encode_upgrade(self.upgrade),
             writer_crc_chunk,
             ..SlotLayout::new_zeroed()
         };
-        Self::seal(&mut layout, self.upgrade);
+        layout.crc = layout_crc(&layout);
         fixed.copy_from_slice(layout.as_bytes());
     }
 
-    fn seal(layout: &mut SlotLayout, upgrade: Option<TxId>) {
-        layout.upgrade = upgrade.map_or(0, |upgrade| upgrade.0).into();
-        layout.crc = layout_crc(layout);
+    pub(crate) fn block(&self) -> Block {
+        Block {
+            id: self.id,
+            generation_stamp: self.stamp,
+            length: self.length,
+        }
     }
 
     /// Marks the slot as being in the trash for `upgrade`, or clears the mark if `upgrade` is
     /// `None`. If the header is corrupt, leaves it unchanged and returns `false`.
     pub(crate) fn set_upgrade(header: &mut [u8], upgrade: Option<TxId>) -> bool {
-        let (layout, _) =
-            SlotLayout::mut_from_prefix(header).expect("the buffer holds a whole slot header");
-        let is_valid = layout.crc == layout_crc(layout);
-        if is_valid {
-            Self::seal(layout, upgrade);
-        }
-        is_valid
+        Self::amend(header, |layout| layout.upgrade = encode_upgrade(upgrade))
     }
 
     /// Changes an encoded header to say that all of the slot's data is durable. Only its first sector
     /// changes. Returns `false` if the header is corrupt.
     pub(crate) fn set_synced(header: &mut [u8]) -> bool {
+        Self::amend(header, |layout| layout.synced_length = layout.length)
+    }
+
+    /// Applies `change` to an encoded header and renews its CRC, unless the header is corrupt.
+    fn amend(header: &mut [u8], change: impl FnOnce(&mut SlotLayout)) -> bool {
         let (layout, _) =
             SlotLayout::mut_from_prefix(header).expect("the buffer holds a whole slot header");
         let is_valid = layout.crc == layout_crc(layout);
         if is_valid {
-            layout.synced_length = layout.length;
+            change(layout);
             layout.crc = layout_crc(layout);
         }
         is_valid

@@ -92,44 +92,26 @@ impl VolumeIdentity {
         dir: &Path,
     ) -> Result<(), StoreError> {
         let (a, b) = (&self.namespace, &expected.namespace);
+        let mismatch = |field, found, expected| StoreError::WrongIdentity {
+            dir: dir.to_owned(),
+            field,
+            found,
+            expected,
+        };
         if !readable.contains(self.format) {
-            return Err(StoreError::WrongIdentity {
-                dir: dir.to_owned(),
-                field: "format version",
-                found: self.format.to_string(),
-                expected: readable.to_string(),
-            });
+            let (found, expected) = (self.format.to_string(), readable.to_string());
+            return Err(mismatch("format version", found, expected));
         }
-        let fields: [(&'static str, String, String); 4] = [
-            (
-                "cluster id",
-                a.cluster_id.to_string(),
-                b.cluster_id.to_string(),
-            ),
-            (
-                "block pool",
-                a.block_pool_id.to_string(),
-                b.block_pool_id.to_string(),
-            ),
-            (
-                "namespace id",
-                a.namespace_id.to_string(),
-                b.namespace_id.to_string(),
-            ),
-            (
-                "datanode uuid",
-                self.datanode.to_string(),
-                expected.datanode.to_string(),
-            ),
+        let fields: [(&str, &dyn Display, &dyn Display); 4] = [
+            ("cluster id", &a.cluster_id, &b.cluster_id),
+            ("block pool", &a.block_pool_id, &b.block_pool_id),
+            ("namespace id", &a.namespace_id, &b.namespace_id),
+            ("datanode uuid", &self.datanode, &expected.datanode),
         ];
         for (field, found, expected) in fields {
+            let (found, expected) = (found.to_string(), expected.to_string());
             if found != expected {
-                return Err(StoreError::WrongIdentity {
-                    dir: dir.to_owned(),
-                    field,
-                    found,
-                    expected,
-                });
+                return Err(mismatch(field, found, expected));
             }
         }
         Ok(())

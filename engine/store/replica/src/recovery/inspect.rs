@@ -164,36 +164,24 @@ pub(crate) async fn inspect<D: Disk>(
         (belongs_here && is_plausible).then_some(geometry)
     });
     let header = newest.filter(|_| geometry.is_some());
+    let reason = if empty {
+        Header::Empty
+    } else {
+        Header::Unknown
+    };
     let mut found = InspectedFile {
-        id,
-        path,
         data_length,
         meta_length,
         header,
         next_page,
         geometry,
-        evidence: Evidence {
-            location: LocationKind::File,
-            header: if empty {
-                Header::Empty
-            } else {
-                Header::Unknown
-            },
-            settled: header.is_some_and(|header| header.settled),
-            whole: true,
-            data: Data::All,
-        },
-        length: 0,
-        durable: 0,
-        tail: None,
-        integrity: Integrity::default(),
-        last_tail: None,
-        closed_at: None,
-        last_sequence: header.map_or(0, |header| header.sequence),
         has_bad_record,
+        ..InspectedFile::without_header(id, path, reason)
     };
     if let (Some(header), Some(geometry)) = (header, geometry) {
         found.evidence.header = Header::Valid(header.state);
+        found.evidence.settled = header.settled;
+        found.last_sequence = header.sequence;
         match header.state {
             StoredState::Temporary => {}
             StoredState::Finalized if header.settled => {

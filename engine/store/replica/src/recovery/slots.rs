@@ -120,16 +120,7 @@ pub(crate) async fn read_headers<D: Disk>(
 ) -> Result<Vec<(u32, Found<SlotHeader>)>, StoreError> {
     let (slot, header) = (extent.class.slot() as usize, extent.class.header());
     let bytes = (count as usize - 1) * slot + header;
-    let buf = volume.disk.buf(bytes).await;
-    let buf = volume
-        .read(
-            BlockId(0),
-            extent.file(volume).await?,
-            buf,
-            0..bytes,
-            extent.offset(first),
-        )
-        .await?;
+    let buf = read_from_slot(volume, extent, first, BlockId(0), bytes).await?;
     let found = |index: u32| {
         let at = index as usize * slot;
         let slot_location = extent.slot_location(volume, first + index);
@@ -140,6 +131,19 @@ pub(crate) async fn read_headers<D: Disk>(
         (first + index, found)
     };
     Ok((0..count).map(found).collect())
+}
+
+/// Reads `bytes` from the start of a slot. `id` is the block that an error names.
+async fn read_from_slot<D: Disk>(
+    volume: &Rc<Volume<D>>,
+    extent: &Extent<D>,
+    slot: u32,
+    id: BlockId,
+    bytes: usize,
+) -> Result<D::Buf, StoreError> {
+    let buf = volume.disk.buf(bytes).await;
+    let (file, offset) = (extent.file(volume).await?, extent.offset(slot));
+    volume.read(id, file, buf, 0..bytes, offset).await
 }
 
 /// The result of classifying a slot.
@@ -179,11 +183,6 @@ pub(crate) async fn classify_slot<D: Disk>(
             (block, sequence, 0, None)
         }
         Found::Valid(header) => {
-            let block = Block {
-                id: header.id,
-                generation_stamp: header.stamp,
-                length: header.length,
-            };
             evidence.header = Header::Valid(header.state);
             let geometry = Geometry::new(header.bytes_per_checksum, group_bytes)
                 .ok()
@@ -191,6 +190,7 @@ pub(crate) async fn classify_slot<D: Disk>(
             if geometry.is_none() || header.length > extent.class.data() as u64 {
                 evidence.header = Header::Damaged;
             }
+            let block = header.block();
             (block, header.sequence, header.synced_length, geometry)
         }
     };
@@ -248,16 +248,7 @@ async fn verify_slot<D: Disk>(
 ) -> Result<Integrity, StoreError> {
     let header = extent.class.header();
     let bytes = header + (block.length as usize).next_multiple_of(PAGE);
-    let buf = volume.disk.buf(bytes).await;
-    let buf = volume
-        .read(
-            block.id,
-            extent.file(volume).await?,
-            buf,
-            0..bytes,
-            extent.offset(slot),
-        )
-        .await?;
+    let buf = read_from_slot(volume, extent, slot, block.id, bytes).await?;
     let slot_location = extent.slot_location(volume, slot);
     let Found::Valid(found) = SlotHeader::decode(slot_location, &buf.as_ref()[..header]) else {
         return Ok(Integrity::default());

@@ -1,14 +1,13 @@
 //! Creates replicas.
 
 use crate::layout::geometry::Geometry;
-use crate::replica::history::History;
 use crate::replica::location::Location;
 use crate::replica::write::Body;
 use crate::replica::{Meta, Replica};
 use crate::volume::Volume;
 use crate::{CreateSpec, ReplicaStore, ReplicaWriter, StoreError};
 use hadal_env::Disk;
-use hadal_types::{BlockId, GenerationStamp, ReplicaState, StorageUuid};
+use hadal_types::{Block, BlockId, GenerationStamp, ReplicaState, StorageUuid};
 use std::rc::Rc;
 
 /// The virtual time between two replicas on the volume with the largest weight. It is coarse, so
@@ -35,6 +34,11 @@ fn stride<'a, D: Disk>(
     };
     let ratio = candidates.map(weight).fold(1.0, f64::max) / weight(chosen);
     (STRIDE_MIN * ratio).clamp(STRIDE_MIN, STRIDE_MAX).round() as u32
+}
+
+fn already_exists<D: Disk>(existing: &Replica<D>) -> StoreError {
+    let (id, state, stamp) = (existing.id, existing.state(), existing.stamp());
+    StoreError::AlreadyExists { id, state, stamp }
 }
 
 impl<D: Disk> ReplicaStore<D> {
@@ -102,6 +106,14 @@ impl<D: Disk> ReplicaStore<D> {
         Ok(volume.clone())
     }
 
+    pub(super) fn check_block_size(&self, id: BlockId, length: u64) -> Result<(), StoreError> {
+        let max = self.inner.options.block_bytes_max;
+        if length > max {
+            return Err(StoreError::TooLong { id, length, max });
+        }
+        Ok(())
+    }
+
     fn create(
         &self,
         id: BlockId,
@@ -125,14 +137,7 @@ impl<D: Disk> ReplicaStore<D> {
             // Even if the original has been deleted, the move still owns the block's file names.
             return Err(StoreError::Moving { id });
         }
-        let max = self.inner.options.block_bytes_max;
-        if spec.expected_length > max {
-            return Err(StoreError::TooLong {
-                id,
-                length: spec.expected_length,
-                max,
-            });
-        }
+        self.check_block_size(id, spec.expected_length)?;
         let geometry = Geometry::new(spec.bytes_per_checksum, self.inner.options.group_bytes)?
             .with_writer_crc(spec.writer_crc);
         let volume = self.choose_volume(spec)?;
@@ -147,25 +152,16 @@ impl<D: Disk> ReplicaStore<D> {
             return Err(StoreError::Moving { id });
         }
         volume.shared.reserve(spec.expected_length);
+        let empty = Block {
+            id,
+            generation_stamp: stamp,
+            length: 0,
+        };
         let meta = Meta {
-            stamp,
-            state,
-            recovery: None,
-            received: 0,
-            on_disk: 0,
-            buffered: None,
-            is_stranded: false,
-            published: Vec::new(),
-            acked: 0,
-            durable: 0,
-            location: Location::Memory,
-            stale: Vec::new(),
             writer: 1,
-            gone: false,
             reservation: spec.expected_length,
-            index_entry: None,
             is_changing: true,
-            history: History::default(),
+            ..Meta::at_rest(empty, state, 0, Location::Memory)
         };
         let body = Body::new(
             geometry,
@@ -184,11 +180,7 @@ impl<D: Disk> ReplicaStore<D> {
         spec: CreateSpec,
     ) -> Result<ReplicaWriter<D>, StoreError> {
         if let Ok(existing) = self.find(id) {
-            return Err(StoreError::AlreadyExists {
-                id,
-                state: existing.state(),
-                stamp: existing.stamp(),
-            });
+            return Err(already_exists(&existing));
         }
         self.create(id, stamp, &spec, ReplicaState::Rbw)
     }
@@ -208,11 +200,7 @@ impl<D: Disk> ReplicaStore<D> {
                 ReplicaState::Temporary | ReplicaState::Rbw
             );
             if !open || existing.stamp() >= stamp {
-                return Err(StoreError::AlreadyExists {
-                    id,
-                    state: existing.state(),
-                    stamp: existing.stamp(),
-                });
+                return Err(already_exists(&existing));
             }
             match self.delete_replica(&existing).await {
                 Ok(deleted) => self.collect(deleted).await?,

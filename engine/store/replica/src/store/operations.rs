@@ -16,18 +16,28 @@ use crate::replica::write::Body;
 use crate::{RecoveryInfo, ReplicaStore, ReplicaWriter, StoreError};
 use hadal_env::Disk;
 use hadal_types::{Block, BlockId, GenerationStamp, Planted, ReplicaState};
+use std::ops::RangeInclusive;
 use std::rc::Rc;
 
-fn check_length<D: Disk>(replica: &Replica<D>, wanted: u64) -> Result<(), StoreError> {
-    let actual = replica.meta.borrow().received;
+/// Fails unless a replica's length of `actual` bytes is `allowed`, and names the violated bound.
+fn check_length(id: BlockId, actual: u64, allowed: RangeInclusive<u64>) -> Result<(), StoreError> {
+    let wanted = actual.clamp(*allowed.start(), *allowed.end());
     if actual != wanted {
-        return Err(StoreError::WrongLength {
-            id: replica.id,
-            actual,
-            wanted,
-        });
+        return Err(StoreError::WrongLength { id, actual, wanted });
     }
     Ok(())
+}
+
+/// Fails unless the replica has the length of `block`, and a stamp from that of `block` to `newest`.
+fn check_version<D: Disk>(
+    replica: &Replica<D>,
+    block: Block,
+    newest: GenerationStamp,
+) -> Result<(), StoreError> {
+    replica.check_stamp_at_least(block.generation_stamp)?;
+    replica.check_stamp_at_most(newest)?;
+    let received = replica.meta.borrow().received;
+    check_length(replica.id, received, block.length..=block.length)
 }
 
 /// Fails unless the replica is frozen for this recovery.
@@ -134,17 +144,8 @@ impl<D: Disk> ReplicaStore<D> {
                 wanted: new_stamp,
             });
         }
-        replica.check_stamp_at_least(block.generation_stamp)?;
-        replica.check_stamp_at_most(block.generation_stamp)?;
-        check_length(replica, block.length)?;
-        let max = self.inner.options.block_bytes_max;
-        if expected_length > max {
-            return Err(StoreError::TooLong {
-                id: block.id,
-                length: expected_length,
-                max,
-            });
-        }
+        check_version(replica, block, block.generation_stamp)?;
+        self.check_block_size(block.id, expected_length)?;
         let extra_bytes = expected_length.saturating_sub(block.length);
         replica.volume.refresh_space().await?;
         if replica.volume.remaining() < extra_bytes {
@@ -223,20 +224,8 @@ impl<D: Disk> ReplicaStore<D> {
             let meta = replica.meta.borrow();
             (meta.acked, meta.received)
         };
-        if acked < min {
-            return Err(StoreError::WrongLength {
-                id,
-                actual: acked,
-                wanted: min,
-            });
-        }
-        if received > max {
-            return Err(StoreError::WrongLength {
-                id,
-                actual: received,
-                wanted: max,
-            });
-        }
+        check_length(id, acked, min..=u64::MAX)?;
+        check_length(id, received, 0..=max)?;
         let writer = self.writer(&replica);
         self.truncate_open(&replica, &mut guard, acked)
             .await?
@@ -281,9 +270,7 @@ impl<D: Disk> ReplicaStore<D> {
                 state,
             });
         }
-        replica.check_stamp_at_least(block.generation_stamp)?;
-        replica.check_stamp_at_most(new_stamp)?;
-        check_length(replica, block.length)
+        check_version(replica, block, new_stamp)
     }
 
     /// Recovers an append, whether or not the first attempt reached this DataNode. A FINALIZED
@@ -352,13 +339,7 @@ impl<D: Disk> ReplicaStore<D> {
         replica.check_stamp_at_least(stamp)?;
         replica.check_stamp_at_most(stamp)?;
         let received = replica.meta.borrow().received;
-        if received < visible {
-            return Err(StoreError::WrongLength {
-                id,
-                actual: received,
-                wanted: visible,
-            });
-        }
+        check_length(id, received, visible..=u64::MAX)?;
         let writer = self.writer(&replica);
         let body = self.open_body(&replica, &mut guard).await?;
         body.drain(&replica).await?;
@@ -526,20 +507,8 @@ impl<D: Disk> ReplicaStore<D> {
             let meta = replica.meta.borrow();
             (meta.on_disk, meta.history.had_damage)
         };
-        if on_disk != old_length {
-            return Err(StoreError::WrongLength {
-                id,
-                actual: on_disk,
-                wanted: old_length,
-            });
-        }
-        if new_length > on_disk {
-            return Err(StoreError::WrongLength {
-                id,
-                actual: on_disk,
-                wanted: new_length,
-            });
-        }
+        check_length(id, on_disk, old_length..=old_length)?;
+        check_length(id, on_disk, new_length..=u64::MAX)?;
         let mut body = Box::new(Body::load_with(&replica, new_length, had_damage).await?);
         {
             let mut meta = replica.meta.borrow_mut();

@@ -61,30 +61,17 @@ impl<D: Disk> ReplicaStore<D> {
         offset: u64,
         length: u64,
     ) -> Result<ReplicaReader<D>, StoreError> {
-        self.open_reader_with(id, stamp, offset, length, CachePolicy::ShortReads)
-            .await
-    }
-
-    /// Like [`Self::open_reader`], but uses the given cache policy instead of
-    /// [`CachePolicy::ShortReads`].
-    pub async fn open_reader_with(
-        &self,
-        id: BlockId,
-        stamp: GenerationStamp,
-        offset: u64,
-        length: u64,
-        policy: CachePolicy,
-    ) -> Result<ReplicaReader<D>, StoreError> {
         let block = Block {
             id,
             generation_stamp: stamp,
             length: 0,
         };
-        self.open_located(block, offset, length, policy).await
+        self.open_located(block, offset, length, CachePolicy::ShortReads)
+            .await
     }
 
-    /// Like [`Self::open_reader_with`], but for a reader that knows that the block has at least
-    /// `block.length` bytes. See [`crate::ReplicaInfo::readable_length`].
+    /// Like [`Self::open_reader`], but with a cache policy, and for a reader that knows that the
+    /// block has at least `block.length` bytes. See [`crate::ReplicaInfo::readable_length`].
     pub async fn open_located(
         &self,
         block: Block,

@@ -23,7 +23,7 @@ use crate::volume::slot_lease::{SlotLease, extent_path};
 use crate::volume::trashed::Trashed;
 use crate::volume::{EXTENTS, Volume};
 use crate::{StartupReport, StoreError};
-use futures_util::stream::{self, StreamExt};
+use futures_util::stream::{self, StreamExt, TryStreamExt};
 use hadal_env::{DirEntry, Disk};
 use hadal_types::BlockId;
 use std::cell::RefCell;
@@ -93,11 +93,8 @@ pub(super) async fn survey<D: Disk>(
     survey.scan_files(&listing).await?;
     survey.reread_contested().await?;
     let pool = |(key, surveyed)| pool_free_slots(volume, key, surveyed);
-    let mut pooled =
-        stream::iter(survey.extents.into_iter().map(pool)).buffered(MAX_CONCURRENT_FILES);
-    while let Some(pooled) = pooled.next().await {
-        pooled?;
-    }
+    let pooled = stream::iter(survey.extents.into_iter().map(pool)).buffered(MAX_CONCURRENT_FILES);
+    pooled.try_collect::<()>().await?;
     Ok(survey.found)
 }
 

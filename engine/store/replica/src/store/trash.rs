@@ -20,7 +20,7 @@ use crate::volume::slot_lease::SlotLease;
 use crate::volume::trashed::{TrashPlace, Trashed};
 use crate::{Deleted, ReplicaStore, StartupReport, StoreError};
 use futures_util::future::join_all;
-use futures_util::stream::{self, StreamExt};
+use futures_util::stream::{self, StreamExt, TryStreamExt};
 use hadal_env::Disk;
 use hadal_types::{Block, BlockId, GenerationStamp, ReplicaState, TxId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -454,11 +454,8 @@ async fn remove_all<D: Disk>(
         volume.sync_replicas_dir().await?;
     }
     let removals = slots.into_iter().map(|slot| remove(volume, slot));
-    let mut removals = stream::iter(removals).buffer_unordered(MAX_CONCURRENT_SLOTS);
-    while let Some(removed) = removals.next().await {
-        removed?;
-    }
-    Ok(())
+    let removals = stream::iter(removals).buffer_unordered(MAX_CONCURRENT_SLOTS);
+    removals.try_collect().await
 }
 
 /// Removes a replica from the trash. If the disk is too full for that, the replica stays, and the

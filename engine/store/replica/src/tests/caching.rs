@@ -39,7 +39,7 @@ fn only_bulk_transfers_and_scans_bypass_the_cache() {
         assert_eq!(disk.direct_io().1, LARGE_LEN.div_ceil(16 << 10) as u64);
         let is_direct = async |length: usize, policy| {
             let before = disk.direct_io();
-            let reader = store.open_reader_with(id(1), gs(10), 0, length as u64, policy);
+            let reader = store.open_located(block(1, 10, 0), 0, length as u64, policy);
             let mut reader = reader.await.unwrap();
             while reader.next_verified().await.unwrap().is_some() {}
             disk.direct_io() != before
@@ -91,7 +91,7 @@ fn paced_reader_keeps_its_file_when_the_replica_is_replaced() {
         let (old, new) = (content(1, LARGE_LEN), content(2, LARGE_LEN));
         put(&store, 1, 10, &old, chunk(512)).await;
         let scan =
-            || store.open_reader_with(id(1), gs(10), 0, LARGE_LEN as u64, CachePolicy::HotData);
+            || store.open_located(block(1, 10, 0), 0, LARGE_LEN as u64, CachePolicy::HotData);
         // Only the first scan starts with a direct handle.
         drop(scan().await.unwrap());
         let mut reader = scan().await.unwrap();

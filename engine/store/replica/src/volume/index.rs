@@ -21,6 +21,7 @@ use parking_lot::{Mutex, MutexGuard};
 use std::cell::OnceCell;
 use std::path::PathBuf;
 use store_record::checksum::{crc32c, crc32c_append};
+use store_record::file::if_found;
 
 /// The name in the `replicas` directory. A release that does not maintain the index durably removes
 /// all `del_` files before it changes any replica, so a downgrade cannot leave a stale index.
@@ -184,10 +185,7 @@ impl<D: Disk> Index<'_, D> {
     /// Durably removes the file.
     pub(crate) async fn remove(&self) -> Result<(), StoreError> {
         let volume = self.0;
-        match volume.disk.remove_file(&self.path()).await {
-            Err(error) if error.is_not_found() => {}
-            other => volume.check(other)?,
-        }
+        volume.check(if_found(volume.disk.remove_file(&self.path()).await))?;
         volume.sync_replicas_dir().await?;
         let mut entries = self.entries();
         *entries = Entries {
@@ -278,13 +276,8 @@ impl<D: Disk> Index<'_, D> {
 
     /// Makes completed writes durable. Concurrent callers share a flush.
     pub(crate) async fn sync(&self) -> Result<(), StoreError> {
-        let (volume, file) = (self.0, self.file().await?);
-        let flush = || async {
-            volume.alive()?;
-            volume.counters.update(|c| c.syncs += 1);
-            volume.check(file.sync_data().await)
-        };
-        volume.index.sync.run(flush).await
+        let file = self.file().await?;
+        self.0.sync_file(&self.0.index.sync, file).await
     }
 
     /// Durably erases entries. On success, the caller must forget their numbers.

@@ -143,10 +143,7 @@ impl<D: Disk> LentChecksums<'_, D> {
         mut offset: usize,
     ) -> Result<(), StoreError> {
         for part in bytes.chunks(WRITE_BYTES) {
-            let mut buf = self.0.disk.buf(part.len()).await;
-            buf.as_mut()[..part.len()].copy_from_slice(part);
-            self.0
-                .check(file.write_at(buf, 0..part.len(), offset as u64).await.0)?;
+            self.0.write_bytes(file, part, offset as u64).await?;
             offset += part.len();
         }
         Ok(())

@@ -18,6 +18,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU64};
+use store_record::file::if_found;
 
 /// The limit for the index and for the log, which is enough for over 100 million replicas.
 pub(crate) const FILE_BYTES_MAX: u64 = 8 << 30;
@@ -308,12 +309,7 @@ impl<D: Disk> Volume<D> {
         let offset = self.lower().log_end.fetch_add(bytes.len() as u64, Relaxed);
         self.with_ballast(async || self.write_bytes(file, &bytes, offset).await)
             .await?;
-        let flush = || async {
-            self.alive()?;
-            self.counters.update(|c| c.syncs += 1);
-            self.check(file.sync_data().await)
-        };
-        self.tombstones.sync.run(flush).await
+        self.sync_file(&self.tombstones.sync, file).await
     }
 
     /// Durably records what became of an adopted replica.
@@ -411,20 +407,16 @@ impl<D: Disk> Volume<D> {
             "HDFS's files must stay until the import is finalized"
         );
         self.alive()?;
-        let allow_missing = |result: Result<(), DiskError>| match result {
-            Err(error) if error.is_not_found() => Ok(()),
-            other => other,
-        };
         let mut dirs = BTreeSet::new();
         let mut outcome: Result<(), DiskError> = Ok(());
         for mut path in paths {
             // Keep going, or every retry would stop at the same file.
-            outcome = outcome.and(allow_missing(self.disk.remove_file(&path).await));
+            outcome = outcome.and(if_found(self.disk.remove_file(&path).await).map(drop));
             path.pop();
             dirs.insert(path);
         }
         for dir in dirs {
-            allow_missing(self.disk.sync_dir(&dir).await)?;
+            if_found(self.disk.sync_dir(&dir).await)?;
         }
         outcome.map_err(StoreError::Disk)
     }

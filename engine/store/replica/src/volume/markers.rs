@@ -15,6 +15,7 @@ use hadal_types::StorageUuid;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering::Relaxed;
+use store_record::file::if_found;
 
 const PREFIX: &str = "buffered.";
 /// The marker with this number says that no buffers were lost, unless another marker shows it.
@@ -112,10 +113,7 @@ pub async fn release_claims<D: Disk>(
     let claims = buffers.claims(storage.0);
     if buffers.leftovers(storage.0).is_empty() {
         for nonce in still_claimed(buffers, storage, claims) {
-            match disk.remove_file(&path(dir, nonce)).await {
-                Err(error) if error.is_not_found() => {}
-                other => other?,
-            }
+            if_found(disk.remove_file(&path(dir, nonce)).await)?;
             buffers.release(storage.0, nonce);
         }
     }

@@ -371,6 +371,16 @@ impl<D: Disk> Volume<D> {
             .await
     }
 
+    /// Syncs a file. Concurrent callers share a flush through `group`.
+    async fn sync_file(&self, group: &GroupSync, file: &D::File) -> Result<(), StoreError> {
+        let flush = || async {
+            self.alive()?;
+            self.counters.update(|c| c.syncs += 1);
+            self.check(file.sync_data().await)
+        };
+        group.run(flush).await
+    }
+
     /// Reads all of `range`. Returns [`StoreError::Corrupt`] if the file ends before the last page
     /// of the range. A crash can truncate the padding in the last page, so missing bytes there read
     /// as zeros.
