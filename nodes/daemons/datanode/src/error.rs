@@ -1,5 +1,6 @@
 //! Fatal DataNode errors, and the mapping from replica store errors to the faults sent to peers.
 
+use hadal_blockpool::PipelineError;
 use hadal_env::DiskError;
 use hadal_proto::{Fault, FaultClass};
 use store_record::RecordError;
@@ -75,6 +76,11 @@ pub(crate) fn fault_of(error: &StoreError) -> Fault {
         _ => FaultClass::StaleReplica,
     };
     Fault::new(class, error.to_string())
+}
+
+/// Converts a replica store error into a pipeline failure that blames this node.
+pub(crate) fn failed_here(error: StoreError) -> PipelineError {
+    PipelineError::here(fault_of(&error))
 }
 
 /// Exit code when the record of the acknowledged epoch cannot be made durable.

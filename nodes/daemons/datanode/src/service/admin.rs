@@ -134,12 +134,7 @@ async fn answer<E: Env>(
                 name: service.config.name.clone(),
                 state: HaState::Initializing,
                 safe_mode: !service.all().iter().any(|service| service.first.is_open()),
-                info: service
-                    .offer_service
-                    .borrow()
-                    .info()
-                    .cloned()
-                    .unwrap_or_default(),
+                info: service.namespace_info().unwrap_or_default(),
                 software: service.config.software.clone(),
                 wall_ms: service.env.wall_ms(),
             },
@@ -192,16 +187,14 @@ async fn answer<E: Env>(
         }
         admin::Request::TriggerBlockReport => {
             for slot in all_slots(service) {
-                slot.actor.borrow_mut().full_report_now(now);
-                slot.wake.notify();
+                slot.update(|actor| actor.full_report_now(now));
             }
             Ok(admin::Response::Done)
         }
         admin::Request::TriggerBlockReportTo { namenode } => {
             let slots = all_slots(service).into_iter();
             for slot in slots.filter(|slot| slot.remote_addr.get() == Some(namenode)) {
-                slot.actor.borrow_mut().full_report_now(now);
-                slot.wake.notify();
+                slot.update(|actor| actor.full_report_now(now));
             }
             Ok(admin::Response::Done)
         }
@@ -234,8 +227,7 @@ async fn answer<E: Env>(
         }),
         admin::Request::TriggerHeartbeat => {
             for slot in all_slots(service) {
-                slot.actor.borrow_mut().heartbeat_now(now);
-                slot.wake.notify();
+                slot.update(|actor| actor.heartbeat_now(now));
             }
             Ok(admin::Response::Done)
         }

@@ -96,8 +96,7 @@ pub(crate) async fn update<E: Env>(
     }
     if previous.is_some() {
         tracing::info!("this DataNode's address is now {address}; notifying NameNode {name}");
-        slot.actor.borrow_mut().handle_moved();
-        slot.wake.notify();
+        slot.update(hadal_blockpool::Actor::handle_moved);
     }
     true
 }

@@ -79,8 +79,7 @@ fn run<E: Env>(service: &Rc<BlockPoolService<E>>, slot: &ActorSlot, action: Acti
         }
         Action::Register => slot.actor.borrow_mut().handle_register_command(now),
         Action::ReportNow => {
-            slot.actor.borrow_mut().report_now(now);
-            slot.wake.notify();
+            slot.update(|actor| actor.report_now(now));
         }
         Action::RecoverBlock { work } => {
             for work in work {

@@ -128,11 +128,10 @@ async fn stop_process<E: Env>(service: &Rc<BlockPoolService<E>>, reason: &str) {
 async fn report_exit<E: Env>(service: &Rc<BlockPoolService<E>>, reason: &str) {
     let now = service.env.now();
     for slot in service.slots() {
-        let mut actor = slot.actor.borrow_mut();
-        actor.push_error(reason.to_owned());
-        actor.heartbeat_now(now);
-        drop(actor);
-        slot.wake.notify();
+        slot.update(|actor| {
+            actor.push_error(reason.to_owned());
+            actor.heartbeat_now(now);
+        });
     }
     let reported = async {
         loop {

@@ -29,10 +29,7 @@ pub(crate) fn registration<E: Env>(
         rack: config.rack.clone(),
         formats: service.env.net().formats(),
         info: service
-            .offer_service
-            .borrow()
-            .info()
-            .cloned()
+            .namespace_info()
             .expect("the identity is known before registration"),
         software: config.software.clone(),
         storages: storages(service),

@@ -47,12 +47,7 @@ pub(crate) fn datanode_info<E: Env>(
     impairments.extend(links.find_map(|links| links.get(Isolation::impairment)));
     Ok(DatanodeInfo {
         uuid: service.uuid,
-        namespace: first
-            .offer_service
-            .borrow()
-            .info()
-            .cloned()
-            .unwrap_or_default(),
+        namespace: first.namespace_info().unwrap_or_default(),
         software: service.config.software.clone(),
         uptime_ms: service.env.now().ms_since(service.started),
         streams: service.common.streams.count(),
@@ -103,9 +98,8 @@ fn pool<E: Env>(
             )),
         }
     }
-    let offer_service = service.offer_service.borrow();
     Some(PoolInfo {
-        pool: offer_service.info()?.block_pool_id.clone(),
+        pool: service.namespace_info()?.block_pool_id,
         nameservice: service.config.nameservice.clone(),
         used,
         blocks,

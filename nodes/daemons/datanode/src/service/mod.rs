@@ -82,6 +82,14 @@ pub(crate) struct ActorSlot {
     pub(crate) foreign: RefCell<Option<String>>,
 }
 
+impl ActorSlot {
+    /// Changes the actor, and wakes its task to act on the change.
+    fn update(&self, change: impl FnOnce(&mut Actor)) {
+        change(&mut self.actor.borrow_mut());
+        self.wake.notify();
+    }
+}
+
 /// A DataNode's state for one nameservice, excluding per-block state.
 pub(crate) struct BlockPoolService<E: Env> {
     pub(crate) env: E,
@@ -269,8 +277,7 @@ impl<E: Env> BlockPoolService<E> {
     /// Calls `update` with each NameNode's actor and the current time, and wakes the actors.
     pub(crate) fn each_actor(&self, update: impl Fn(&mut Actor, Tick)) {
         for slot in self.slots() {
-            update(&mut slot.actor.borrow_mut(), self.env.now());
-            slot.wake.notify();
+            slot.update(|actor| update(actor, self.env.now()));
         }
     }
 
@@ -336,17 +343,23 @@ impl<E: Env> BlockPoolService<E> {
     /// Returns the call stream to the acknowledged active NameNode, if there is one and it is
     /// connected.
     pub(crate) fn active_client(&self) -> Option<CallClient<DatanodeProtocol>> {
+        self.active_slot()?.client.borrow().clone()
+    }
+
+    fn active_slot(&self) -> Option<Rc<ActorSlot>> {
         let active = self.offer_service.borrow().active()?;
-        let slot = self.actors.borrow().get(&active).cloned()?;
-        slot.client.borrow().clone()
+        self.actors.borrow().get(&active).cloned()
+    }
+
+    /// Returns the identity of the namespace, if a volume or a NameNode has supplied it.
+    fn namespace_info(&self) -> Option<NamespaceInfo> {
+        self.offer_service.borrow().info().cloned()
     }
 
     /// Returns the active NameNode's epoch, or zero if this DataNode is not registered with it.
     pub(crate) fn registered_epoch(&self) -> Epoch {
         let offer_service = self.offer_service.borrow();
-        let actors = self.actors.borrow();
-        let active = offer_service.active().and_then(|index| actors.get(&index));
-        match active {
+        match self.active_slot() {
             Some(slot) if slot.actor.borrow().is_registered() => offer_service.acknowledged(),
             _ => Epoch::default(),
         }
@@ -373,12 +386,8 @@ impl<E: Env> BlockPoolService<E> {
     /// Returns the advice to append to an identity error when a NameNode belongs to another
     /// cluster.
     pub(crate) fn identity_remedy(&self, found: &NamespaceInfo) -> String {
-        if self
-            .offer_service
-            .borrow()
-            .info()
-            .is_some_and(|it| it.is_other_import(found))
-        {
+        let own = self.namespace_info();
+        if own.is_some_and(|it| it.is_other_import(found)) {
             return REJOIN_IMPORT.into();
         }
         let dirs: Vec<String> = self
@@ -457,41 +466,34 @@ impl<E: Env> BlockPoolService<E> {
                 kind,
                 delete_hint,
             };
-            slot.actor.borrow_mut().push_change(now, change);
-            slot.wake.notify();
+            slot.update(|actor| actor.push_change(now, change));
         }
     }
 
     /// Reports a corrupt local replica to every NameNode.
     pub(crate) fn report_bad(&self, block: Block, storage: StorageUuid) {
         for slot in self.slots() {
-            slot.actor.borrow_mut().push_bad(BadReplica {
+            let bad = BadReplica {
                 block,
                 datanode: self.uuid,
                 storage,
-            });
-            slot.wake.notify();
+            };
+            slot.update(|actor| actor.push_bad(bad));
         }
     }
 
     /// Asks the active NameNode for more work after a transfer has succeeded.
     pub(crate) fn request_more_copies(&self) {
-        let active = self.offer_service.borrow().active();
-        if let Some(slot) = active.and_then(|index| self.actors.borrow().get(&index).cloned()) {
-            slot.actor.borrow_mut().handle_copied(self.env.now());
-            slot.wake.notify();
+        if let Some(slot) = self.active_slot() {
+            slot.update(|actor| actor.handle_copied(self.env.now()));
         }
     }
 
     /// Reports a failed transfer to the active NameNode, so that it can immediately choose another
     /// source or target.
     pub(crate) fn report_failed_copy(&self, block: Block, target: DatanodeUuid) {
-        let active = self.offer_service.borrow().active();
-        for slot in self.slots() {
-            if Some(slot.index) == active {
-                slot.actor.borrow_mut().push_failed_copy(block, target);
-                slot.wake.notify();
-            }
+        if let Some(slot) = self.active_slot() {
+            slot.update(|actor| actor.push_failed_copy(block, target));
         }
     }
 }

@@ -113,8 +113,7 @@ fn look_for_new_active<E: Env>(service: &BlockPoolService<E>) {
     let active = service.offer_service.borrow().active();
     for slot in service.slots() {
         if Some(slot.index) != active {
-            slot.actor.borrow_mut().expect_failover(service.env.now());
-            slot.wake.notify();
+            slot.update(|actor| actor.expect_failover(service.env.now()));
         }
     }
 }

@@ -60,8 +60,7 @@ pub(crate) async fn handle_outcome<E: Env>(
         let now = service.env.now();
         let slots = service.slots();
         for slot in slots.iter().filter(|slot| slot.foreign.borrow().is_none()) {
-            slot.actor.borrow_mut().retry_refused(now);
-            slot.wake.notify();
+            slot.update(|actor| actor.retry_refused(now));
         }
     }
 }

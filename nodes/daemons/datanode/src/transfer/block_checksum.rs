@@ -166,11 +166,8 @@ impl PrefixChecksum {
 }
 
 fn matches_checksums(part: &ReadPart, chunk: usize) -> bool {
-    let mut pairs = part
-        .data
-        .chunks(chunk)
-        .zip(part.checksums.as_chunks::<4>().0);
-    pairs.all(|(data, stored)| crc32c(data).to_le_bytes() == *stored)
+    let mut pairs = part.data.chunks(chunk).zip(part.crcs());
+    pairs.all(|(data, stored)| crc32c(data) == stored)
 }
 
 /// Computes a checksum incrementally. The data must arrive in order, but pieces can be any size.

@@ -3,7 +3,7 @@
 use super::downstream::open_downstream;
 use super::incoming::{discard_copy, is_copy, join_pipeline};
 use super::upstream::AckSink;
-use crate::error::fault_of;
+use crate::error::failed_here;
 use crate::shard::{Shard, VolumeDisk};
 use hadal_blockpool::PipelineError;
 use hadal_blockpool::fingerprints::RunningCrc;
@@ -52,7 +52,7 @@ pub(crate) async fn finalize<E: Env>(
             if is_copy(header) {
                 Box::pin(discard_copy(shard, header)).await;
             }
-            return Err(PipelineError::here(fault_of(&error)));
+            return Err(failed_here(error));
         }
     };
     if is_copy(header) {
@@ -94,9 +94,7 @@ pub(crate) async fn close_recovery<E: Env>(
         let closing = store.clone();
         let close = async move { closing.recover_close(old_block, stamp).await };
         let closed = shard.disk_of(id).run_for_writer(header, close).await;
-        let block = closed
-            .map_err(PipelineError::here)?
-            .map_err(|error| PipelineError::here(fault_of(&error)))?;
+        let block = closed.map_err(PipelineError::here)?.map_err(failed_here)?;
         let storage = store.get(id).map(|info| info.storage).unwrap_or_default();
         shard
             .report_change(storage, block, ChangeKind::Received)

@@ -1,6 +1,6 @@
 //! Opens the replica for an incoming stream, and cleans up if the stream breaks.
 
-use crate::error::fault_of;
+use crate::error::failed_here;
 use crate::shard::copy_up::copy_up;
 use crate::shard::{Shard, VolumeDisk, scanner};
 use hadal_blockpool::PipelineError;
@@ -146,7 +146,7 @@ async fn open_writer<E: Env>(
     if let Err(StoreError::Corrupt { .. }) = opened {
         scanner::verify(shard, id);
     }
-    opened.map_err(|error| PipelineError::here(fault_of(&error)))
+    opened.map_err(failed_here)
 }
 
 /// Converts the completed copy of an open replica to RBW. The client then sets up a pipeline that

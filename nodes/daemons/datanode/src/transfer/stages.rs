@@ -16,7 +16,7 @@ use super::incoming::is_copy;
 use super::upstream::{AckSink, Arrival, FrameSource};
 use super::write_memory::WriteMemory;
 use crate::common::streams::Stream;
-use crate::error::fault_of;
+use crate::error::failed_here;
 use crate::shard::pacing::StreamPacer;
 use crate::shard::timeouts::{ERROR_ACK_WAIT_MS, addresses_of};
 use crate::shard::{NetConn, Shard, VolumeDisk, fingerprints};
@@ -620,8 +620,4 @@ pub(super) fn first<T>(
     right: impl Future<Output = T> + Unpin,
 ) -> impl Future<Output = T> + Unpin {
     select(left, right).map(|either| either.factor_first().0)
-}
-
-fn failed_here(error: StoreError) -> PipelineError {
-    PipelineError::here(fault_of(&error))
 }
