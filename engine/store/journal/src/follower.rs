@@ -119,7 +119,8 @@ impl<D: Disk> Follower<D> {
         let Some(header) = header else {
             return self.unreadable(*listed, listed.first);
         };
-        self.read_at(*listed, header.start(), from, up_to).await
+        self.read_at(*listed, Entry::first_of(&header), from, up_to)
+            .await
     }
 
     /// Opens a segment's file, or returns `None` if it no longer exists.

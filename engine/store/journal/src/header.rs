@@ -1,7 +1,6 @@
 //! The segment header, and the names of journal files.
 
 use crate::Digest;
-use crate::scan::Entry;
 use hadal_env::{ALIGN, Disk, DiskError, File};
 use hadal_types::{Epoch, FormatVersion, TxId};
 use store_record::block;
@@ -48,15 +47,6 @@ pub struct SegmentHeader {
 }
 
 impl SegmentHeader {
-    /// Returns the position of the segment's first record.
-    pub(crate) fn start(&self) -> Entry {
-        Entry {
-            txid: self.first,
-            offset: HEADER_LEN as u64,
-            digest: self.digest_before,
-        }
-    }
-
     /// Writes the header to the start of `file`, and syncs the file.
     pub(crate) async fn write<D: Disk>(&self, disk: &D, file: &D::File) -> Result<(), DiskError> {
         let mut buf = disk.buf(HEADER_LEN).await;

@@ -28,6 +28,17 @@ pub(crate) struct Entry {
     pub(crate) digest: Digest,
 }
 
+impl Entry {
+    /// Returns the position of a segment's first record.
+    pub(crate) fn first_of(header: &SegmentHeader) -> Self {
+        Self {
+            txid: header.first,
+            offset: HEADER,
+            digest: header.digest_before,
+        }
+    }
+}
+
 /// A sparse, ordered index of the record positions in a segment. The first entry is the position of
 /// the first record.
 #[derive(Clone, Default, Debug)]
@@ -40,7 +51,7 @@ pub(crate) struct Index {
 impl Index {
     pub(crate) fn starting(header: &SegmentHeader) -> Self {
         Self {
-            entries: vec![header.start()],
+            entries: vec![Entry::first_of(header)],
             hint: None,
         }
     }

@@ -71,7 +71,7 @@ impl<D: Disk> Journal<D> {
             first,
             writer_epoch,
             file.clone(),
-            header.start(),
+            Entry::first_of(&header),
             Epoch(0),
             Vec::new(),
             length,

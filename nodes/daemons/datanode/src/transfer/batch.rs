@@ -9,7 +9,7 @@ use super::downstream::open_downstream;
 use super::incoming::{keep_for_recovery, open_with_timeout};
 use super::upstream::{AckSink, Arrival, FrameSource};
 use crate::common::streams::Stream;
-use crate::error::fault_of;
+use crate::error::failed_here;
 use crate::shard::Shard;
 use crate::shard::pacing::StreamPacer;
 use crate::shard::timeouts::addresses_of;
@@ -166,7 +166,7 @@ async fn store<E: Env>(
     let write = async move {
         if let Err(error) = writer.write(0, &data, &batched.checksums).await {
             Box::pin(keep_for_recovery(&owner, &request, writer)).await;
-            return Err(PipelineError::here(fault_of(&error)));
+            return Err(failed_here(error));
         }
         let durably = request.sync_on_close && !Planted::SkipBatchSync.is_on();
         finalize(&owner, &request, writer, None, durably).await
