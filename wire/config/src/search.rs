@@ -48,12 +48,15 @@ pub fn load_for_client(
     explicit: Option<&Path>,
     flags: &[(String, String)],
 ) -> Result<Loaded, ConfigError> {
-    let environment = std::env::vars_os().filter_map(|(name, value)| {
-        // Variables that are not valid UTF-8 cannot be settings.
-        Some((name.into_string().ok()?, value.into_string().ok()?))
-    });
-    let path = config_path(explicit);
-    load_for_client_from(path.as_deref(), environment.collect(), flags)
+    load_for_client_from(config_path(explicit).as_deref(), environment(), flags)
+}
+
+/// Returns the environment variables that can be settings, which are those in valid UTF-8.
+#[must_use]
+pub fn environment() -> Vec<(String, String)> {
+    std::env::vars_os()
+        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
+        .collect()
 }
 
 /// Like [`load_for_client`], but reads only the given sources.

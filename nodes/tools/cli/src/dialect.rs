@@ -237,7 +237,8 @@ fn dfs(out: &mut Vec<String>, rest: Vec<String>) -> Result<(), UsageError> {
             operands.extend(&mut rest);
         } else if arg.starts_with("--") || is_option && arg.starts_with("-D") {
             // Hadal's own options, such as `--json`, can appear anywhere.
-            let takes_value = OPTIONS_WITH_VALUE.contains(&arg.as_str());
+            let takes_value = OPTIONS_WITH_VALUE.contains(&arg.as_str())
+                || (arg.strip_prefix("--")).is_some_and(|name| verb.values.contains(&name));
             out.push(arg);
             if takes_value {
                 out.extend(rest.next());

@@ -26,6 +26,9 @@ fn arguments_are_interpreted_as_in_hdfs() {
     rm_safely_prompts_before_deleting_many_files(&cluster);
     overlapped_commands_keep_their_order(&cluster);
     update_compares_contents(&cluster);
+    update_continues_an_earlier_copy(&cluster);
+    quota_errors_name_each_missing_file(&cluster);
+    cp_reaches_a_second_cluster(&cluster);
 }
 
 fn uris_for_another_cluster_are_rejected(cluster: &TestCluster) {
@@ -368,4 +371,86 @@ fn update_compares_contents(cluster: &TestCluster) {
         update(other);
         assert_eq!(cluster.cat("/updated"), "two\n", "{command}");
     }
+}
+
+fn write_tree(cluster: &TestCluster, files: &[&str]) {
+    for file in files {
+        std::fs::create_dir_all(cluster.local(file).parent().unwrap()).unwrap();
+        cluster.write_local(file, file);
+    }
+}
+
+fn files_under(cluster: &TestCluster, path: &str) -> Vec<String> {
+    let found = cluster.dfs(&["-find", path, "-name", "*.txt"]).ok().stdout;
+    found.lines().map(|it| it[path.len()..].into()).collect()
+}
+
+fn update_continues_an_earlier_copy(cluster: &TestCluster) {
+    write_tree(cluster, &["tree/a.txt", "tree/sub/b.txt", "pkg/pkg/c.txt"]);
+    cluster
+        .hadal("dfs -mkdir -p /again/empty /again/used/x")
+        .ok();
+    cluster.hadal("dfs -mkdir /again/slash /again/parent").ok();
+    cluster.hadal("dfs -put one /again/slash/a.txt").ok();
+    let (inside, itself) = (["/tree/a.txt", "/tree/sub/b.txt"], ["/a.txt", "/sub/b.txt"]);
+    for (source, destination, expected) in [
+        ("tree", "/again/new", &itself[..]),
+        ("tree", "/again/empty", &inside),
+        ("tree", "/again/used", &inside),
+        ("tree", "/again/slash/", &["/a.txt", inside[0], inside[1]]),
+        ("pkg", "/again/renamed", &["/pkg/c.txt"]),
+        ("pkg", "/again/parent", &["/pkg/pkg/c.txt"]),
+    ] {
+        let directory = destination.trim_end_matches('/');
+        for _ in 0..2 {
+            cluster.dfs(&["-put", "-update", source, destination]).ok();
+            assert_eq!(files_under(cluster, directory), expected, "{destination}");
+        }
+    }
+    cluster.hadal("dfs -rm -r -skipTrash /again/new/sub").ok();
+    cluster.hadal("dfs -put -update tree /again/new").ok();
+    assert_eq!(files_under(cluster, "/again/new"), itself);
+}
+
+fn quota_errors_name_each_missing_file(cluster: &TestCluster) {
+    let names = [
+        "five/1.txt",
+        "five/2.txt",
+        "five/3.txt",
+        "five/4.txt",
+        "five/5.txt",
+    ];
+    write_tree(cluster, &names);
+    cluster.hadal("dfs -mkdir /limited").ok();
+    cluster.hadal("dfsadmin -setQuota 4 /limited").ok();
+    let put = cluster.hadal("dfs -put five /limited");
+    put.fails(1, &["quota"]);
+    let copied = files_under(cluster, "/limited");
+    assert_eq!(copied.len(), 2);
+    for name in names {
+        let is_reported = put.stderr.contains(&format!("`{name}'"));
+        assert_ne!(is_reported, copied.contains(&format!("/{name}")), "{name}");
+    }
+}
+
+/// Both clusters have the same name, but different CAs.
+fn cp_reaches_a_second_cluster(cluster: &TestCluster) {
+    let second = TestCluster::start(1);
+    let cp = |target: &TestCluster, words: &str| {
+        let mut command = cluster.command();
+        command.args(["dfs", "-D", "dfs.replication=1", "-cp", "-targetConfig"]);
+        run(command
+            .arg(target.root().join("client.toml"))
+            .args(words.split(' ')))
+    };
+    for _ in 0..2 {
+        cp(&second, "-update /again/new /backup").ok();
+        assert_eq!(files_under(&second, "/backup"), ["/a.txt", "/sub/b.txt"]);
+    }
+    assert_eq!(second.cat("/backup/sub/b.txt"), "tree/sub/b.txt");
+    assert_eq!(cluster.hadal("dfs -test -e /backup").code, 1);
+    cp(&second, "/one /one").ok();
+    assert_eq!(second.cat("/one"), "one\n");
+    cp(cluster, "-f -d /one /one").fails(1, &["are in the same file system"]);
+    assert_eq!(cluster.cat("/one"), "one\n");
 }

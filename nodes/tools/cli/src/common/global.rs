@@ -5,9 +5,9 @@ use super::session;
 use super::settings::Settings;
 use anyhow::Result;
 use clap::Args;
-use hadal_config::{Config, Loaded};
+use hadal_config::{Config, Loaded, search};
 use hadal_launcher::NodeArgs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// Options shared by all commands.
@@ -57,6 +57,16 @@ impl Global {
         let default = settings.default_fs().map(str::to_owned);
         let loaded = self.load_with(&settings.without_local(), console)?;
         Ok((loaded.config, default))
+    }
+
+    /// Loads the configuration of a second cluster. Only the `client` section can be overridden,
+    /// because the other overrides describe the first cluster, or the user's identity there.
+    pub(crate) fn load_second(&self, file: &Path) -> Result<Config> {
+        let mut flags = self.settings()?.overrides;
+        flags.retain(|(key, _)| key.starts_with("client."));
+        let mut environment = search::environment();
+        environment.retain(|(name, _)| name.starts_with("HADAL_CLIENT__"));
+        Ok(search::load_for_client_from(Some(file), environment, &flags)?.config)
     }
 
     /// Applies `disk.backend` for an offline tool, which must work even without a configuration.

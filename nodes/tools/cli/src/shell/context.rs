@@ -34,6 +34,8 @@ const THREADS_MAX: usize = 1024;
 /// The state of a running command, shared by all of its tasks.
 pub(crate) struct Shell {
     pub(crate) file_systems: FileSystems,
+    /// The second cluster that `-cp -targetConfig` writes to.
+    pub(crate) target_cluster: Option<FileSystems>,
     pub(crate) console: Arc<Console>,
     pub(crate) args: VerbArgs,
     exit_code: AtomicI32,
@@ -47,6 +49,7 @@ impl Shell {
     pub(crate) fn new(file_systems: FileSystems, console: Arc<Console>, args: VerbArgs) -> Self {
         Self {
             file_systems,
+            target_cluster: None,
             console,
             args,
             exit_code: AtomicI32::default(),
@@ -183,15 +186,25 @@ impl Shell {
 
     /// Expands an argument as [`FileSystems::expand`] does, and reports the matches that it skips.
     pub(crate) async fn expand(&self, argument: &str) -> Result<Vec<PathData>, Failure> {
+        self.expand_in(&self.file_systems, argument).await
+    }
+
+    async fn expand_in(
+        &self,
+        file_systems: &FileSystems,
+        argument: &str,
+    ) -> Result<Vec<PathData>, Failure> {
         let mut skipped = Vec::new();
-        let found = self.file_systems.expand(argument, &mut skipped).await;
+        let found = file_systems.expand(argument, &mut skipped).await;
         self.print_errors(&skipped);
         found
     }
 
-    /// Like [`Shell::expand`], but fails unless the argument expands to exactly one path.
+    /// Like [`Shell::expand`], but fails unless the argument expands to exactly one path. The path
+    /// is in the second cluster, if there is one.
     pub(crate) async fn expand_one(&self, argument: &str) -> Result<PathData, Failure> {
-        let mut found = self.expand(argument).await?;
+        let file_systems = self.target_cluster.as_ref().unwrap_or(&self.file_systems);
+        let mut found = self.expand_in(file_systems, argument).await?;
         match found.len() {
             1 => Ok(found.remove(0)),
             _ => Err(Failure::path(argument, "Too many matches")),

@@ -102,6 +102,16 @@ impl Failure {
         Self::Message(format!("{operation}: {}", self.message()))
     }
 
+    /// Adds the source to an error from the cluster. A full quota or disk names no file.
+    pub(crate) fn while_copying(self, source: &str) -> Self {
+        match self {
+            Self::Client(_) if !self.is_fatal() => {
+                Self::Message(format!("{} (while copying `{source}')", self.message()))
+            }
+            other => other,
+        }
+    }
+
     /// Returns the message to print after the command's name.
     pub(crate) fn message(&self) -> String {
         match self {

@@ -46,11 +46,21 @@ pub(crate) fn run(global: &Global, console: Arc<Console>, args: DfsArgs) -> Resu
     let (mut config, default) = global.load_for_files(&console)?;
     // A source is removed only once its copy is on disk.
     config.client.sync_on_close |= verb.name == "moveFromLocal";
-    let shell = Arc::new(Shell::new(FileSystems::new(config, default), console, args));
+    let mut shell = Shell::new(FileSystems::new(config, default), console, args);
+    if verb.name == "cp"
+        && let Some(file) = shell.args.value("targetConfig")
+    {
+        let config = global.load_second(file.as_ref())?;
+        shell.target_cluster = Some(FileSystems::new(config, None));
+    }
+    let shell = Arc::new(shell);
     let runtime = session::runtime()?;
     let code = runtime.block_on(async {
         let code = run_until_signal(&shell, Signals::listen()?).await;
         shell.file_systems.close().await;
+        if let Some(cluster) = &shell.target_cluster {
+            cluster.close().await;
+        }
         Ok(code)
     });
     // Do not wait for a thread that is blocked reading standard input.

@@ -11,7 +11,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 /// The length of the largest file that the cluster writes in a batch.
-pub(crate) const SMALL_FILE_MAX: u64 = 256 << 10;
+pub(crate) const SMALL_FILE_MAX: u64 = hadal_proto::transfer::BATCHED_BLOCK_MAX as u64;
 
 /// An open file, or standard input.
 pub(crate) struct Reader {

@@ -3,6 +3,7 @@
 mod access;
 mod append;
 mod compare;
+mod destination;
 mod jobs;
 mod local_target;
 mod local_writer;

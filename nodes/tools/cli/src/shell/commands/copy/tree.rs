@@ -2,6 +2,7 @@
 //! file systems. They differ only in how they interpret their arguments.
 
 use super::compare::is_up_to_date;
+use super::destination::{check_other_namespace, is_earlier_copy};
 use super::jobs::Jobs;
 use super::progress::Progress;
 use super::source::local_argument;
@@ -95,6 +96,9 @@ pub(crate) async fn cp(shell: &Arc<Shell>) -> Result<(), Failure> {
     let copier = Copier::new(shell, flags)?;
     let destination = shell.expand_one(last).await?;
     let sources = shell.expand_all(arguments).await;
+    if shell.target_cluster.is_some() {
+        check_other_namespace(&sources, &destination).await?;
+    }
     copier.run(sources, &destination).await
 }
 
@@ -134,6 +138,8 @@ struct Limits {
     /// `None` unless small files are written in batches.
     small_files: Option<Jobs>,
     directories: usize,
+    /// Whether there may be several files, so that an error must say which one it concerns.
+    is_bulk: bool,
 }
 
 struct Copier {
@@ -166,9 +172,19 @@ impl Copier {
         destination: &PathData,
     ) -> Result<(), Failure> {
         check_destination(destination, sources.len(), self.flags.overwrite).await?;
+        let is_repeated = match &sources[..] {
+            // A destination that cannot be listed may still accept a new entry.
+            [source] if self.flags.update => {
+                (is_earlier_copy(source, destination).await).unwrap_or(false)
+            }
+            _ => false,
+        };
         let (mut pending, mut targets) = (Vec::new(), HashSet::new());
         for source in sources {
-            let target = target_of(destination, source.name());
+            let target = match is_repeated {
+                true => destination.clone(),
+                false => target_of(destination, source.name()),
+            };
             // With `-f`, the second file would replace the only copy of the first.
             if self.flags.is_move && source.status.is_some() && !targets.insert(target.path.clone())
             {
@@ -222,6 +238,7 @@ impl Copier {
         // Trees that overlap, perhaps through local links, are entered in the arguments' order.
         let paths = roots.iter().flat_map(|it| [&it.source, &it.target]);
         Limits {
+            is_bulk,
             files: Jobs::new(if is_local {
                 self.threads.min(LOCAL_COPIES_MAX)
             } else {
@@ -270,7 +287,9 @@ impl Copier {
                     pending.extend(entries.into_iter().rev());
                     directories.push(transfer);
                 }
-                (Err(failure), _) => self.report(Err(failure)),
+                (Err(failure), transfer) => {
+                    self.report(Err(failure.while_copying(&transfer.source.display_path)));
+                }
             }
         }
         (totals, directories)
@@ -383,6 +402,7 @@ impl Copier {
         };
         // A pipe has no length, and cannot be read twice.
         let may_retry = limits.small_files.is_some() && length > 0;
+        let is_bulk = limits.is_bulk;
         let (jobs, batched) = match &mut limits.small_files {
             Some(jobs) if (1..=SMALL_FILE_MAX).contains(&length) => (jobs, true),
             _ => (&mut limits.files, false),
@@ -398,7 +418,10 @@ impl Copier {
                 outcome = copier.file(&transfer, batched).await;
             }
             if !matches!(outcome, Err(Failure::Stopped)) {
-                copier.report(outcome);
+                copier.report(outcome.map_err(|failure| match is_bulk {
+                    true => failure.while_copying(&transfer.source.display_path),
+                    false => failure,
+                }));
                 copier.progress.file_done();
             }
         })
