@@ -18,6 +18,7 @@ pub(crate) mod apache;
 mod block_reports;
 pub(crate) mod disks;
 pub mod import;
+pub mod interfaces;
 pub(crate) mod java;
 mod plan;
 mod privacy;

@@ -123,7 +123,7 @@ impl<'a> HostedCluster<'a> {
         command
     }
 
-    fn config(&self, host: Host) -> PathBuf {
+    pub(crate) fn config(&self, host: Host) -> PathBuf {
         match host {
             Host::CLIENT => self.dir.join("client.toml"),
             _ => self.dir.join(format!("{}/hadal.toml", host.ip())),

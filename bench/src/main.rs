@@ -154,6 +154,9 @@ enum BenchCommand {
     /// Compare the S3 gateway with SeaweedFS and MinIO, and write a report to `--out`. Requires
     /// root, and `weed` and `minio` on the PATH.
     S3,
+    /// Time everyday operations through the library, the shell, Hadoop RPC, WebHDFS and S3, next
+    /// to Apache HDFS, and write a report to `--out`. Requires root, iproute2, a JDK and Maven.
+    Interfaces,
     /// Internal: the subprocess that `memory` spawns.
     #[command(hide = true)]
     Footprint,
@@ -215,6 +218,7 @@ impl Arguments {
         settings.runs >= 3
             || match &self.benchmark {
                 BenchCommand::Import { .. } => true,
+                BenchCommand::Interfaces => !settings.operations.is_empty(),
                 BenchCommand::Hdfs { plan, .. } => {
                     !settings.operations.is_empty() || !plan.tables.is_empty()
                 }
@@ -427,6 +431,17 @@ fn run_s3(options: &Options, command: String) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
+fn run_interfaces(options: &Options, command: &str) -> Result<ExitCode> {
+    let environment = print_environment(options);
+    let tables = print_tables(hdfs::interfaces::run(&options.settings)?);
+    // A partial run must not overwrite the published results.
+    if options.settings.operations.is_empty() {
+        let title = "Every interface, compared with Apache HDFS";
+        report(title, command, environment, tables).save(&options.out, "interfaces")?;
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
 fn run_import(
     options: &Options,
     replicas: usize,
@@ -527,6 +542,7 @@ fn run(arguments: &Arguments, command: String) -> Result<ExitCode> {
         BenchCommand::Backends => run_backends(&arguments.options, &command),
         BenchCommand::Fairness => run_fairness(&arguments.options, &command),
         BenchCommand::S3 => run_s3(&arguments.options, command),
+        BenchCommand::Interfaces => run_interfaces(&arguments.options, &command),
         BenchCommand::One(benchmark) => run_benchmarks(&[*benchmark], &arguments.options, command),
         BenchCommand::All => run_benchmarks(&ALL, &arguments.options, command),
         BenchCommand::Goals { redraw: true, .. } => {

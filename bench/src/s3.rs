@@ -7,7 +7,7 @@
 //! Each object is written once, and later read once and compared. The page cache is not dropped in
 //! between. Listings use ListObjectsV2 on empty objects in a single directory.
 
-mod connection;
+pub(crate) mod connection;
 mod servers;
 
 use crate::cluster::one_worker;

@@ -11,7 +11,7 @@ use std::time::Duration;
 #[derive(Parser, Clone, PartialEq, Debug)]
 pub struct Settings {
     /// Number of measured runs per row, after one warm-up run. At least 3, except for `hdfs --op`,
-    /// `hdfs --table` and `import`.
+    /// `hdfs --table`, `interfaces --op` and `import`.
     #[arg(long, global = true, default_value_t = 3, value_parser = RangedU64ValueParser::<usize>::new().range(1..=65_535))]
     pub runs: usize,
     /// Duration of each timed run, in seconds.
@@ -47,7 +47,8 @@ pub struct Settings {
     /// What to run. For namespace: mkdirs, create, open, fileStatus, rename or delete. For hdfs:
     /// workload names. For network: cpu or links. For snapshots: flat (the default) or tree.
     /// For backends: benchmark names. For large-cluster: event names. For s3: 4KiB, 1MiB, 256MiB or
-    /// list. For fairness: jobs, protocols, 2-shards or 8-shards.
+    /// list. For fairness: jobs, protocols, 2-shards or 8-shards. For interfaces: library, shell,
+    /// rpc, webhdfs or s3.
     #[arg(long = "op", global = true, value_name = "OP", value_delimiter = ',')]
     pub operations: Vec<String>,
     /// Blocks per storage to measure, one value per row (block-report), or in total (large-cluster).

@@ -62,6 +62,11 @@ pub(super) const BLOCK_REPORTS: Source = Source {
     ..CALLS
 };
 
+pub(super) const CALL_LIST: Source = Source {
+    class: "CallList",
+    ..CALLS
+};
+
 pub(crate) const HARDWARE: Source = Source {
     class: "Hardware",
     ..CALLS

@@ -27,13 +27,13 @@ pub(super) struct Page {
 }
 
 #[derive(Clone)]
-pub(super) struct Connection {
+pub(crate) struct Connection {
     signer: Client,
     sender: Arc<Mutex<SendRequest<Full<Bytes>>>>,
 }
 
 impl Connection {
-    pub(super) async fn open(address: SocketAddr, signer: Client) -> Result<Self> {
+    pub(crate) async fn open(address: SocketAddr, signer: Client) -> Result<Self> {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
         let (sender, driver) = handshake(TokioIo::new(stream)).await?;
@@ -44,13 +44,13 @@ impl Connection {
         })
     }
 
-    pub(super) async fn create_bucket(&self) -> Result<()> {
+    pub(crate) async fn create_bucket(&self) -> Result<()> {
         self.send(self.signer.request("PUT", BUCKET), Bytes::new(), |_| ())
             .await
     }
 
-    pub(super) async fn put(&self, key: &str, body: Bytes) -> Result<()> {
-        let request = self.signer.request("PUT", &format!("{BUCKET}/{key}"));
+    pub(crate) async fn put(&self, key: &str, body: Bytes) -> Result<()> {
+        let request = self.request("PUT", key);
         // SeaweedFS sometimes fails concurrent writes with status 500, which an SDK would retry.
         for _ in 1..PUT_ATTEMPTS {
             match self.send(request.clone(), body.clone(), |_| ()).await {
@@ -62,7 +62,7 @@ impl Connection {
     }
 
     pub(super) async fn get(&self, key: &str, expected: &[u8]) -> Result<()> {
-        let request = self.signer.request("GET", &format!("{BUCKET}/{key}"));
+        let request = self.request("GET", key);
         let mut rest = Some(expected);
         self.send(request, Bytes::new(), |data| {
             rest = rest.and_then(|rest| rest.strip_prefix(data));
@@ -93,8 +93,13 @@ impl Connection {
         })
     }
 
+    /// Starts a request for a key, or for the bucket if `key` is empty.
+    pub(crate) fn request(&self, method: &str, key: &str) -> Request {
+        self.signer.request(method, &format!("{BUCKET}/{key}"))
+    }
+
     /// Passes the body of a successful response to `receive`, piece by piece.
-    async fn send(
+    pub(crate) async fn send(
         &self,
         request: Request,
         body: Bytes,
