@@ -25,7 +25,7 @@ use crate::text_table::TextTable;
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use calls::{Call, LARGE_BYTES, MIXED, Operation, ROOT, ROWS, Row, SMALL_BYTES};
-use hadal_client::Client;
+use hadal_client::{Client, Permissions};
 use harness::s3::Client as Signer;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -90,11 +90,13 @@ pub fn run(settings: &Settings) -> Result<Vec<TextTable>> {
             "unknown --op {name}: use {choices}"
         );
     }
-    let costs = in_scratch_dir(settings, |dir| {
+    let mut costs = Costs::new();
+    let outcome = in_scratch_dir(settings, |dir| {
         let hosts = Hosts::create(1500)?;
-        hosts.within(Host::CLIENT, || compare(settings, &hosts, dir))?
-    })?;
+        hosts.within(Host::CLIENT, || compare(settings, &hosts, dir, &mut costs))?
+    });
     let mut rates = table(&costs, "Calls per second", |it| it.seconds, f64::recip);
+    outcome.inspect_err(|_| eprintln!("Measured before the failure:\n{}", rates.grid()))?;
     let note = "In parentheses: how many times better than HDFS, as the median of the pairs.";
     rates.notes.push(note.into());
     let title = "Servers' CPU microseconds per call";
@@ -102,10 +104,9 @@ pub fn run(settings: &Settings) -> Result<Vec<TextTable>> {
     Ok(vec![rates, cpu])
 }
 
-fn compare(settings: &Settings, hosts: &Hosts, dir: &Path) -> Result<Costs> {
+fn compare(settings: &Settings, hosts: &Hosts, dir: &Path, costs: &mut Costs) -> Result<()> {
     let java = Java::new()?;
     let mut testbed = Testbed::start(hosts, &java, dir)?;
-    let mut costs = Costs::new();
     let selected = Interface::ALL
         .into_iter()
         .filter(|it| settings.selects(it.2));
@@ -138,7 +139,7 @@ fn compare(settings: &Settings, hosts: &Hosts, dir: &Path) -> Result<Costs> {
             }
         }
     }
-    Ok(costs)
+    Ok(())
 }
 
 fn table(
@@ -290,8 +291,8 @@ async fn start_gateway(
     finish(hadal.hadal(Host::CLIENT).args(issue).arg(dir.join("tls")))?;
     let (buckets, _) = ROOT.rsplit_once('/').expect("the root is absolute");
     superuser.create_dir(buckets).await?;
-    let acl = "user:s3:rwx,default:user:s3:rwx".parse()?;
-    superuser.modify_acl_entries(buckets, &acl).await?;
+    let everyone = Permissions::from_mode(0o777);
+    superuser.set_permissions(buckets, everyone).await?;
     let key = superuser
         .admin()
         .create_access_key("s3", "benchmark")
@@ -307,6 +308,8 @@ async fn start_gateway(
     let signer = Signer::new(clients::GATEWAY, key.id(), key.secret());
     let connection = Connection::open(clients::GATEWAY, signer.clone()).await?;
     connection.create_bucket().await?;
+    // The directories that Hadoop's client creates implicitly get the bucket's mode.
+    superuser.set_permissions(ROOT, everyone).await?;
     Ok((gateway, signer))
 }
 
