@@ -387,29 +387,35 @@ fn files_under(cluster: &TestCluster, path: &str) -> Vec<String> {
 
 fn update_continues_an_earlier_copy(cluster: &TestCluster) {
     write_tree(cluster, &["tree/a.txt", "tree/sub/b.txt", "pkg/pkg/c.txt"]);
-    cluster
-        .hadal("dfs -mkdir -p /again/empty /again/used/x")
-        .ok();
-    cluster.hadal("dfs -mkdir /again/slash /again/parent").ok();
-    cluster.hadal("dfs -put one /again/slash/a.txt").ok();
+    let prepare = "dfs -mkdir -p /again/empty /again/used/x /again/other /again/parent";
+    cluster.hadal(prepare).ok();
+    cluster.hadal("dfs -put one /again/other/a.txt").ok();
+    let update = |source, destination| cluster.dfs(&["-put", "-update", source, destination]);
+    update("tree", "/again/other").fails(1, &["may be an earlier copy", "`tree/.'"]);
     let (inside, itself) = (["/tree/a.txt", "/tree/sub/b.txt"], ["/a.txt", "/sub/b.txt"]);
     for (source, destination, expected) in [
-        ("tree", "/again/new", &itself[..]),
+        ("tree", "/again/tree", &itself[..]),
+        ("tree/.", "/again/new", &itself),
         ("tree", "/again/empty", &inside),
         ("tree", "/again/used", &inside),
-        ("tree", "/again/slash/", &["/a.txt", inside[0], inside[1]]),
-        ("pkg", "/again/renamed", &["/pkg/c.txt"]),
-        ("pkg", "/again/parent", &["/pkg/pkg/c.txt"]),
+        ("tree", "/again/other/", &["/a.txt", inside[0], inside[1]]),
+        ("pkg/.", "/again/renamed", &["/pkg/c.txt"]),
+        ("pkg", "/again/parent/", &["/pkg/pkg/c.txt"]),
     ] {
         let directory = destination.trim_end_matches('/');
         for _ in 0..2 {
-            cluster.dfs(&["-put", "-update", source, destination]).ok();
+            update(source, destination).ok();
             assert_eq!(files_under(cluster, directory), expected, "{destination}");
         }
     }
-    cluster.hadal("dfs -rm -r -skipTrash /again/new/sub").ok();
-    cluster.hadal("dfs -put -update tree /again/new").ok();
-    assert_eq!(files_under(cluster, "/again/new"), itself);
+    assert_eq!(cluster.cat("/again/other/a.txt"), "one\n");
+    update("pkg", "/again/renamed").fails(1, &["may be an earlier copy"]);
+    cluster.hadal("dfs -rm -r -skipTrash /again/tree/sub").ok();
+    cluster.hadal("dfs -touchz /again/tree/_SUCCESS").ok();
+    update("tree", "/again/tree").ok();
+    assert_eq!(files_under(cluster, "/again/tree"), itself);
+    let twice = cluster.hadal("dfs -cp -update /again/new/a.txt /again/other/a.txt /again/used");
+    twice.fails(1, &["another source is copied there"]);
 }
 
 fn quota_errors_name_each_missing_file(cluster: &TestCluster) {
@@ -444,7 +450,7 @@ fn cp_reaches_a_second_cluster(cluster: &TestCluster) {
             .args(words.split(' ')))
     };
     for _ in 0..2 {
-        cp(&second, "-update /again/new /backup").ok();
+        cp(&second, "-update /again/new/. /backup").ok();
         assert_eq!(files_under(&second, "/backup"), ["/a.txt", "/sub/b.txt"]);
     }
     assert_eq!(second.cat("/backup/sub/b.txt"), "tree/sub/b.txt");

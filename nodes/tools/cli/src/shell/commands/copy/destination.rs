@@ -3,6 +3,7 @@
 use crate::shell::failure::{At, Failure};
 use crate::shell::fs::path::PathData;
 use hadal_types::BlockPoolId;
+use std::collections::HashSet;
 
 /// Fails if a second cluster's configuration leads to a source's own namespace. Paths from two
 /// configurations never compare equal, so a file could otherwise be copied over itself.
@@ -32,34 +33,49 @@ async fn pool_of(path: &PathData) -> Result<Option<BlockPoolId>, Failure> {
     Ok(Some(defaults.at(&path.display_path)?.pool))
 }
 
-/// Returns whether `destination` is itself an earlier copy of the directory `source`, rather than
-/// the parent of one. A copy to a new name creates the destination, so without this, repeating it
-/// would start a second copy inside the first.
-pub(super) async fn is_earlier_copy(
+/// Returns whether `-update` takes `destination` for the copy of `source`, rather than for its
+/// parent. `argument` is the source as the user wrote it.
+///
+/// A copy to a new name creates the destination, so by `cp`'s rule, repeating it would start a second
+/// copy inside the first. The contents cannot tell an earlier copy from an unrelated directory, whose
+/// files must not be overwritten. So only the arguments decide, and a doubtful case is an error.
+pub(super) async fn is_the_copy(
+    argument: &str,
     source: &PathData,
     destination: &PathData,
 ) -> Result<bool, Failure> {
-    if !(source.is_dir() && destination.is_dir()) || destination.represents_directory() {
+    if !(source.is_dir() && destination.is_dir()) {
         return Ok(false);
     }
-    let (mut source, mut destination) = (source.clone(), destination.clone());
-    loop {
-        let (ours, theirs) = tokio::try_join!(source.list(), destination.list())?;
-        let counterpart = |entry: &PathData| {
-            let found = (ours.entries).binary_search_by(|it| it.name().cmp(entry.name()));
-            let found = found.ok().map(|index| &ours.entries[index]);
-            found.filter(|it| it.is_dir() == entry.is_dir())
-        };
-        if !theirs.entries.iter().all(|it| counterpart(it).is_some()) {
-            return Ok(false);
-        }
-        match &theirs.entries[..] {
-            // With `a/a` in the source, this could be the copy of either. The next level tells.
-            [only] if only.is_dir() && only.name() == source.name() => {
-                source = counterpart(only).expect("checked above").clone();
-                destination = only.clone();
-            }
-            entries => return Ok(!entries.is_empty()),
-        }
+    if argument.ends_with("/.") {
+        return Ok(true);
     }
+    if destination.represents_directory() {
+        return Ok(false);
+    }
+    if source.name() == destination.name() {
+        return Ok(true);
+    }
+    // A destination that cannot be listed may still accept a new entry.
+    let Ok((ours, theirs)) = tokio::try_join!(source.list(), destination.list()) else {
+        return Ok(false);
+    };
+    let existing: HashSet<&str> = theirs.entries.iter().map(PathData::name).collect();
+    let shares = |name: &str| existing.contains(name);
+    let (mut entries, name) = (ours.entries.iter(), source.name());
+    // An entry with the source's name is the copy, unless the source has such an entry itself.
+    let is_doubtful = entries.any(|it| shares(it.name()) && (!shares(name) || it.name() == name));
+    if is_doubtful {
+        let (from, to) = (
+            source.display_path.trim_end_matches('/'),
+            &destination.display_path,
+        );
+        let problem = format!(
+            "may be an earlier copy; to update it, give `{from}/.' as the source, or to copy to \
+             `{}', give `{to}/' as the destination",
+            destination.child(name).display_path
+        );
+        return Err(Failure::path(to, &problem));
+    }
+    Ok(false)
 }

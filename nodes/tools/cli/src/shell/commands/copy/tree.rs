@@ -2,7 +2,7 @@
 //! file systems. They differ only in how they interpret their arguments.
 
 use super::compare::is_up_to_date;
-use super::destination::{check_other_namespace, is_earlier_copy};
+use super::destination::{check_other_namespace, is_the_copy};
 use super::jobs::Jobs;
 use super::progress::Progress;
 use super::source::local_argument;
@@ -172,28 +172,30 @@ impl Copier {
         destination: &PathData,
     ) -> Result<(), Failure> {
         check_destination(destination, sources.len(), self.flags.overwrite).await?;
-        let is_repeated = match &sources[..] {
-            // A destination that cannot be listed may still accept a new entry.
-            [source] if self.flags.update => {
-                (is_earlier_copy(source, destination).await).unwrap_or(false)
+        let is_the_copy = match (split_destination(&self.shell).0, &sources[..]) {
+            ([argument], [source]) if self.flags.update => {
+                is_the_copy(argument, source, destination).await?
             }
             _ => false,
         };
         let (mut pending, mut targets) = (Vec::new(), HashSet::new());
         for source in sources {
-            let target = match is_repeated {
+            let target = match is_the_copy {
                 true => destination.clone(),
                 false => target_of(destination, source.name()),
             };
-            // With `-f`, the second file would replace the only copy of the first.
-            if self.flags.is_move && source.status.is_some() && !targets.insert(target.path.clone())
-            {
+            // With `-f`, the second file would replace the only copy of the first. With `-update`,
+            // the two would replace each other in every run.
+            let is_exclusive = self.flags.is_move || self.flags.update;
+            if is_exclusive && source.status.is_some() && !targets.insert(target.path.clone()) {
                 let (from, to) = (&source.display_path, &target.display_path);
-                self.report(Err(Failure::between(
-                    from,
-                    to,
-                    "another source is moved there",
-                )));
+                let verb = if self.flags.is_move {
+                    "moved"
+                } else {
+                    "copied"
+                };
+                let problem = format!("another source is {verb} there");
+                self.report(Err(Failure::between(from, to, &problem)));
                 continue;
             }
             pending.push(Transfer {
