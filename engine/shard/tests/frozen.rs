@@ -124,10 +124,10 @@ fn frozen_file_system_stalls_only_its_own_writes() {
                 writes, syncs,
             )));
             assert!(stuck.as_mut().now_or_never().is_none());
-            // Some of these land behind a stuck write. The ring is avoided from then on.
-            create_files(disk, &healthy).await;
-            let writes = join_all(files.iter().map(|file| write(disk, file, 2)));
-            let mut on_lane = Box::pin(tokio::task::unconstrained(writes));
+            // Fill the frozen disk's lane as well.
+            let names = Vec::from_iter((0..FILES).map(|it| frozen.join(format!("new{it}"))));
+            let creations = join_all(names.iter().map(|it| disk.open(it, OpenOptions::create())));
+            let mut on_lane = Box::pin(tokio::task::unconstrained(creations));
             assert!(on_lane.as_mut().now_or_never().is_none());
             let canceled = frozen.join("0");
             assert!(disk.remove_file(&canceled).now_or_never().is_none());
@@ -163,14 +163,62 @@ fn frozen_file_system_stalls_only_its_own_writes() {
             }
             assert!(canceled.exists(), "a canceled removal took effect");
             if disk.backend() == IoBackend::IoUring {
-                // The ring's next check finds that nothing is stuck any more.
                 let before = Traffic::on(Route::Ring).written_bytes;
-                while Traffic::on(Route::Ring).written_bytes == before {
-                    write(disk, &files[0], 3).await;
-                }
+                create_files(disk, &healthy).await;
+                let written = Traffic::on(Route::Ring).written_bytes - before;
+                assert_eq!(written, (FILES * WRITE_BYTES) as u64);
             }
         });
     }
+}
+
+/// Returns whether writes to a healthy disk finish although they alternate with writes to a frozen
+/// one, or `None` if no file system can be frozen. A kernel worker takes a whole queue at once, so
+/// writes that are submitted together cannot be separated later.
+async fn survives_mixed_submissions(disk: &ShardDisk, dir: &Path) -> Option<bool> {
+    let [frozen, healthy] = ["frozen", "healthy"].map(|name| dir.join(name));
+    let mut mount = Mount::new("ext4", &frozen, &dir.join("image"))?;
+    std::fs::create_dir(&healthy).unwrap();
+    isolate_disk(&frozen, true).await;
+    isolate_disk(&healthy, true).await;
+    let frozen_files = create_files(disk, &frozen).await;
+    let healthy_files = create_files(disk, &healthy).await;
+    mount.fsfreeze("--freeze");
+    let start = |file| {
+        let mut started = Box::pin(tokio::task::unconstrained(write(disk, file, 2)));
+        let is_done = started.as_mut().now_or_never().is_some();
+        (!is_done).then_some(started)
+    };
+    let pairs = frozen_files.iter().zip(&healthy_files);
+    let (stuck, others): (Vec<_>, Vec<_>) = pairs.map(|(a, b)| (start(a), start(b))).unzip();
+    let outcome = tokio::time::timeout(STUCK_AFTER, join_all(others.into_iter().flatten())).await;
+    mount.fsfreeze("--unfreeze");
+    join_all(stuck.into_iter().flatten()).await;
+    Some(outcome.is_ok())
+}
+
+#[test]
+fn writes_submitted_together_do_not_wait_for_another_disk() {
+    let _turn = TURN.lock();
+    common::on_each_backend(async |shard, dir| {
+        match survives_mixed_submissions(shard.disk(), dir.path()).await {
+            Some(has_finished) => assert!(has_finished, "a write waited for the frozen disk"),
+            None => report_skipped("ext4"),
+        }
+    });
+}
+
+#[cfg(planted_faults)]
+#[test]
+fn planted_shared_ring_makes_a_write_wait_for_another_disk() {
+    let _turn = TURN.lock();
+    let _planted = hadal_types::plant(&[hadal_types::Planted::MixDisksOnRing]);
+    common::on_each_backend(async |shard, dir| {
+        if shard.disk().backend() == IoBackend::IoUring {
+            let outcome = survives_mixed_submissions(shard.disk(), dir.path()).await;
+            assert_ne!(outcome, Some(true));
+        }
+    });
 }
 
 /// Returns whether a shard stays responsive while it uses a device whose queue is full, or `None` if

@@ -339,6 +339,8 @@ faults! {
     EvictPausedPipeline,
     /// A shard waits for a device whose queue is full.
     BlockShardOnDevice,
+    /// A shard's ring carries writes to several disks at once.
+    MixDisksOnRing,
     /// An unregistered DataNode continues as if it were registered.
     IgnoreRegister,
     /// Replicas are not synced, either on `hsync` or when they are finalized.

@@ -137,8 +137,7 @@ impl Descriptor {
         threads.run(move || work(this.file())).await
     }
 
-    /// Runs `entries` on the ring or on the lane, and keeps the file open meanwhile. Only the ring
-    /// needs them `watched`.
+    /// Runs `entries` on the ring or on the lane, and keeps the file open meanwhile.
     ///
     /// # Safety
     /// The same as for [`ring::run`], except that `resources` need not own this file.
@@ -146,13 +145,12 @@ impl Descriptor {
         self: &Arc<Self>,
         route: Route,
         mut entries: Vec<Entry>,
-        watched: bool,
         resources: T,
     ) -> (io::Result<usize>, T) {
         let owned = (resources, Arc::clone(self));
         let (result, (resources, _)) = match route {
             // SAFETY: The caller guarantees this.
-            Route::Ring => unsafe { ring::run(&mut entries, watched, owned) }.await,
+            Route::Ring => unsafe { ring::run(&mut entries, owned) }.await,
             // SAFETY: The caller guarantees this.
             Route::Lane => unsafe { self.volume.lane().submit(entries, owned) }.await,
             Route::Threads => unreachable!("threads make ordinary system calls"),
@@ -174,7 +172,7 @@ impl Descriptor {
             let read = opcode::Read::new(self.ring_fd(), target.as_mut_ptr(), length);
             let entries = vec![read.offset(offset).build()];
             // SAFETY: The entry refers to the file and to the buffer's mapped memory.
-            let (result, returned) = unsafe { self.submit(route, entries, false, buf) }.await;
+            let (result, returned) = unsafe { self.submit(route, entries, buf) }.await;
             buf = returned;
             if !ring::is_refused(&result) {
                 return (result.inspect(|it| self.volume.count_read(route, *it)), buf);
@@ -194,8 +192,10 @@ impl Descriptor {
         mut buf: ShardBuf,
         mut writes: Vec<(Arc<Self>, Range<usize>, u64)>,
     ) -> (io::Result<usize>, ShardBuf) {
-        let is_ring_stuck = ring::is_stuck();
-        let route = self.route(Operation::Write { is_ring_stuck });
+        let claim = ring::claim_writes(std::ptr::from_ref(self.volume).addr());
+        let has_ring = claim.is_some();
+        let route = self.route(Operation::Write { has_ring });
+        let claim = claim.filter(|_| route == Route::Ring);
         if route != Route::Threads {
             let entries = writes.iter().map(|(to, range, offset)| {
                 let data = &buf.as_ref()[range.clone()];
@@ -204,11 +204,10 @@ impl Descriptor {
                     .build()
             });
             let entries = entries.collect();
-            let watched = self.volume.has_siblings();
             // SAFETY: The entries refer to the files and to the buffer's mapped memory.
             let (result, returned) =
-                unsafe { self.submit(route, entries, watched, (buf, writes)) }.await;
-            (buf, writes) = returned;
+                unsafe { self.submit(route, entries, (buf, writes, claim)) }.await;
+            (buf, writes, _) = returned;
             if !ring::is_refused(&result) {
                 let result = result.inspect(|it| self.volume.count_written(route, *it));
                 return (result, buf);
@@ -248,7 +247,7 @@ impl Descriptor {
         if route != Route::Threads {
             let entries = vec![opcode::Fsync::new(self.ring_fd()).flags(flags).build()];
             // SAFETY: The entry refers only to the file.
-            let (result, ()) = unsafe { self.submit(route, entries, false, ()) }.await;
+            let (result, ()) = unsafe { self.submit(route, entries, ()) }.await;
             if !ring::is_refused(&result) {
                 return result.map(drop);
             }
@@ -262,7 +261,7 @@ impl Descriptor {
             let allocate = opcode::Fallocate::new(self.ring_fd(), length);
             let entries = vec![allocate.offset(offset).build()];
             // SAFETY: The entry refers only to the file.
-            let (result, ()) = unsafe { self.submit(route, entries, false, ()) }.await;
+            let (result, ()) = unsafe { self.submit(route, entries, ()) }.await;
             if !ring::is_refused(&result) {
                 return result.map(drop);
             }

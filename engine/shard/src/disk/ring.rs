@@ -9,9 +9,9 @@
 //! that attempt can wait for read-ahead, for the file's extents or for the file system's journal.
 //!
 //! The kernel sorts a write into one of this thread's 64 queues by a hash of the inode, and runs one
-//! write per queue. It may therefore wait behind a write to another disk that hangs. Where that
-//! matters, the ring *watches* writes, and cancels those that do not start. Their callers then take
-//! another route.
+//! write per queue. It could therefore wait behind a write to another disk that hangs, and once a
+//! worker has taken the queue, it cannot be canceled. So the ring carries the writes of only one disk
+//! at a time: see [`claim_writes`].
 
 use hadal_types::Planted;
 use io_uring::squeue::{Entry, Flags};
@@ -24,8 +24,8 @@ use std::future::poll_fn;
 use std::io;
 use std::os::fd::{AsRawFd, IntoRawFd, OwnedFd, RawFd};
 use std::rc::{Rc, Weak};
+use std::sync::Arc;
 use std::task::{Poll, Waker};
-use std::time::Duration;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
@@ -40,11 +40,6 @@ const COMPLETION_ENTRIES: u32 = 4096;
 const UNTRACKED: u64 = u64::MAX;
 /// The key of an entry that closes a descriptor.
 const CLOSING: u64 = u64::MAX - 1;
-
-/// How often watched writes are checked.
-const CHECK_INTERVAL: Duration = Duration::from_millis(25);
-/// A watched write is overdue at this many checks without progress.
-const OVERDUE_CHECKS: u8 = 2;
 
 thread_local! {
     static CURRENT: RefCell<Weak<Ring>> = const { RefCell::new(Weak::new()) };
@@ -142,23 +137,15 @@ struct Operation<T: ?Sized> {
     resources: T,
 }
 
-/// An entry that has not completed.
-struct Pending {
-    /// Keeps the operation's resources alive if its caller is canceled.
-    operation: Rc<Operation<dyn Any>>,
-    /// The checks since its chain last made progress, if the entry is watched.
-    checks: Option<u8>,
-}
-
 pub(crate) struct Ring {
     uring: RefCell<IoUring>,
-    entries: RefCell<Slab<Pending>>,
+    /// Each pending entry's operation, whose resources must outlive a canceled caller.
+    entries: RefCell<Slab<Rc<Operation<dyn Any>>>>,
     /// The number of [`close`] operations that have not completed.
     closing: Cell<usize>,
-    /// Whether a watched write may be in flight.
-    is_watching: Cell<bool>,
-    /// See [`is_stuck`].
-    is_stuck: Cell<bool>,
+    /// The disk that has claimed the ring for its writes. It is stale if `claim` has no clones.
+    claimant: Cell<usize>,
+    claim: WriteClaim,
     /// The waker of the ring's task, unless that task is already due to run.
     task: Cell<Option<Waker>>,
 }
@@ -174,8 +161,8 @@ impl Ring {
             uring: RefCell::new(uring),
             entries: RefCell::default(),
             closing: Cell::new(0),
-            is_watching: Cell::new(false),
-            is_stuck: Cell::new(false),
+            claimant: Cell::new(0),
+            claim: WriteClaim::default(),
             task: Cell::new(None),
         });
         CURRENT.set(Rc::downgrade(&ring));
@@ -186,23 +173,9 @@ impl Ring {
     pub(crate) fn drive(self: Rc<Self>) -> io::Result<impl Future<Output = ()>> {
         // SAFETY: The `Rc` keeps the ring's descriptor open.
         let fd = unsafe { AsyncFd::register_with_interest(Rc::clone(&self), Interest::READABLE) }?;
-        let mut timer = None;
         Ok(poll_fn(move |cx| {
             while let Poll::Ready(Ok(mut ready)) = fd.poll_read_ready(cx) {
                 ready.clear_ready();
-            }
-            while self.is_watching.get() {
-                let sleep = || Box::pin(tokio::time::sleep(CHECK_INTERVAL));
-                if timer
-                    .get_or_insert_with(sleep)
-                    .as_mut()
-                    .poll(cx)
-                    .is_pending()
-                {
-                    break;
-                }
-                timer = None;
-                self.cancel_overdue();
             }
             if self.needs_kernel() {
                 self.enter(0);
@@ -215,24 +188,6 @@ impl Ring {
             }
             Poll::Pending
         }))
-    }
-
-    /// Cancels the watched writes that have just become overdue. Those that have started complete as
-    /// usual.
-    fn cancel_overdue(&self) {
-        self.reap();
-        let (mut overdue, mut oldest) = (Vec::new(), None);
-        for (key, pending) in &mut *self.entries.borrow_mut() {
-            if let Some(checks) = &mut pending.checks {
-                *checks = checks.saturating_add(1);
-                oldest = oldest.max(Some(*checks));
-                overdue.extend((*checks == OVERDUE_CHECKS).then_some(key));
-            }
-        }
-        self.is_watching.set(oldest.is_some());
-        self.is_stuck
-            .update(|it| it && oldest >= Some(OVERDUE_CHECKS));
-        overdue.into_iter().for_each(|key| self.cancel(key));
     }
 
     fn cancel(&self, key: usize) {
@@ -268,18 +223,7 @@ impl Ring {
                 self.closing.update(|count| count - 1);
                 continue;
             }
-            let Pending { operation, checks } =
-                self.entries.borrow_mut().remove(done.user_data() as usize);
-            if checks >= Some(OVERDUE_CHECKS) {
-                self.is_stuck
-                    .update(|it| it || done.result() == -libc::ECANCELED);
-                // The next entry of the chain reaches its queue only now.
-                for (_, next) in &mut *self.entries.borrow_mut() {
-                    if Rc::ptr_eq(&next.operation, &operation) {
-                        next.checks = Some(0);
-                    }
-                }
-            }
+            let operation = self.entries.borrow_mut().remove(done.user_data() as usize);
             let result = usize::try_from(done.result()).map_err(|_| -done.result());
             operation.outcome.update(|sum| Ok(sum? + result?));
             operation.remaining.update(|count| count - 1);
@@ -337,11 +281,18 @@ pub(crate) fn reap() {
     }
 }
 
-/// Returns whether this thread's ring has held up a write, and still has one that is overdue.
-pub(super) fn is_stuck() -> bool {
-    CURRENT
-        .with_borrow(Weak::upgrade)
-        .is_some_and(|ring| ring.is_stuck.get())
+/// Keeps other disks' writes off a ring. It must live until the kernel has finished the write.
+#[derive(Clone, Default)]
+pub(super) struct WriteClaim(Arc<()>);
+
+/// Claims this thread's ring for a write to `disk`, which is any number that identifies it. Returns
+/// `None` if writes to another disk are in flight, or if the thread has no ring.
+pub(super) fn claim_writes(disk: usize) -> Option<WriteClaim> {
+    let ring = CURRENT.with_borrow(Weak::upgrade)?;
+    if Arc::strong_count(&ring.claim.0) == 1 || Planted::MixDisksOnRing.is_on() {
+        ring.claimant.set(disk);
+    }
+    (ring.claimant.get() == disk).then(|| ring.claim.clone())
 }
 
 /// Closes `fd` in the background. Gives it back if this thread has no ring.
@@ -359,8 +310,8 @@ pub(super) fn close(fd: OwnedFd) -> Result<(), OwnedFd> {
 
 /// Returns whether io_uring gave up on an operation that an ordinary system call would perform.
 /// That is `EAGAIN` if the kernel could not reissue a request, and `ECANCELED` if it could not start
-/// a worker, a chain was cut short or a watched write was held up. Canceling a write that has started
-/// can also give `EINTR`. None stands for a lost write, so even a sync may be repeated.
+/// a worker or a chain was cut short. `EINTR` is possible too. None stands for a lost write, so even a
+/// sync may be repeated.
 pub(super) fn is_refused<T>(result: &io::Result<T>) -> bool {
     let errno = result.as_ref().err().and_then(io::Error::raw_os_error);
     matches!(errno, Some(libc::EAGAIN | libc::ECANCELED | libc::EINTR))
@@ -374,14 +325,13 @@ pub(super) fn link(entries: &mut [Entry]) {
 }
 
 /// Runs `entries` one after another on this thread's ring, and returns the sum of their results. If
-/// one fails or is short, the rest fail. If they are `watched` and do not start, they are refused.
+/// one fails or is short, the rest fail.
 ///
 /// # Safety
 /// `resources` must own every descriptor and all memory that the entries refer to, and that memory
 /// must not move with it.
 pub(crate) async unsafe fn run<T: 'static>(
     entries: &mut [Entry],
-    watched: bool,
     resources: T,
 ) -> (io::Result<usize>, T) {
     #[cfg(test)]
@@ -404,13 +354,9 @@ pub(crate) async unsafe fn run<T: 'static>(
             false => Flags::ASYNC,
         };
         for entry in &mut *entries {
-            let key = ring.entries.borrow_mut().insert(Pending {
-                operation: operation.clone(),
-                checks: watched.then_some(0),
-            });
+            let key = ring.entries.borrow_mut().insert(operation.clone());
             *entry = entry.clone().flags(flags).user_data(key as u64);
         }
-        ring.is_watching.update(|it| it || watched);
         // SAFETY: The ring holds `resources` until every entry has completed.
         unsafe { ring.push(entries) };
     }

@@ -49,8 +49,8 @@ pub(super) enum Operation {
     Read,
     /// One or more ordered writes.
     Write {
-        /// See [`super::ring::is_stuck`].
-        is_ring_stuck: bool,
+        /// Whether [`super::ring::claim_writes`] has succeeded.
+        has_ring: bool,
     },
     Allocate,
     Sync,
@@ -67,18 +67,15 @@ pub(super) fn route(backend: IoBackend, placement: Placement, operation: Operati
         Operation::Open => Route::Threads,
         // These are rare enough to afford the handoff.
         Operation::ChangeDirectory => Route::Lane,
-        _ if placement == Placement::Alone => Route::Ring,
+        // On the ring, this could wait behind a stuck write to another disk.
+        Operation::Write { has_ring: false } => Route::Lane,
+        // The lane would cost a second handoff, because it too hands a write to a kernel worker.
+        Operation::Write { has_ring: true } => Route::Ring,
         // Each of these gets its own worker, so a cached read never queues behind a slow one.
         Operation::Read | Operation::Sync | Operation::Close => Route::Ring,
-        // The lane would cost a second handoff, because it too hands a write to a kernel worker.
-        Operation::Write {
-            is_ring_stuck: false,
-        } => Route::Ring,
-        // On the ring, these could wait behind a stuck write to another disk.
-        Operation::Write {
-            is_ring_stuck: true,
-        }
-        | Operation::Allocate => Route::Lane,
+        Operation::Allocate if placement == Placement::Alone => Route::Ring,
+        // This shares the kernel's queues with writes, and is too rare to claim the ring.
+        Operation::Allocate => Route::Lane,
     }
 }
 
@@ -93,20 +90,8 @@ mod tests {
             (Operation::Open, Threads, Threads),
             (Operation::ChangeDirectory, Lane, Lane),
             (Operation::Read, Ring, Ring),
-            (
-                Operation::Write {
-                    is_ring_stuck: false,
-                },
-                Ring,
-                Ring,
-            ),
-            (
-                Operation::Write {
-                    is_ring_stuck: true,
-                },
-                Ring,
-                Lane,
-            ),
+            (Operation::Write { has_ring: true }, Ring, Ring),
+            (Operation::Write { has_ring: false }, Lane, Lane),
             (Operation::Allocate, Ring, Lane),
             (Operation::Sync, Ring, Ring),
             (Operation::Close, Ring, Ring),
