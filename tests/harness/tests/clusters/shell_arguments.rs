@@ -386,19 +386,19 @@ fn files_under(cluster: &TestCluster, path: &str) -> Vec<String> {
 }
 
 fn update_continues_an_earlier_copy(cluster: &TestCluster) {
-    write_tree(cluster, &["tree/a.txt", "tree/sub/b.txt", "pkg/pkg/c.txt"]);
+    write_tree(cluster, &["docs/a.txt", "docs/sub/b.txt", "pkg/pkg/c.txt"]);
     let prepare = "dfs -mkdir -p /again/empty /again/used/x /again/other /again/parent";
     cluster.hadal(prepare).ok();
     cluster.hadal("dfs -put one /again/other/a.txt").ok();
     let update = |source, destination| cluster.dfs(&["-put", "-update", source, destination]);
-    update("tree", "/again/other").fails(1, &["may be an earlier copy", "`tree/.'"]);
-    let (inside, itself) = (["/tree/a.txt", "/tree/sub/b.txt"], ["/a.txt", "/sub/b.txt"]);
+    update("docs", "/again/other").fails(1, &["may be an earlier copy", "`docs/.'"]);
+    let (inside, itself) = (["/docs/a.txt", "/docs/sub/b.txt"], ["/a.txt", "/sub/b.txt"]);
     for (source, destination, expected) in [
-        ("tree", "/again/tree", &itself[..]),
-        ("tree/.", "/again/new", &itself),
-        ("tree", "/again/empty", &inside),
-        ("tree", "/again/used", &inside),
-        ("tree", "/again/other/", &["/a.txt", inside[0], inside[1]]),
+        ("docs", "/again/docs", &itself[..]),
+        ("docs/.", "/again/new", &itself),
+        ("docs", "/again/empty", &inside),
+        ("docs", "/again/used", &inside),
+        ("docs", "/again/other/", &["/a.txt", inside[0], inside[1]]),
         ("pkg/.", "/again/renamed", &["/pkg/c.txt"]),
         ("pkg", "/again/parent/", &["/pkg/pkg/c.txt"]),
     ] {
@@ -410,10 +410,10 @@ fn update_continues_an_earlier_copy(cluster: &TestCluster) {
     }
     assert_eq!(cluster.cat("/again/other/a.txt"), "one\n");
     update("pkg", "/again/renamed").fails(1, &["may be an earlier copy"]);
-    cluster.hadal("dfs -rm -r -skipTrash /again/tree/sub").ok();
-    cluster.hadal("dfs -touchz /again/tree/_SUCCESS").ok();
-    update("tree", "/again/tree").ok();
-    assert_eq!(files_under(cluster, "/again/tree"), itself);
+    cluster.hadal("dfs -rm -r -skipTrash /again/docs/sub").ok();
+    cluster.hadal("dfs -touchz /again/docs/_SUCCESS").ok();
+    update("docs", "/again/docs").ok();
+    assert_eq!(files_under(cluster, "/again/docs"), itself);
     let twice = cluster.hadal("dfs -cp -update /again/new/a.txt /again/other/a.txt /again/used");
     twice.fails(1, &["another source is copied there"]);
 }
@@ -453,7 +453,7 @@ fn cp_reaches_a_second_cluster(cluster: &TestCluster) {
         cp(&second, "-update /again/new/. /backup").ok();
         assert_eq!(files_under(&second, "/backup"), ["/a.txt", "/sub/b.txt"]);
     }
-    assert_eq!(second.cat("/backup/sub/b.txt"), "tree/sub/b.txt");
+    assert_eq!(second.cat("/backup/sub/b.txt"), "docs/sub/b.txt");
     assert_eq!(cluster.hadal("dfs -test -e /backup").code, 1);
     cp(&second, "/one /one").ok();
     assert_eq!(second.cat("/one"), "one\n");
