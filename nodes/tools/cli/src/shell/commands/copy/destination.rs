@@ -1,5 +1,6 @@
 //! Decides where a copy goes when the arguments alone do not tell.
 
+use crate::common::paths::name_of;
 use crate::shell::failure::{At, Failure};
 use crate::shell::fs::path::PathData;
 use hadal_types::BlockPoolId;
@@ -34,23 +35,23 @@ async fn pool_of(path: &PathData) -> Result<Option<BlockPoolId>, Failure> {
 }
 
 /// Returns whether `-update` takes `destination` for the copy of `source`, rather than for its
-/// parent. `argument` is the source as the user wrote it.
+/// parent. `typed` has both as the user wrote them, because a display path is normalized.
 ///
 /// A copy to a new name creates the destination, so by `cp`'s rule, repeating it would start a second
 /// copy inside the first. The contents cannot tell an earlier copy from an unrelated directory, whose
 /// files must not be overwritten. So only the arguments decide, and a doubtful case is an error.
 pub(super) async fn is_the_copy(
-    argument: &str,
+    typed: (&str, &str),
     source: &PathData,
     destination: &PathData,
 ) -> Result<bool, Failure> {
     if !(source.is_dir() && destination.is_dir()) {
         return Ok(false);
     }
-    if argument.ends_with("/.") {
+    if typed.0.ends_with("/.") {
         return Ok(true);
     }
-    if destination.represents_directory() {
+    if matches!(name_of(typed.1), "" | "." | "..") {
         return Ok(false);
     }
     if source.name() == destination.name() {

@@ -172,9 +172,9 @@ impl Copier {
         destination: &PathData,
     ) -> Result<(), Failure> {
         check_destination(destination, sources.len(), self.flags.overwrite).await?;
-        let is_the_copy = match (split_destination(&self.shell).0, &sources[..]) {
-            ([argument], [source]) if self.flags.update => {
-                is_the_copy(argument, source, destination).await?
+        let is_the_copy = match (split_destination(&self.shell), &sources[..]) {
+            (([from], to), [source]) if self.flags.update => {
+                is_the_copy((from, to), source, destination).await?
             }
             _ => false,
         };
