@@ -20,6 +20,9 @@ use std::time::Duration;
 pub(super) const WAIT_LIMIT: Duration = Duration::from_secs(15);
 /// The limit for each silent DataNode that Hadoop's client itself talks to.
 const SILENT_NODE_LIMIT: Duration = Duration::from_secs(30);
+/// What is added if the rest of its pipeline may be silent too. The DataNodes begin to find that out
+/// only after the client has given up on the first node.
+const DOWNSTREAM_LIMIT: Duration = Duration::from_secs(10);
 const WATCH_INTERVAL_MS: u64 = 200;
 
 pub(super) fn path_of(id: usize) -> String {
@@ -94,7 +97,13 @@ impl Application {
                 contacts.extend(call.first_node.clone());
                 let is_contact = |node: &&NodeId| contacts.contains(&bed.world.name(**node));
                 let silent = bed.silenced.borrow().iter().filter(is_contact).count();
-                let limit = WAIT_LIMIT.max(SILENT_NODE_LIMIT * silent as u32) + bed.pause.get();
+                let is_downstream =
+                    |it: &NodeId| bed.cluster.datanodes.contains(it) && !is_contact(&it);
+                let mut limit = SILENT_NODE_LIMIT * silent as u32;
+                if silent > 0 && bed.silenced.borrow().iter().any(is_downstream) {
+                    limit += DOWNSTREAM_LIMIT;
+                }
+                let limit = limit.max(WAIT_LIMIT) + bed.pause.get();
                 if bed.world.now() - call.started > limit {
                     self.violate(&format!(
                         "takes longer than {limit:?}; TCP peers: {contacts:?}"

@@ -100,11 +100,13 @@ impl File {
 
     /// Excuses unsynced bytes that survive only after a torn page that has a tail record. The store
     /// ends such a replica in that record, which may be the only copy of synced bytes.
-    fn excuse_shadowed(&mut self, index: usize, mut replicas: Vec<Replica>) {
+    fn excuse_shadowed(&mut self, index: usize, mut replicas: Vec<Replica>, crash: Option<Crash>) {
         let end = self.intact_end(index, &replicas);
         for replica in &mut replicas {
+            // On a replica that has rotted, only a power failure suggests that the page is torn.
+            let has_rotted = self.blocks[index].damaged.contains(&replica.node);
             if let Some(page) = replica.shadowed_page
-                && !self.blocks[index].damaged.contains(&replica.node)
+                && (!has_rotted || matches!(crash, Some(Crash::Power)))
             {
                 replica.pages.truncate(page);
             }
@@ -256,7 +258,7 @@ impl Ledger {
             }
             let was_stored = gap.start < old_end;
             file.excuse(index, gap, was_stored);
-            file.excuse_shadowed(index, replicas);
+            file.excuse_shadowed(index, replicas, crash);
         }
     }
 

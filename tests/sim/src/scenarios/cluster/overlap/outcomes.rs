@@ -68,6 +68,11 @@ impl Testbed {
             // A replica may have rotted between the survey and the recovery.
             let mut intact = holders.nodes.clone();
             intact.retain(|it| !file.blocks[index].damaged.contains(it));
+            // The writer may have copied the block to a node that never joined its pipeline. Such a
+            // copy is surplus once the block has all of its replicas.
+            if replicas.iter().filter(|it| it.is_finalized).count() >= 3 {
+                intact.retain(|it| file.pipeline.contains(it));
+            }
             drop(file);
             self.world.count("copies checked", 1);
             let serves = |node| replicas.iter().any(|it| it.node == node && it.is_finalized);

@@ -67,7 +67,7 @@ pub(super) struct Replica {
     pub(super) headers: Vec<Span>,
     /// What is on the disk.
     pub(super) pages: Vec<Page>,
-    /// The first page that is not intact, if a tail record has an earlier, shorter version of it.
+    /// The first page that is not intact, and of which a tail record has an earlier, shorter version.
     pub(super) shadowed_page: Option<usize>,
     /// The published write buffers that continue or replace those pages, with their offsets.
     buffers: Vec<(usize, Bytes)>,
@@ -188,8 +188,9 @@ fn parse_files(node: NodeId, data: &Span, meta: &Span) -> Option<Replica> {
         ))
     });
     let tails = Vec::from_iter(tails);
-    let first_bad = replica.pages.iter().position(|it| !it.is_intact);
-    replica.shadowed_page = first_bad.filter(|bad| tails.iter().any(|(page, ..)| page == bad));
+    let has_tail = |index: &usize| tails.iter().any(|(page, ..)| page == index);
+    let mut bad = (0..replica.pages.len()).filter(|it| !replica.pages[*it].is_intact);
+    replica.shadowed_page = bad.find(has_tail);
     let tails = tails
         .into_iter()
         .filter(|(page, ..)| *page == replica.pages.len());
