@@ -13,6 +13,7 @@ use hadal_hadoop::hdfs::{HOT_POLICY_ID, bytes_per_checksum, erasure_coding_label
 use hadal_http::exception::RemoteException;
 use hadal_proto::client::ReplicaTarget;
 use hadal_proto::storage::{StoragePolicy, hdfs_names};
+use serde::ser::{Serialize, SerializeMap, Serializer};
 use serde_json::{Value, json};
 
 /// The type ID for CRC32C in HDFS's `DataChecksum`.
@@ -45,38 +46,49 @@ pub(crate) fn location(url: &str) -> Value {
 
 /// Serializes a file status. `suffix` is the name relative to the requested path, and is empty for
 /// the path itself.
-pub(crate) fn file_status(status: &FileStatus, suffix: &str) -> Value {
-    let mut value = json!({
-        "accessTime": status.accessed_ms,
-        "blockSize": status.block_size,
-        "childrenNum": status.children,
-        "fileId": status.inode.0.cast_signed(),
-        "group": status.group,
-        "length": status.length,
-        "modificationTime": status.modified_ms,
-        "owner": status.owner,
-        "pathSuffix": suffix,
-        "permission": format!("{:o}", status.permission),
-        "replication": status.replication,
-        "storagePolicy": status.storage_policy.map_or(0, |policy| policy.tag()),
-        "type": if status.is_dir { "DIRECTORY" } else { "FILE" },
-    });
-    // HDFS omits these flags unless they are set.
-    if status.has_acl {
-        value["aclBit"] = true.into();
+pub(crate) fn file_status<'a>(status: &'a FileStatus, suffix: &'a str) -> impl Serialize + 'a {
+    StatusFields { status, suffix }
+}
+
+/// Not a [`Value`], whose map would cost a listing two dozen allocations per entry.
+struct StatusFields<'a> {
+    status: &'a FileStatus,
+    suffix: &'a str,
+}
+
+impl Serialize for StatusFields<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let (status, mut map) = (self.status, serializer.serialize_map(None)?);
+        let policy = status.storage_policy.map_or(0, |policy| policy.tag());
+        map.serialize_entry("accessTime", &status.accessed_ms)?;
+        map.serialize_entry("blockSize", &status.block_size)?;
+        map.serialize_entry("childrenNum", &status.children)?;
+        map.serialize_entry("fileId", &status.inode.0.cast_signed())?;
+        map.serialize_entry("group", &status.group)?;
+        map.serialize_entry("length", &status.length)?;
+        map.serialize_entry("modificationTime", &status.modified_ms)?;
+        map.serialize_entry("owner", &status.owner)?;
+        map.serialize_entry("pathSuffix", self.suffix)?;
+        map.serialize_entry("permission", &format_args!("{:o}", status.permission))?;
+        map.serialize_entry("replication", &status.replication)?;
+        map.serialize_entry("storagePolicy", &policy)?;
+        map.serialize_entry("type", if status.is_dir { "DIRECTORY" } else { "FILE" })?;
+        let flags = [
+            ("aclBit", status.has_acl),
+            ("ecBit", status.ec_policy.is_some()),
+            ("encBit", status.is_encrypted),
+            ("snapshotEnabled", status.is_snapshottable),
+        ];
+        // HDFS omits these flags unless they are set.
+        for (name, _) in flags.into_iter().filter(|it| it.1) {
+            map.serialize_entry(name, &true)?;
+        }
+        if let Some(policy) = status.ec_policy {
+            map.serialize_entry("ecPolicy", &policy.to_string())?;
+            map.serialize_entry("ecPolicyObj", &status_policy(policy))?;
+        }
+        map.end()
     }
-    if status.is_encrypted {
-        value["encBit"] = true.into();
-    }
-    if let Some(policy) = status.ec_policy {
-        value["ecBit"] = true.into();
-        value["ecPolicy"] = policy.to_string().into();
-        value["ecPolicyObj"] = status_policy(policy);
-    }
-    if status.is_snapshottable {
-        value["snapshotEnabled"] = true.into();
-    }
-    value
 }
 
 /// Serializes a file status with its full path, in the format used by GETTRASHROOTS.
@@ -385,7 +397,7 @@ mod tests {
 
     #[test]
     fn file_status_has_the_documented_fields() {
-        let value = file_status(&status(), "a.patch");
+        let value = json!(file_status(&status(), "a.patch"));
         let fields = [
             ("accessTime", "integer"),
             ("blockSize", "integer"),

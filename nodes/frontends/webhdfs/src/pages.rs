@@ -13,6 +13,7 @@ use hadal_client_core::{Dfs, LocatedBlocks};
 use hadal_http::Share;
 use hadal_http::exception::{FILE_NOT_FOUND, RemoteException};
 use hadal_proto::client::{Listing, Request, Response};
+use serde::Serialize;
 use serde_json::{Value, json};
 use std::net::IpAddr;
 use std::ops::Range;
@@ -186,7 +187,7 @@ impl Document {
     fn write(
         &mut self,
         envelope: impl FnOnce() -> Value,
-        entries: impl Iterator<Item = Value>,
+        entries: impl Iterator<Item = impl Serialize>,
         is_last: bool,
     ) -> Bytes {
         let mut text = Vec::new();
