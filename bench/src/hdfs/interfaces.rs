@@ -90,13 +90,21 @@ pub fn run(settings: &Settings) -> Result<Vec<TextTable>> {
             "unknown --op {name}: use {choices}"
         );
     }
+    let java = Java::new()?;
+    // Maven has no network on the client's host.
+    java.build(&CALL_LIST)?;
     let mut costs = Costs::new();
     let outcome = in_scratch_dir(settings, |dir| {
         let hosts = Hosts::create(1500)?;
-        hosts.within(Host::CLIENT, || compare(settings, &hosts, dir, &mut costs))?
+        hosts.within(Host::CLIENT, || {
+            compare(settings, &hosts, java, dir, &mut costs)
+        })?
     });
     let mut rates = table(&costs, "Calls per second", |it| it.seconds, f64::recip);
-    outcome.inspect_err(|_| eprintln!("Measured before the failure:\n{}", rates.grid()))?;
+    if outcome.is_err() && !costs.is_empty() {
+        eprintln!("Measured before the failure:\n{}", rates.grid());
+    }
+    outcome?;
     let note = "In parentheses: how many times better than HDFS, as the median of the pairs.";
     rates.notes.push(note.into());
     let title = "Servers' CPU microseconds per call";
@@ -104,8 +112,13 @@ pub fn run(settings: &Settings) -> Result<Vec<TextTable>> {
     Ok(vec![rates, cpu])
 }
 
-fn compare(settings: &Settings, hosts: &Hosts, dir: &Path, costs: &mut Costs) -> Result<()> {
-    let java = Java::new()?;
+fn compare(
+    settings: &Settings,
+    hosts: &Hosts,
+    java: Java,
+    dir: &Path,
+    costs: &mut Costs,
+) -> Result<()> {
     let mut testbed = Testbed::start(hosts, &java, dir)?;
     let selected = Interface::ALL
         .into_iter()
