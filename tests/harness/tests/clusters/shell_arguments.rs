@@ -395,7 +395,9 @@ fn update_continues_an_earlier_copy(cluster: &TestCluster) {
     let (inside, itself) = (["/docs/a.txt", "/docs/sub/b.txt"], ["/a.txt", "/sub/b.txt"]);
     for (source, destination, expected) in [
         ("docs", "/again/docs", &itself[..]),
+        ("docs/", "/again/docs/", &itself),
         ("docs/.", "/again/new", &itself),
+        ("docs/./", "/again/new/", &itself),
         ("docs", "/again/empty", &inside),
         ("docs", "/again/used", &inside),
         ("docs", "/again/other/", &["/a.txt", inside[0], inside[1]]),
@@ -414,6 +416,10 @@ fn update_continues_an_earlier_copy(cluster: &TestCluster) {
     cluster.hadal("dfs -touchz /again/docs/_SUCCESS").ok();
     update("docs", "/again/docs").ok();
     assert_eq!(files_under(cluster, "/again/docs"), itself);
+    cluster.hadal("dfs -mkdir /again/one").ok();
+    cluster.hadal("dfs -put docs /again/one").ok();
+    let matched = cluster.hadal("dfs -cp -update /again/one/* /again/docs");
+    matched.fails(1, &["may be an earlier copy"]);
     let twice = cluster.hadal("dfs -cp -update /again/new/a.txt /again/other/a.txt /again/used");
     twice.fails(1, &["another source is copied there"]);
 }

@@ -48,14 +48,13 @@ pub(super) async fn is_the_copy(
     if !(source.is_dir() && destination.is_dir()) {
         return Ok(false);
     }
-    if typed.0.ends_with("/.") {
+    // Tab completion adds a slash. A pattern has no name, however many entries it matches.
+    let [from, to] = [typed.0, typed.1].map(|it| name_of(it.trim_end_matches('/')));
+    if from == "." || (from == to && from == source.name()) {
         return Ok(true);
     }
     if matches!(name_of(typed.1), "" | "." | "..") {
         return Ok(false);
-    }
-    if source.name() == destination.name() {
-        return Ok(true);
     }
     // A destination that cannot be listed may still accept a new entry.
     let Ok((ours, theirs)) = tokio::try_join!(source.list(), destination.list()) else {
