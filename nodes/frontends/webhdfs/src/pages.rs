@@ -220,7 +220,7 @@ mod tests {
         let mut document = Document::default();
         let pieces = [(0..2, false), (2..3, false), (3..3, true)].map(|(entries, is_last)| {
             let envelope = || json!({"a": [], "b": [], "c": 7});
-            document.write(envelope, entries.map(|it: u8| it.into()), is_last)
+            document.write(envelope, entries.map(|it: u8| json!(it)), is_last)
         });
         let whole: Value = serde_json::from_slice(&pieces.concat()).unwrap();
         assert_eq!(whole, json!({"a": [], "b": [0, 1, 2], "c": 7}));
