@@ -59,6 +59,7 @@ impl Region {
         // SAFETY: This only gives advice about our own mapping, which is not in use yet. Kernels
         // without huge pages reject it, which affects only performance.
         let _ = unsafe { madvise(base.cast(), bytes, MmapAdvise::MADV_HUGEPAGE) };
+        crate::pinning::prefer_local_node(base, bytes);
         Self { base, bytes }
     }
 

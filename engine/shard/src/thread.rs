@@ -3,11 +3,9 @@
 use crate::disk::ring::{self, Ring};
 use crate::panic::ShardMark;
 use crate::passes;
-use crate::{Cores, IoBackend, Pool, Resources, ShardClock, ShardDisk, ShardEnv, StartError};
-use crate::{backend, watchdog};
+use crate::{IoBackend, Pool, Resources, ShardClock, ShardDisk, ShardEnv, StartError};
+use crate::{backend, pinning, watchdog};
 use hadal_env::{Net, when_woken};
-use nix::sched::{CpuSet, sched_setaffinity};
-use nix::unistd::Pid;
 use std::future::Future;
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
@@ -198,19 +196,13 @@ fn run<F: Future>(
 
 fn pin_thread(options: &ShardOptions) -> Result<(), StartError> {
     let Some(processor) = options.pin else {
+        pinning::leave_unpinned();
         return Ok(());
     };
-    // Cache the CPU list before pinning. The list is read from the main thread's affinity, and this
-    // may be the main thread.
-    let _ = Cores.processors();
-    let mut set = CpuSet::new();
-    let pinned = set
-        .set(processor)
-        .and_then(|()| sched_setaffinity(Pid::from_raw(0), &set));
-    pinned.map_err(|errno| StartError::Pin {
+    pinning::pin_thread(processor).map_err(|source| StartError::Pin {
         name: options.name.clone(),
         processor,
-        source: errno.into(),
+        source,
     })
 }
 

@@ -77,8 +77,8 @@ pub use import::{FileAtRisk, Originals};
 pub use input::DfsInputStream;
 pub use objects::{ObjectStatus, Objects, multipart_md5, version_and_etag};
 pub use options::{
-    AppendOptions, ClientOptions, CreateOptions, EcChoice, KeepStamp, NamenodeAddress,
-    StageOptions, SyncOptions,
+    AppendOptions, ClientOptions, CreateOptions, EcChoice, KeepStamp, LocalReadMeter,
+    NamenodeAddress, StageOptions, SyncOptions,
 };
 pub use output::{DfsOutputStream, StagedFile};
 pub use snapshot::{is_snapshot_path, pinned_path, reopening_path};

@@ -140,6 +140,10 @@ impl LocalReads {
         match read.unwrap_or_else(|| Err("timed out waiting for data".into())) {
             Ok(bytes) => {
                 self.bytes += bytes.len() as u64;
+                let options = &shared.options;
+                if let (Some(meter), Some(user)) = (&options.local_read_meter, &options.proxied) {
+                    meter.0(user, (bytes.len() as u64).min(wanted.end - wanted.start));
+                }
                 let chunk = replica.bytes_per_checksum();
                 if started.is_some_and(|it| shared.runtime.now().ms_since(it) >= CONGESTED_MS) {
                     *congested_reads = congested_reads.saturating_add(1);

@@ -29,6 +29,17 @@ pub struct NamenodeAddress {
     pub address: Address,
 }
 
+/// A function that is called with a user and a number of bytes.
+#[derive(Clone)]
+#[expect(clippy::type_complexity, reason = "this is the type's name")]
+pub struct LocalReadMeter(pub std::sync::Arc<dyn Fn(&ProxiedUser, u64) + Send + Sync>);
+
+impl std::fmt::Debug for LocalReadMeter {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("LocalReadMeter").finish_non_exhaustive()
+    }
+}
+
 /// Client configuration. The defaults are those of the `[client]` settings.
 #[derive(Clone, Debug)]
 pub struct ClientOptions {
@@ -86,6 +97,8 @@ pub struct ClientOptions {
     /// Whether to use short-circuit reads, which read blocks directly from the files of local
     /// DataNodes that allow it.
     pub local_reads: bool,
+    /// Learns of the local reads that a node makes for its users, which no DataNode sees.
+    pub local_read_meter: Option<LocalReadMeter>,
     /// Whether to connect to DataNodes by host name instead of by IP address.
     pub use_datanode_hostname: bool,
     /// The label for this client's calls in the audit log and in traces.
@@ -203,6 +216,7 @@ impl ClientOptions {
             mtu: (cluster.mtu > 0).then_some(cluster.mtu),
             large_packets: cluster.large_packets,
             local_reads: client.local_reads,
+            local_read_meter: None,
             use_datanode_hostname: client.use_datanode_hostname,
             caller_context: CallerContext::new(client.caller_context.as_bytes(), &[]),
             keys: match config.security.kerberos {

@@ -1,6 +1,7 @@
 //! Every configuration key and its default. Defaults match HDFS unless the comment says otherwise.
 
 pub use crate::audit::{Audit, OnFull};
+use crate::cpu_list::CpuList;
 use crate::declare::{Form, SectionText, SettingText, choice, section, sections};
 pub use crate::ha::{Fence, Ha};
 use crate::import::Import;
@@ -215,6 +216,9 @@ section! {
         /// several NameNodes, each one also runs a thread that maintains the active lease (see
         /// `ha.lease_ttl`).
         pub shards: u16 = 0,
+        /// The CPUs to pin the shards to, one each and in order. Empty leaves them unpinned. If
+        /// `shards` is 0, there is one for each of these CPUs, up to 16.
+        pub cpus: CpuList = CpuList::default(),
         /// Whether permissions are checked.
         #[hadoop("dfs.permissions.enabled", Flag)]
         pub permissions_enabled: bool = true,
@@ -466,8 +470,12 @@ section! {
         /// memory. Cgroup CPU and memory limits are taken into account. Changing this setting does
         /// not move any data.
         pub shards: u16 = 0,
-        /// Pin each shard to its own CPU. Leave this off if other programs keep the CPUs busy.
+        /// Pin each shard to its own CPU, preferring those that no other node on this host has
+        /// taken. Leave this off if other programs keep the CPUs busy.
         pub pin_shards: bool = false,
+        /// The CPUs to pin the shards to, one each and in order, whatever `pin_shards` is. If
+        /// `shards` is 0, there is one for each of these CPUs, even beyond 16.
+        pub cpus: CpuList = CpuList::default(),
         /// The rack that this DataNode is in. `/ZONE/RACK` also names its availability zone.
         pub rack: String = "/default-rack".into(),
         /// A file in which the DataNode looks up its rack at startup, so that all hosts can share

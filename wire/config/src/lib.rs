@@ -4,6 +4,7 @@
 
 mod audit;
 pub mod config;
+mod cpu_list;
 mod declare;
 pub mod dev_dir;
 mod federation;
@@ -24,6 +25,7 @@ mod units;
 mod web_origin;
 
 pub use config::Config;
+pub use cpu_list::CpuList;
 pub use declare::Notation;
 pub use hadal_env::{Address, text};
 pub use load::{ConfigError, Loaded, Origin, load, nearest};

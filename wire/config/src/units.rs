@@ -1,5 +1,6 @@
 //! Parsing and formatting for durations, sizes and other human-readable configuration values.
 
+use crate::cpu_list::CpuList;
 use crate::declare::Form;
 use crate::web_origin::WebOrigin;
 use ipnet::IpNet;
@@ -305,6 +306,7 @@ as_text!(
     AutoDuration,
     AutoSize,
     BindHost,
+    CpuList,
     Duration,
     Size,
     Period,

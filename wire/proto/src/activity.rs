@@ -164,12 +164,18 @@ impl Origins {
 
 counters! {
     /// A DataNode's counters. Reads and writes include those of other DataNodes, but not
-    /// short-circuit reads, which bypass the DataNode.
+    /// other processes' short-circuit reads, which bypass the DataNode.
     pub struct DatanodeActivity {
         /// Block data served to readers, without checksums.
         pub bytes_read: u64,
         /// Block data received, without checksums.
         pub bytes_written: u64,
+        /// The part of `bytes_read` that is not for copies and repairs.
+        pub client_bytes_read: u64,
+        /// The same part of `bytes_written`. Each node of a pipeline counts it.
+        pub client_bytes_written: u64,
+        /// The time from forwarding a frame until the next node's ack, for one frame at a time.
+        pub downstream_acks: Histogram,
         /// Read streams that were opened successfully and have ended.
         pub reads: Timing,
         /// Write streams that were completed.

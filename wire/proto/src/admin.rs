@@ -21,6 +21,7 @@ use hadal_types::{
     ReplicaState, StorageUuid, TxId,
 };
 
+pub use crate::latency::{CALL_TIME_BUCKETS, CallTimes, Histogram, ReportTimes};
 pub use crate::nodes::DatanodeState;
 
 /// The protocol between operators and nodes.
@@ -296,6 +297,8 @@ wire_struct! {
         pub not_ready: String,
         /// The availability zone of a NameNode's or JournalNode's host, such as `/east`, if known.
         @since(8, None) pub availability_zone: Option<String>,
+        /// How long a JournalNode's disk has recently taken to store edits, in microseconds.
+        @since(9, None) pub append_us: Option<u64>,
     }
 }
 
@@ -578,7 +581,7 @@ wire_struct! {
         @since(7, 0) pub placement_probes: u64,
         /// The number of encryption zones, including those that only snapshots contain.
         @since(7, 0) pub encryption_zones: u64,
-        /// Block map entries looked up or iterated over since the image was loaded.
+        /// Block map entries looked up or iterated over since startup.
         @since(7, 0) pub block_visits: u64,
         /// The data traffic that DataNodes have reported since the image was loaded.
         @since(7, Traffic::default()) pub traffic: Traffic,
@@ -607,6 +610,12 @@ wire_struct! {
         @since(8, None) pub memory: Option<crate::activity::MemoryStats>,
         /// What lease recoveries are waiting for, judging by a sample of their files.
         @since(9, Vec::new()) pub awaited: Vec<AwaitedHolder>,
+        /// The time of all `calls`, split into `queue`, `evaluation` and `commit`.
+        @since(9, Vec::new()) pub call_phases: Vec<CallTimes>,
+        /// How long calls have recently waited for the namespace thread, in microseconds.
+        @since(9, None) pub queue_us: Option<u64>,
+        /// The latency of each JournalNode, or of the shared directory.
+        @since(9, Vec::new()) pub journal_latency: Vec<JournalLatency>,
         /// The note attached to the namespace. Used only by upgrade tests.
         @since(FormatVersion::NEXT.0, String::new(), cfg(debug_assertions))
         pub note: String,
@@ -699,75 +708,6 @@ wire_struct! {
     }
 }
 
-/// The number of buckets in [`CallTimes`].
-pub const CALL_TIME_BUCKETS: usize = 22;
-
-wire_struct! {
-    /// A latency histogram for one kind of NameNode call, measured from arrival to response.
-    pub struct CallTimes {
-        /// The request's name.
-        pub name: String,
-        /// The total time spent on these calls, in microseconds.
-        pub total_us: u64,
-        /// The call count in each of the [`CALL_TIME_BUCKETS`] buckets. See [`CallTimes::bound_us`]
-        /// for the bounds.
-        pub buckets: Vec<u64>,
-    }
-}
-
-impl CallTimes {
-    /// Returns the exclusive upper bound of bucket `index`, in microseconds. Each bucket starts at
-    /// the previous bucket's bound. The last bucket is unbounded and counts all slower calls.
-    #[must_use]
-    pub const fn bound_us(index: usize) -> u64 {
-        8 << index
-    }
-
-    /// Returns the bucket for a call that took `us` microseconds.
-    #[must_use]
-    pub fn bucket_of(us: u64) -> usize {
-        let doublings = u64::BITS - (us / 8).leading_zeros();
-        (doublings as usize).min(CALL_TIME_BUCKETS - 1)
-    }
-
-    /// The total number of calls.
-    #[must_use]
-    pub fn count(&self) -> u64 {
-        self.buckets.iter().sum()
-    }
-}
-
-/// How long a DataNode's heartbeats and reports to one NameNode have taken since startup. Each time
-/// includes building the request and waiting for the response.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct ReportTimes {
-    /// Heartbeats.
-    pub heartbeats: Histogram,
-    /// Full block reports, each covering one storage.
-    pub full: Histogram,
-    /// Individual rounds of digest reports.
-    pub digest: Histogram,
-    /// Incremental block reports.
-    pub incremental: Histogram,
-}
-
-/// Durations, counted in the same buckets as [`CallTimes`].
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Histogram {
-    /// The sum of all durations, in microseconds.
-    pub total_us: u64,
-    /// The count in each bucket.
-    pub buckets: [u64; CALL_TIME_BUCKETS],
-}
-
-impl Histogram {
-    /// Records a duration of `us` microseconds.
-    pub fn record(&mut self, us: u64) {
-        self.total_us = self.total_us.saturating_add(us);
-        self.buckets[CallTimes::bucket_of(us)] += 1;
-    }
-}
-
 wire_struct! {
     /// How far a JournalNode lags behind the writer.
     pub struct JournalLag {
@@ -776,6 +716,18 @@ wire_struct! {
         /// The number of unacknowledged edits, or `None` if the JournalNode has never acknowledged
         /// an edit.
         pub behind: Option<u64>,
+    }
+}
+
+wire_struct! {
+    /// How quickly a JournalNode or a shared directory serves a NameNode.
+    pub struct JournalLatency {
+        /// The time from sending each batch of edits until its ack, under the member's name.
+        pub writes: CallTimes,
+        /// The typical such time of late, in microseconds.
+        pub write_us: Option<u64>,
+        /// The network's smoothed round trip. `None` for a directory, or without a connection.
+        pub round_trip_us: Option<u64>,
     }
 }
 
@@ -825,20 +777,5 @@ wire_struct! {
         pub file: String,
         /// The byte offset of the replica's data in that file.
         pub file_offset: u64,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn call_times_fall_within_their_bucket_bounds() {
-        for us in [0, 7, 8, 15, 16, 1000, 8 << 20, u64::MAX] {
-            let bucket = CallTimes::bucket_of(us);
-            let is_last = bucket == CALL_TIME_BUCKETS - 1;
-            assert!(is_last || us < CallTimes::bound_us(bucket), "{us}");
-            assert!(bucket == 0 || us >= CallTimes::bound_us(bucket - 1), "{us}");
-        }
     }
 }

@@ -34,6 +34,7 @@ pub mod ha;
 pub mod image;
 pub mod import;
 pub mod key;
+pub mod latency;
 pub mod nodes;
 pub mod object;
 mod path;

@@ -1,5 +1,5 @@
 //! Hadal's basic types: identifiers, generation stamps, states, namespace identities, replica
-//! digests, a random number generator, a log rate limiter, and the quoting of names.
+//! digests, a random number generator, a log rate limiter, and the wording and quoting of messages.
 //!
 //! Every other crate builds on this one, so it has no dependencies.
 #![no_std]
@@ -17,6 +17,7 @@ mod ids;
 mod log_limit;
 mod memory;
 mod packed;
+mod phrases;
 mod planted;
 mod quoting;
 mod random;
@@ -40,6 +41,7 @@ pub use ids::{
 pub use log_limit::{LogLimit, SuppressedCount};
 pub use memory::{DatanodeMemory, GatewayMemory, JournalnodeMemory, NamenodeMemory};
 pub use packed::U48;
+pub use phrases::{abridge, percent, plural};
 pub use planted::Planted;
 #[cfg(planted_faults)]
 pub use planted::{Planting, plant};

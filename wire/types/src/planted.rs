@@ -379,6 +379,8 @@ faults! {
     WaitForAnyFrame,
     /// Readers of an open replica do not see the final partial chunk.
     HideTail,
+    /// A JournalNode reports that its disk takes no time.
+    HideSlowJournalDisk,
     /// Readers of an open replica see all received data, even if downstream nodes have not
     /// acknowledged it.
     ShowUnacked,

@@ -38,6 +38,12 @@ impl Tick {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }
 
+    /// Returns the whole microseconds since `earlier`, or 0 if it is later.
+    #[must_use]
+    pub const fn us_since(self, earlier: Self) -> u64 {
+        self.0.saturating_sub(earlier.0) / 1_000
+    }
+
     /// Returns the milliseconds elapsed since `earlier`, or zero if `earlier` is in the future.
     #[must_use]
     pub const fn ms_since(self, earlier: Self) -> u64 {

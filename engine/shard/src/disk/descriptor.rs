@@ -4,7 +4,7 @@
 
 use super::route::{Operation, Route};
 use super::threads::Threads;
-use super::volume::Volume;
+use super::volume::{Timed, Volume};
 use super::{page_cache, ring};
 use crate::{IoBackend, ShardBuf};
 use hadal_env::DiskBuf;
@@ -165,6 +165,7 @@ impl Descriptor {
         range: Range<usize>,
         offset: u64,
     ) -> (io::Result<usize>, ShardBuf) {
+        let _time = self.volume.time(Timed::Read);
         let route = self.route(Operation::Read);
         if route != Route::Threads {
             let target = buf.range_mut(range.clone());
@@ -192,6 +193,7 @@ impl Descriptor {
         mut buf: ShardBuf,
         mut writes: Vec<(Arc<Self>, Range<usize>, u64)>,
     ) -> (io::Result<usize>, ShardBuf) {
+        let _time = self.volume.time(Timed::Write);
         let claim = ring::claim_writes(std::ptr::from_ref(self.volume).addr());
         let has_ring = claim.is_some();
         let route = self.route(Operation::Write { has_ring });
@@ -243,6 +245,7 @@ impl Descriptor {
         call: fn(&fs::File) -> io::Result<()>,
         flags: FsyncFlags,
     ) -> io::Result<()> {
+        let _time = self.volume.time(Timed::Sync);
         let route = self.route(Operation::Sync);
         if route != Route::Threads {
             let entries = vec![opcode::Fsync::new(self.ring_fd()).flags(flags).build()];

@@ -3,7 +3,7 @@
 use super::descriptor::Descriptor;
 use super::lane::CHAIN_MAX;
 use super::page_cache;
-use super::volume::Volume;
+use super::volume::{Timed, Volume};
 use crate::ShardBuf;
 use futures_util::future::{FutureExt, LocalBoxFuture, Shared};
 use hadal_env::{ALIGN, DiskError, DiskOp, File, WriteAt, write_each};
@@ -303,6 +303,7 @@ impl File for ShardFile {
     }
 
     async fn write_back(&self, range: Range<u64>) -> Result<(), DiskError> {
+        let _time = self.volume().time(Timed::Sync);
         let fd = self.file.clone();
         let write = self
             .volume()

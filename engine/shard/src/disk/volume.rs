@@ -4,10 +4,12 @@ use super::lane::Lane;
 use super::route::{Operation, Placement, Route, route};
 use super::threads::{THREADS_MAX, Threads};
 use crate::{IoBackend, backend};
+use hadal_proto::latency::{Histogram, SharedHistogram};
 use parking_lot::RwLock;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, LazyLock, OnceLock};
+use std::time::Instant;
 
 static DISKS: RwLock<Vec<(PathBuf, &Volume)>> = RwLock::new(Vec::new());
 static OTHER: LazyLock<Volume> = LazyLock::new(|| Volume::new("disk"));
@@ -104,6 +106,39 @@ impl Traffic {
     }
 }
 
+/// The operations whose latency is measured.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Timed {
+    Read,
+    Write,
+    Sync,
+}
+
+/// The labels of [`Timed`].
+const TIMED: [&str; 3] = ["read", "write", "sync"];
+
+/// Returns the latency of each kind of operation on each registered directory, including the wait
+/// for a kernel worker or a thread. Kinds that have not occurred are left out.
+#[must_use]
+pub fn disk_latencies() -> Vec<(PathBuf, &'static str, Histogram)> {
+    let mut all = Vec::new();
+    for (dir, volume) in DISKS.read().iter() {
+        let kinds = TIMED.into_iter().zip(&volume.latencies);
+        all.extend(kinds.map(|(name, it)| (dir.clone(), name, it.get())));
+    }
+    all.retain(|(.., it)| *it != Histogram::default());
+    all
+}
+
+/// Records an operation when it is dropped, so that one that its caller gave up on counts too.
+pub(super) struct Stopwatch(&'static SharedHistogram, Instant);
+
+impl Drop for Stopwatch {
+    fn drop(&mut self) {
+        self.0.record(self.1.elapsed().as_micros() as u64);
+    }
+}
+
 /// One disk.
 #[derive(Debug)]
 pub(crate) struct Volume {
@@ -118,6 +153,7 @@ pub(crate) struct Volume {
     has_siblings: AtomicBool,
     read_bytes: [AtomicU64; Route::ALL.len()],
     written_bytes: [AtomicU64; Route::ALL.len()],
+    latencies: [SharedHistogram; TIMED.len()],
 }
 
 impl Volume {
@@ -132,6 +168,7 @@ impl Volume {
             lane: OnceLock::new(),
             read_bytes: Default::default(),
             written_bytes: Default::default(),
+            latencies: Default::default(),
         }
     }
 
@@ -159,6 +196,10 @@ impl Volume {
     pub(super) fn lane(&self) -> &Lane {
         let lane = self.lane.get().and_then(Option::as_deref);
         lane.expect("only a running lane is chosen")
+    }
+
+    pub(super) fn time(&'static self, operation: Timed) -> Stopwatch {
+        Stopwatch(&self.latencies[operation as usize], Instant::now())
     }
 
     pub(super) fn count_read(&self, route: Route, bytes: usize) {

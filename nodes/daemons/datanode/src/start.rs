@@ -16,6 +16,7 @@ use hadal_env::Env;
 use hadal_proto::activity::{DatanodeActivity, FlushCounts};
 use hadal_proto::admin::ReportTimes;
 use std::cell::OnceCell;
+use std::net::IpAddr;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
@@ -195,6 +196,24 @@ impl<E: Env> FirstShard<E> {
             }
             (activity, times)
         }
+    }
+
+    /// Returns a function for each nameservice, which counts the bytes that a front end in this
+    /// process has read from replica files for a user and a host. Any thread can call it.
+    pub fn local_read_meters(
+        &self,
+    ) -> Vec<impl Fn(&str, Option<IpAddr>, u64) + Send + Sync + use<E>> {
+        let meters = self.parts.iter().map(|part| {
+            let (common, activity) = (Arc::clone(&part.common), part.common.activity.add_shard());
+            move |user: &str, host, bytes| {
+                common.usage.open(&user.into(), host).add_read(bytes);
+                activity.update(|it| {
+                    it.bytes_read += bytes;
+                    it.client_bytes_read += bytes;
+                });
+            }
+        });
+        meters.collect()
     }
 
     /// Runs until the process exits. `namenodes` reloads the list of NameNodes for

@@ -11,13 +11,14 @@ use hadal_env::{Env, Net, Runtime, next_turn};
 use hadal_failover::{Grantor, GrantorConfig};
 use hadal_proto::admin::Problem;
 use hadal_proto::frame::Ack;
+use hadal_proto::latency::{RecentLatency, SLOW_JOURNAL_US};
 use hadal_proto::qjournal::{BatchHead, QjournalProtocol, Response};
 use hadal_proto::{Fault, FaultClass};
 use hadal_qjournal::acceptor::{
     Acceptor, AcceptorConfig, FetchId, Output, StoreOp, StreamKey, Ticket, WriteId,
 };
 use hadal_quic::Responder;
-use hadal_types::Tick;
+use hadal_types::{LogLimit, Tick};
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -85,6 +86,8 @@ pub(crate) struct Node<E: Env> {
     unfinished_writes: Cell<usize>,
     /// When a write last finished, or when the disk last went from idle to busy.
     write_progress_at: Cell<Tick>,
+    /// How long batches of edits take to reach the disk.
+    pub(crate) appends: RefCell<RecentLatency>,
     pub(crate) responders: RefCell<BTreeMap<Ticket, Responder<QjournalProtocol>>>,
     pub(crate) streams: RefCell<BTreeMap<StreamKey, Rc<AckQueue>>>,
     pub(crate) next_stream: Cell<u64>,
@@ -128,6 +131,7 @@ impl<E: Env> Node<E> {
         Self {
             unfinished_writes: Cell::new(0),
             write_progress_at: Cell::new(env.now()),
+            appends: RefCell::default(),
             env,
             config,
             acceptor: RefCell::new(acceptor),
@@ -295,9 +299,9 @@ pub(crate) async fn run_timers<E: Env>(node: Rc<Node<E>>) {
     }
 }
 
-/// Publishes whether the disk is stuck, and logs each change.
+/// Publishes whether the disk is stuck, and logs each change. Also logs that it has become slow.
 pub(crate) async fn watch_disk<E: Env>(node: Rc<Node<E>>) {
-    let mut was_stuck = false;
+    let (mut was_stuck, mut was_slow, slow_limit) = (false, false, LogLimit::default());
     loop {
         node.env
             .sleep_until(node.env.now().after_ms(DISK_CHECK_MS))
@@ -310,6 +314,19 @@ pub(crate) async fn watch_disk<E: Env>(node: Rc<Node<E>>) {
         }
         was_stuck = problem.is_some();
         node.config.disk_status.set(problem.map(|it| it.detail));
+        let now = node.env.now();
+        let slow_us = node
+            .appends
+            .borrow()
+            .median_us(now)
+            .filter(|it| *it >= SLOW_JOURNAL_US);
+        if let Some(us) = slow_us.filter(|_| !was_slow)
+            && let Some(suppressed) = slow_limit.admit(now)
+        {
+            let (dir, ms) = (node.config.dir.display(), us / 1_000);
+            tracing::warn!("the disk that holds {dir} takes {ms} ms to store edits{suppressed}");
+        }
+        was_slow = slow_us.is_some();
     }
 }
 

@@ -22,6 +22,7 @@ pub(crate) async fn diagnose<E: Env>(node: &Node<E>) -> Diagnosis {
         problems: problem.into_iter().collect(),
         not_ready: not_ready.unwrap_or_default(),
         availability_zone: node.config.availability_zone.clone(),
+        append_us: node.appends.borrow().median_us(node.env.now()),
     }
 }
 

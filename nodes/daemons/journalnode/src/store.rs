@@ -5,6 +5,7 @@ use futures_util::future::{Either, LocalBoxFuture, select};
 use futures_util::stream::{FuturesOrdered, StreamExt};
 use hadal_env::Env;
 use hadal_qjournal::acceptor::{StoreOp, WriteId};
+use hadal_types::Planted;
 use std::pin::pin;
 use std::rc::Rc;
 
@@ -83,7 +84,15 @@ fn admit_appends<E: Env>(node: &Rc<Node<E>>, appends: &mut Appends) {
         drop(writes);
         let node = Rc::clone(node);
         appends.push_back(Box::pin(async move {
-            (write, node.directory.perform(op).await)
+            let started = node.env.now();
+            let outcome = node.directory.perform(op).await;
+            let now = if Planted::HideSlowJournalDisk.is_on() {
+                started
+            } else {
+                node.env.now()
+            };
+            node.appends.borrow_mut().record(now, now.us_since(started));
+            (write, outcome)
         }));
     }
 }

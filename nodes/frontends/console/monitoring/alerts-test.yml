@@ -10,6 +10,7 @@ tests:
       - {series: 'hadal_namenode_datanode_up{instance="nn1",datanode="dn1"}', values: 1x8 0x32}
       - {series: 'hadal_namenode_datanode_up{instance="nn2",datanode="dn1"}', values: 1x8 0x32}
       - {series: 'hadal_namenode_datanode_up{instance="nn1",datanode="dn2"}', values: 1x40}
+      - {series: 'hadal_namenode_finding{instance="nn1",level="problem",kind="datanodes",check="DataNodes",remedy="start them"}', values: 1x40}
     alert_rule_test:
       - {eval_time: 2m, alertname: HadalDatanodeDead, exp_alerts: []}
       - eval_time: 5m
@@ -18,7 +19,13 @@ tests:
           - exp_labels: {severity: warning, instance: nn1, datanode: dn1}
             exp_annotations:
               summary: DataNode dn1 is dead
-              description: Its blocks are re-replicated from the remaining replicas.
+              description: start them; see `hadal status`
+      - eval_time: 5m
+        alertname: HadalUnhealthy
+        exp_alerts:
+          - exp_labels: {severity: warning, kind: datanodes, check: DataNodes, remedy: start them}
+            exp_annotations: {summary: "The cluster is unhealthy: DataNodes", description: start them}
+      - {eval_time: 5m, alertname: HadalSlow, exp_alerts: []}
       - {eval_time: 5m, alertname: HadalNoActiveNamenode, exp_alerts: []}
       - {eval_time: 5m, alertname: HadalNoStandby, exp_alerts: []}
   - name: a quorum that depends on one availability zone, and data that is soon spread
@@ -33,7 +40,7 @@ tests:
           - exp_labels: {severity: warning, instance: nn1, part: quorum}
             exp_annotations:
               summary: The quorum would not survive the loss of an availability zone
-              description: Run `hadal status` for the reason.
+              description: see `hadal status`
   - name: one failover, and then many
     interval: 1m
     input_series:
@@ -47,7 +54,7 @@ tests:
           - exp_labels: {severity: warning}
             exp_annotations:
               summary: The active role keeps moving
-              description: Search the NameNodes' logs for "active in epoch" and "active role" to find the cause.
+              description: see `hadal status`
   - name: a cluster without an active NameNode
     interval: 15s
     input_series:
@@ -60,7 +67,7 @@ tests:
           - exp_labels: {severity: critical}
             exp_annotations:
               summary: No NameNode is active
-              description: Files cannot be read or written. Check that a majority of JournalNodes are responding.
+              description: see `hadal status`
   - name: a DataNode with a hung disk and one that is isolated
     interval: 15s
     input_series:
@@ -75,14 +82,14 @@ tests:
           - exp_labels: {severity: critical, instance: dn1}
             exp_annotations:
               summary: A disk on dn1 is not responding
-              description: The volume gets no new replicas until the disk responds. The DataNode's /healthz endpoint names the volume.
+              description: see `hadal status`
       - eval_time: 1m
         alertname: HadalDatanodeIsolated
         exp_alerts:
           - exp_labels: {severity: critical, instance: dn2}
             exp_annotations:
               summary: dn2 cannot reach most other DataNodes
-              description: It gets no new replicas. Check that firewalls and routes allow UDP between the DataNodes' ports in both directions.
+              description: see `hadal status`
   - name: a cluster that reports no metrics
     interval: 15s
     alert_rule_test:
@@ -92,7 +99,7 @@ tests:
           - exp_labels: {severity: critical, state: active}
             exp_annotations:
               summary: No NameNode is active
-              description: Files cannot be read or written. Check that a majority of JournalNodes are responding.
+              description: see `hadal status`
   - name: one certificate that expires in 10 days and one that expires in 60
     interval: 15s
     input_series:
@@ -105,7 +112,7 @@ tests:
           - exp_labels: {severity: warning, instance: dn1}
             exp_annotations:
               summary: The certificate for dn1 expires in 9d 23h 55m 0s
-              description: Once it expires, clients and other nodes will reject this node. Run `hadal tls renew` to issue a new certificate. No restart is needed.
+              description: Once it expires, clients and other nodes will reject this node. Run `hadal tls renew`; running nodes reload their certificates automatically.
   - name: a failed self-check fires an alert that names the cause
     interval: 15s
     input_series:
@@ -117,7 +124,7 @@ tests:
           - exp_labels: {severity: warning, instance: nn1, cause: audit_log}
             exp_annotations:
               summary: nn1 is failing its audit_log check
-              description: Check the NameNode's /healthz endpoint for details.
+              description: see `hadal status`
   - name: one full volume among volumes that have space
     interval: 15s
     input_series:
@@ -145,7 +152,7 @@ tests:
           - exp_labels: {severity: warning, instance: nn1, resource: streams, holder: etl}
             exp_annotations:
               summary: A node has run out of streams, and user etl holds the most
-              description: Run `hadal status` for the node and the remedy, and `hadal top` to find the job.
+              description: see `hadal status`
   - name: groups that stay without redundancy
     interval: 15s
     input_series:
@@ -159,4 +166,16 @@ tests:
           - exp_labels: {severity: critical, instance: nn1}
             exp_annotations:
               summary: 2 erasure coding groups have no redundancy left
-              description: Losing one more block of such a group would lose data. Bring dead DataNodes back, and run `hadal fsck /` to list the files.
+              description: see `hadal status`
+  - name: a slow journal disk is named, even if the active NameNode changes
+    interval: 15s
+    input_series:
+      - {series: 'hadal_namenode_finding{instance="nn1",level="notice",kind="slow_journal",check="slow journal disk on jn2",remedy="look"}', values: 1x4 stale}
+      - {series: 'hadal_namenode_finding{instance="nn2",level="notice",kind="slow_journal",check="slow journal disk on jn2",remedy="look"}', values: _x5 1x8}
+    alert_rule_test:
+      - eval_time: 150s
+        alertname: HadalSlow
+        exp_alerts:
+          - exp_labels: {severity: warning, kind: slow_journal, check: slow journal disk on jn2, remedy: look}
+            exp_annotations: {summary: slow journal disk on jn2, description: look}
+      - {eval_time: 150s, alertname: HadalUnhealthy, exp_alerts: []}

@@ -1,29 +1,45 @@
 # Prometheus alerting rules. Test them with `promtool test rules alerts-test.yml`.
 #
 # Each NameNode exports its own view of the cluster. Rules that depend on the active NameNode's view select that instance.
+# The NameNodes also export the findings of `hadal status`. Where there is one, a rule takes its remedy from there.
 groups:
   - name: hadal
     rules:
+      # These two drop the instance, so that a failover does not restart the wait.
+      - alert: HadalUnhealthy
+        expr: max without (instance, level) (hadal_namenode_finding{level="problem"})
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The cluster is unhealthy: {{ $labels.check }}"
+          description: "{{ $labels.remedy }}"
+      - alert: HadalSlow
+        expr: max without (instance, level) (hadal_namenode_finding{kind=~"slow_journal|slow_datanodes|slow_calls"})
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.check }}"
+          description: "{{ $labels.remedy }}"
       - alert: HadalNoActiveNamenode
         expr: sum(hadal_namenode_state{state="active"}) < 1 or absent(hadal_namenode_state{state="active"})
         for: 30s
         labels: {severity: critical}
         annotations:
           summary: No NameNode is active
-          description: Files cannot be read or written. Check that a majority of JournalNodes are responding.
+          description: '{{ range query "max by (remedy) (hadal_namenode_finding{kind=~\"active|quorum\"})" }}{{ .Labels.remedy }}; {{ end }}see `hadal status`'
       - alert: HadalNoStandby
         expr: sum(hadal_namenode_state{state="standby"}) < 1
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: No standby NameNode is available
-          description: If the active NameNode fails now, no other NameNode can take over.
+          description: '{{ range query "max by (remedy) (hadal_namenode_finding{kind=\"namenode\"})" }}{{ .Labels.remedy }}; {{ end }}see `hadal status`'
       - alert: HadalFrequentElections
         expr: sum(increase(hadal_namenode_elections_total[10m])) >= 4
         labels: {severity: warning}
         annotations:
           summary: The active role keeps moving
-          description: Search the NameNodes' logs for "active in epoch" and "active role" to find the cause.
+          description: '{{ range query "max by (remedy) (hadal_namenode_finding{kind=\"elections\"})" }}{{ .Labels.remedy }}; {{ end }}see `hadal status`'
       - alert: HadalFrequentLeaseLapses
         expr: increase(hadal_namenode_lease_lapses_total[10m]) >= 10
         labels: {severity: warning}
@@ -43,14 +59,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} is failing its {{ $labels.cause }} check"
-          description: Check the NameNode's /healthz endpoint for details.
+          description: '{{ range query "max by (remedy) (hadal_namenode_finding{kind=\"namenode\"})" }}{{ .Labels.remedy }}; {{ end }}see `hadal status`'
       - alert: HadalStandbyNotReady
         expr: hadal_namenode_ready == 0 and on(instance) hadal_namenode_state{state="standby"} == 1
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} is not ready to take over"
-          description: Check the NameNode's /readyz endpoint for the reason.
+          description: '{{ range query "max by (remedy) (hadal_namenode_finding{kind=\"namenode\"})" }}{{ .Labels.remedy }}; {{ end }}see `hadal status`'
       - alert: HadalLogBlocked
         expr: hadal_log_blocked == 1
         for: 1m
@@ -64,75 +80,75 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "DataNode {{ $labels.datanode }} is dead"
-          description: Its blocks are re-replicated from the remaining replicas.
+          description: '{{ range query "max by (remedy) (hadal_namenode_finding{kind=\"datanodes\"})" }}{{ .Labels.remedy }}; {{ end }}see `hadal status`'
       - alert: HadalAvailabilityZoneRisk
         expr: hadal_namenode_survives_availability_zone_loss == 0
         for: 30m
         labels: {severity: warning}
         annotations:
           summary: "The {{ $labels.part }} would not survive the loss of an availability zone"
-          description: Run `hadal status` for the reason.
+          description: '{{ range query "max by (remedy) (hadal_namenode_finding{kind=\"availability_zones\"})" }}{{ .Labels.remedy }}; {{ end }}see `hadal status`'
       - alert: HadalMissingBlocks
         expr: hadal_namenode_missing_blocks > 0
         for: 2m
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} blocks are missing"
-          description: Parts of some files cannot be read because no valid replica is available. Run `hadal fsck / -list-corruptfileblocks` to list the files.
+          description: '{{ range query "max by (remedy) (hadal_namenode_finding{kind=\"missing_blocks\"})" }}{{ .Labels.remedy }}; {{ end }}see `hadal status`'
       - alert: HadalRecoveryLostBytes
         expr: increase(hadal_namenode_recovery_lost_bytes_total[1h]) > 0
         labels: {severity: critical}
         annotations:
           summary: Open files have lost bytes
-          description: Block recovery found fewer bytes than the NameNode had recorded. Run `hadal fsck /` to list the files.
+          description: '{{ range query "max by (remedy) (hadal_namenode_finding{kind=\"lost_bytes\"})" }}{{ .Labels.remedy }}; {{ end }}see `hadal status`'
       - alert: HadalUnderReplicated
         expr: hadal_namenode_under_replicated_blocks > 0
         for: 1h
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} blocks have been under-replicated for an hour"
-          description: There may be too few DataNodes for the files' replication factor or erasure coding policy, or the DataNodes may be out of space.
+          description: '{{ range query "max by (remedy) (hadal_namenode_finding{kind=\"under_replicated\"})" }}{{ .Labels.remedy }}; {{ end }}see `hadal status`'
       - alert: HadalGroupsEndangered
         expr: hadal_namenode_endangered_groups > 0 and on(instance) hadal_namenode_state{state="active"} == 1
         for: 15m
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} erasure coding groups have no redundancy left"
-          description: Losing one more block of such a group would lose data. Bring dead DataNodes back, and run `hadal fsck /` to list the files.
+          description: '{{ range query "max by (remedy) (hadal_namenode_finding{kind=\"endangered_groups\"})" }}{{ .Labels.remedy }}; {{ end }}see `hadal status`'
       - alert: HadalVolumeFailed
         expr: hadal_datanode_failed_volumes > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} volumes have failed on {{ $labels.instance }}"
-          description: The DataNode keeps running without them. Replace the disks and restart the DataNode.
+          description: '{{ range query "max by (remedy) (hadal_namenode_finding{kind=\"failed_volumes\"})" }}{{ .Labels.remedy }}; {{ end }}see `hadal status`'
       - alert: HadalVolumeHung
         expr: hadal_datanode_hung_volumes > 0
         for: 30s
         labels: {severity: critical}
         annotations:
           summary: "A disk on {{ $labels.instance }} is not responding"
-          description: The volume gets no new replicas until the disk responds. The DataNode's /healthz endpoint names the volume.
+          description: '{{ range query "max by (remedy) (hadal_namenode_finding{kind=\"impaired_datanodes\"})" }}{{ .Labels.remedy }}; {{ end }}see `hadal status`'
       - alert: HadalDatanodeIsolated
         expr: hadal_datanode_isolated == 1
         for: 30s
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} cannot reach most other DataNodes"
-          description: It gets no new replicas. Check that firewalls and routes allow UDP between the DataNodes' ports in both directions.
+          description: '{{ range query "max by (remedy) (hadal_namenode_finding{kind=\"impaired_datanodes\"})" }}{{ .Labels.remedy }}; {{ end }}see `hadal status`'
       - alert: HadalSafeMode
         expr: hadal_namenode_safe_mode == 1 and on(instance) hadal_namenode_state{state="active"} == 1
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: Safe mode has been on for 10 minutes
-          description: The file system is read-only. Run `hadal dfsadmin -safemode get` to see what the NameNode is waiting for.
+          description: '{{ range query "max by (remedy) (hadal_namenode_finding{kind=\"safe_mode\"})" }}{{ .Labels.remedy }}; {{ end }}see `hadal status`'
       - alert: HadalJournalnodeDown
         expr: min by (journalnode) (hadal_namenode_journalnode_up) == 0
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: "JournalNode {{ $labels.journalnode }} is not responding"
-          description: Writes require a majority of JournalNodes.
+          description: '{{ range query "max by (remedy) (hadal_namenode_finding{kind=\"journalnode\"})" }}{{ .Labels.remedy }}; {{ end }}see `hadal status`'
       - alert: HadalStandbyBehind
         expr: hadal_namenode_behind_seconds > 60
         for: 5m
@@ -146,7 +162,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The DataNodes are {{ $value | humanizePercentage }} full"
-          description: Add DataNodes or volumes, or delete files.
+          description: '{{ range query "max by (remedy) (hadal_namenode_finding{kind=\"capacity\"})" }}{{ .Labels.remedy }}; {{ end }}see `hadal status`'
       - alert: HadalVolumeAlmostFull
         expr: hadal_datanode_remaining_bytes / hadal_datanode_capacity_bytes < 0.05
         for: 10m
@@ -161,21 +177,21 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A node has run out of {{ $labels.resource }}{{ with $labels.holder }}, and user {{ . }} holds the most{{ end }}"
-          description: Run `hadal status` for the node and the remedy, and `hadal top` to find the job.
+          description: '{{ range query "max by (remedy) (hadal_namenode_finding{kind=\"resource\"})" }}{{ .Labels.remedy }}; {{ end }}see `hadal status`'
       - alert: HadalNamespaceAlmostFull
         expr: max without (state) (hadal_namenode_resource_shortage{resource="namespace_memory"})
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "The namespace is outgrowing the memory of {{ $labels.node }}{{ with $labels.holder }}, and user {{ . }} owns the most{{ end }}"
-          description: A full namespace accepts no new files. Delete snapshots, delete files with -skipTrash, or give every NameNode more memory.
+          description: '{{ range query "max by (remedy) (hadal_namenode_finding{kind=\"resource\"})" }}{{ .Labels.remedy }}; {{ end }}see `hadal status`'
       - alert: HadalSlowCalls
         expr: histogram_quantile(0.99, sum by (le, instance) (rate(hadal_namenode_call_duration_seconds_bucket[5m]))) > 1
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "99th percentile call latency is {{ $value | humanizeDuration }} on {{ $labels.instance }}"
-          description: Check the load on the NameNode's event loop and on the JournalNodes' disks.
+          description: '{{ range query "max by (remedy) (hadal_namenode_finding{kind=~\"slow_calls|slow_journal\"})" }}{{ .Labels.remedy }}; {{ end }}see `hadal status`'
       - alert: HadalKmsFailing
         expr: increase(hadal_namenode_failed_key_fetches_total[3m]) > 0
         for: 5m
@@ -194,4 +210,4 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The certificate for {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
-          description: Once it expires, clients and other nodes will reject this node. Run `hadal tls renew` to issue a new certificate. No restart is needed.
+          description: Once it expires, clients and other nodes will reject this node. Run `hadal tls renew`; running nodes reload their certificates automatically.

@@ -4,21 +4,18 @@ use crate::history::{ThreadActivity, quantile};
 use crate::process::{FIRST_THREAD, uptime_ms};
 use crate::query::{Query, conditions};
 use crate::snapshot::{PollResult, Snapshot, count_dead, count_in, knows_redundancy};
-use crate::usage::shortages;
+use hadal_health::Assessment;
 use hadal_namesystem::{IMPORT_HOLDER, NAMENODE_HOLDER, TRUNCATE_HOLDER};
 use hadal_proto::admin::{CallTimes, DatanodeState, DatanodeStatus, JournalStats};
 use hadal_proto::client::OpenFile;
 use hadal_proto::erasure::GroupStats;
 use hadal_proto::import::ImportSummary;
 use hadal_types::{HaState, InodeId};
-use serde::Serialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 /// The maximum number of threads in one response.
 const THREADS_MAX: usize = 40;
-/// The maximum number of DataNodes that the overview names for each condition.
-const NAMES_MAX: usize = 5;
 
 fn import(summary: &ImportSummary) -> Value {
     json!({
@@ -36,24 +33,23 @@ pub(crate) fn overview(snapshot: &Snapshot, now_ms: u64, has_webhdfs: bool) -> V
     let stats = local.map(|local| &local.stats);
     let status = local.map(|local| &local.status);
     let fs = &snapshot.report.stats;
-    let nodes = &snapshot.report.nodes;
-    let watched = || nodes.iter().filter(|it| !snapshot.report.is_retired(it));
-    let failed: u64 = watched().map(|node| u64::from(node.failed_volumes)).sum();
+    let (nodes, absent) = known_datanodes(snapshot);
+    let running = nodes.iter().filter(|it| it.state.is_alive());
+    let failed: u64 = running.map(|node| u64::from(node.failed_volumes)).sum();
     json!({
         "nowMs": now_ms,
         "name": snapshot.member.name,
         "profile": snapshot.profile,
         "hasWebhdfs": has_webhdfs,
         "absent": snapshot.local.as_ref().err().map(|absent| absent.reason()),
-        "trouble": local.and_then(|local| local.diagnosis.summary()),
-        "shortages": stats.map(|stats| shortages(&stats.shortages)),
+        "health": snapshot.health.as_ref().map(health),
         "uptimeMs": uptime_ms(),
         "diskIo": hadal_shard::IoBackend::describe(),
         "software": status.map(|status| &status.software),
         "cluster": status.map(|status| status.info.cluster_id.to_string()),
         "pool": status.map(|status| status.info.block_pool_id.to_string()),
         "active": snapshot.active,
-        "epoch": stats.map(|stats| stats.epoch.0),
+        "epoch": stats.map(|stats| stats.epoch.0).filter(|epoch| *epoch > 0),
         "leaseLeftMs": stats.and_then(|stats| stats.lease_left_ms),
         "safeMode": local.filter(|local| local.stats.safe_mode).map(|local| json!({
             "message": local.safe_mode,
@@ -97,7 +93,7 @@ pub(crate) fn overview(snapshot: &Snapshot, now_ms: u64, has_webhdfs: bool) -> V
         })),
         "datanodes": {
             "live": count_in(nodes, &[DatanodeState::Live]),
-            "stale": count_in(nodes, &[DatanodeState::Stale]),
+            "down": count_in(nodes, &[DatanodeState::Stale]) + absent.len() as u64,
             "dead": count_dead(nodes),
             "leaving": count_in(nodes, &[
                 DatanodeState::Decommissioning,
@@ -106,7 +102,6 @@ pub(crate) fn overview(snapshot: &Snapshot, now_ms: u64, has_webhdfs: bool) -> V
                 DatanodeState::InMaintenance,
             ]),
             "failedVolumes": failed,
-            "conditions": by_condition(watched()),
         },
         "namenodes": namenodes(snapshot),
         "journalnodes": snapshot.journalnodes.iter().map(|seen| journalnode(snapshot, seen)).collect::<Vec<_>>(),
@@ -120,38 +115,51 @@ fn availability_zones(snapshot: &Snapshot) -> Option<Value> {
     let zones = outlook.losses.iter().map(
         |it| json!({ "name": it.zone, "quorum": it.keeps_quorum, "namenode": it.keeps_namenode }),
     );
-    let risks = outlook
-        .risks
-        .iter()
-        .map(|it| json!({ "detail": it.detail, "remedy": it.remedy }));
     Some(json!({
         "data": outlook.keeps_data,
         "zones": Value::from_iter(zones),
-        "risks": Value::from_iter(risks),
     }))
 }
 
-/// The DataNodes that share a condition.
-#[derive(Default, Serialize)]
-struct Affected<'a> {
-    count: u64,
-    names: Vec<&'a str>,
+fn health(health: &Assessment) -> Value {
+    let findings = health.findings().map(|(level, it)| {
+        json!({ "level": level, "kind": it.kind.label(), "check": it.check, "detail": it.detail, "remedy": it.remedy })
+    });
+    json!({ "healthy": health.is_healthy(), "findings": Value::from_iter(findings) })
 }
 
-fn by_condition<'a>(
-    nodes: impl Iterator<Item = &'a DatanodeStatus>,
-) -> BTreeMap<&'static str, Affected<'a>> {
-    let mut all: BTreeMap<_, Affected<'_>> = BTreeMap::new();
-    for node in nodes {
-        for condition in conditions(node) {
-            let affected = all.entry(condition).or_default();
-            affected.count += 1;
-            if affected.names.len() < NAMES_MAX {
-                affected.names.push(&node.name);
-            }
-        }
+/// Returns the DataNodes as `hadal status` sees them if possible, and the IDs of those that have
+/// been down since before the active NameNode started.
+fn known_datanodes(snapshot: &Snapshot) -> (&[DatanodeStatus], &[String]) {
+    match snapshot.active_report() {
+        Some(report) => (&report.datanodes, &report.absent),
+        None => (&snapshot.report.nodes, &[]),
     }
-    all
+}
+
+/// Stands in for a DataNode of which only the ID is known.
+fn absent_datanode(name: &str) -> DatanodeStatus {
+    DatanodeStatus {
+        uuid: Default::default(),
+        name: name.to_owned(),
+        address: ([0; 4], 0).into(),
+        http_address: Default::default(),
+        rack: String::new(),
+        state: DatanodeState::Stale,
+        last_contact_ms: u64::MAX,
+        streams: 0,
+        failed_volumes: 0,
+        storages: Vec::new(),
+        software: String::new(),
+        held_up: Vec::new(),
+        shards: 0,
+        slow: Vec::new(),
+        host_name: String::new(),
+        replicas: 0,
+        impairments: Vec::new(),
+        health: None,
+        last_report_ms: None,
+    }
 }
 
 fn groups(stats: &GroupStats, is_counted: bool) -> Value {
@@ -217,15 +225,18 @@ fn journalnode(snapshot: &Snapshot, seen: &PollResult<JournalStats>) -> Value {
 }
 
 /// Builds one page of the DataNode list.
-pub(crate) fn datanodes(nodes: &[DatanodeStatus], query: &Query) -> Value {
-    let (found, count) = query.select(nodes);
+pub(crate) fn datanodes(snapshot: &Snapshot, query: &Query) -> Value {
+    let (known, absent) = known_datanodes(snapshot);
+    let absent = Vec::from_iter(absent.iter().map(|name| absent_datanode(name)));
+    let nodes = || known.iter().chain(&absent);
+    let (found, count) = query.select(nodes());
     let rows: Vec<Value> = found.into_iter().map(datanode).collect();
     let filters = json!({
-        "state": tally(nodes.iter().flat_map(conditions)),
-        "rack": tally(nodes.iter().map(|node| &*node.rack)),
-        "version": tally(nodes.iter().map(|node| &*node.software)),
+        "state": tally(nodes().flat_map(conditions)),
+        "rack": tally(nodes().map(|node| &*node.rack)),
+        "version": tally(nodes().map(|node| &*node.software)),
     });
-    json!({ "count": count, "all": nodes.len(), "rows": rows, "filters": filters })
+    json!({ "count": count, "all": nodes().count(), "rows": rows, "filters": filters })
 }
 
 /// Counts how often each value occurs. Empty values are unknown, and are skipped.
@@ -250,14 +261,16 @@ fn datanode(node: &DatanodeStatus) -> Value {
             "blocks": storage.blocks,
         })
     });
+    let is_known = node.last_contact_ms != u64::MAX;
+    let if_known = |text: String| if is_known { text } else { String::new() };
     json!({
         "name": node.name,
-        "address": node.address,
-        "host": node.host(),
+        "address": if_known(node.address.to_string()),
+        "host": if_known(node.host()),
         "page": node.http_address.to_string(),
         "rack": node.rack,
-        "state": node.state.name(),
-        "contactMs": node.last_contact_ms,
+        "state": hadal_health::checks::label(node.state),
+        "contactMs": is_known.then_some(node.last_contact_ms),
         "streams": node.streams,
         "failedVolumes": node.failed_volumes,
         "software": node.software,

@@ -45,7 +45,7 @@ pub fn datanode(
 ) -> Result<Router, ClientError> {
     let node = Node::new(&options, local, namenodes)?;
     let counters = Extension((host_name, Arc::clone(&activity)));
-    let metrics = move |node: State<Arc<Node>>| serve_metrics(node, activity().1, flushes());
+    let metrics = move |node: State<Arc<Node>>| serve_metrics(node, activity(), flushes());
     let routes = Router::new()
         .route("/", get(assets::DATANODE))
         .route("/api/datanode", get(overview))
@@ -71,6 +71,7 @@ async fn overview(State(node): State<Arc<Node>>) -> Json<Value> {
 fn of(name: &str, info: &DatanodeInfo, pages: Value) -> Value {
     let volumes = info.volumes.iter().map(|volume| {
         json!({
+            "id": volume.report.storage.to_string(),
             "dir": volume.dir,
             "type": volume.report.storage_type.hdfs_name(),
             "capacity": volume.report.capacity,
@@ -118,12 +119,12 @@ fn of(name: &str, info: &DatanodeInfo, pages: Value) -> Value {
 
 async fn serve_metrics(
     State(node): State<Arc<Node>>,
-    times: Vec<(String, ReportTimes)>,
+    activity: (DatanodeActivity, Vec<(String, ReportTimes)>),
     flushes: FlushCounts,
 ) -> Response {
     metrics::reply(
-        DatanodeMetrics(fetch_info(&node).await.ok(), times, flushes),
-        metrics::TransportMetrics::of(&node.identity),
+        DatanodeMetrics(fetch_info(&node).await.ok(), activity, flushes),
+        node.transport.metrics(),
     )
 }
 

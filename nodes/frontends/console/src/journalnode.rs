@@ -99,7 +99,7 @@ fn of(state: &JournalState) -> Value {
 async fn serve_metrics(State(console): State<Arc<Console>>) -> Response {
     metrics::reply(
         JournalnodeMetrics(console.fetch_state().await.ok()),
-        metrics::TransportMetrics::of(&console.node.identity),
+        console.node.transport.metrics(),
     )
 }
 

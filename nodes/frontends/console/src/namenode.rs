@@ -142,7 +142,7 @@ async fn datanodes<S: Source>(
     Query(params): Query<QueryParams>,
 ) -> Json<Value> {
     let snapshot = console.source.quick_snapshot().await;
-    Json(api::datanodes(&snapshot.report.nodes, &params))
+    Json(api::datanodes(&snapshot, &params))
 }
 
 /// Redirects to the HTTPS web UI of the DataNode at an HTTP address. The browser needs the host name
@@ -307,17 +307,16 @@ async fn broken_files<S: Source>(State(console): ConsoleState<S>, request: Reque
 }
 
 async fn serve_metrics<S: Source>(State(console): ConsoleState<S>, session: Session) -> Response {
-    let mut snapshot = console.source.snapshot().await;
+    let snapshot = console.source.snapshot().await;
     // A client that is exempt from logging in must not learn the users' names.
-    if session.is_none()
-        && snapshot.profile.kerberos
-        && let Ok(local) = &mut snapshot.local
-    {
-        for found in &mut local.stats.shortages {
-            found.shortage.holder = None;
-        }
-    }
-    metrics::reply(NamenodeMetrics(snapshot), console.source.transport())
+    let names_users = session.is_some() || !snapshot.profile.kerberos;
+    metrics::reply(
+        NamenodeMetrics {
+            snapshot,
+            names_users,
+        },
+        console.source.transport(),
+    )
 }
 
 async fn beans<S: Source>(

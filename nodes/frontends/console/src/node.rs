@@ -1,6 +1,7 @@
 //! Code shared by the DataNode and JournalNode consoles.
 
 use crate::access_control::{AccessControl, guard};
+use crate::metrics::Transport;
 use crate::options::{Member, Options};
 use crate::session::{self, for_superusers};
 use crate::{assets, health, log, service_acl, servlets};
@@ -22,7 +23,8 @@ pub(crate) struct Node {
     /// The client used to call the node.
     pub(crate) dfs: Dfs,
     readiness_dfs: Dfs,
-    pub(crate) identity: Identity,
+    identity: Identity,
+    pub(crate) transport: Arc<Transport>,
     pub(crate) member: Member,
     pub(crate) memory_limit: usize,
     /// The NameNodes whose web UIs this console links to.
@@ -43,6 +45,7 @@ impl Node {
             dfs: connect(client, &options.identity)?,
             readiness_dfs,
             identity: options.identity.clone(),
+            transport: Transport::start(&options.identity),
             member,
             memory_limit: options.memory_limit,
             namenodes,

@@ -85,6 +85,8 @@ pub struct Cluster {
     pub journalnodes: Vec<Member>,
     /// The settings that the overview shows.
     pub profile: Profile,
+    /// The settings that the verdict on health depends on.
+    pub health: hadal_health::checks::Context,
     /// The file that keeps the charts' samples across restarts.
     pub history_file: PathBuf,
 }

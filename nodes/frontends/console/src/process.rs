@@ -1,5 +1,6 @@
 //! Reads this process's statistics from `/proc/self`. See proc(5).
 
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::fs::{read_dir, read_to_string};
 use std::sync::LazyLock;
@@ -35,7 +36,11 @@ impl Threads {
             } else {
                 read_to_string(task.path().join("comm")).ok()?
             };
-            let name = name.trim_end().to_owned();
+            // The kernel names a worker after the thread ID of its owner, which a restart changes.
+            let name = match name.starts_with("iou-wrk") {
+                true => "iou-wrk".to_owned(),
+                false => name.trim_end().to_owned(),
+            };
             Some((id, Thread { name, cpu_time }))
         });
         Self(threads.collect())
@@ -52,6 +57,34 @@ impl Threads {
         cpu_time.sort_by(|a, b| b.1.total_cmp(&a.1));
         cpu_time
     }
+}
+
+/// The CPU seconds of all threads by name, including those that have exited.
+#[derive(Default)]
+struct CpuTotals {
+    seconds: BTreeMap<String, f64>,
+    counted: Threads,
+}
+
+impl CpuTotals {
+    fn add(&mut self, now: Threads) {
+        // Without descriptors, nothing can be read. The threads must not count as new afterward.
+        if now.0.is_empty() {
+            return;
+        }
+        for (name, seconds) in now.since(&self.counted) {
+            *self.seconds.entry(name).or_default() += seconds;
+        }
+        self.counted = now;
+    }
+}
+
+/// Returns totals that never decrease. They lack what an exited thread used after the last call.
+pub(crate) fn cpu_seconds_by_thread() -> BTreeMap<String, f64> {
+    static TOTALS: LazyLock<Mutex<CpuTotals>> = LazyLock::new(Mutex::default);
+    let mut totals = TOTALS.lock();
+    totals.add(Threads::now());
+    totals.seconds.clone()
 }
 
 /// The process's resource usage. Values that the OS does not provide are 0.
@@ -121,5 +154,23 @@ mod tests {
         let busy = Threads::now().since(&Threads::default());
         assert!(busy[0].1 > 0.0, "{busy:?}");
         assert!(busy.iter().any(|(name, _)| name == FIRST_THREAD));
+    }
+
+    #[test]
+    fn threads_that_have_exited_stay_in_the_totals() {
+        let mut totals = CpuTotals::default();
+        for (threads, expected) in [
+            (&[("1", 5), ("2", 3)][..], 8.0),
+            (&[], 8.0),
+            (&[("1", 6)], 9.0),
+            (&[("3", 1)], 10.0),
+        ] {
+            let threads = threads.iter().map(|&(id, seconds)| {
+                let (name, cpu_time) = ("worker".to_owned(), seconds * 1_000_000_000);
+                (id.to_owned(), Thread { name, cpu_time })
+            });
+            totals.add(Threads(threads.collect()));
+            assert_eq!(totals.seconds["worker"], expected);
+        }
     }
 }

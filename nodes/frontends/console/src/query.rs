@@ -52,7 +52,7 @@ fn used_fraction(node: &DatanodeStatus) -> f64 {
 /// Returns a DataNode's state, followed by anything else that is wrong with it.
 pub(crate) fn conditions(node: &DatanodeStatus) -> impl Iterator<Item = &'static str> + use<> {
     let all = [
-        Some(node.state.name()),
+        Some(hadal_health::checks::label(node.state)),
         node.health
             .filter(|it| matches!(it, Health::Silent | Health::Overdue))
             .map(Health::label),
@@ -81,12 +81,12 @@ impl Query {
     /// Returns one page of matching DataNodes and the total number of matches.
     pub(crate) fn select<'n>(
         &self,
-        nodes: &'n [DatanodeStatus],
+        nodes: impl IntoIterator<Item = &'n DatanodeStatus>,
     ) -> (Vec<&'n DatanodeStatus>, usize) {
         let search = self.search.to_lowercase();
         let words: Vec<&str> = search.split_whitespace().collect();
         let found = nodes
-            .iter()
+            .into_iter()
             .filter(|it| self.passes_filters(it) && contains_all(it, &words));
         let mut found: Vec<&DatanodeStatus> = found.collect();
         if self.descending {

@@ -2,8 +2,9 @@
 
 use crate::history::Change;
 use crate::options::{Member, Profile};
-use hadal_failover::stop_check::Survivor;
-use hadal_failover::zone_check::{self, Duty, ZoneOutlook};
+use hadal_failover::zone_check::ZoneOutlook;
+use hadal_health::Assessment;
+use hadal_health::survey::{self, Nameservice, Survey};
 pub(crate) use hadal_http::wall_ms;
 use hadal_proto::admin::{
     DatanodeState, DatanodeStatus, Diagnosis, JournalStats, NamenodeStats, NodeStatus,
@@ -24,15 +25,13 @@ pub(crate) struct LocalState {
 }
 
 /// The NameNode's view of the DataNodes.
-#[derive(Clone, PartialEq, Eq, Default, Debug)]
+#[derive(Clone, Default, Debug)]
 pub(crate) struct Report {
     pub(crate) stats: FsStats,
     pub(crate) nodes: Vec<DatanodeStatus>,
     /// The IDs of the decommissioned DataNodes, because the state of a dead node does not show
-    /// that. Filled in only on the active NameNode, and only if a node is dead or in a zone.
+    /// that. Filled in only on the active NameNode.
     pub(crate) decommissioned: BTreeSet<String>,
-    /// Whether `nodes` may lack DataNodes that have been down since before the NameNode started.
-    pub(crate) may_be_incomplete: bool,
 }
 
 impl Report {
@@ -64,21 +63,6 @@ impl Unavailable {
 pub(crate) struct PollResult<T> {
     pub(crate) member: Member,
     pub(crate) reply: Result<T, String>,
-    /// Fetched only by the active NameNode of a cluster with availability zones.
-    pub(crate) diagnosis: Option<Diagnosis>,
-}
-
-/// `duty` learns whether the node is ready. Without a diagnosis, it may be, and its zone is unknown.
-fn zone_member<'a>(
-    member: &'a Member,
-    diagnosis: Option<&'a Diagnosis>,
-    duty: impl FnOnce(bool) -> Duty<'a>,
-) -> zone_check::Member<'a> {
-    zone_check::Member {
-        id: &member.name,
-        zone: diagnosis.and_then(|it| it.availability_zone.as_deref()),
-        duty: duty(diagnosis.is_none_or(|it| it.problems.is_empty() && it.not_ready.is_empty())),
-    }
 }
 
 /// The combined latest responses from all nodes.
@@ -95,47 +79,32 @@ pub(crate) struct Snapshot {
     pub(crate) peers: Vec<PollResult<HaState>>,
     pub(crate) journalnodes: Vec<PollResult<JournalStats>>,
     pub(crate) changes: Vec<Change>,
+    /// This nameservice, as `hadal status` would find it. `None` until every node has been polled.
+    /// While another NameNode is active, only the web UI's snapshots have it.
+    pub(crate) survey: Option<Survey>,
+    /// The verdict on `survey`.
+    pub(crate) health: Option<Assessment>,
 }
 
 impl Snapshot {
-    /// Returns `None` without availability zones, or unless this NameNode is active.
+    fn nameservice(&self) -> Option<&Nameservice> {
+        self.survey.as_ref()?.nameservices.first()
+    }
+
+    /// Returns what the active NameNode knows about the DataNodes and the load.
+    pub(crate) fn active_report(&self) -> Option<&survey::Report> {
+        self.nameservice()?.report()
+    }
+
+    /// Like [`Self::active_report`], but only if this NameNode is the active one.
+    pub(crate) fn own_report(&self) -> Option<&survey::Report> {
+        self.active_report()
+            .filter(|_| self.state() == HaState::Active)
+    }
+
+    /// Returns `None` without availability zones, or without an active NameNode.
     pub(crate) fn zone_outlook(&self) -> Option<ZoneOutlook<'_>> {
-        let local = self.local.as_ref().ok();
-        let local = local.filter(|it| it.status.state == HaState::Active)?;
-        let is_automatic = local.stats.automatic_failover == Some(true);
-        let peers = self.peers.iter();
-        let peers = peers.map(|it| (&it.member, it.diagnosis.as_ref(), it.reply.as_ref().ok()));
-        let own = (
-            &self.member,
-            Some(&local.diagnosis),
-            Some(&local.status.state),
-        );
-        let namenodes = peers.chain([own]).map(|(member, diagnosis, state)| {
-            let survivor = state.map(|&state| Survivor {
-                id: &member.name,
-                state,
-                is_automatic,
-            });
-            zone_member(member, diagnosis, |is_ready| {
-                Duty::Namenode(survivor.filter(|_| is_ready))
-            })
-        });
-        let journalnodes = self.journalnodes.iter().map(|it| {
-            zone_member(&it.member, it.diagnosis.as_ref(), |is_ready| {
-                Duty::Journalnode(is_ready && it.reply.is_ok())
-            })
-        });
-        let datanodes = self
-            .report
-            .nodes
-            .iter()
-            .filter(|it| !self.report.is_retired(it));
-        ZoneOutlook::new(
-            &local.stats,
-            &Vec::from_iter(namenodes.chain(journalnodes)),
-            datanodes.map(|it| (it.rack.as_str(), it.state)),
-            self.report.may_be_incomplete,
-        )
+        self.nameservice()?.zone_outlook()
     }
 
     pub(crate) fn state(&self) -> HaState {

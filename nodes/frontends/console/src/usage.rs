@@ -1,7 +1,7 @@
 //! The web UI's data on what fills the cluster and who loads it.
 
 use hadal_proto::client::Request;
-use hadal_proto::sharing::{NodeShortage, TopReport, Usage, UsageRow};
+use hadal_proto::sharing::{TopReport, Usage, UsageRow};
 use hadal_proto::usage::{LoadWindow, SMALL_FILE_BYTES, SpaceOrder, SpaceTotals, SpaceUsage};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -116,15 +116,4 @@ pub(crate) fn top(report: &TopReport) -> Value {
         "contexts": table(&report.contexts, true),
         "missingDatanodes": report.missing_datanodes,
     })
-}
-
-/// Describes the resources that are running out.
-pub(crate) fn shortages(all: &[NodeShortage]) -> Value {
-    Value::from_iter(all.iter().map(|it| {
-        json!({
-            "resource": it.shortage.resource.to_string(),
-            "detail": it.to_string(),
-            "remedy": it.shortage.resource.remedy(),
-        })
-    }))
 }

@@ -2,25 +2,21 @@
 
 use crate::history::{History, Period, Sample, ThreadActivity};
 use crate::history_file;
-use crate::metrics::TransportMetrics;
+use crate::metrics::{Transport, TransportMetrics};
 use crate::options::{Cluster, Member, Options, Profile};
 use crate::process::Threads;
 use crate::snapshot::{LocalState, PollResult, Report, Snapshot, Unavailable, wall_ms};
-use hadal_client_core::{
-    ClientError, ClientOptions, Dfs, FaultClass, Identity, ProxiedUser, connect,
-};
+use hadal_client_core::{ClientError, ClientOptions, Dfs, ProxiedUser, connect};
 use hadal_env::Expect;
-use hadal_proto::admin::{
-    DatanodeState, Diagnosis, JournalStats, Request, Response, SafeModeAction,
-};
+use hadal_health::Assessment;
+use hadal_health::checks::Context;
+use hadal_health::survey::{self, Failure, Nameservice, Node, Survey};
+use hadal_proto::admin::{DatanodeState, JournalStats, Request, Response, SafeModeAction};
 use hadal_proto::client;
-use hadal_proto::nodes::{NodeEntry, ServiceState};
 use hadal_proto::sharing::TopReport;
-use hadal_proto::topology::availability_zone;
 use hadal_proto::usage::LoadWindow;
-use hadal_types::{HaState, Role};
+use hadal_types::{HaState, Role, TxId};
 use parking_lot::Mutex;
-use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -36,6 +32,8 @@ const QUICK_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const QUERY_TIMEOUT_MS: u64 = 1_000;
 /// The timeout for the DataNode report. The web UI gives up after four seconds.
 const REPORT_TIMEOUT_MS: u64 = 3_000;
+/// The timeout for everything that the verdict needs from another NameNode.
+const REMOTE_REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the DataNode report is cached. The report is expensive in a large cluster, so it is
 /// fetched only on demand and reused until it expires.
 const REPORT_TTL: Duration = Duration::from_secs(2);
@@ -56,7 +54,8 @@ pub(crate) trait Source: Send + Sync + 'static {
 
     /// Returns a recent snapshot of the cluster.
     fn snapshot(&self) -> impl Future<Output = Snapshot> + Send;
-    /// Like [`Self::snapshot`], but accepts a slightly older DataNode report instead of waiting.
+    /// Like [`Self::snapshot`], but accepts a slightly older DataNode report instead of waiting,
+    /// and has a verdict even if another NameNode is active.
     fn quick_snapshot(&self) -> impl Future<Output = Snapshot> + Send {
         self.snapshot()
     }
@@ -86,11 +85,11 @@ pub(crate) trait Source: Send + Sync + 'static {
     ) -> impl Future<Output = Result<client::Response, ClientError>> + Send;
 }
 
-/// A node and its last response.
+/// Another node and its last responses.
 struct PolledNode<T> {
     member: Member,
     reply: Mutex<Result<T, String>>,
-    diagnosis: Mutex<Option<Diagnosis>>,
+    surveyed: Mutex<Option<Surveyed>>,
 }
 
 impl<T: Clone> PolledNode<T> {
@@ -99,7 +98,7 @@ impl<T: Clone> PolledNode<T> {
         Self {
             member,
             reply,
-            diagnosis: Mutex::default(),
+            surveyed: Mutex::default(),
         }
     }
 
@@ -107,30 +106,73 @@ impl<T: Clone> PolledNode<T> {
         PollResult {
             member: self.member.clone(),
             reply: self.reply.lock().clone(),
-            diagnosis: self.diagnosis.lock().clone(),
         }
+    }
+}
+
+/// What a node has said for the verdict on health.
+#[derive(Clone)]
+struct Surveyed {
+    node: Node,
+    /// What a NameNode had committed at the poll before, which every JournalNode should have by now.
+    committed_before: TxId,
+}
+
+impl Surveyed {
+    fn update(slot: &mut Option<Self>, node: Node) {
+        let before = slot.as_ref().and_then(|it| it.node.stats());
+        let committed_before = before.map_or(TxId(0), |it| it.committed);
+        *slot = Some(Self {
+            node,
+            committed_before,
+        });
     }
 }
 
 /// The last known state of the local NameNode.
 struct LastKnownState {
     local: Result<LocalState, Unavailable>,
+    /// When the query for `local` began. An older response would make counters decrease.
+    queried_at: Instant,
+    surveyed: Option<Surveyed>,
     active: String,
+}
+
+impl LastKnownState {
+    fn set_local(&mut self, queried_at: Instant, local: Result<LocalState, Unavailable>) {
+        if queried_at >= self.queried_at {
+            (self.queried_at, self.local) = (queried_at, local);
+        }
+    }
+}
+
+type ActiveReport = Result<Arc<survey::Report>, Failure>;
+
+/// The local NameNode's DataNode report.
+#[derive(Clone)]
+struct CachedReport {
+    at: Instant,
+    report: Arc<Report>,
+    /// Set if the NameNode was active.
+    completed: Option<ActiveReport>,
 }
 
 /// Monitors a cluster while running alongside one of its NameNodes.
 pub(crate) struct Watch {
-    identity: Identity,
+    transport: Arc<Transport>,
     dfs: Dfs,
     /// A separate client for long responses, which would delay the polls on a shared stream.
     report_dfs: Dfs,
     member: Member,
     profile: Profile,
+    health: Context,
     known: Mutex<LastKnownState>,
     peers: Vec<PolledNode<HaState>>,
     journalnodes: Vec<PolledNode<JournalStats>>,
     history: Mutex<History>,
-    report: Mutex<Option<(Instant, Arc<Report>)>>,
+    report: Mutex<Option<CachedReport>>,
+    /// The report of another NameNode that is active, with its ID and the time of the response.
+    remote_report: AsyncMutex<Option<(String, Instant, ActiveReport)>>,
     /// Held while the report is fetched, so that concurrent requests share the same response.
     fetching: AsyncMutex<()>,
 }
@@ -163,19 +205,22 @@ impl Watch {
         let journalnodes = cluster.journalnodes.into_iter();
         let watch = Arc::new(Self {
             dfs: connect(client, &options.identity)?,
-
             report_dfs,
-            identity: options.identity.clone(),
+            transport: Transport::start(&options.identity),
             member,
             known: Mutex::new(LastKnownState {
                 local: Err(Unavailable::Starting("not polled yet".into())),
+                queried_at: Instant::now(),
+                surveyed: None,
                 active: String::new(),
             }),
             peers,
             journalnodes: journalnodes.map(PolledNode::new).collect(),
             history: Mutex::default(),
             report: Mutex::default(),
+            remote_report: AsyncMutex::default(),
             fetching: AsyncMutex::default(),
+            health: cluster.health,
             profile: cluster.profile,
         });
         tokio::spawn(poll_local_namenode(Arc::downgrade(&watch)));
@@ -188,39 +233,36 @@ impl Watch {
             let watch = Arc::downgrade(&watch);
             tokio::spawn(poll_periodically(watch, async move |watch: &Self| {
                 let peer = &watch.peers[at];
-                let reply = watch
-                    .admin(Role::Namenode, &peer.member, &Request::GetStatus)
-                    .await;
-                let is_active = matches!(
-                    &reply,
-                    Ok(Response::Status { status }) if status.state == HaState::Active
-                );
-                *peer.reply.lock() = match reply {
-                    Ok(Response::Status { status }) => Ok(status.state),
+                let node = watch.query(Role::Namenode, &peer.member).await;
+                *peer.reply.lock() = match &node.reply {
+                    Ok(reply) => Ok(reply.status.state),
                     // The peer is up but still loading its namespace.
-                    Err(ClientError::Fault(fault)) if fault.class == FaultClass::Retry => {
-                        Ok(HaState::Initializing)
-                    }
-                    other => Err(unexpected(other)),
+                    Err(Failure::NotYet(_)) => Ok(HaState::Initializing),
+                    Err(failure) => Err(failure.to_string()),
                 };
-                watch.diagnose(Role::Namenode, peer).await;
-                if is_active {
-                    watch.fetch_promotion(&peer.member).await;
+                let active = node.stats().filter(|it| it.state == HaState::Active);
+                if let Some(last) = active.and_then(|it| it.promotions.last()) {
+                    watch
+                        .history
+                        .lock()
+                        .note_promotion(wall_ms(), &node.id, last);
                 }
+                Surveyed::update(&mut peer.surveyed.lock(), node);
             }));
         }
         for at in 0..watch.journalnodes.len() {
             let watch = Arc::downgrade(&watch);
             tokio::spawn(poll_periodically(watch, async move |watch: &Self| {
                 let node = &watch.journalnodes[at];
-                let reply = watch
-                    .admin(Role::Journalnode, &node.member, &Request::JournalStats)
-                    .await;
+                let (surveyed, reply) = futures_util::join!(
+                    watch.query(Role::Journalnode, &node.member),
+                    watch.admin(Role::Journalnode, &node.member, &Request::JournalStats)
+                );
                 *node.reply.lock() = match reply {
                     Ok(Response::JournalStats { stats }) => Ok(stats),
                     other => Err(unexpected(other)),
                 };
-                watch.diagnose(Role::Journalnode, node).await;
+                Surveyed::update(&mut node.surveyed.lock(), surveyed);
             }));
         }
         Ok(watch)
@@ -240,78 +282,41 @@ impl Watch {
         self.admin(Role::Namenode, &self.member, request).await
     }
 
-    /// Fetches a node's readiness and availability zone, if [`Snapshot::zone_outlook`] needs them.
-    async fn diagnose<T>(&self, role: Role, node: &PolledNode<T>) {
-        let is_needed = self.known.lock().local.as_ref().is_ok_and(|it| {
-            it.status.state == HaState::Active
-                && (it.diagnosis.availability_zone.is_some() || it.stats.zone_exposure.is_some())
-        });
-        let responds = node.reply.lock().is_ok();
-        let mut found = None;
-        if is_needed
-            && responds
-            && let Ok(Response::Diagnosis { diagnosis }) =
-                self.admin(role, &node.member, &Request::Diagnose).await
-        {
-            found = Some(diagnosis);
-        }
-        *node.diagnosis.lock() = found;
+    async fn query(&self, role: Role, member: &Member) -> Node {
+        Node::query(&self.dfs, role, &member.name, &member.address).await
     }
 
-    /// Fetches the details of the active NameNode's last promotion.
-    async fn fetch_promotion(&self, member: &Member) {
-        let request = Request::NamenodeStats;
-        let reply = self.admin(Role::Namenode, member, &request).await;
-        if let Ok(Response::NamenodeStats { stats }) = reply
-            && let Some(last) = stats.promotions.last()
-        {
-            let mut history = self.history.lock();
-            history.note_promotion(wall_ms(), &member.name, last);
-        }
-    }
-
-    async fn query_local(&self) -> Result<LocalState, Unavailable> {
-        let absent = |error: ClientError| match error {
-            ClientError::Fault(fault) if fault.class == FaultClass::Retry => {
-                Unavailable::Starting(fault.message)
-            }
+    /// Completes what the local NameNode has said about itself.
+    async fn local_state_of(&self, node: &Node) -> Result<LocalState, Unavailable> {
+        let unavailable = |failure| match failure {
+            Failure::NotYet(reason) => Unavailable::Starting(reason),
             other => Unavailable::Unresponsive(other.to_string()),
         };
-        let unexpected_response = |response| Unavailable::Unresponsive(unexpected(Ok(response)));
-        let status = match self.local(&Request::GetStatus).await.map_err(absent)? {
-            Response::Status { status } => status,
-            other => return Err(unexpected_response(other)),
-        };
-        let stats = match self.local(&Request::NamenodeStats).await.map_err(absent)? {
-            Response::NamenodeStats { stats } => *stats,
-            other => return Err(unexpected_response(other)),
-        };
-        let diagnosis = match self.local(&Request::Diagnose).await.map_err(absent)? {
-            Response::Diagnosis { diagnosis } => diagnosis,
-            other => return Err(unexpected_response(other)),
-        };
-        let safe_mode = if stats.safe_mode {
+        let reply = node.reply.clone().map_err(unavailable)?;
+        let stats = *reply.stats.expect("a NameNode's reply has its statistics");
+        let mut safe_mode = String::new();
+        if stats.safe_mode {
             let request = Request::SafeMode {
                 action: SafeModeAction::Get,
             };
-            match self.local(&request).await.map_err(absent)? {
-                Response::SafeMode { message, .. } => message,
-                other => return Err(unexpected_response(other)),
+            match node.ask(&self.dfs, &request).await.map_err(unavailable)? {
+                Response::SafeMode { message, .. } => safe_mode = message,
+                other => return Err(Unavailable::Unresponsive(unexpected(Ok(other)))),
             }
-        } else {
-            String::new()
-        };
+        }
         Ok(LocalState {
-            status,
+            status: reply.status,
             stats,
             safe_mode,
-            diagnosis,
+            diagnosis: reply.diagnosis,
         })
     }
 
     /// Records which NameNode is active. Returns `true` if there is an active NameNode.
     async fn update(&self) -> bool {
-        let local = self.query_local().await;
+        let queried_at = Instant::now();
+        let node = self.query(Role::Namenode, &self.member).await;
+        let local = self.local_state_of(&node).await;
         let active = match &local {
             Ok(local) if local.status.state == HaState::Active => self.member.name.clone(),
             Ok(_) => {
@@ -332,30 +337,113 @@ impl Watch {
         }
         drop(history);
         let is_active = !active.is_empty();
-        *self.known.lock() = LastKnownState { local, active };
+        let mut known = self.known.lock();
+        known.set_local(queried_at, local);
+        known.active = active;
+        Surveyed::update(&mut known.surveyed, node);
         is_active
     }
 
-    fn snapshot_with(&self, report: Arc<Report>) -> Snapshot {
+    /// Assembles the last polls, without a report. Returns `None` until every node has been polled.
+    fn nameservice(&self) -> Option<Nameservice> {
+        let local = self.known.lock().surveyed.clone();
+        let peers = self.peers.iter().map(|it| it.surveyed.lock().clone());
+        let mut namenodes: Vec<Surveyed> = peers.chain([local]).collect::<Option<_>>()?;
+        // Every NameNode should list the findings in the same order.
+        namenodes.sort_by(|a, b| a.node.id.cmp(&b.node.id));
+        let journalnodes = self.journalnodes.iter();
+        let journalnodes = journalnodes.map(|it| Some(it.surveyed.lock().as_ref()?.node.clone()));
+        let mut nameservice = Nameservice {
+            name: self.profile.nameservice.clone(),
+            namenodes: namenodes.iter().map(|it| it.node.clone()).collect(),
+            journalnodes: journalnodes.collect::<Option<_>>()?,
+            report: None,
+        };
+        let active = nameservice.active().map(|it| &it.id);
+        if let Some(Surveyed {
+            node,
+            committed_before,
+        }) = namenodes.iter().find(|it| Some(&it.node.id) == active)
+        {
+            nameservice.mark_lagging_journalnodes(&node.id, node.stats()?, *committed_before);
+        }
+        Some(nameservice)
+    }
+
+    /// Returns `None` if the active NameNode's report is not at hand, and `asks_peer` is not set.
+    async fn survey(&self, local: Option<ActiveReport>, asks_peer: bool) -> Option<Survey> {
+        let mut nameservice = self.nameservice()?;
+        nameservice.report = match nameservice.active() {
+            None => None,
+            Some(active) if active.id == self.member.name => Some(local?),
+            Some(active) if asks_peer => Some(self.remote_report(active).await),
+            Some(_) => return None,
+        };
+        let nameservices = vec![nameservice];
+        Some(Survey { nameservices })
+    }
+
+    async fn remote_report(&self, active: &Node) -> ActiveReport {
+        let mut cached = self.remote_report.lock().await;
+        if let Some((id, at, report)) = &*cached
+            && *id == active.id
+            && at.elapsed() < ui_ttl(report.as_ref().map_or(0, |it| it.datanodes.len()))
+        {
+            return report.clone();
+        }
+        let fetch = survey::Report::fetch(&self.report_dfs, active);
+        let report = match tokio::time::timeout(REMOTE_REPORT_TIMEOUT, fetch).await {
+            Ok(report) => report.map(Arc::new),
+            Err(_) => Err(Failure::Unreachable(format!(
+                "{} does not list them in time",
+                active.id
+            ))),
+        };
+        *cached = Some((active.id.clone(), Instant::now(), report.clone()));
+        report
+    }
+
+    async fn snapshot_with(&self, cached: CachedReport, asks_peer: bool) -> Snapshot {
+        let survey = self.survey(cached.completed, asks_peer).await;
+        let health = survey.as_ref().map(|it| Assessment::new(it, &self.health));
         let known = self.known.lock();
         Snapshot {
             member: self.member.clone(),
             profile: self.profile.clone(),
             local: known.local.clone(),
             active: known.active.clone(),
-            report,
+            report: cached.report,
             peers: self.peers.iter().map(PolledNode::seen).collect(),
             journalnodes: self.journalnodes.iter().map(PolledNode::seen).collect(),
             changes: self.history.lock().changes(),
+            survey,
+            health,
         }
     }
 
-    async fn report(&self) -> Arc<Report> {
+    /// Returns the local NameNode if it is active.
+    fn local_if_active(&self) -> Option<Node> {
+        let known = self.known.lock();
+        let node = &known.surveyed.as_ref()?.node;
+        (node.stats()?.state == HaState::Active).then(|| node.clone())
+    }
+
+    /// Returns the last report, unless the NameNode has changed its role since.
+    fn cached_report(&self) -> Option<CachedReport> {
+        let is_active = self.local_if_active().is_some();
+        self.report
+            .lock()
+            .clone()
+            .filter(|it| it.completed.is_some() == is_active)
+    }
+
+    async fn report(&self) -> CachedReport {
         let _fetching = self.fetching.lock().await;
-        if let Some((at, report)) = &*self.report.lock()
-            && at.elapsed() < REPORT_TTL
+        if let Some(cached) = self
+            .cached_report()
+            .filter(|it| it.at.elapsed() < REPORT_TTL)
         {
-            return Arc::clone(report);
+            return cached;
         }
         // A large report can take a while, but an unresponsive NameNode must not hold up a scrape.
         let is_responsive = self.known.lock().local.is_ok();
@@ -366,74 +454,82 @@ impl Watch {
         };
         let (address, request) = (&self.member.address, &Request::DatanodeReport);
         let expect = Expect::node(Role::Namenode, self.member.name.clone());
-        let reply = dfs.admin(address, &expect, request).await;
-        let needs_list = matches!(
-            &reply,
-            Ok(Response::Datanodes { nodes, .. })
-                if nodes.iter().any(|it| {
-                    it.state == DatanodeState::Dead || availability_zone(&it.rack).is_some()
-                })
-        );
-        let (mut decommissioned, mut may_be_incomplete) = (BTreeSet::new(), true);
-        // If this call fails, as it does on a standby, the UI warns about every dead node.
-        if needs_list
-            && let Ok(Response::Nodes { nodes, .. }) =
-                dfs.admin(address, &expect, &Request::ListNodes).await
-        {
-            may_be_incomplete = nodes.iter().any(NodeEntry::is_absent);
-            let done = nodes
-                .into_iter()
-                .filter(|it| it.state == ServiceState::Decommissioned);
-            decommissioned.extend(done.map(|it| it.name));
-        }
-        let mut known = self.report.lock();
-        match reply {
+        let active = self.local_if_active();
+        let (report, completed) = match dfs.admin(address, &expect, request).await {
             Ok(Response::Datanodes { stats, nodes }) => {
-                let report = Arc::new(Report {
-                    stats,
-                    nodes,
-                    decommissioned,
-                    may_be_incomplete,
-                });
-                *known = Some((Instant::now(), Arc::clone(&report)));
-                report
+                let mut completed = None;
+                if let Some(active) = &active {
+                    let report =
+                        survey::Report::complete(dfs, active, stats.clone(), nodes.clone());
+                    completed = Some(report.await.map(Arc::new));
+                }
+                let all = completed.iter().flatten().flat_map(|it| &it.datanodes);
+                let done = all.filter(|it| it.state == DatanodeState::Decommissioned);
+                let decommissioned = done.map(|it| it.name.clone()).collect();
+                (
+                    Arc::new(Report {
+                        stats,
+                        nodes,
+                        decommissioned,
+                    }),
+                    completed,
+                )
             }
-            // An empty report would look like a cluster that has lost all of its DataNodes.
-            other => known.as_mut().map_or_else(Arc::default, |(at, report)| {
-                tracing::warn!("showing an old DataNode report: {}", unexpected(other));
-                *at = Instant::now();
-                Arc::clone(report)
-            }),
-        }
+            other => {
+                let reason = unexpected(other);
+                // An empty report would look like a cluster that has lost all of its DataNodes.
+                let old = self.report.lock().as_ref().map(|it| Arc::clone(&it.report));
+                if old.is_some() {
+                    tracing::warn!("showing an old DataNode report: {reason}");
+                }
+                (
+                    old.unwrap_or_default(),
+                    active.map(|_| Err(Failure::Unreachable(reason))),
+                )
+            }
+        };
+        let cached = CachedReport {
+            at: Instant::now(),
+            report,
+            completed,
+        };
+        *self.report.lock() = Some(cached.clone());
+        cached
     }
+}
+
+/// Returns how long the web UI reuses a report on this many DataNodes.
+fn ui_ttl(datanodes: usize) -> Duration {
+    REPORT_TTL + UI_TTL_PER_NODE * datanodes as u32
 }
 
 impl Source for Arc<Watch> {
     async fn refresh(&self) {
         // Only the poll decides that the NameNode is unresponsive, so scrapes cannot fail probes.
-        if let Ok(local) = self.query_local().await {
-            self.known.lock().local = Ok(local);
+        let queried_at = Instant::now();
+        let node = self.query(Role::Namenode, &self.member).await;
+        if let Ok(local) = self.local_state_of(&node).await {
+            self.known.lock().set_local(queried_at, Ok(local));
         }
     }
 
     async fn snapshot(&self) -> Snapshot {
-        self.snapshot_with(self.report().await)
+        self.snapshot_with(self.report().await, false).await
     }
 
     async fn quick_snapshot(&self) -> Snapshot {
-        let cached = self.report.lock().clone();
-        let Some((at, report)) = cached else {
-            return self.snapshot().await;
+        let ttl = |it: &CachedReport| ui_ttl(it.report.nodes.len());
+        let Some(cached) = self
+            .cached_report()
+            .filter(|it| it.at.elapsed() < 2 * ttl(it))
+        else {
+            return self.snapshot_with(self.report().await, true).await;
         };
-        let ttl = REPORT_TTL + UI_TTL_PER_NODE * report.nodes.len() as u32;
-        if at.elapsed() >= 2 * ttl {
-            return self.snapshot().await;
-        }
-        if at.elapsed() >= ttl && self.fetching.try_lock().is_ok() {
+        if cached.at.elapsed() >= ttl(&cached) && self.fetching.try_lock().is_ok() {
             let watch = Self::clone(self);
             tokio::spawn(async move { watch.report().await });
         }
-        self.snapshot_with(report)
+        self.snapshot_with(cached, true).await
     }
 
     async fn local_state(&self) -> Result<LocalState, Unavailable> {
@@ -441,7 +537,7 @@ impl Source for Arc<Watch> {
     }
 
     fn transport(&self) -> TransportMetrics {
-        TransportMetrics::of(&self.identity)
+        self.transport.metrics()
     }
 
     async fn state(&self) -> Result<HaState, ClientError> {

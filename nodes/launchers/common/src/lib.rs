@@ -14,6 +14,7 @@ pub mod http;
 pub mod https;
 pub mod import;
 pub mod lists;
+pub mod pinning;
 pub mod process;
 pub mod rack;
 pub mod rule_hosts;

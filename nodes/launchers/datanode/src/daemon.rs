@@ -11,6 +11,7 @@ use hadal_config::config::{Config, Datanode, DiskKind, Member};
 use hadal_datanode::{DatanodeConfig, NamenodeList, NamenodePeer, RunError};
 use hadal_launcher::data_dirs::data_dirs;
 use hadal_launcher::descriptors::DescriptorBudget;
+use hadal_launcher::pinning::{Candidates, default_shards};
 use hadal_launcher::process::{
     Endpoints, SideShard, identity, load, resources, run_daemon, spawn_side_shard, transport,
 };
@@ -19,7 +20,7 @@ use hadal_launcher::security::NodeSecurity;
 use hadal_launcher::{NodeArgs, bind, groups, host_names, service_acls};
 use hadal_proto::transfer::pause_timeout_ms;
 use hadal_quic::TransportOptions;
-use hadal_shard::{Cores, POOL_BYTES_MIN, ShardOptions, TmpfsBuffers};
+use hadal_shard::{POOL_BYTES_MIN, ShardOptions, TmpfsBuffers};
 use hadal_types::{DatanodeMemory, PARTITION_COUNT, Role};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -73,8 +74,8 @@ pub fn accept_volumes(args: &NodeArgs, dirs: &[PathBuf]) -> Result<i32> {
     Ok(0)
 }
 
-/// Upper bound on the default shard count. This is enough to saturate the disks and network of any
-/// host.
+/// Upper bound on the default shard count. This is enough for 100 Gbit/s, leaves the other CPUs to
+/// the kernel's network and disk work, and bounds the ports that a firewall must open.
 const DEFAULT_SHARDS_MAX: u16 = 16;
 
 /// Returns the number of shards for a DataNode with this configuration. Shard k listens on the port
@@ -85,7 +86,12 @@ const DEFAULT_SHARDS_MAX: u16 = 16;
 pub fn datanode_shards(config: &Config) -> Result<u16> {
     let section = &config.datanode;
     let shards = match section.shards {
-        0 => resources(config).shards(DEFAULT_SHARDS_MAX),
+        0 => default_shards(
+            config,
+            &section.cpus,
+            DEFAULT_SHARDS_MAX,
+            PARTITION_COUNT as u16,
+        ),
         shards => shards,
     };
     if usize::from(shards) > PARTITION_COUNT {
@@ -100,19 +106,11 @@ pub fn datanode_shards(config: &Config) -> Result<u16> {
     Ok(shards)
 }
 
-/// Returns the CPUs to pin the shards to, or an empty list if pinning is disabled.
-fn pins(section: &Datanode, shards: u16) -> Result<Vec<usize>> {
-    if !section.pin_shards {
-        return Ok(Vec::new());
+fn cpus(section: &Datanode, shards: u16) -> Result<Candidates> {
+    match section.pin_shards && section.cpus.0.is_empty() {
+        true => Candidates::any(shards),
+        false => Candidates::listed("datanode", &section.cpus, shards),
     }
-    let processors = Cores.processors();
-    if usize::from(shards) > processors.len() {
-        bail!(
-            "datanode.pin_shards: {shards} shards need one CPU each, but this process can only use {}",
-            processors.len()
-        );
-    }
-    Ok(processors)
 }
 
 /// The smallest useful reserve of buffers for a volume: what one writer can have in flight.
@@ -307,7 +305,7 @@ fn settings(
 /// Fails if the DataNode would reject its settings, or could not determine its rack.
 pub fn check_settings(config: &Config, id: &str) -> Result<()> {
     let shards = datanode_shards(config)?;
-    pins(&config.datanode, shards)?;
+    cpus(&config.datanode, shards)?;
     Directories::of(config)?;
     let settings = settings(config, config, id, shards, &ServiceAcls::default())?;
     Ok(hadal_datanode::check(&settings)?)
@@ -326,7 +324,7 @@ pub fn datanode(args: &NodeArgs) -> Result<i32> {
         .context("specify the DataNode's ID with --id")?;
     let section = &config.datanode;
     let shards = datanode_shards(&config)?;
-    let pins = pins(section, shards)?;
+    let pins = cpus(section, shards)?.claim();
     let identity = identity(&config, Role::Datanode, &id)?;
     let dirs = data_dirs(section)?.0;
     for dir in dirs
@@ -353,7 +351,7 @@ pub fn datanode(args: &NodeArgs) -> Result<i32> {
     let local_reads = section.local_reads;
     let buffers = buffer_bytes(&config, shards).0;
     let options = |shard: u16, name: String| ShardOptions {
-        pin: pins.get(usize::from(shard)).copied(),
+        pin: pins.of(shard),
         ..ShardOptions::new(name).buffer_pool_bytes(buffers)
     };
     let transport = TransportOptions {
@@ -375,6 +373,7 @@ pub fn datanode(args: &NodeArgs) -> Result<i32> {
     let first = first.with_host(ProcessHost::new(args, &config)?);
     let activity = Arc::new(first.activity());
     let flushes: hadal_console::FlushSource = Arc::new(first.flushes());
+    let meters = first.local_read_meters();
     let security = NodeSecurity {
         service_acls: acls,
         ..NodeSecurity::for_datanode(&config)
@@ -405,6 +404,7 @@ pub fn datanode(args: &NodeArgs) -> Result<i32> {
                 &endpoints.identity,
                 activity,
                 flushes,
+                meters,
                 &security,
             )?;
             let local = if local_reads {

@@ -1,6 +1,7 @@
 //! Starts a DataNode's HTTP server.
 
 use anyhow::{Context, Result};
+use hadal_client_core::LocalReadMeter;
 use hadal_config::config::Config;
 use hadal_http::ServerMemory;
 use hadal_launcher::hadoop::access;
@@ -10,14 +11,17 @@ use hadal_launcher::security::{NodeSecurity, datanode_login};
 use hadal_quic::Identity;
 use hadal_types::DatanodeMemory;
 use hadal_webhdfs::Limits;
+use std::net::IpAddr;
+use std::sync::Arc;
 
-/// Serves WebHDFS and the web UI for a DataNode.
+/// Serves WebHDFS and the web UI for a DataNode. There is a meter for each nameservice.
 pub(crate) fn start_for_datanode(
     config: &Config,
     id: &str,
     identity: &Identity,
     activity: hadal_console::ActivitySource,
     flushes: hadal_console::FlushSource,
+    meters: Vec<impl Fn(&str, Option<IpAddr>, u64) + Send + Sync + 'static>,
     security: &NodeSecurity,
 ) -> Result<()> {
     let (hadoop, console) = (config.hadoop.enabled, config.console.enabled);
@@ -60,6 +64,11 @@ pub(crate) fn start_for_datanode(
         })
         .collect();
     let mut web = web?;
+    for (options, meter) in web.iter_mut().zip(meters) {
+        options.client.local_read_meter = Some(LocalReadMeter(Arc::new(move |user, bytes| {
+            meter(&user.name, user.client.as_ref().map(|it| it.address), bytes);
+        })));
+    }
     let mut server = bind(
         config,
         section.http.port(),

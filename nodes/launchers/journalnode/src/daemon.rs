@@ -125,6 +125,7 @@ pub fn journalnode(args: &NodeArgs) -> Result<i32> {
     let id = &member(members, args.id.as_deref(), "journalnode")?.id;
     let identity = identity(&config, Role::Journalnode, id)?;
     warn_about_unknown_nameservices(&config.cluster, &config.journalnode.dir);
+    hadal_shard::register_disk(&config.journalnode.dir);
     let mut journals = Vec::new();
     for view in &all {
         let matching = view.cluster.journalnodes.iter().find(|it| it.id == *id);

@@ -8,9 +8,10 @@ use hadal_blocks::{BlockConfig, PlacementPolicy};
 use hadal_config::Size;
 use hadal_config::config::{AdminPorts, Config, Member, Placement};
 use hadal_env::{LookupPool, Net};
+use hadal_launcher::pinning::{Candidates, Pins, default_shards};
 use hadal_launcher::process::{
     DISKLESS_POOL_BYTES, Endpoints, SideShard, identity, load_for_namenode, member,
-    reload_on_hangup, resources, run_daemon, spawn_side_shard,
+    reload_on_hangup, run_daemon, spawn_side_shard,
 };
 use hadal_launcher::security::NodeSecurity;
 use hadal_launcher::{NodeArgs, bind, groups, service_acls};
@@ -326,9 +327,23 @@ pub fn namenode_config(config: &Config, id: &str) -> Result<NamenodeConfig> {
 
 fn shards(config: &Config) -> u16 {
     match config.namenode.shards {
-        0 => resources(config).shards(DEFAULT_SHARDS_MAX),
+        0 => default_shards(
+            config,
+            &config.namenode.cpus,
+            DEFAULT_SHARDS_MAX,
+            SHARDS_MAX,
+        ),
         shards => shards,
     }
+}
+
+/// Validates `namenode.cpus`.
+pub fn cpus(config: &Config) -> Result<Candidates> {
+    Candidates::listed(
+        "namenode",
+        &config.namenode.cpus,
+        shards(config).min(SHARDS_MAX),
+    )
 }
 
 /// Divides the NameNode's memory limit.
@@ -351,6 +366,7 @@ fn memory_use(limit: u64) -> Option<MemoryUse> {
 
 /// Maximum number of threads that accept client and DataNode connections.
 const NETWORK_SHARDS_MAX: u8 = 15;
+const SHARDS_MAX: u16 = NETWORK_SHARDS_MAX as u16 + 1;
 /// Upper bound on the default shard count. The namespace runs on a single thread, and this many
 /// shards are enough to saturate that thread.
 const DEFAULT_SHARDS_MAX: u16 = 8;
@@ -368,13 +384,16 @@ fn on_shard(front_end: NamenodeFrontEnd, env: &ShardEnv<QuicNet>) -> StartFrontE
 fn start_network_shards(
     name: &str,
     lanes: Vec<LaneSocket>,
+    pins: &Pins,
     front_ends: &mut Vec<NamenodeFrontEnd>,
 ) -> Result<(Vec<SideShard>, Arrivals)> {
     let (sender, arrivals) = async_channel::bounded(ARRIVALS_MAX);
     let mut running = Vec::new();
     for (shard, lane) in (1..).zip(lanes) {
-        let options =
-            ShardOptions::new(format!("{name} net{shard}")).buffer_pool_bytes(DISKLESS_POOL_BYTES);
+        let options = ShardOptions {
+            pin: pins.of(shard),
+            ..ShardOptions::new(format!("{name} net{shard}")).buffer_pool_bytes(DISKLESS_POOL_BYTES)
+        };
         let (endpoint, to) = (move || Ok(lane.listen()?), sender.clone());
         let front_end = front_ends.pop();
         let receive = move |env| {
@@ -432,7 +451,7 @@ pub fn namenode(args: &NodeArgs) -> Result<i32> {
     let audit = audit::start(&config.audit, &member.id)?;
     settings.audit = audit.as_ref().map(|writer| writer.log.clone());
     let endpoints = bind::member_endpoints(&config, member, config.namenode.bind_host, identity);
-    let shards = shards(&config);
+    let (shards, pins) = (shards(&config), cpus(&config)?.claim());
     let extra_shards = u8::try_from(shards.saturating_sub(1))
         .unwrap_or(u8::MAX)
         .min(NETWORK_SHARDS_MAX);
@@ -464,7 +483,7 @@ pub fn namenode(args: &NodeArgs) -> Result<i32> {
         (Vec::new(), None, lanes.pop())
     } else {
         settings.helpers = Some(helpers::start(&member.id, usize::from(shards))?);
-        let (running, arrivals) = start_network_shards(&member.id, lanes, &mut front_ends)?;
+        let (running, arrivals) = start_network_shards(&member.id, lanes, &pins, &mut front_ends)?;
         (running, Some(arrivals), None)
     };
     let make_endpoint = || match own_lane {
@@ -494,7 +513,11 @@ pub fn namenode(args: &NodeArgs) -> Result<i32> {
     };
     hadal_shard::register_disk(&config.namenode.dir);
     hadal_shard::register_disk(&config.cluster.shared_edits_dir);
-    let (shard, node_identity) = (ShardOptions::new(&member.id), &endpoints.identity);
+    let shard = ShardOptions {
+        pin: pins.of(0),
+        ..ShardOptions::new(&member.id)
+    };
+    let node_identity = &endpoints.identity;
     let result = run_daemon(
         shard,
         node_identity,

@@ -30,6 +30,7 @@ pub(crate) fn start_for_namenode(
     let cluster = hadal_console::Cluster {
         namenodes: members(config, &config.cluster.namenodes),
         journalnodes: members(config, &config.cluster.journalnodes),
+        health: hadal_health::checks::Context::of(config),
         history_file: config.namenode.dir.join("charts.json"),
         profile: hadal_console::Profile {
             nameservice: config.cluster.nameservice.clone(),

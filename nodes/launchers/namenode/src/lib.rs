@@ -13,4 +13,4 @@ mod probes;
 mod proxy_users;
 pub mod ranger;
 
-pub use daemon::{namenode, namenode_config};
+pub use daemon::{cpus, namenode, namenode_config};

@@ -111,6 +111,7 @@ impl Isolation {
     fn limit_work(&self, config: &mut Config) {
         let (namenode, datanode) = (&mut config.namenode, &mut config.datanode);
         // Blocks that HDFS has deleted since the image will never be reported.
+        namenode.cpus = Default::default();
         namenode.safe_mode_threshold = 0.0;
         namenode.safe_mode_min_datanodes = self.datanodes;
         if !self.repairs {
@@ -119,7 +120,7 @@ impl Isolation {
         if !(1..=DATANODE_SHARDS_MAX).contains(&datanode.shards) {
             datanode.shards = DATANODE_SHARDS_MAX;
         }
-        datanode.pin_shards = false;
+        (datanode.pin_shards, datanode.cpus) = Default::default();
         datanode.buffer_pool = BUFFER_POOL;
         datanode.scan_rate = Size(0);
         datanode.directory_scan_interval = Duration(0);

@@ -6,7 +6,8 @@ use super::cluster::{
 };
 use hadal_client_core::KeepStamp;
 use hadal_env::Expect;
-use hadal_proto::admin::{Diagnosis, Request, Response, SafeModeAction};
+use hadal_proto::admin::{CallTimes, Diagnosis, Request, Response, SafeModeAction};
+use hadal_proto::latency::SLOW_JOURNAL_US;
 use hadal_types::{HaState, Role};
 use sim::daemons::datanode_name;
 use sim::{ClusterBuilder, Crash, Hang, NodeId, logged};
@@ -17,6 +18,19 @@ fn diagnosis(cluster: &Cluster, nn: usize) -> Diagnosis {
     match cluster.send_admin(nn, Request::Diagnose) {
         Ok(Response::Diagnosis { diagnosis }) => diagnosis,
         other => panic!("cannot diagnose nn{}: {other:?}", nn + 1),
+    }
+}
+
+fn journalnode_diagnosis(cluster: &Cluster, jn: usize) -> Diagnosis {
+    let dfs = cluster.dfs.clone();
+    let response = cluster.world.block_on(cluster.admin, async move {
+        let expect = Expect::node(Role::Journalnode, journalnode_name(jn));
+        dfs.admin(journalnode_address(jn), &expect, &Request::Diagnose)
+            .await
+    });
+    match response {
+        Ok(Response::Diagnosis { diagnosis }) => diagnosis,
+        other => panic!("cannot diagnose jn{}: {other:?}", jn + 1),
     }
 }
 
@@ -94,16 +108,7 @@ fn hung_journal_disks_are_named_and_cause_no_failover() {
     });
     cluster.world.run_for(Duration::from_secs(40));
     assert!(reports(&cluster, active, "journal"));
-    let dfs = cluster.dfs.clone();
-    let response = cluster.world.block_on(cluster.admin, async move {
-        let expect = Expect::node(Role::Journalnode, journalnode_name(0));
-        dfs.admin(journalnode_address(0), &expect, &Request::Diagnose)
-            .await
-    });
-    assert!(
-        matches!(&response, Ok(Response::Diagnosis { diagnosis }) if diagnosis.problems.len() == 1),
-        "{response:?}"
-    );
+    assert_eq!(journalnode_diagnosis(&cluster, 0).problems.len(), 1);
 
     hung.iter()
         .for_each(|jn| cluster.world.disk_of(*jn).end_hangs());
@@ -413,4 +418,42 @@ fn round_trip_longer_than_the_lease_is_named() {
     ] {
         assert!(log.contains(text), "{log}");
     }
+}
+
+/// Guarantee: a slow JournalNode shows whether its disk or its link is to blame, even though the
+/// other two hide it from clients.
+#[test]
+fn slow_journal_disk_is_told_apart_from_a_slow_link() {
+    let (cluster, active) = start(76, &automatic());
+    let (namenode, journalnodes) = (cluster.namenodes[active], &cluster.journalnodes);
+    cluster.world.disk_of(journalnodes[0]).set_slow(1_000);
+    for (from, to) in [(namenode, journalnodes[1]), (journalnodes[1], namenode)] {
+        cluster.world.clog(from, to, Duration::from_millis(40));
+    }
+    for number in 0..30 {
+        cluster.mkdirs(&format!("/{number}"));
+        cluster.world.run_for(Duration::from_millis(500));
+    }
+    let is_slow = |us: Option<u64>| us.is_some_and(|it| it >= SLOW_JOURNAL_US);
+    let disks = [0, 1, 2].map(|jn| is_slow(journalnode_diagnosis(&cluster, jn).append_us));
+    assert_eq!(disks, [true, false, false], "the slow disk is not named");
+    let stats = cluster.stats(active);
+    let members = stats.journal_latency.iter();
+    let writes = Vec::from_iter(members.map(|it| is_slow(it.write_us)));
+    assert_eq!(writes, [true, true, false]);
+    let total_us = |all: &[CallTimes]| all.iter().map(|it| it.total_us).sum::<u64>();
+    let [.., commit] = &stats.call_phases[..] else {
+        panic!("no phases");
+    };
+    assert!(commit.name == "commit" && commit.total_us >= 30 * SLOW_JOURNAL_US);
+    // Each phase of each call is rounded down.
+    assert!(total_us(&stats.calls).abs_diff(total_us(&stats.call_phases)) <= 3 * commit.count());
+}
+
+#[cfg(planted_faults)]
+#[test]
+#[should_panic(expected = "the slow disk is not named")]
+fn planted_silence_about_a_slow_journal_disk_is_detected() {
+    let _planted = hadal_types::plant(&[hadal_types::Planted::HideSlowJournalDisk]);
+    slow_journal_disk_is_told_apart_from_a_slow_link();
 }

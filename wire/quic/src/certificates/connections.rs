@@ -22,7 +22,7 @@ const MAX_TOTAL_PAUSE: Duration = Duration::from_secs(60);
 #[derive(Default)]
 pub(crate) struct Connections {
     tracked: Mutex<Vec<Weak<ConnectionInner>>>,
-    /// The previous result of [`Self::paths`], which holds the running packet totals.
+    /// The last statistics of every node that has been connected, for the running packet totals.
     paths: Mutex<BTreeMap<Principal, PathStats>>,
 }
 
@@ -62,7 +62,7 @@ impl Connections {
                 path.lost_packets += totals.lost_packets;
             }
         }
-        previous.clone_from(&paths);
+        previous.extend(paths.clone());
         paths
     }
 

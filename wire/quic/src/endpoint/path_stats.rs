@@ -12,7 +12,7 @@ pub struct PathStats {
     pub congestion_window: u64,
     /// The largest UDP payload known to get through, in bytes.
     pub mtu: u16,
-    /// The number of packets sent. Never decreases while the peer stays connected.
+    /// The number of packets sent. Never decreases.
     pub sent_packets: u64,
     /// How many of the `sent_packets` were declared lost. MTU probes are excluded, except for one
     /// that is in flight during a switch to or from large packets.

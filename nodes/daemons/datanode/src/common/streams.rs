@@ -1,5 +1,6 @@
 //! Charges streams and their memory to users, on all shards. [`StreamBudget`] makes the decisions.
 
+use super::activity::ShardActivity;
 use super::usage::{Meter, Usage};
 use crate::config::DatanodeConfig;
 use async_channel::Sender;
@@ -87,6 +88,7 @@ impl Streams {
         Ok(Stream {
             slot: self.lease(owner.user.clone(), charge),
             meter: usage.open(&owner.user, owner.host),
+            is_client: &*owner.user != INTERNAL_USER,
         })
     }
 
@@ -133,12 +135,31 @@ impl Drop for Lease {
 /// An admitted block stream. See [`StreamBudget`] for the kinds of memory that it can ask for.
 pub(crate) struct Stream {
     slot: Lease,
-    pub(crate) meter: Arc<Meter>,
+    meter: Arc<Meter>,
+    is_client: bool,
 }
 
 impl Stream {
     pub(crate) fn user(&self) -> &User {
         &self.slot.user
+    }
+
+    /// Counts block data that was sent to a reader.
+    pub(crate) fn count_read(&self, activity: &ShardActivity, bytes: u64) {
+        self.meter.add_read(bytes);
+        activity.update(|it| {
+            it.bytes_read += bytes;
+            it.client_bytes_read += bytes * u64::from(self.is_client);
+        });
+    }
+
+    /// Counts block data that was stored.
+    pub(crate) fn count_written(&self, activity: &ShardActivity, bytes: u64) {
+        self.meter.add_written(bytes);
+        activity.update(|it| {
+            it.bytes_written += bytes;
+            it.client_bytes_written += bytes * u64::from(self.is_client);
+        });
     }
 
     pub(crate) fn is_internal(&self) -> bool {

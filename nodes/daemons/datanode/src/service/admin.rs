@@ -147,7 +147,7 @@ async fn answer<E: Env>(
             let diagnosis = admin::Diagnosis {
                 problems: problems.collect(),
                 not_ready: readiness_obstacle(service).unwrap_or_default(),
-                availability_zone: None,
+                ..admin::Diagnosis::default()
             };
             Ok(admin::Response::Diagnosis { diagnosis })
         }

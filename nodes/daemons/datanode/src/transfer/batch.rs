@@ -178,7 +178,6 @@ async fn store<E: Env>(
         (shard.report_change(info.storage, info.block, ChangeKind::Receiving)).await;
         return Err(failure);
     }
-    (shard.activity).update(|it| it.bytes_written += header.expected_length);
-    stream.meter.add_written(header.expected_length);
+    stream.count_written(&shard.activity, header.expected_length);
     Ok(())
 }

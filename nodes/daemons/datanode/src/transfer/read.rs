@@ -209,8 +209,7 @@ impl<E: Env> BlockRead<E> {
     }
 
     fn count_bytes(&self, bytes: u64) {
-        self.shard.activity.update(|it| it.bytes_read += bytes);
-        self.stream.meter.add_read(bytes);
+        self.stream.count_read(&self.shard.activity, bytes);
     }
 
     async fn next_whole_chunks(&mut self) -> Result<Option<ReadPart>, Fault> {

@@ -107,6 +107,8 @@ pub(super) struct Stages<'a, E: Env> {
     /// Set by upkeep, which may have made the replica's buffer smaller.
     may_shrink: Cell<bool>,
     has_forwarded_all: Cell<bool>,
+    /// The frame whose ack is being timed, and when it was forwarded.
+    timed_frame: Cell<Option<(u64, Tick)>>,
     visibility: Visibility<VolumeDisk<E>>,
 }
 
@@ -130,6 +132,7 @@ impl<'a, E: Env> Stages<'a, E> {
             is_interrupted: Cell::new(false),
             may_shrink: Cell::new(false),
             has_forwarded_all: Cell::new(false),
+            timed_frame: Cell::new(None),
             visibility: writer.visibility(),
         }
     }
@@ -216,6 +219,8 @@ impl<'a, E: Env> Stages<'a, E> {
                 .handle_frame(stored, &head, length);
 
             if let Some(next) = next {
+                self.timed_frame
+                    .update(|it| it.or(Some((head.sequence, stored))));
                 self.wait(&mut to, pin!(self.forward(next, frame)))
                     .await??;
             } else {
@@ -420,8 +425,7 @@ impl<'a, E: Env> Stages<'a, E> {
         let written = shard.within_work_timeout(block.id, pin!(write)).await;
         written.ok_or_else(|| self.busy())?.map_err(failed_here)?;
         let bytes = u64::from(head.payload_length);
-        shard.activity.update(|it| it.bytes_written += bytes);
-        self.stream.meter.add_written(bytes);
+        self.stream.count_written(&shard.activity, bytes);
         if let Some(running) = self.running.borrow_mut().as_mut() {
             running.add(head.offset, bytes, aux);
         }
@@ -525,9 +529,15 @@ impl<'a, E: Env> Stages<'a, E> {
                 .await
                 .map_err(|error| PipelineError::next(error.to_string()))?
             {
-                self.receiver
-                    .borrow_mut()
-                    .handle_ack(shard.env.now(), &ack)?;
+                let now = shard.env.now();
+                self.receiver.borrow_mut().handle_ack(now, &ack)?;
+                if let Some((sequence, forwarded)) = self.timed_frame.get()
+                    && ack.sequence >= Some(sequence)
+                {
+                    self.timed_frame.set(None);
+                    let us = now.us_since(forwarded);
+                    shard.activity.update(|it| it.downstream_acks.record(us));
+                }
                 shard.peers_for(self.header).record_response(*address);
                 if let Some(next) = self.header.targets.first() {
                     shard.common.links.record_ack(next.datanode);

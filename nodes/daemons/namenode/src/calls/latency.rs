@@ -1,48 +1,58 @@
-//! Client latency histograms for each kind of call.
+//! Client latency histograms for each kind of call, and for the phases of all calls.
 
-use hadal_proto::admin::{self, CALL_TIME_BUCKETS};
+use hadal_proto::admin;
 use hadal_proto::client::Request;
+use hadal_proto::latency::{Histogram, RecentLatency, SharedHistogram};
 use hadal_types::Tick;
-use std::sync::atomic::{AtomicU64, Ordering};
 
-#[derive(Default, Debug)]
-struct Times {
-    total_us: AtomicU64,
-    buckets: [AtomicU64; CALL_TIME_BUCKETS],
-}
-
-/// The latencies of all calls answered since startup, indexed by request tag. Threads can record
-/// calls without blocking each other.
+/// The latencies of all calls answered since startup. Threads can record calls without blocking
+/// each other.
 #[derive(Debug)]
-pub(crate) struct CallTimes(Vec<Times>);
+pub(crate) struct CallTimes {
+    /// From arrival to response, indexed by request tag.
+    by_tag: Vec<SharedHistogram>,
+    /// From the end of the evaluation to the response, which waits for the journal.
+    pub(crate) commit: SharedHistogram,
+}
 
 impl Default for CallTimes {
     fn default() -> Self {
-        Self((0..=u8::MAX).map(|_| Times::default()).collect())
+        Self {
+            by_tag: (0..=u8::MAX).map(|_| SharedHistogram::default()).collect(),
+            commit: SharedHistogram::default(),
+        }
     }
 }
 
 impl CallTimes {
     /// Records a call with the given wire tag.
-    pub(crate) fn answered(&self, tag: u8, started: Tick, now: Tick) {
-        let us = now.0.saturating_sub(started.0) / 1_000;
-        let times = &self.0[usize::from(tag)];
-        times.total_us.fetch_add(us, Ordering::Relaxed);
-        times.buckets[admin::CallTimes::bucket_of(us)].fetch_add(1, Ordering::Relaxed);
+    pub(crate) fn answered(&self, tag: u8, arrived: Tick, evaluated: Tick, now: Tick) {
+        self.by_tag[usize::from(tag)].record(now.us_since(arrived));
+        self.commit.record(now.us_since(evaluated));
     }
 
     /// Returns the histograms for the kinds of calls that have occurred.
     pub(crate) fn report(&self) -> Vec<admin::CallTimes> {
-        let named = Request::VARIANTS.iter().map(|(tag, name)| {
-            let times = &self.0[usize::from(*tag)];
-            let buckets = times.buckets.iter();
-            admin::CallTimes {
-                name: (*name).to_owned(),
-                total_us: times.total_us.load(Ordering::Relaxed),
-                buckets: buckets.map(|it| it.load(Ordering::Relaxed)).collect(),
-            }
-        });
+        let named = Request::VARIANTS.iter();
+        let named = named.map(|(tag, name)| self.by_tag[usize::from(*tag)].get().named(name));
         named.filter(|times| times.count() > 0).collect()
+    }
+}
+
+/// The phases of calls that end on the namespace thread.
+#[derive(Default)]
+pub(crate) struct EvaluationTimes {
+    pub(crate) queue: Histogram,
+    pub(crate) recent_queue: RecentLatency,
+    pub(crate) evaluation: Histogram,
+}
+
+impl EvaluationTimes {
+    pub(crate) fn record(&mut self, arrived: Tick, started: Tick, done: Tick) {
+        let queue_us = started.us_since(arrived);
+        self.queue.record(queue_us);
+        self.recent_queue.record(started, queue_us);
+        self.evaluation.record(done.us_since(started));
     }
 }
 
@@ -54,13 +64,16 @@ mod tests {
     fn report_omits_calls_that_never_occurred() {
         let times = CallTimes::default();
         let (tag, started) = (Request::Msync.tag(), Tick::from_ms(5));
-        times.answered(tag, started, Tick::from_ms(6));
-        times.answered(tag, started, Tick::from_ms(7));
+        times.answered(tag, started, started, Tick::from_ms(6));
+        times.answered(tag, started, Tick::from_ms(6), Tick::from_ms(7));
         let report = times.report();
         let [msync] = &report[..] else {
             panic!("{report:?}");
         };
         assert_eq!((&*msync.name, msync.count()), ("Msync", 2));
-        assert_eq!(msync.total_us, 3_000);
+        assert_eq!(
+            (msync.total_us, times.commit.get().total_us),
+            (3_000, 2_000)
+        );
     }
 }

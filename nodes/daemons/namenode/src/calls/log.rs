@@ -301,9 +301,9 @@ impl CallLog {
         } = *notes;
         let now = clock.now();
         match evaluated {
-            Some((started, _)) => {
+            Some((started, done)) => {
                 event.at_ms += now.ms_since(started);
-                self.times.answered(tag, started, now);
+                self.times.answered(tag, arrived, done, now);
             }
             None => event.at_ms = clock.wall_ms(),
         }

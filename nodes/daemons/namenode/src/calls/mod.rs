@@ -26,11 +26,12 @@ use groups::Groups;
 use hadal_env::{Clock, Random};
 use hadal_namesystem::{DecidingPolicies, Namesystem};
 use hadal_proto::Fault;
-use hadal_proto::activity::{CallQueueStats, Timing};
+use hadal_proto::activity::CallQueueStats;
 use hadal_proto::admin::{AdminProtocol, NamenodeStats, Pauses, ShardRequests};
 use hadal_proto::datanode::DatanodeProtocol;
 use hadal_quic::{PendingWake, Responder};
 use hadal_types::{Tick, TxId};
+use latency::EvaluationTimes;
 use limits::Limits;
 use open_call::OpenCall;
 use outbox::Outboxes;
@@ -86,8 +87,7 @@ pub(crate) struct Calls {
     pub(crate) share: FairShare,
     pub(crate) accounts: Arc<Accounts>,
     pub(crate) queue: RefCell<CallQueue>,
-    /// See [`CallQueueStats::waits`].
-    pub(crate) waits: RefCell<Timing>,
+    pub(crate) times: RefCell<EvaluationTimes>,
     pub(crate) queues: Arc<Queues>,
     pub(crate) limits: Limits,
     pub(crate) pauses: RefCell<Pauses>,
@@ -125,7 +125,7 @@ impl Calls {
             share: FairShare::new(Arc::clone(&accounts.totals)),
             accounts,
             queue: RefCell::default(),
-            waits: RefCell::default(),
+            times: RefCell::default(),
             queues: Arc::default(),
             limits: Limits::default(),
             pauses: RefCell::default(),
@@ -267,12 +267,19 @@ impl Calls {
     }
 
     /// Fills in the call latencies and counters.
-    pub(crate) fn add_stats(&self, stats: &mut NamenodeStats) {
-        stats.calls = self.sender.log.times.report();
+    pub(crate) fn add_stats(&self, now: Tick, stats: &mut NamenodeStats) {
+        let (answered, times) = (&self.sender.log.times, self.times.borrow());
+        stats.calls = answered.report();
+        stats.call_phases = vec![
+            times.queue.named("queue"),
+            times.evaluation.named("evaluation"),
+            answered.commit.get().named("commit"),
+        ];
+        stats.queue_us = times.recent_queue.median_us(now);
         stats.limits = self.limits.report();
         stats.call_queue = Some(CallQueueStats {
             length: (self.queue.borrow().length + self.awaiting_role.len()) as u64,
-            waits: *self.waits.borrow(),
+            waits: (&times.queue).into(),
             memory: self.accounts.totals.bytes(),
         });
         stats.pauses.clone_from(&self.pauses.borrow());

@@ -15,7 +15,7 @@ use hadal_env::{Env, next_turn};
 use hadal_proto::frame::Ack;
 use hadal_proto::qjournal::{Call, JournalStream, Request, TracedHead};
 use hadal_qjournal::writer::{Jn, Output, RequestId, StreamId, Writer};
-use hadal_types::Tick;
+use hadal_types::{Tick, TxId};
 use std::cell::RefCell;
 use std::rc::Rc;
 
@@ -73,12 +73,22 @@ impl JournalKeeper {
             links: links.collect(),
         });
         let journal = &keeper.journal;
+        journal
+            .latency
+            .start(keeper.links.iter().map(|it| it.name.clone()));
         for jn in 0..keeper.links.len() {
             env.spawn("namenode journal link", connect(Rc::clone(&keeper), jn));
         }
+        let mut next_sample = env.now();
         loop {
             let mark = journal.keeper.mark();
             let now = env.now();
+            if now >= next_sample {
+                next_sample = now.after_ms(SLEEP_MS / 2);
+                for (jn, link) in keeper.links.iter().enumerate() {
+                    journal.latency.set_round_trip(jn, link.member.round_trip());
+                }
+            }
             let due = advance(journal, now);
             while let Some(output) = journal.next_output() {
                 execute(&keeper, output);
@@ -132,6 +142,12 @@ fn execute<E: Env>(keeper: &Rc<KeeperState<E>>, output: Output) {
             records,
         } => {
             let traces = keeper.journal.traces_of(&head);
+            if head.count > 0 {
+                keeper
+                    .journal
+                    .latency
+                    .handle_sent(keeper.env.now(), jn, head.last());
+            }
             keeper.links[jn].push(&keeper.env, stream, TracedHead { head, traces }, records);
         }
         Output::CloseStream { jn, stream } => keeper.links[jn].close_stream(stream),
@@ -191,6 +207,7 @@ fn open_stream<E: Env>(
     stream: StreamId,
     header: JournalStream,
 ) {
+    keeper.journal.latency.handle_new_stream(jn);
     let batches = Rc::new(Batches::default());
     let new = (stream, Rc::clone(&batches));
     if let Some((_, old)) = keeper.links[jn].stream.borrow_mut().replace(new) {
@@ -203,6 +220,7 @@ fn open_stream<E: Env>(
         let on_ack = |ack: &Ack| {
             let now = keeper.env.now();
             journal.update(|writer| writer.handle_ack(now, jn, stream, ack));
+            journal.latency.handle_ack(now, jn, TxId(ack.offset));
         };
         let reason = link.member.write(&header, &batches, on_ack).await;
         if !batches.is_closed() {

@@ -5,6 +5,7 @@
 //! namespace submits edits without waiting, and the [`crate::JournalKeeper`] handles framing,
 //! sending, and acks.
 
+use super::latency::MemberLatency;
 use crate::calls::outbox::Outboxes;
 use crate::calls::responses::CompletedCall;
 use bytes::Bytes;
@@ -92,6 +93,7 @@ pub(crate) struct SharedWriter {
     server: Notify,
     /// The outboxes where responses wait for commits on threads other than the namespace thread.
     pub(crate) outboxes: Outboxes<CompletedCall>,
+    pub(crate) latency: MemberLatency,
 }
 
 impl SharedWriter {
@@ -113,6 +115,7 @@ impl SharedWriter {
             keeper: Notify::new(),
             server,
             outboxes: Outboxes::default(),
+            latency: MemberLatency::default(),
         }
     }
 

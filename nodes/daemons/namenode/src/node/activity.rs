@@ -3,6 +3,7 @@
 use hadal_env::Clock;
 use hadal_namesystem::Namesystem;
 use hadal_proto::activity::NamenodeActivity;
+use hadal_proto::admin::NamenodeStats;
 use hadal_types::{HaState, Tick};
 use std::cell::{Cell, RefCell, RefMut};
 
@@ -12,6 +13,8 @@ pub(crate) struct Activity {
     /// The newest inode ID and the number of inodes at the last observation, if this NameNode was
     /// active then.
     inodes: Cell<Option<(u64, u64)>>,
+    /// The block visits and placement probes of the namespaces that were discarded.
+    discarded: Cell<(u64, u64)>,
 }
 
 impl Activity {
@@ -20,11 +23,29 @@ impl Activity {
             counters: RefCell::default(),
             started,
             inodes: Cell::new(None),
+            discarded: Cell::default(),
         }
     }
 
     pub(crate) fn counters(&self) -> RefMut<'_, NamenodeActivity> {
         self.counters.borrow_mut()
+    }
+
+    /// Keeps the counts of a namespace that is reloaded, so that the totals never decrease.
+    pub(crate) fn note_discarded(&self, namesystem: &Namesystem) {
+        let blocks = namesystem.blocks();
+        self.discarded.update(|(visits, probes)| {
+            (
+                visits + blocks.block_visits(),
+                probes + blocks.placement_probes(),
+            )
+        });
+    }
+
+    pub(crate) fn add_discarded(&self, stats: &mut NamenodeStats) {
+        let (visits, probes) = self.discarded.get();
+        stats.block_visits += visits;
+        stats.placement_probes += probes;
     }
 
     /// Counts what has changed since the previous turn of the event loop.

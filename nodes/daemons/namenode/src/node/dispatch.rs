@@ -277,9 +277,9 @@ impl<E: Env> Node<E> {
             self.calls.note_response(&mut open, bytes, after);
         }
         self.calls
-            .waits
+            .times
             .borrow_mut()
-            .record(now.since(open.notes.arrived));
+            .record(open.notes.arrived, now, evaluated);
         self.calls.wait(ticket, shard, Waiting::Client(open));
         self.kick();
     }
@@ -606,7 +606,9 @@ impl<E: Env> Node<E> {
         stats.lease_lapses = self.role.controller.read().lease_lapses();
         stats.namespace_reloads = self.role.reloads.get();
         stats.ranger_policy_version = self.policies.state().version;
-        self.calls.add_stats(&mut stats);
+        stats.journal_latency = self.edit_log.writer.latency.report(self.env.now());
+        self.activity.add_discarded(&mut stats);
+        self.calls.add_stats(self.env.now(), &mut stats);
         admin::Response::NamenodeStats { stats }
     }
 

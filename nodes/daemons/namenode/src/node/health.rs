@@ -306,6 +306,7 @@ impl<E: Env> Node<E> {
                 .chain(findings.problems().cloned())
                 .collect(),
             not_ready: obstacle.unwrap_or_default(),
+            append_us: None,
         }
     }
 

@@ -56,7 +56,7 @@ pub(crate) struct Node<E: Env> {
     pub(crate) edit_log: EditLog<E>,
     pub(crate) images: Rc<Images<E>>,
     pub(crate) calls: Calls,
-    activity: activity::Activity,
+    pub(crate) activity: activity::Activity,
     feed: feed::Feed,
     sharing: sharing::Sharing,
     key_queues: RefCell<KeyQueues>,

@@ -89,6 +89,7 @@ async fn discard_namespace<E: Env>(node: &Rc<Node<E>>, reason: &str) -> SafeMode
     while node.role.take_role_command().is_some() {}
 
     let namesystem = node.namesystem.take().expect("the namespace is loaded");
+    node.activity.note_discarded(&namesystem);
     node.edit_log.note_loss();
     node.edit_log.set_missing(None);
     node.calls.fail_clients(&node.starting());

@@ -98,6 +98,7 @@ fn datanode_activity(n: u64) -> (DatanodeActivity, Vec<(String, ReportTimes)>) {
         rebuilds: n,
         failed_rebuilds: n,
         broken_streams: n,
+        ..DatanodeActivity::default()
     };
     let mut times = ReportTimes::default();
     for us in 0..n {

@@ -9,6 +9,9 @@ use axum::body::{Body, to_bytes};
 use expect_test::expect_file;
 use hadal_client_core::{Fault, FaultClass, ProxiedUser};
 use hadal_hadoop::access::{Access, Origin};
+use hadal_health::checks::Context;
+use hadal_health::finding::Kind;
+use hadal_health::{Assessment, survey};
 use hadal_http::{Credential, Hosts, Peer};
 use hadal_proto::admin::{
     CALL_TIME_BUCKETS, CallTimes, DatanodeState, DatanodeStatus, Diagnosis, JournalLag,
@@ -17,11 +20,11 @@ use hadal_proto::admin::{
 use hadal_proto::client::{FsStats, OpenFile};
 use hadal_proto::datanode::{HttpAddress, StorageReport};
 use hadal_proto::erasure::GroupStats;
-use hadal_proto::sharing::{Holder, NodeShortage, Resource, Shortage, TopReport};
+use hadal_proto::sharing::{Holder, NodeShortage, Resource, Shortage, TopReport, Usage, UsageRow};
 use hadal_proto::transfer::DatanodeInfo;
 use hadal_proto::usage::{CallCount, Load, LoadBreakdown, LoadWindow};
 use hadal_trace::{LogMode, init_logging, recent_log};
-use hadal_types::{ClientId, DatanodeUuid, Epoch, HaState, NamespaceInfo, TxId};
+use hadal_types::{ClientId, DatanodeUuid, Epoch, HaState, NamespaceInfo, Role, TxId};
 use std::collections::BTreeMap;
 use tower_service::Service;
 
@@ -136,11 +139,9 @@ pub(crate) fn snapshot(state: HaState) -> Snapshot {
         peers: vec![PollResult {
             member: member("nn2", 8021),
             reply: Err("timed out".into()),
-            diagnosis: None,
         }],
         journalnodes: vec![PollResult {
             member: member("jn1", 8485),
-            diagnosis: None,
             reply: Ok(JournalStats {
                 is_nearly_full: false,
                 has_writer: true,
@@ -158,7 +159,67 @@ pub(crate) fn snapshot(state: HaState) -> Snapshot {
             gap_ms: Some(700),
             phases: None,
         }],
+        survey: None,
+        health: None,
     }
+}
+
+/// Adds the verdict, for a cluster whose dn3 has been down since before the NameNode started.
+fn judged(mut snapshot: Snapshot) -> Snapshot {
+    let local = snapshot.local.clone().unwrap();
+    let node = |role, member: &Member, reply| survey::Node {
+        role,
+        id: member.name.clone(),
+        address: member.address.clone(),
+        reply,
+    };
+    let reply = |stats, diagnosis| {
+        Ok(survey::Reply {
+            status: local.status.clone(),
+            diagnosis,
+            stats,
+            ahead_ms: 0,
+            certificate_days: None,
+        })
+    };
+    let usage = Usage {
+        busy_ns: 30_000_000_000,
+        ..Usage::default()
+    };
+    let users = vec![UsageRow {
+        user: "etl".into(),
+        name: String::new(),
+        usage,
+    }];
+    let report = survey::Report {
+        datanodes: snapshot.report.nodes.clone(),
+        absent: vec!["dn3".into()],
+        load: Some(TopReport {
+            total: usage,
+            users,
+            ..TopReport::default()
+        }),
+        ..Default::default()
+    };
+    let own = reply(Some(local.stats.clone().into()), local.diagnosis.clone());
+    let down = Err(survey::Failure::Unreachable("timed out".into()));
+    let nameservices = vec![survey::Nameservice {
+        name: String::new(),
+        namenodes: vec![
+            node(Role::Namenode, &snapshot.member, own),
+            node(Role::Namenode, &snapshot.peers[0].member, down),
+        ],
+        journalnodes: vec![node(
+            Role::Journalnode,
+            &snapshot.journalnodes[0].member,
+            reply(None, Diagnosis::default()),
+        )],
+        report: Some(Ok(report.into())),
+    }];
+    let survey = survey::Survey { nameservices };
+    snapshot.health = Some(Assessment::new(&survey, &Context::of(&Default::default())));
+    snapshot.survey = Some(survey);
+    snapshot
 }
 
 fn absent(reason: Unavailable) -> Snapshot {
@@ -284,7 +345,7 @@ async fn fetch(snapshot: Snapshot, path: &str) -> (u16, String) {
 }
 
 async fn fetch_active(path: &str) -> (u16, String) {
-    fetch(snapshot(HaState::Active), path).await
+    fetch(judged(snapshot(HaState::Active)), path).await
 }
 
 async fn fetch_json(path: &str) -> Value {
@@ -366,7 +427,7 @@ async fn health_checks_and_metrics_name_the_cause() {
     let waiting = diagnosed(Diagnosis {
         problems: Vec::new(),
         not_ready: "it is in safe mode".into(),
-        availability_zone: None,
+        ..Diagnosis::default()
     });
     assert_eq!(fetch(waiting.clone(), "/healthz").await.0, 200);
     let (status, text) = fetch(waiting, "/readyz").await;
@@ -375,7 +436,7 @@ async fn health_checks_and_metrics_name_the_cause() {
     let sick = diagnosed(Diagnosis {
         problems: vec![Problem::new("audit_log", "the audit log is stuck")],
         not_ready: "the audit log is stuck".into(),
-        availability_zone: None,
+        ..Diagnosis::default()
     });
     let (status, text) = fetch(sick.clone(), "/healthz").await;
     assert_eq!((status, text.trim()), (503, "the audit log is stuck"));
@@ -464,7 +525,7 @@ async fn the_handbook_lists_every_metric() {
         metrics::reply(
             DatanodeMetrics(
                 Some(datanode),
-                Vec::new(),
+                Default::default(),
                 hadal_proto::activity::FlushCounts {
                     format: Some(hadal_types::FormatVersion::CURRENT),
                     ..Default::default()
@@ -504,6 +565,13 @@ async fn unknown_outcomes_of_a_zone_loss_have_no_series() {
     for (node, rack) in nodes.iter_mut().zip(["/a/1", "/b/1"]) {
         (node.rack, node.state) = (rack.into(), DatanodeState::Live);
     }
+    let mut snapshot = judged(snapshot);
+    let report = snapshot.survey.as_mut().unwrap().nameservices[0]
+        .report
+        .as_mut();
+    Arc::make_mut(report.unwrap().as_mut().unwrap())
+        .absent
+        .clear();
     let (_, text) = fetch(snapshot, "/metrics").await;
     assert!(text.contains("zone_loss{part=\"data\"} 1"), "{text}");
     assert!(text.contains("zone_loss{part=\"namenode\"} 0"), "{text}");
@@ -629,7 +697,9 @@ async fn largest_holder_is_a_label_but_is_hidden_from_anonymous_probes() {
             },
             other_nodes: 1,
         }];
-        let (_, text) = fetch(snapshot, "/metrics").await;
+        let (_, text) = fetch(judged(snapshot), "/metrics").await;
+        assert_eq!(text.contains("busy_ratio{user=\"etl\"} 0.5"), !kerberos);
+        assert_eq!(text.contains("etl"), !kerberos);
         let expected = format!(r#"node="dn1",state="exhausted",holder="{holder}"}} 2"#);
         assert!(text.contains(&expected), "{text}");
     }
@@ -673,23 +743,79 @@ async fn pages_for_superusers_are_closed_to_other_hosts() {
 }
 
 #[tokio::test]
-async fn overview_names_the_dead_datanodes() {
-    let dead = &fetch_json("/api/overview").await["datanodes"]["conditions"]["dead"];
-    assert_eq!(*dead, serde_json::json!({"count": 1, "names": ["dn2"]}));
+async fn overview_and_metrics_give_the_same_verdict_and_remedies() {
+    let (overview, (_, metrics)) = (
+        fetch_json("/api/overview").await,
+        fetch_active("/metrics").await,
+    );
+    assert_eq!(overview["health"]["healthy"], false);
+    assert!(metrics.contains("\nhadal_namenode_cluster_healthy 0"));
+    let findings = overview["health"]["findings"].as_array().unwrap();
+    assert_eq!(
+        findings[0]["detail"],
+        "2 of 3 unavailable: dn2 is dead, dn3 is down"
+    );
+    assert_eq!(
+        findings.len(),
+        metrics.matches("\nhadal_namenode_finding{").count()
+    );
+    for it in findings {
+        let [level, kind, check, remedy] = ["level", "kind", "check", "remedy"].map(|key| &it[key]);
+        let series = format!("{{level={level},kind={kind},check={check},remedy={remedy}}} 1");
+        assert!(
+            metrics.contains(&series),
+            "{series} is missing from {metrics}"
+        );
+    }
 }
 
 #[tokio::test]
-async fn decommissioned_datanode_causes_no_warning_once_it_is_dead() {
-    let mut retired = snapshot(HaState::Active);
-    Arc::make_mut(&mut retired.report)
-        .decommissioned
-        .insert("dn2".into());
-    let (_, text) = fetch(retired, "/api/overview").await;
-    let overview: Value = serde_json::from_str(&text).unwrap();
-    assert_eq!(
-        overview["datanodes"]["conditions"],
-        serde_json::json!({"live": {"count": 1, "names": ["dn1"]}})
+async fn datanode_that_this_namenode_has_never_seen_is_down() {
+    assert_eq!(fetch_json("/api/overview").await["datanodes"]["down"], 1);
+    let list = fetch_json("/api/datanodes?state=down").await;
+    let row = &list["rows"][0];
+    assert_eq!((&list["all"], &list["count"]), (&3.into(), &1.into()));
+    assert!(row["name"] == "dn3" && row["address"] == "" && row["contactMs"].is_null());
+    assert!(
+        fetch_active("/metrics")
+            .await
+            .1
+            .contains("datanode_up{datanode=\"dn3\"} 0")
     );
+}
+
+#[tokio::test]
+async fn labels_stay_text() {
+    let mut snapshot = judged(snapshot(HaState::Active));
+    let report = snapshot.survey.as_mut().unwrap().nameservices[0]
+        .report
+        .as_mut();
+    let load = Arc::make_mut(report.unwrap().as_mut().unwrap())
+        .load
+        .as_mut();
+    load.unwrap().users[0].user = "a\"} 1\nb\\".into();
+    let (_, text) = fetch(snapshot, "/metrics").await;
+    assert!(
+        text.contains(r#"busy_ratio{user="a\"} 1\nb\\"} 0.5"#),
+        "{text}"
+    );
+}
+
+#[test]
+fn alerts_and_dashboard_select_kinds_of_findings_that_exist() {
+    let text = [
+        include_str!("../../monitoring/alerts.yml"),
+        include_str!("../../monitoring/grafana.json"),
+    ]
+    .concat();
+    let selectors = Vec::from_iter(text.split("hadal_namenode_finding{kind=").skip(1));
+    assert!(selectors.len() > 5);
+    for selector in selectors {
+        let kinds = selector.split(['}', ',']).next().unwrap();
+        for kind in kinds.trim_matches(['~', '"', '\'', '\\']).split('|') {
+            assert!(Kind::ALL.iter().any(|it| it.label() == kind), "{kind}");
+        }
+    }
 }
 
 /// Guarantee: only superusers see which files are open.
@@ -802,5 +928,6 @@ fn transport() -> metrics::TransportMetrics {
     metrics::TransportMetrics {
         expires_s: 1_800_000_000,
         paths: Vec::new(),
+        round_trips: Vec::new(),
     }
 }

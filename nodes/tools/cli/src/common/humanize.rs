@@ -2,6 +2,8 @@
 
 use chrono::{DateTime, Local, Utc};
 
+pub(crate) use hadal_types::{percent, plural};
+
 const UNITS: [(char, u32); 6] = [
     ('K', 10),
     ('M', 20),
@@ -59,22 +61,6 @@ pub(crate) fn size(bytes: u64, human: bool) -> String {
 /// Formats a size for a report: `1536 (1.50 KB)`.
 pub(crate) fn report_size(bytes: u64) -> String {
     format!("{bytes} ({})", binary(bytes, "B", 2))
-}
-
-/// Formats a count with a noun that has a regular plural: `1 block`, `2 blocks`.
-pub(crate) fn plural(count: impl ToString, noun: &str) -> String {
-    let count = count.to_string();
-    let suffix = if count == "1" { "" } else { "s" };
-    format!("{count} {noun}{suffix}")
-}
-
-/// Formats `part` as a percentage of `total` with two decimal places. The result is 0 if `total` is
-/// 0.
-pub(crate) fn percent(part: u64, total: u64) -> String {
-    match total {
-        0 => "0.00%".into(),
-        _ => format!("{:.2}%", part as f64 * 100.0 / total as f64),
-    }
 }
 
 /// Formats a local time for a listing: `2026-11-21 00:04`.

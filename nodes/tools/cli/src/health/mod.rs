@@ -1,10 +1,7 @@
-//! Surveys the cluster and judges its health, for `status`, `ok-to-stop` and `doctor`.
+//! `status` and `ok-to-stop`, and the client with which they and `doctor` survey the cluster.
 
-pub(crate) mod checks;
-pub(crate) mod finding;
 pub(crate) mod ok_to_stop;
 pub(crate) mod status;
-pub(crate) mod survey;
 #[cfg(test)]
 mod tests;
 
@@ -16,8 +13,6 @@ use hadal_config::Config;
 
 /// How long to wait for a node to respond.
 const RESPONSE_TIMEOUT_MS: u64 = 5_000;
-/// Maximum number of items that a message lists.
-const LISTED_MAX: usize = 6;
 
 /// Returns the user's identity, without waiting long for a cluster that is down.
 pub(crate) fn identity(config: &Config) -> Result<Identity, LoginError> {
@@ -50,18 +45,4 @@ fn with_login<T>(config: &Config, work: impl AsyncFnOnce(&Dfs) -> Result<T>) -> 
     // A host without a configuration has no certificate either, so report the cause first.
     ClientOptions::from_config(config)?;
     with_client(config, &identity(config)?, work)
-}
-
-/// Lists the first few items, and counts the rest.
-fn abridge(items: impl IntoIterator<Item = impl ToString>) -> String {
-    let mut items = items.into_iter();
-    let listed: Vec<_> = items
-        .by_ref()
-        .take(LISTED_MAX)
-        .map(|it| it.to_string())
-        .collect();
-    match items.count() {
-        0 => listed.join(", "),
-        rest => format!("{} and {rest} more", listed.join(", ")),
-    }
 }

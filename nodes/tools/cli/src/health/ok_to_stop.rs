@@ -1,9 +1,6 @@
 //! `hadal ok-to-stop`: checks that every nameservice, and all of its files, would stay available
 //! without some nodes.
 
-use super::abridge;
-use super::checks::USE_ANOTHER_CERTIFICATE;
-use super::survey::{Failure, Nameservice, Node, Report, Survey};
 use crate::common::console::{Console, printable};
 use crate::common::global::Global;
 use crate::common::operator::{WAIT, unexpected};
@@ -13,8 +10,11 @@ use clap::Args;
 use hadal_client_core::Dfs;
 use hadal_config::Config;
 use hadal_failover::stop_check::{Obstacle, check_journalnodes, check_namenodes};
+use hadal_health::checks::USE_ANOTHER_CERTIFICATE;
+use hadal_health::survey::{Failure, Nameservice, Node, Report, Survey};
 use hadal_proto::admin::{DatanodeState, Request, Response, StopCursor, StopStep};
 use hadal_proto::topology::availability_zone;
+use hadal_types::abridge;
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};

@@ -1,8 +1,5 @@
 //! `hadal status`: one screen that says whether the cluster is healthy, and what to do if not.
 
-use super::finding::{Finding, Verdict};
-use super::survey::{Failure, Nameservice, Node, Report, STATUS_WITHHELD, Survey};
-use super::{abridge, checks};
 use crate::common::console::Console;
 use crate::common::global::Global;
 use crate::common::humanize::{binary, plural};
@@ -10,8 +7,13 @@ use crate::common::wait::WaitArg;
 use anyhow::Result;
 use hadal_config::Config;
 use hadal_failover::zone_check::ZoneOutlook;
+use hadal_health::checks::{self, Context};
+use hadal_health::finding::Finding;
+use hadal_health::survey::{Failure, Nameservice, Node, Report, Survey};
+use hadal_health::{Assessment, leader};
 use hadal_proto::admin::DatanodeState;
-use hadal_types::HaState;
+use hadal_proto::sharing::{TopReport, USAGE_WINDOW_MS};
+use hadal_types::{HaState, abridge};
 use serde_json::{Map, Value, json};
 
 /// Maximum number of findings on the screen.
@@ -27,6 +29,7 @@ pub(crate) fn run(global: &Global, console: &Console, wait: WaitArg) -> Result<i
         loop {
             let status = Status::new(Survey::take(dfs, config).await, config);
             match status
+                .assessment
                 .problems
                 .first()
                 .filter(|_| !status.survey.is_forbidden())
@@ -36,7 +39,7 @@ pub(crate) fn run(global: &Global, console: &Console, wait: WaitArg) -> Result<i
             }
         }
     })?;
-    let is_healthy = status.problems.is_empty();
+    let is_healthy = status.assessment.is_healthy();
     if console.json {
         console.json(&status.to_json());
     } else {
@@ -55,27 +58,13 @@ pub(crate) fn run(global: &Global, console: &Console, wait: WaitArg) -> Result<i
 
 pub(super) struct Status {
     survey: Survey,
-    /// What makes the cluster unhealthy, most serious first.
-    pub(super) problems: Vec<Finding>,
-    notices: Vec<Finding>,
+    pub(super) assessment: Assessment,
 }
 
 impl Status {
     pub(super) fn new(survey: Survey, config: &Config) -> Self {
-        let mut findings = match unreachable(&survey) {
-            Some(finding) => vec![finding],
-            None => checks::all(&survey, config),
-        };
-        findings.retain(|it| it.verdict != Verdict::Good);
-        findings.sort_by_key(|it| it.verdict != Verdict::Bad);
-        let (notices, problems) = findings
-            .into_iter()
-            .partition(|it| it.verdict == Verdict::Poor);
-        Self {
-            survey,
-            problems,
-            notices,
-        }
+        let assessment = Assessment::new(&survey, &Context::of(config));
+        Self { survey, assessment }
     }
 
     fn cluster_id(&self) -> Option<&str> {
@@ -103,10 +92,7 @@ impl Status {
         if !versions.is_empty() {
             lines.push(format!("{:<14}{versions}", "Version"));
         }
-        let problems = self.problems.iter().map(|it| ("problem", it));
-        let all: Vec<_> = problems
-            .chain(self.notices.iter().map(|it| ("notice", it)))
-            .collect();
+        let all = Vec::from_iter(self.assessment.findings());
         lines.extend(all.first().map(|_| String::new()));
         for (label, finding) in all.iter().take(FINDINGS_MAX) {
             lines.push(format!("{label:<9}{}", headline(finding)));
@@ -119,39 +105,16 @@ impl Status {
     }
 
     pub(super) fn to_json(&self) -> Value {
-        let finding =
-            |it: &Finding| json!({ "check": it.check, "detail": it.detail, "remedy": it.remedy });
+        let finding = |it: &Finding| json!({ "kind": it.kind.label(), "check": it.check, "detail": it.detail, "remedy": it.remedy });
         json!({
-            "healthy": self.problems.is_empty(),
+            "healthy": self.assessment.is_healthy(),
             "cluster_id": self.cluster_id(),
             "nameservices": Value::from_iter(self.survey.nameservices.iter().map(nameservice_json)),
             "versions": self.survey.versions(),
-            "problems": Value::from_iter(self.problems.iter().map(finding)),
-            "notices": Value::from_iter(self.notices.iter().map(finding)),
+            "problems": Value::from_iter(self.assessment.problems.iter().map(finding)),
+            "notices": Value::from_iter(self.assessment.notices.iter().map(finding)),
         })
     }
-}
-
-/// Returns one finding for the whole cluster if all of its nodes fail in the same way.
-fn unreachable(survey: &Survey) -> Option<Finding> {
-    let (detail, remedy) = if survey.is_forbidden() {
-        (STATUS_WITHHELD.to_owned(), checks::USE_ANOTHER_CERTIFICATE)
-    } else if survey.nodes().any(Node::responds) {
-        return None;
-    } else if let Some(first) = survey.nodes().next() {
-        (
-            format!(
-                "no node responds; {} at {}: {}",
-                first.id,
-                first.address,
-                first.obstacle()?
-            ),
-            "start the nodes (`systemctl start hadal-ROLE@ID', or `hadal dev'); if they are running, run `hadal doctor'",
-        )
-    } else {
-        ("no NameNode is configured".into(), "set cluster.namenodes")
-    };
-    Some(Finding::new("cluster", Verdict::Bad, detail, remedy))
 }
 
 fn headline(Finding { check, detail, .. }: &Finding) -> String {
@@ -234,12 +197,34 @@ fn summary(nameservice: &Nameservice) -> Vec<(&'static str, String)> {
             format!("{inodes}, {}", plural(stats.blocks, "block")),
         ),
     ]);
+    rows.extend(report.load.iter().flat_map(load));
     rows.extend(
         nameservice
             .zone_outlook()
             .map(|it| ("Availability", describe_zones(&it))),
     );
     rows
+}
+
+/// Describes the last minute's calls and transfers, unless there were hardly any.
+fn load(load: &TopReport) -> impl Iterator<Item = (&'static str, String)> {
+    let [calls, read, written] = [load.total.calls, load.total.read, load.total.written]
+        .map(|it| it / (USAGE_WINDOW_MS / 1_000));
+    let caller = leader(load, |it| it.busy_ns).filter(|_| calls > 0);
+    let calls = caller.map(|(user, percent)| {
+        format!("{calls}/s in the last minute; user {user} takes {percent}% of their time")
+    });
+    let mover = leader(load, |it| it.read.saturating_add(it.written));
+    let transfers = mover
+        .filter(|_| read + written >= 1 << 20)
+        .map(|(user, percent)| {
+            let [read, written] = [read, written].map(|it| binary(it, "B/s", 1));
+            format!(
+                "{read} read, {written} written in the last minute; user {user} moves {percent}%"
+            )
+        });
+    let rows = [("Calls", calls), ("Transfers", transfers)].into_iter();
+    rows.filter_map(|(label, text)| Some((label, text?)))
 }
 
 fn describe_zones(outlook: &ZoneOutlook<'_>) -> String {
@@ -287,10 +272,9 @@ fn node_json(node: &Node) -> Value {
 fn nameservice_json(nameservice: &Nameservice) -> Value {
     let (active, report) = (nameservice.active(), nameservice.report());
     let (namenode, stats) = (active.and_then(Node::stats), report.map(|it| &it.stats));
-    let mut namenodes = nameservice.namenodes.iter().filter_map(Node::stats);
     let upgrade = namenode.map(|it| match it.upgrade {
         None => "none",
-        open if namenodes.any(|it| it.upgrade == open && it.has_rollback_image) => "prepared",
+        _ if nameservice.has_rollback_image() => "prepared",
         _ => "preparing",
     });
     let import = stats.map(|it| {

@@ -1,15 +1,18 @@
 //! Tests of the findings and the status screen, with made-up surveys.
 
-use super::checks;
-use super::finding::Verdict::{self, Bad, Degraded, Good, Poor};
 use super::ok_to_stop::check_writes;
 use super::status::Status;
-use super::survey::{Failure, Nameservice, Node, Reply, Report, Survey};
 use hadal_config::Config;
+use hadal_health::checks::{self, Context};
+use hadal_health::finding::Verdict::{self, Bad, Degraded, Good, Poor};
+use hadal_health::survey::{Failure, Nameservice, Node, Reply, Report, Survey};
 use hadal_proto::admin::{DatanodeState, DatanodeStatus, NamenodeStats, NodeStatus, Problem};
+use hadal_proto::admin::{Histogram, JournalLatency};
 use hadal_proto::sharing::{Holder, NodeShortage, Resource, Shortage};
+use hadal_proto::sharing::{TopReport, Usage, UsageRow};
 use hadal_proto::upgrade::OpenUpgrade;
 use hadal_types::{BlockId, HaState, Role, TxId};
+use std::sync::Arc;
 
 fn node(id: &str, role: Role, state: HaState) -> Node {
     let stats = NamenodeStats {
@@ -72,10 +75,10 @@ fn survey(change: impl FnOnce(&mut Nameservice)) -> Survey {
         journalnodes: ["jn1", "jn2", "jn3"]
             .map(|id| node(id, Role::Journalnode, HaState::Initializing))
             .into(),
-        report: Some(Ok(Report {
+        report: Some(Ok(Arc::new(Report {
             datanodes: [1, 2].map(|it| datanode(it, DatanodeState::Live)).into(),
             ..Report::default()
-        })),
+        }))),
     };
     change(&mut nameservice);
     Survey {
@@ -84,7 +87,7 @@ fn survey(change: impl FnOnce(&mut Nameservice)) -> Survey {
 }
 
 fn report(nameservice: &mut Nameservice) -> &mut Report {
-    nameservice.report.as_mut().unwrap().as_mut().unwrap()
+    Arc::make_mut(nameservice.report.as_mut().unwrap().as_mut().unwrap())
 }
 
 fn nn1(nameservice: &mut Nameservice) -> &mut Reply {
@@ -107,10 +110,10 @@ fn stop_all(nameservice: &mut Nameservice) {
 #[track_caller]
 fn expect(check: &str, verdict: Verdict, change: impl FnOnce(&mut Nameservice)) {
     let (survey, config) = (survey(change), Config::default());
-    let all = checks::all(&survey, &config);
+    let all = checks::all(&survey, &Context::of(&config));
     let found = all.iter().find(|it| it.check.starts_with(check));
     assert_eq!(found.map(|it| it.verdict), Some(verdict), "{all:?}");
-    let is_healthy = Status::new(survey, &config).problems.is_empty();
+    let is_healthy = Status::new(survey, &config).assessment.is_healthy();
     assert_eq!(is_healthy, matches!(verdict, Good | Poor), "{all:?}");
 }
 
@@ -280,7 +283,7 @@ fn status_describes_stopped_nodes_and_small_counts_plainly() {
 #[test]
 fn stopped_cluster_has_one_problem_and_no_figures() {
     let status = Status::new(survey(stop_all), &Config::default());
-    assert_eq!(status.problems.len(), 1);
+    assert_eq!(status.assessment.problems.len(), 1);
     let json = status.to_json();
     assert_eq!(
         json["nameservices"][0].get("missing_blocks"),
@@ -320,7 +323,7 @@ fn availability_zones_appear_only_if_there_are_several() {
             }
         });
         let status = Status::new(survey, &Config::default());
-        assert!(status.problems.is_empty());
+        assert!(status.assessment.problems.is_empty());
         format!("{}\n{}", status.lines().join("\n"), status.to_json())
     };
     assert!(!status(["/a/1", "/a/2"]).contains("zone"));
@@ -344,7 +347,7 @@ fn only_recent_frequent_elections_are_reported() {
     for (count, minutes_ago) in [(3, 9), (4, 11)] {
         let all = checks::all(
             &survey(|it| elect(it, count, minutes_ago)),
-            &Config::default(),
+            &Context::default(),
         );
         assert!(!all.iter().any(|it| it.check.starts_with("elections")));
     }
@@ -393,10 +396,114 @@ fn shortage_names_the_worst_node_and_its_largest_holder() {
     expect("streams", Poor, short_of(Resource::Streams, true));
     let all = checks::all(
         &survey(short_of(Resource::Streams, true)),
-        &Config::default(),
+        &Context::default(),
     );
     assert_eq!(
         all.iter().find(|it| it.check == "streams").unwrap().detail,
         "exhausted on b, with 210 of 256 in use, of which user etl\\n holds 192; 3 more nodes are affected"
     );
+}
+
+fn notices(change: impl FnOnce(&mut Nameservice)) -> Vec<String> {
+    let assessment = Status::new(survey(change), &Config::default()).assessment;
+    assert_eq!(assessment.problems, []);
+    let notices = assessment.notices.iter();
+    notices
+        .map(|it| format!("{}: {}", it.check, it.detail))
+        .collect()
+}
+
+fn journal_latency(name: &str, write_us: u64, round_trip_us: Option<u64>) -> JournalLatency {
+    JournalLatency {
+        writes: Histogram::default().named(name),
+        write_us: Some(write_us),
+        round_trip_us,
+    }
+}
+
+#[test]
+fn journal_disks_and_links_are_slow_above_a_limit_or_far_behind_a_peer() {
+    for (times_ms, slow) in [
+        ([1, 1, 19], &[][..]),
+        ([8, 12, 49], &[]),
+        ([2, 1, 20], &["jn3"]),
+        ([200, 8, 50], &["jn1", "jn3"]),
+        ([200, 200, 200], &["jn1", "jn2", "jn3"]),
+    ] {
+        let disks = notices(|it| {
+            for (node, ms) in it.journalnodes.iter_mut().zip(times_ms) {
+                node.reply.as_mut().unwrap().diagnosis.append_us = Some(ms * 1_000);
+            }
+        });
+        let links = notices(|it| {
+            let members = ["jn1", "jn2", "jn3"].into_iter().zip(times_ms);
+            let members = members.map(|(id, ms)| journal_latency(id, ms * 1_000, Some(ms * 1_000)));
+            nn1(it).stats.as_mut().unwrap().journal_latency = members.collect();
+        });
+        for (found, start) in [
+            (disks, "slow journal disk on "),
+            (links, "slow link from nn1 to "),
+        ] {
+            let named = found.iter().map(|it| &it.strip_prefix(start).unwrap()[..3]);
+            assert_eq!(Vec::from_iter(named), slow, "{found:?}");
+            assert!(
+                found
+                    .iter()
+                    .all(|it| it.contains("compared") == (slow.len() < 3))
+            );
+        }
+    }
+}
+
+#[test]
+fn slow_edits_directory_and_datanodes_are_named() {
+    let found = notices(|it| {
+        it.journalnodes.clear();
+        nn1(it).stats.as_mut().unwrap().journal_latency =
+            vec![journal_latency("edits", 80_000, None)];
+        report(it).datanodes[1].slow = vec!["disk: DS-1 takes 400 ms".into()];
+    });
+    let expected = [
+        "slow edits directory: storing edits takes 80 ms",
+        "slow DataNode dn2: disk: DS-1 takes 400 ms",
+    ];
+    assert_eq!(found, expected);
+}
+
+#[test]
+fn queued_calls_are_blamed_on_a_user_only_if_calls_keep_the_namenode_busy() {
+    let loaded = |queue_us, busy_s: u64| {
+        move |it: &mut Nameservice| {
+            let usage = |parts: u64| Usage {
+                calls: parts * 600,
+                busy_ns: parts * busy_s * 100_000_000,
+                read: (10 - parts % 10) * (60 << 20),
+                ..Usage::default()
+            };
+            let users = [("ann", 1), ("etl\n", 9)].map(|(user, parts)| UsageRow {
+                user: user.into(),
+                name: String::new(),
+                usage: usage(parts),
+            });
+            report(it).load = Some(TopReport {
+                total: usage(10),
+                users: users.into(),
+                ..TopReport::default()
+            });
+            nn1(it).stats.as_mut().unwrap().queue_us = Some(queue_us);
+        }
+    };
+    let expected =
+        "busy NameNode nn1: calls queue for 30 ms, and user etl\\n takes 90% of their time";
+    assert_eq!(notices(loaded(30_000, 40)), [expected]);
+    assert!(notices(loaded(30_000, 1)).is_empty() && notices(loaded(900, 40)).is_empty());
+    let screen = Status::new(survey(loaded(900, 1)), &Config::default())
+        .lines()
+        .join("\n");
+    for part in [
+        "100/s in the last minute; user etl\\n takes 90%",
+        "10 MiB/s read, 0 B/s written in the last minute; user ann moves 90%",
+    ] {
+        assert!(screen.contains(part), "{screen}");
+    }
 }

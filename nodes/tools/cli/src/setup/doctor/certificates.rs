@@ -2,11 +2,11 @@
 //! to expire.
 
 use super::finding::{Finding, Verdict};
-use crate::health::checks::certificate_expiry;
 use hadal_client_core::Identity;
 use hadal_client_core::login::HOW_TO_JOIN;
 use hadal_config::Config;
 use hadal_config::config::Tls;
+use hadal_health::checks::certificate_expiry;
 use hadal_quic::identity::RENEW_DAYS;
 use hadal_types::{Role, shell_word};
 use std::collections::BTreeMap;

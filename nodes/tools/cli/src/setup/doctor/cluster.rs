@@ -2,8 +2,7 @@
 //! and the block pools of its DataNode.
 
 use super::finding::{Finding, Verdict};
-use crate::health::survey::{InService, Node, Survey};
-use crate::health::{self, checks};
+use crate::health;
 use anyhow::Result;
 use futures_util::future::join_all;
 use hadal_client_core::login::LoginError;
@@ -11,6 +10,8 @@ use hadal_client_core::{ClientError, Dfs};
 use hadal_config::Config;
 use hadal_env::Address;
 use hadal_failover::{LeaseFit, LeaseTiming};
+use hadal_health::checks::{self, Context};
+use hadal_health::survey::{InService, Node, Survey};
 use hadal_proto::admin::Request;
 use hadal_proto::transfer::DatanodeInfo;
 use hadal_types::FormatVersion;
@@ -68,7 +69,7 @@ impl Cluster {
         health::with_client(config, &identity, async |dfs| {
             let local = dfs.datanode_info(local_datanode_address(config), None);
             let (survey, local) = futures_util::join!(Survey::take(dfs, config), local);
-            let mut findings = checks::all(&survey, config);
+            let mut findings = checks::all(&survey, &Context::of(config));
             let journalnodes = &survey.nameservices[0].journalnodes;
             findings.extend(lease_timing(dfs, config, journalnodes).await.map(lease));
             if let Ok(info) = &local

@@ -23,9 +23,9 @@ pub(crate) use preflight::{PreflightArgs, preflight};
 
 use crate::common::console::Console;
 use crate::common::global::Global;
-use crate::health::finding::{self, Finding, Verdict};
 use anyhow::Result;
 use clap::Args;
+use hadal_health::finding::{self, Finding, Verdict};
 use hadal_types::FormatVersion;
 use serde_json::json;
 use std::path::PathBuf;

@@ -21,6 +21,7 @@ pub(super) fn check_settings(config: &Config, role: Role, id: &str) -> Result<()
         Role::NameNode => {
             let config = &config.clone().view_for_namenode(id);
             namenode_config(config, id)?;
+            hadal_namenode_launcher::cpus(config)?;
             ranger::check_file(config)?;
         }
         Role::JournalNode => {

@@ -3,10 +3,10 @@
 //! The playbooks recognize these checks by their first word, `changed`.
 
 use super::finding::{Finding, Verdict};
-use crate::health::survey::InService;
 use hadal_config::config::ReplaceDatanode;
 use hadal_config::{Config, Loaded, Origin, text};
 use hadal_datanode_launcher::write_buffers::volume_dirs;
+use hadal_health::survey::InService;
 use hadal_proto::codec::peek_version;
 use hadal_types::FormatVersion;
 use std::fs;

@@ -1,8 +1,7 @@
 //! Asks the NameNodes and JournalNodes of every nameservice for their state. DataNodes are not
 //! contacted, because there can be thousands: the active NameNodes describe them.
 
-use crate::common::humanize::now_ms;
-use crate::common::operator::{WAIT, unexpected};
+use chrono::Utc;
 use futures_util::future::join_all;
 use hadal_client_core::{ClientError, Dfs, FaultClass};
 use hadal_config::Config;
@@ -15,14 +14,18 @@ use hadal_proto::admin::{
 };
 use hadal_proto::client::FsStats;
 use hadal_proto::nodes::{DatanodeState, ServiceState};
-use hadal_types::{HaState, Role};
+use hadal_proto::sharing::TopReport;
+use hadal_types::{HaState, Role, TxId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
 
 /// How many times to look again whether a JournalNode has acknowledged an edit.
 const LAG_RECHECKS: usize = 4;
+const LAG_RECHECK_PAUSE: Duration = Duration::from_millis(250);
 const DAY_S: i64 = 24 * 3_600;
-pub(super) const STATUS_WITHHELD: &str = "it does not show its status to this user";
+pub const STATUS_WITHHELD: &str = "it does not show its status to this user";
 
 /// Sends a request to a [`Node`], and extracts a value from the expected response.
 macro_rules! fetch {
@@ -32,20 +35,33 @@ macro_rules! fetch {
             .await
             .and_then(|response| match response {
                 $response => Ok($value),
-                other => Err(Failure::Rejected(unexpected(&other).to_string())),
+                other => Err(Failure::unexpected(&other)),
             })
     };
 }
 
 /// Why a node's state is unknown.
 #[derive(Clone, Debug)]
-pub(crate) enum Failure {
+pub enum Failure {
     Unreachable(String),
     /// The node asks to be tried again, usually because it is starting.
     NotYet(String),
     Forbidden(String),
     Unsupported,
     Rejected(String),
+}
+
+impl Failure {
+    fn unexpected(response: &Response) -> Self {
+        let name = response.name();
+        Self::Rejected(format!(
+            "unexpected response {name}: the node is running a different version"
+        ))
+    }
+}
+
+fn now_ms() -> u64 {
+    u64::try_from(Utc::now().timestamp_millis()).unwrap_or(0)
 }
 
 impl From<ClientError> for Failure {
@@ -79,32 +95,32 @@ impl fmt::Display for Failure {
 
 /// What a NameNode or JournalNode says about itself.
 #[derive(Clone, Debug)]
-pub(super) struct Reply {
-    pub(super) status: NodeStatus,
-    pub(super) diagnosis: Diagnosis,
+pub struct Reply {
+    pub status: NodeStatus,
+    pub diagnosis: Diagnosis,
     /// Set for a NameNode.
-    pub(super) stats: Option<Box<NamenodeStats>>,
+    pub stats: Option<Box<NamenodeStats>>,
     /// How far the node's clock is ahead of this host's.
-    pub(super) ahead_ms: i64,
+    pub ahead_ms: i64,
     /// The number of whole days until the node's certificate expires.
-    pub(super) certificate_days: Option<i64>,
+    pub certificate_days: Option<i64>,
 }
 
 /// A NameNode or JournalNode.
 #[derive(Clone, Debug)]
-pub(crate) struct Node {
-    pub(super) role: Role,
-    pub(super) id: String,
-    pub(crate) address: Address,
-    pub(super) reply: Result<Reply, Failure>,
+pub struct Node {
+    pub role: Role,
+    pub id: String,
+    pub address: Address,
+    pub reply: Result<Reply, Failure>,
 }
 
 impl Node {
-    async fn query(dfs: &Dfs, role: Role, member: &Member) -> Self {
+    pub async fn query(dfs: &Dfs, role: Role, id: &str, address: &Address) -> Self {
         let mut node = Self {
             role,
-            id: member.id.clone(),
-            address: member.address.clone(),
+            id: id.into(),
+            address: address.clone(),
             reply: Err(Failure::NotYet("not queried yet".into())),
         };
         node.reply = node.fetch_reply(dfs).await;
@@ -143,25 +159,25 @@ impl Node {
         Expect::node(self.role, self.id.clone())
     }
 
-    pub(crate) async fn ask(&self, dfs: &Dfs, request: &Request) -> Result<Response, Failure> {
+    pub async fn ask(&self, dfs: &Dfs, request: &Request) -> Result<Response, Failure> {
         Ok(dfs.admin(&self.address, &self.expect(), request).await?)
     }
 
-    pub(crate) fn responds(&self) -> bool {
+    pub fn responds(&self) -> bool {
         !matches!(self.reply, Err(Failure::Unreachable(_)))
     }
 
-    pub(crate) fn stats(&self) -> Option<&NamenodeStats> {
+    pub fn stats(&self) -> Option<&NamenodeStats> {
         self.reply.as_ref().ok()?.stats.as_deref()
     }
 
-    pub(super) fn availability_zone(&self) -> Option<&str> {
+    pub fn availability_zone(&self) -> Option<&str> {
         let reply = self.reply.as_ref().ok()?;
         reply.diagnosis.availability_zone.as_deref()
     }
 
     /// Describes a NameNode. `is_automatic` applies if it does not report its `ha.automatic`.
-    pub(super) fn survivor(&self, is_automatic: bool) -> Option<Survivor<'_>> {
+    pub fn survivor(&self, is_automatic: bool) -> Option<Survivor<'_>> {
         let stats = self.stats()?;
         Some(Survivor {
             id: &self.id,
@@ -171,7 +187,7 @@ impl Node {
     }
 
     /// Returns why the cluster cannot rely on this node, or `None` if it is healthy and ready.
-    pub(super) fn obstacle(&self) -> Option<String> {
+    pub fn obstacle(&self) -> Option<String> {
         match &self.reply {
             Ok(Reply { diagnosis, .. }) => {
                 let not_ready = Some(diagnosis.not_ready.clone()).filter(|it| !it.is_empty());
@@ -179,6 +195,14 @@ impl Node {
             }
             Err(failure) => Some(self.without_name(&failure.to_string())),
         }
+    }
+
+    /// Returns whether this JournalNode seems ready, but has not acknowledged `txid`.
+    fn lags(&self, active: &NamenodeStats, txid: TxId) -> bool {
+        let lag = active.journal_lag.iter().find(|it| it.name == self.id);
+        let behind = lag.and_then(|it| it.behind);
+        self.obstacle().is_none()
+            && behind.is_none_or(|it| active.last_written.0.saturating_sub(it) < txid.0)
     }
 
     /// Removes `ROLE/ID at ADDRESS: ` from a transport error, because callers name the node.
@@ -194,18 +218,30 @@ impl Node {
 
 /// What an active NameNode says about its nameservice.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Report {
-    pub(super) stats: FsStats,
-    pub(super) datanodes: Vec<DatanodeStatus>,
+pub struct Report {
+    pub stats: FsStats,
+    pub datanodes: Vec<DatanodeStatus>,
     /// The IDs of the DataNodes that have been down since before the NameNode started.
-    pub(super) absent: Vec<String>,
+    pub absent: Vec<String>,
     /// Why safe mode is on, if it is.
-    pub(super) safe_mode: Option<String>,
+    pub safe_mode: Option<String>,
+    /// Who has loaded the nameservice in the last minute. `None` if the caller may not know.
+    pub load: Option<TopReport>,
 }
 
 impl Report {
-    async fn fetch(dfs: &Dfs, active: &Node) -> Result<Self, Failure> {
-        let (stats, mut datanodes) = fetch!(active, dfs, Request::DatanodeReport, Response::Datanodes { stats, nodes } => (stats, nodes))?;
+    pub async fn fetch(dfs: &Dfs, active: &Node) -> Result<Self, Failure> {
+        let (stats, datanodes) = fetch!(active, dfs, Request::DatanodeReport, Response::Datanodes { stats, nodes } => (stats, nodes))?;
+        Self::complete(dfs, active, stats, datanodes).await
+    }
+
+    /// Like [`Self::fetch`], for a caller that has `active`'s DataNode report already.
+    pub async fn complete(
+        dfs: &Dfs,
+        active: &Node,
+        stats: FsStats,
+        mut datanodes: Vec<DatanodeStatus>,
+    ) -> Result<Self, Failure> {
         // The report does not show that a dead node was decommissioned, or that a live one has just
         // stopped.
         let entries =
@@ -231,29 +267,36 @@ impl Report {
             action: SafeModeAction::Get,
         };
         let safe_mode = fetch!(active, dfs, request, Response::SafeMode { on, message } => on.then_some(message))?;
+        let load = fetch!(active, dfs, Request::Top, Response::Top { report } => *report).ok();
         Ok(Self {
             stats,
             datanodes,
             absent,
             safe_mode,
+            load,
         })
     }
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct Nameservice {
+pub struct Nameservice {
     /// Empty if the only nameservice has no name.
-    pub(super) name: String,
-    pub(super) namenodes: Vec<Node>,
-    pub(crate) journalnodes: Vec<Node>,
+    pub name: String,
+    pub namenodes: Vec<Node>,
+    pub journalnodes: Vec<Node>,
     /// `None` if no NameNode is active.
-    pub(super) report: Option<Result<Report, Failure>>,
+    pub report: Option<Result<Arc<Report>, Failure>>,
 }
 
 impl Nameservice {
     async fn query(dfs: &Dfs, view: Cluster) -> Self {
         let query = async |role, members: &[Member]| {
-            join_all(members.iter().map(|it| Node::query(dfs, role, it))).await
+            join_all(
+                members
+                    .iter()
+                    .map(|it| Node::query(dfs, role, &it.id, &it.address)),
+            )
+            .await
         };
         let (namenodes, journalnodes) = futures_util::join!(
             query(Role::Namenode, &view.namenodes),
@@ -266,44 +309,64 @@ impl Nameservice {
             report: None,
         };
         if let Some(active) = this.active().cloned() {
-            this.report = Some(Report::fetch(dfs, &active).await);
-            this.mark_lagging_journalnodes(dfs, &active).await;
+            this.report = Some(Report::fetch(dfs, &active).await.map(Arc::new));
+            this.await_journalnodes(dfs, &active).await;
         }
         this
     }
 
-    /// Marks the JournalNodes as not ready that do not soon acknowledge what `active` had committed.
-    /// They take seconds to notice a broken connection themselves.
-    async fn mark_lagging_journalnodes(&mut self, dfs: &Dfs, active: &Node) {
-        let Some(first) = active.stats() else { return };
-        let lags = |node: &Node, stats: &NamenodeStats| {
-            let lag = stats.journal_lag.iter().find(|it| it.name == node.id);
-            let behind = lag.and_then(|it| it.behind);
-            behind.is_none_or(|it| stats.last_written.0.saturating_sub(it) < first.committed.0)
+    /// Gives the JournalNodes a moment to acknowledge what `active` had committed.
+    async fn await_journalnodes(&mut self, dfs: &Dfs, active: &Node) {
+        let Some(mut stats) = active.stats().cloned() else {
+            return;
         };
-        let mut lagging: Vec<&mut Node> = self.journalnodes.iter_mut().collect();
-        lagging.retain(|node| node.obstacle().is_none() && lags(node, first));
+        let committed = stats.committed;
         for _ in 0..LAG_RECHECKS {
-            if lagging.is_empty() {
+            if !self
+                .journalnodes
+                .iter()
+                .any(|it| it.lags(&stats, committed))
+            {
                 return;
             }
-            tokio::time::sleep(WAIT).await;
-            let Ok(stats) = active.fetch_stats(dfs).await else {
+            tokio::time::sleep(LAG_RECHECK_PAUSE).await;
+            let Ok(newer) = active.fetch_stats(dfs).await else {
                 break;
             };
-            lagging.retain(|node| lags(node, &stats));
+            stats = *newer;
         }
-        for reply in lagging.into_iter().flat_map(|node| &mut node.reply) {
-            reply.diagnosis.not_ready =
-                format!("it has not acknowledged {}'s latest edits", active.id);
+        self.mark_lagging_journalnodes(&active.id, &stats, committed);
+    }
+
+    /// Marks the JournalNodes as not ready that lack edits which `active` had `committed` about a
+    /// second before it reported `stats`. They take seconds to notice a broken connection themselves.
+    pub fn mark_lagging_journalnodes(
+        &mut self,
+        active: &str,
+        stats: &NamenodeStats,
+        committed: TxId,
+    ) {
+        let lagging = self
+            .journalnodes
+            .iter_mut()
+            .filter(|it| it.lags(stats, committed));
+        for reply in lagging.flat_map(|node| &mut node.reply) {
+            reply.diagnosis.not_ready = format!("it has not acknowledged {active}'s latest edits");
         }
     }
 
-    pub(super) fn nodes(&self) -> impl Iterator<Item = &Node> {
+    /// Returns whether some NameNode has saved the rollback image of the open upgrade.
+    pub fn has_rollback_image(&self) -> bool {
+        let open = self.active().and_then(|it| it.stats()?.upgrade);
+        let mut all = self.namenodes.iter().filter_map(Node::stats);
+        open.is_some() && all.any(|it| it.upgrade == open && it.has_rollback_image)
+    }
+
+    pub fn nodes(&self) -> impl Iterator<Item = &Node> {
         self.namenodes.iter().chain(&self.journalnodes)
     }
 
-    pub(super) fn active(&self) -> Option<&Node> {
+    pub fn active(&self) -> Option<&Node> {
         let all = self
             .namenodes
             .iter()
@@ -314,7 +377,7 @@ impl Nameservice {
     }
 
     /// Returns `None` if there are no availability zones, or no active NameNode to ask.
-    pub(super) fn zone_outlook(&self) -> Option<ZoneOutlook<'_>> {
+    pub fn zone_outlook(&self) -> Option<ZoneOutlook<'_>> {
         let members = self.nodes().map(|node| {
             let is_ready = node.obstacle().is_none();
             zone_check::Member {
@@ -335,50 +398,50 @@ impl Nameservice {
         )
     }
 
-    pub(super) fn report(&self) -> Option<&Report> {
-        self.report.as_ref()?.as_ref().ok()
+    pub fn report(&self) -> Option<&Report> {
+        self.report.as_ref()?.as_deref().ok()
     }
 }
 
 /// How many DataNodes are in service, dead or alive, and how many of those are alive.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct InService {
-    pub(crate) total: usize,
-    pub(crate) live: usize,
+pub struct InService {
+    pub total: usize,
+    pub live: usize,
 }
 
 /// The state of the whole cluster.
 #[derive(Clone, Debug)]
-pub(crate) struct Survey {
+pub struct Survey {
     /// Never empty. The configuration's own nameservice comes first.
-    pub(crate) nameservices: Vec<Nameservice>,
+    pub nameservices: Vec<Nameservice>,
 }
 
 impl Survey {
     /// Queries all nodes concurrently.
-    pub(crate) async fn take(dfs: &Dfs, config: &Config) -> Self {
+    pub async fn take(dfs: &Dfs, config: &Config) -> Self {
         let views = config.cluster.nameservice_views().into_iter();
         Self {
             nameservices: join_all(views.map(|view| Nameservice::query(dfs, view))).await,
         }
     }
 
-    pub(crate) fn nodes(&self) -> impl Iterator<Item = &Node> {
+    pub fn nodes(&self) -> impl Iterator<Item = &Node> {
         self.nameservices.iter().flat_map(Nameservice::nodes)
     }
 
-    pub(super) fn replies(&self) -> impl Iterator<Item = &Reply> {
+    pub fn replies(&self) -> impl Iterator<Item = &Reply> {
         self.nodes().flat_map(|node| &node.reply)
     }
 
     /// Lists each DataNode once per nameservice.
-    pub(super) fn datanodes(&self) -> impl Iterator<Item = &DatanodeStatus> {
+    pub fn datanodes(&self) -> impl Iterator<Item = &DatanodeStatus> {
         let reports = self.nameservices.iter().filter_map(Nameservice::report);
         reports.flat_map(|report| &report.datanodes)
     }
 
     /// Counts the DataNodes of the first nameservice that has an active NameNode.
-    pub(crate) fn in_service(&self) -> Option<InService> {
+    pub fn in_service(&self) -> Option<InService> {
         let report = self.nameservices.iter().find_map(Nameservice::report)?;
         let count = |state: DatanodeState| {
             report
@@ -393,7 +456,7 @@ impl Survey {
     }
 
     /// Returns whether every node that responds denies this user access.
-    pub(super) fn is_forbidden(&self) -> bool {
+    pub fn is_forbidden(&self) -> bool {
         self.replies().next().is_none()
             && self
                 .nodes()
@@ -401,7 +464,7 @@ impl Survey {
     }
 
     /// Returns the IDs of the running nodes, by software version.
-    pub(super) fn versions(&self) -> BTreeMap<&str, BTreeSet<&str>> {
+    pub fn versions(&self) -> BTreeMap<&str, BTreeSet<&str>> {
         let members = self
             .replies()
             .map(|it| (&it.status.software, &it.status.name));
@@ -414,7 +477,7 @@ impl Survey {
     }
 
     /// Adds the name of a nameservice to `text`, if there are several.
-    pub(super) fn qualify(&self, nameservice: &Nameservice, text: &str) -> String {
+    pub fn qualify(&self, nameservice: &Nameservice, text: &str) -> String {
         match self.nameservices.len() {
             1 => text.into(),
             _ => format!("{text} ({})", nameservice.name),

@@ -1,10 +1,10 @@
 //! Turns a survey into findings, each with its remedy.
 
-use super::abridge;
-use super::finding::Finding;
-use super::finding::Verdict::{Bad, Degraded, Poor, Skipped};
-use super::survey::{Failure, Nameservice, Node, Report, Survey};
-use crate::common::humanize::{percent, plural, report_time};
+use crate::finding::Verdict::{Bad, Degraded, Poor, Skipped};
+use crate::finding::{Finding, Kind};
+use crate::slowness;
+use crate::survey::{Failure, Nameservice, Node, Report, Survey};
+use chrono::DateTime;
 use hadal_config::{Config, dev_dir};
 use hadal_failover::stop_check::check_journalnodes;
 use hadal_proto::admin::{
@@ -15,9 +15,9 @@ use hadal_proto::import::ImportPhase;
 use hadal_proto::nodes::Health;
 use hadal_proto::sharing::{NodeShortage, Resource};
 use hadal_quic::identity::RENEW_DAYS;
-use hadal_types::{HaState, Role, shell_word};
+use hadal_types::{HaState, Role, abridge, percent, plural, shell_word};
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// Clock skew above this many milliseconds is reported as a warning.
 const SKEW_WARNING_MS: u64 = 1_000;
@@ -33,8 +33,29 @@ const MISSED_HEARTBEATS: u64 = 3;
 const FREQUENT_ELECTIONS: usize = 4;
 
 /// The remedy for [`Failure::Forbidden`].
-pub(super) const USE_ANOTHER_CERTIFICATE: &str =
+pub const USE_ANOTHER_CERTIFICATE: &str =
     "use the superuser's certificate, or a node's with -D tls.name=ID";
+
+/// The settings that findings depend on.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Context {
+    /// Set for a development cluster.
+    dev_dir: Option<PathBuf>,
+    silence_max_ms: u64,
+    replication: u16,
+}
+
+impl Context {
+    #[must_use]
+    pub fn of(config: &Config) -> Self {
+        let heartbeat_ms = config.datanode.heartbeat_interval.0;
+        Self {
+            dev_dir: dev_dir::of(config).map(Path::to_owned),
+            silence_max_ms: heartbeat_ms.saturating_mul(MISSED_HEARTBEATS),
+            replication: config.namenode.replication,
+        }
+    }
+}
 
 /// What runs the nodes, which decides the commands that remedies suggest.
 #[derive(Clone, Copy)]
@@ -61,19 +82,18 @@ impl Supervisor<'_> {
     }
 }
 
-pub(crate) fn all(survey: &Survey, config: &Config) -> Vec<Finding> {
+/// Returns the outcome of every check, including those that pass.
+pub fn all(survey: &Survey, context: &Context) -> Vec<Finding> {
     let is_up = survey.nodes().any(Node::responds);
-    let supervisor = dev_dir::of(config).map_or(Supervisor::Systemd, Supervisor::Dev);
-    let silence_max_ms = config
-        .datanode
-        .heartbeat_interval
-        .0
-        .saturating_mul(MISSED_HEARTBEATS);
+    let supervisor = context
+        .dev_dir
+        .as_deref()
+        .map_or(Supervisor::Systemd, Supervisor::Dev);
     let mut findings = Vec::new();
     for nameservice in &survey.nameservices {
-        let mut own = Vec::from_iter(quorum(nameservice));
+        let mut own = Vec::from_iter(about(Kind::Quorum, quorum(nameservice)));
         match &nameservice.report {
-            None => own.extend(missing_active(nameservice)),
+            None => own.extend(about(Kind::Active, missing_active(nameservice))),
             Some(Err(Failure::Forbidden(reason))) => {
                 let remedy = "use a superuser or node certificate; if a service ACL refuses it, change hadoop.policy_file";
                 own.push(Finding::new("DataNodes", Skipped, reason.clone(), remedy));
@@ -88,38 +108,59 @@ pub(crate) fn all(survey: &Survey, config: &Config) -> Vec<Finding> {
                 ));
             }
             Some(Ok(report)) => {
-                own.extend(report.safe_mode.as_deref().map(safe_mode));
+                own.extend(about(
+                    Kind::SafeMode,
+                    report.safe_mode.as_deref().map(safe_mode),
+                ));
                 own.extend(blocks(&report.stats));
-                own.push(liveness(report, silence_max_ms, supervisor));
-                own.extend(shortage(report, config.namenode.replication));
+                own.push(
+                    liveness(report, context.silence_max_ms, supervisor).about(Kind::Datanodes),
+                );
+                own.extend(about(
+                    Kind::TooFewDatanodes,
+                    shortage(report, context.replication),
+                ));
                 own.extend(datanode_conditions(&report.datanodes));
-                own.extend(capacity(nameservice, report));
+                own.extend(about(Kind::Capacity, capacity(nameservice, report)));
                 own.extend(import(report));
             }
         }
-        own.extend(awaited_holders(nameservice));
-        own.extend(lost_bytes(nameservice));
-        own.extend(missing_standby(nameservice));
+        own.extend(about(
+            Kind::EndangeredGroups,
+            endangered_groups(nameservice),
+        ));
+        own.extend(about(Kind::LeaseRecovery, awaited_holders(nameservice)));
+        own.extend(about(Kind::LostBytes, lost_bytes(nameservice)));
+        own.extend(about(Kind::Namenode, missing_standby(nameservice)));
+        own.extend(slowness::all(nameservice));
         own.extend(upgrade(nameservice));
-        own.extend(elections(nameservice));
-        own.extend(resources(nameservice));
-        own.extend(availability_zones(nameservice));
-        own.extend(
-            nameservice
-                .nodes()
-                .flat_map(|it| node(it, is_up, supervisor)),
-        );
+        own.extend(about(Kind::Elections, elections(nameservice)));
+        own.extend(about(Kind::Resource, resources(nameservice)));
+        own.extend(about(
+            Kind::AvailabilityZones,
+            availability_zones(nameservice),
+        ));
+        for (kind, nodes) in [
+            (Kind::Namenode, &nameservice.namenodes),
+            (Kind::Journalnode, &nameservice.journalnodes),
+        ] {
+            own.extend(about(
+                kind,
+                nodes.iter().flat_map(|it| node(it, is_up, supervisor)),
+            ));
+        }
         findings.extend(own.into_iter().map(|finding| Finding {
             check: survey.qualify(nameservice, &finding.check),
             ..finding
         }));
     }
-    findings.extend(
-        [versions(survey), clocks(survey), certificates(survey)]
-            .into_iter()
-            .flatten(),
-    );
+    findings.extend(versions(survey).into_iter().chain(clocks(survey)));
+    findings.extend(about(Kind::Certificates, certificates(survey)));
     findings
+}
+
+fn about(kind: Kind, all: impl IntoIterator<Item = Finding>) -> impl Iterator<Item = Finding> {
+    all.into_iter().map(move |it| it.about(kind))
 }
 
 /// `is_up` indicates whether any node in the cluster responds.
@@ -314,14 +355,22 @@ fn blocks(stats: &FsStats) -> impl Iterator<Item = Finding> {
     let repaired = "they are repaired automatically if there are enough DataNodes; `hadal fsck /' lists the files";
     let lost = "bring back the DataNodes that hold them; `hadal fsck / -list-corruptfileblocks' lists the files";
     let counts = [
-        ("missing blocks", Bad, stats.missing_blocks, lost),
         (
+            Kind::MissingBlocks,
+            "missing blocks",
+            Bad,
+            stats.missing_blocks,
+            lost,
+        ),
+        (
+            Kind::UnderReplicated,
             "under-replicated blocks",
             Poor,
             stats.under_replicated,
             repaired,
         ),
         (
+            Kind::CorruptBlocks,
             "blocks with a corrupt or outdated replica",
             Poor,
             stats.corrupt_blocks,
@@ -330,19 +379,29 @@ fn blocks(stats: &FsStats) -> impl Iterator<Item = Finding> {
     ];
     counts
         .into_iter()
-        .filter(|it| it.2 > 0)
-        .map(|(check, verdict, count, remedy)| {
+        .filter(|it| it.3 > 0)
+        .map(|(kind, check, verdict, count, remedy)| {
             Finding::new(
                 check,
                 verdict,
                 format!("{count} of {}", stats.blocks),
                 remedy,
             )
+            .about(kind)
         })
 }
 
+fn endangered_groups(nameservice: &Nameservice) -> Option<Finding> {
+    let count = nameservice.active()?.stats()?.groups.endangered;
+    (count > 0).then(|| {
+        let detail = format!("{} cannot lose another block", plural(count, "group"));
+        let remedy = "start any DataNodes that are down, and stop no others until the groups are rebuilt; `hadal fsck /' lists the files";
+        Finding::new("erasure coding", Poor, detail, remedy)
+    })
+}
+
 /// Names a DataNode's state for the operator. In a [`Report`], `Stale` includes stopped nodes.
-pub(super) fn label(state: DatanodeState) -> &'static str {
+pub fn label(state: DatanodeState) -> &'static str {
     match state {
         DatanodeState::Stale => "down",
         other => other.name(),
@@ -410,28 +469,44 @@ fn shortage(report: &Report, replication: u16) -> Option<Finding> {
 
 fn datanode_conditions(nodes: &[DatanodeStatus]) -> impl Iterator<Item = Finding> {
     use DatanodeState::{Decommissioning, EnteringMaintenance};
-    let find = |check, verdict, remedy, applies: fn(&DatanodeStatus) -> bool| {
+    let find = |kind, check, verdict, remedy, applies: fn(&DatanodeStatus) -> bool| {
         let ids = abridge(nodes.iter().filter(|it| applies(it)).map(|it| &it.name));
-        (!ids.is_empty()).then(|| Finding::new(check, verdict, ids, remedy))
+        (!ids.is_empty()).then(|| Finding::new(check, verdict, ids, remedy).about(kind))
     };
     let details = "`hadal dfsadmin -report' has details";
     let delayed = "start them, or wait: their blocks are re-replicated once the NameNode has processed the other dead DataNodes";
+    let impaired = "`hadal dfsadmin -report' says which; check a hung disk with `dmesg', and let an isolated node's UDP ports through the firewalls";
     let replace = "find the disk with `hadal dfsadmin -getVolumeReport ID', and replace it";
     [
-        find("failed volumes", Degraded, replace, |it| {
-            it.state.is_alive() && it.failed_volumes > 0
-        }),
-        find("hung or isolated DataNodes", Degraded, details, |it| {
-            !it.impairments.is_empty()
-        }),
-        find("DataNodes not yet declared dead", Degraded, delayed, |it| {
-            it.health == Some(Health::Overdue)
-        }),
-        find("slow DataNodes", Poor, details, |it| !it.slow.is_empty()),
-        find("decommissioning", Poor, details, |it| {
-            it.state == Decommissioning
-        }),
-        find("maintenance", Poor, details, |it| {
+        find(
+            Kind::FailedVolumes,
+            "failed volumes",
+            Degraded,
+            replace,
+            |it| it.state.is_alive() && it.failed_volumes > 0,
+        ),
+        find(
+            Kind::ImpairedDatanodes,
+            "hung or isolated DataNodes",
+            Degraded,
+            impaired,
+            |it| !it.impairments.is_empty(),
+        ),
+        find(
+            Kind::OverdueDatanodes,
+            "DataNodes not yet declared dead",
+            Degraded,
+            delayed,
+            |it| it.health == Some(Health::Overdue),
+        ),
+        find(
+            Kind::Decommissioning,
+            "decommissioning",
+            Poor,
+            details,
+            |it| it.state == Decommissioning,
+        ),
+        find(Kind::Maintenance, "maintenance", Poor, details, |it| {
             it.state == EnteringMaintenance || it.state.is_in_maintenance()
         }),
     ]
@@ -510,8 +585,17 @@ fn availability_zones(nameservice: &Nameservice) -> impl Iterator<Item = Finding
 }
 
 fn upgrade(nameservice: &Nameservice) -> Option<Finding> {
-    let since = report_time(nameservice.active()?.stats()?.upgrade?.started_ms);
-    let remedy = "once all nodes run the new version to your satisfaction, run `hadal dfsadmin -rollingUpgrade finalize'";
+    let started_ms = nameservice.active()?.stats()?.upgrade?.started_ms;
+    let since = DateTime::from_timestamp_millis(started_ms.cast_signed()).unwrap_or_default();
+    let since = since.format("%Y-%m-%d %H:%M UTC");
+    let remedy = match nameservice.has_rollback_image() {
+        true => {
+            "once all nodes run the new version to your satisfaction, run `hadal dfsadmin -rollingUpgrade finalize'"
+        }
+        false => {
+            "restart no node with the new version until `hadal dfsadmin -rollingUpgrade query' finds the rollback image; later, run `hadal dfsadmin -rollingUpgrade finalize'"
+        }
+    };
     Some(Finding::new(
         "rolling upgrade",
         Poor,
@@ -576,7 +660,7 @@ fn certificates(survey: &Survey) -> Option<Finding> {
     ))
 }
 
-pub(crate) fn certificate_expiry(check: String, holders: &str, days: i64) -> Finding {
+pub fn certificate_expiry(check: String, holders: &str, days: i64) -> Finding {
     let detail = format!("{holders}, valid for {}", plural(days, "more day"));
     let verdict = match days {
         RENEW_DAYS.. => return Finding::good(check, detail),

@@ -1,0 +1,49 @@
+//! Tests the CPUs that shards are pinned to.
+
+use hadal_config::CpuList;
+use harness::{Roles, TestClient, TestCluster, report_skipped, take_turn};
+
+/// Returns the CPUs of a process or thread, given its directory in `/proc`.
+fn affinity(dir: &str) -> Vec<usize> {
+    let status = std::fs::read_to_string(format!("{dir}/status")).unwrap();
+    let list = status
+        .lines()
+        .find_map(|it| it.strip_prefix("Cpus_allowed_list:"));
+    list.unwrap().parse::<CpuList>().unwrap().0
+}
+
+#[test]
+fn shards_take_their_listed_cpus_or_those_that_no_other_node_has() {
+    let _turn = take_turn();
+    let all = affinity("/proc/self");
+    let [first, .., last] = all[..] else {
+        return report_skipped("pinning: this needs two CPUs");
+    };
+    let cluster = TestCluster::start_with(2, 2);
+    let client = TestClient::new(&cluster);
+    let roles = Roles::new(&cluster, &client);
+    let first_shard = |id| affinity(&format!("/proc/{}", roles.pid(id)));
+    for id in ["dn1", "dn2"] {
+        cluster.reconfigure(id, &[("pin_shards", "true")]);
+    }
+    let [one, other] = ["dn1", "dn2"].map(first_shard);
+    assert!(
+        one.len() == 1 && other.len() == 1 && one != other,
+        "{one:?}, {other:?}"
+    );
+
+    for (id, section) in [("dn1", "[datanode]"), ("nn1", "[namenode]")] {
+        let config = cluster.config(id).replace("cpus = \"\"\n", "");
+        let config = config.replace(section, &format!("{section}\ncpus = \"{last},{first}\""));
+        std::fs::write(cluster.config_file(id), config).unwrap();
+        cluster.reconfigure(id, &[]);
+        assert_eq!(first_shard(id), [last]);
+    }
+    // The lease must be renewed even while the namespace's CPU is busy.
+    let threads = std::fs::read_dir(format!("/proc/{}/task", roles.pid("nn1"))).unwrap();
+    let mut threads = threads.map(|it| it.unwrap().path().display().to_string());
+    let is_lease = |dir: &String| {
+        std::fs::read_to_string(format!("{dir}/comm")).is_ok_and(|it| it == "nn1 lease\n")
+    };
+    assert_eq!(affinity(&threads.find(is_lease).unwrap()), all);
+}
