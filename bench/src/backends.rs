@@ -4,7 +4,7 @@
 //! DataNodes have two volumes, so they write replicas on threads with either backend.
 
 use crate::compare::{Pair, pairs};
-use crate::report::{Document, number};
+use crate::report::{Document, amount, number};
 use crate::settings::Settings;
 use crate::stats::median;
 use crate::text_table::TextTable;
@@ -22,11 +22,10 @@ const BENCHMARKS: [(&str, &str); 6] = [
     ("flush", ""),
 ];
 
-const COLUMNS: [&str; 9] = [
+const COLUMNS: [&str; 8] = [
     "Benchmark",
     "Figure",
     "Load",
-    "Unit",
     "io_uring",
     "Threads",
     "Speed",
@@ -80,11 +79,12 @@ fn measure(
     settings: &Settings,
 ) -> Result<Document> {
     let result = tempfile::NamedTempFile::new()?;
+    let seconds = format!("--seconds={}", settings.time.as_secs_f64());
     let status = Command::new(std::env::current_exe()?)
         .env("HADAL_DISK__BACKEND", backend.name())
         .arg(name)
         .args(options.split_whitespace())
-        .args(["--seconds", &settings.time.as_secs_f64().to_string()])
+        .args(crate::options::uses(name, "seconds").then_some(seconds))
         .arg("--dir")
         .arg(&settings.dir)
         .arg("--json")
@@ -96,12 +96,13 @@ fn measure(
 }
 
 /// Summarizes one row over all rounds.
-fn line(rounds: &[&Pair<'_>]) -> Option<[String; 9]> {
+fn line(rounds: &[&Pair<'_>]) -> Option<[String; 8]> {
     let all = |take: fn(&Pair<'_>) -> Option<f64>| -> Option<Vec<f64>> {
         rounds.iter().map(|pair| take(pair)).collect()
     };
     let middle = |take| Some(number(median(&all(take)?)?));
     let row = rounds[0].first?;
+    let figure = |take| Some(amount(median(&all(take)?)?, &row.unit));
     let range = all(|pair| pair.gain()).map(|mut gains| {
         gains.sort_by(f64::total_cmp);
         format!("{:.2} to {:.2}", gains[0], gains[gains.len() - 1])
@@ -112,9 +113,8 @@ fn line(rounds: &[&Pair<'_>]) -> Option<[String; 9]> {
         rounds[0].benchmark,
         &row.figure,
         &row.load,
-        &row.unit,
-        &middle(|pair| Some(pair.first?.median))?,
-        &middle(|pair| Some(pair.second?.median))?,
+        &figure(|pair| Some(pair.first?.median))?,
+        &figure(|pair| Some(pair.second?.median))?,
         &middle(|pair| pair.gain()).unwrap_or_default(),
         &range.unwrap_or_default(),
         &cpu.unwrap_or_default(),

@@ -55,10 +55,6 @@ const SCANNING: &[(&str, &str)] = &[("scan_rate", "\"1TiB\""), ("scan_period", "
 /// Fails if a cluster does not start, a client fails, or the background work finishes before
 /// measurement starts.
 pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
-    ensure!(
-        settings.cluster.is_none(),
-        "background does not support --cluster: it starts its own clusters with different settings"
-    );
     let total = settings.bytes.unwrap_or(TOTAL_BYTES);
     ensure!(
         total <= TOTAL_BYTES,

@@ -18,6 +18,7 @@ use hadal_quic::transport::SAFE_MTU;
 use hadal_types::{Epoch, Role};
 use harness::{Output, Ports, TestCluster};
 use serde::Deserialize;
+use std::collections::BTreeMap;
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 use tokio::runtime::Runtime;
@@ -29,6 +30,8 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(300);
 /// The poll interval and timeout for waiting on NameNode statistics.
 const STATS_POLL_INTERVAL: Duration = Duration::from_millis(20);
 const STATS_TIMEOUT: Duration = Duration::from_secs(600);
+/// A development cluster has ports for this many shards per DataNode.
+const DATANODE_SHARDS_MAX: usize = 4;
 /// The NameNode's ID in a single-NameNode cluster.
 const NAMENODE: &str = "nn1";
 
@@ -85,6 +88,24 @@ impl Default for Shape {
     }
 }
 
+/// Returns the variables that give nodes as many shards as installed ones would have, as far as the
+/// ports allow. A development cluster's nodes would have one.
+fn default_shards() -> impl Iterator<Item = (String, String)> {
+    let fits = hadal_shard::Resources::available().cpus <= DATANODE_SHARDS_MAX;
+    let datanode = if fits { 0 } else { DATANODE_SHARDS_MAX };
+    let shards = [
+        ("HADAL_NAMENODE__SHARDS", 0),
+        ("HADAL_DATANODE__SHARDS", datanode),
+    ];
+    shards
+        .into_iter()
+        .map(|(name, count)| (name.into(), count.to_string()))
+}
+
+fn inherited_variables() -> impl Iterator<Item = (String, String)> {
+    std::env::vars().filter(|(name, _)| name.starts_with("HADAL_"))
+}
+
 /// The cluster under test.
 pub struct Cluster {
     nodes: TestCluster,
@@ -93,7 +114,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Uses the running cluster named in `settings`, or starts a new one.
+    /// Uses the running cluster named in `settings`, or starts one with the default shards.
     ///
     /// # Errors
     /// Fails if the cluster does not start.
@@ -110,10 +131,16 @@ impl Cluster {
             namenodes,
             ..Shape::default()
         };
-        Self::open_shape(settings, shape)
+        Self::open_inheriting(
+            settings,
+            shape,
+            default_shards().chain(inherited_variables()),
+            &[],
+        )
     }
 
-    /// Like [`Cluster::open`], but a new cluster gets the given `shape`.
+    /// Like [`Cluster::open`], but a new cluster gets the given `shape`, and by default one shard
+    /// per node.
     ///
     /// # Errors
     /// See [`Cluster::open`].
@@ -127,14 +154,18 @@ impl Cluster {
         shape: Shape,
         variables: &[(&str, &str)],
     ) -> Result<Self> {
-        let inherited = std::env::vars().filter(|(name, _)| name.starts_with("HADAL_"));
-        Self::open_inheriting(settings, shape, inherited, variables)
+        Self::open_inheriting(settings, shape, inherited_variables(), variables)
     }
 
     /// Starts a cluster that the environment cannot point at existing nodes or directories.
     pub(crate) fn open_scratch(settings: &Settings, shape: Shape) -> Result<Self> {
         assert!(settings.cluster.is_none(), "a scratch cluster must be new");
-        Self::open_inheriting(settings, shape, harmless_variables(), &[])
+        Self::open_inheriting(
+            settings,
+            shape,
+            default_shards().chain(harmless_variables()),
+            &[],
+        )
     }
 
     fn open_inheriting(
@@ -143,36 +174,35 @@ impl Cluster {
         inherited: impl Iterator<Item = (String, String)>,
         variables: &[(&str, &str)],
     ) -> Result<Self> {
-        ensure!(
-            settings.cluster.is_none() || settings.mtu.is_none(),
-            "--mtu cannot be used with --cluster: a running cluster has its own cluster.mtu setting"
-        );
         let mtu = settings.datagram_bytes();
-        let environment = inherited
-            .chain(
-                shape
-                    .set
-                    .iter()
-                    .chain(variables)
-                    .map(|&(name, value)| (name.into(), value.into())),
-            )
+        let owned = |&(name, value): &(&str, &str)| (name.to_owned(), value.to_owned());
+        let environment: BTreeMap<String, String> = inherited
+            .chain(shape.set.iter().chain(variables).map(owned))
             .chain(mtu.map(|mtu| ("HADAL_CLUSTER__MTU".into(), mtu.to_string())))
             .collect();
         let dir = tempfile::Builder::new()
             .prefix("hadal-bench-")
             .tempdir_in(&settings.dir)?;
         let ports = reserve_ports(settings.port_base)?;
-        let mut nodes =
-            TestCluster::unstarted_in(dir, ports, shape.namenodes, shape.datanodes, environment);
+        let mut nodes = TestCluster::unstarted_in(
+            dir,
+            ports,
+            shape.namenodes,
+            shape.datanodes,
+            environment.clone().into_iter().collect(),
+        );
         match &settings.cluster {
             Some(root) => nodes.attach(std::path::absolute(root)?),
             None => succeeded(&nodes.up())?,
         }
         let root = nodes.root();
-        let mut config = hadal_config::load(Some(&root.join("client.toml")), [], &[])
+        // The notes describe this configuration, so it must include what the nodes were given.
+        let applied = environment
+            .into_iter()
+            .filter(|_| settings.cluster.is_none());
+        let config = hadal_config::load(Some(&root.join("client.toml")), applied, &[])
             .with_context(|| format!("is there a development cluster in {}?", root.display()))?
             .config;
-        config.cluster.mtu = mtu.unwrap_or(config.cluster.mtu);
         let mut cluster = Self {
             nodes,
             config,

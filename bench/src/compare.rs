@@ -1,6 +1,6 @@
 //! Compares two results side by side.
 
-use crate::report::{Better, Document, Row, number};
+use crate::report::{Better, Document, Row, amount};
 use comfy_table::{CellAlignment, Table, presets};
 
 /// A row that appears in one or both results.
@@ -78,7 +78,6 @@ pub fn table(first: &Document, second: &Document) -> String {
         "benchmark",
         "figure",
         "load",
-        "unit",
         "A",
         "B",
         "ratio",
@@ -90,7 +89,7 @@ pub fn table(first: &Document, second: &Document) -> String {
             continue;
         };
         let format_median =
-            |row: Option<&Row>| row.map_or_else(|| "-".into(), |row| number(row.median));
+            |row: Option<&Row>| row.map_or_else(|| "-".into(), |row| amount(row.median, &row.unit));
         let ratio = |take: fn(&Row) -> Option<f64>| {
             let (first, second) = (pair.first.and_then(take), pair.second.and_then(take));
             match (first, second) {
@@ -102,7 +101,6 @@ pub fn table(first: &Document, second: &Document) -> String {
             pair.benchmark.to_owned(),
             row.figure.clone(),
             row.load.clone(),
-            row.unit.clone(),
             format_median(pair.first),
             format_median(pair.second),
             pair.gain()
@@ -111,7 +109,7 @@ pub fn table(first: &Document, second: &Document) -> String {
             ratio(|row| row.cpu.as_ref().map(|cpu| cpu.seconds)),
         ]);
     }
-    for column in 4..9 {
+    for column in 3..8 {
         if let Some(column) = table.column_mut(column) {
             column.set_cell_alignment(CellAlignment::Right);
         }

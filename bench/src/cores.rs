@@ -20,6 +20,7 @@ use crate::cpu::ThreadTimes;
 use crate::large_namespace::LargeNamespace;
 use crate::load::{Measured, run_closed_loop, split_evenly};
 use crate::namespace::{Operation, Paths, load, prepare};
+use crate::pacer::Pacer;
 use crate::report::{BenchmarkResult, Better, Row, Run};
 use crate::settings::Settings;
 use crate::stats::median;
@@ -229,10 +230,6 @@ impl Samples {
 /// # Errors
 /// Returns an error if a cluster does not start or an operation fails.
 pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
-    ensure!(
-        settings.cluster.is_none(),
-        "cores does not support --cluster: it starts its own clusters with different shard counts"
-    );
     let measured = measure(settings);
     use_all_processors()?;
     measured
@@ -327,10 +324,16 @@ async fn calls(
     passes: usize,
 ) -> Result<[Job; 2]> {
     let callers = of.all_callers();
-    let files = Paths::new(callers, 2 * round, count);
-    let directories = Paths::new(callers, 2 * round + 1, count * passes);
-    prepare(clients, &files, &[Operation::FileStatus]).await?;
-    prepare(clients, &directories, &[Operation::Mkdirs]).await?;
+    let files = Paths::new("", callers, 2 * round, count);
+    let directories = Paths::new("", callers, 2 * round + 1, count * passes);
+    prepare(clients, &files, &[Operation::FileStatus], &Pacer::default()).await?;
+    prepare(
+        clients,
+        &directories,
+        &[Operation::Mkdirs],
+        &Pacer::default(),
+    )
+    .await?;
     let repeat_passes = |pass: Vec<_>| std::iter::repeat_n(pass, passes).flatten().collect();
     let queries = split_evenly(files.inputs(Operation::FileStatus, false), callers);
     let queries = queries.into_iter().map(repeat_passes).collect();
@@ -344,7 +347,7 @@ async fn calls(
         }
         let start = |part| {
             let clients = clients.to_vec();
-            async move { load(operation, part, &clients).await }.boxed_local()
+            async move { load(operation, part, &clients, &Pacer::default()).await }.boxed_local()
         };
         Job {
             work,

@@ -112,15 +112,16 @@ impl ThreadTimes {
     }
 }
 
-/// Parses `utime + stime` from a `/proc/PID/stat` line. The command name is in parentheses and may
-/// itself contain spaces and parentheses.
-fn parse_ticks(stat: &str) -> Option<u64> {
+/// Returns a numeric field of a `/proc/PID/stat` line, numbered as in `proc_pid_stat(5)`.
+pub(crate) fn stat_field(stat: &str, number: usize) -> Option<u64> {
+    // Field 2 is the command name in parentheses, which may itself contain spaces and parentheses.
     let (_, rest) = stat.rsplit_once(')')?;
-    // `rest` starts with field 3, the state. utime is field 14 and stime field 15.
-    let mut fields = rest.split_whitespace().skip(11);
-    let user: u64 = fields.next()?.parse().ok()?;
-    let system: u64 = fields.next()?.parse().ok()?;
-    Some(user + system)
+    rest.split_whitespace().nth(number - 3)?.parse().ok()
+}
+
+/// Parses `utime + stime` from a `/proc/PID/stat` line.
+pub(crate) fn parse_ticks(stat: &str) -> Option<u64> {
+    Some(stat_field(stat, 14)? + stat_field(stat, 15)?)
 }
 
 #[cfg(test)]

@@ -46,10 +46,7 @@ enum Direction {
 /// Fails if the device or file system does not support direct I/O.
 pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     let bytes = settings.bytes.unwrap_or(BULK_BYTES);
-    ensure!(
-        bytes >= CHUNK_BYTES as u64 && bytes.is_multiple_of(CHUNK_BYTES as u64),
-        "--bytes {bytes}: the size must be in whole MiB, and at least 1 MiB"
-    );
+    check_size(bytes)?;
     measure(settings, move |disk, path, runs| async move {
         let mut rows = Vec::new();
         for in_flight in IN_FLIGHT {
@@ -70,17 +67,26 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     })
 }
 
+pub(crate) fn check_size(bytes: u64) -> Result<()> {
+    ensure!(
+        bytes >= CHUNK_BYTES as u64 && bytes.is_multiple_of(CHUNK_BYTES as u64),
+        "--bytes {bytes}: the size must be in whole MiB, and at least 1 MiB"
+    );
+    Ok(())
+}
+
 /// Measures only bulk writes and reads, which other benchmarks report as their upper bound. Ignores
 /// `--bytes`, because that option applies to the calling benchmark.
 ///
 /// # Errors
 /// See [`run`].
 pub fn limit(settings: &Settings) -> Result<Vec<Row>> {
-    crate::device::wait_until_idle(&settings.dir)?;
     limit_with(settings, BULK_BYTES)
 }
 
-fn limit_with(settings: &Settings, bytes: u64) -> Result<Vec<Row>> {
+/// Returns the rows for writes and for reads.
+pub(crate) fn limit_with(settings: &Settings, bytes: u64) -> Result<Vec<Row>> {
+    crate::device::wait_until_idle(&settings.dir)?;
     let rows = measure(settings, move |disk, path, runs| async move {
         bulk_rows(&disk, &path, bytes, IN_FLIGHT[0], runs).await
     })?;

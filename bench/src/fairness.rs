@@ -29,10 +29,6 @@ const SHARDS: [(u16, &str); 2] = [(2, "2-shards"), (8, "8-shards")];
 /// # Errors
 /// Fails without root, or if a cluster cannot be set up.
 pub fn run(settings: &Settings) -> Result<(TextTable, bool)> {
-    ensure!(
-        settings.cluster.is_none(),
-        "fairness does not support --cluster: it limits the memory of its own nodes"
-    );
     let names = [
         &Job::ALL.map(Job::name)[..],
         &Protocol::ALL.map(Protocol::name),

@@ -2,6 +2,7 @@
 
 use crate::cluster::Cluster;
 use crate::load::{run_closed_loop, split_evenly};
+use crate::pacer::Pacer;
 use anyhow::Result;
 use bytes::Bytes;
 use hadal_client_core::{CreateOptions, Dfs, Writer};
@@ -71,16 +72,28 @@ pub(crate) async fn blocks(
             block_size: Some(bytes),
             ..CreateOptions::default()
         };
-        write_repeated(dfs.create(&path, &options).await?, &chunk, bytes).await
+        write_repeated(
+            dfs.create(&path, &options).await?,
+            &chunk,
+            bytes,
+            &Pacer::default(),
+        )
+        .await
     };
     run_closed_loop(split_evenly(paths, callers), context, write).await?;
     Ok(())
 }
 
 /// Writes `chunk` until the file has `bytes` bytes, and closes the file.
-pub(crate) async fn write_repeated(mut file: Writer, chunk: &Bytes, bytes: u64) -> Result<()> {
+pub(crate) async fn write_repeated(
+    mut file: Writer,
+    chunk: &Bytes,
+    bytes: u64,
+    pacer: &Pacer,
+) -> Result<()> {
     for written in (0..bytes).step_by(chunk.len()) {
         let part = usize::try_from(bytes - written)?.min(chunk.len());
+        pacer.admit(part).await;
         file.write_bytes(chunk.slice(..part)).await?;
     }
     Ok(file.close().await?)

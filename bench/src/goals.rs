@@ -2,7 +2,7 @@
 //! slow to measure, so it runs separately (`failover --files`).
 
 use crate::hosts::finish;
-use crate::report::{BenchmarkResult, Better, Document, Row, number};
+use crate::report::{BenchmarkResult, Better, Document, Row, amount};
 use crate::scratch_journal::JOURNALNODES;
 use crate::settings::Settings;
 use crate::text_table::TextTable;
@@ -10,6 +10,7 @@ use crate::{
     block_report, edits, failover, image, memory, namespace, pipeline, quic, restart, small_files,
 };
 use anyhow::{Context, Result, ensure};
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
 
@@ -141,6 +142,8 @@ struct Floor {
     take: Statistic,
     /// Converts the floor to the goal's unit.
     scale: f64,
+    /// Other work that takes turns with `rows`. Both are rates.
+    then: Option<Rows>,
 }
 
 const fn floor(name: &'static str, rows: Rows, take: Statistic, scale: f64) -> Floor {
@@ -149,6 +152,7 @@ const fn floor(name: &'static str, rows: Rows, take: Statistic, scale: f64) -> F
         rows,
         take,
         scale,
+        then: None,
     }
 }
 
@@ -202,6 +206,7 @@ const MTU_1452: &[&str] = &["MTU 1452"];
 
 const EDITS_64: Rows = ("edits", &["edits to the quorum"], CALLERS_64);
 const EDITS_1: Rows = ("edits", &["edits to the quorum"], CALLERS_1);
+const LOOKUPS_64: Rows = ("namespace", &["fileStatus"], CALLERS_64);
 const CALLS_64: Rows = ("quic", &["call"], &["MTU 1452, 64 "]);
 const STREAM_1452: Rows = ("quic", &["stream"], MTU_1452);
 const STREAM_65000: Rows = ("quic", &["stream"], &["MTU 65000"]);
@@ -212,6 +217,13 @@ const CACHED_READ: Rows = ("pipeline", &["limit: page cache read"], ANY_LOAD);
 const EDIT_BYTES: f64 = JOURNALNODES as f64 * (edits::RECORD_BYTES + edits::FRAMING_BYTES) as f64;
 
 const EDITS: Floor = floor("bare edits", EDITS_64, Median, 1.0);
+/// Bare edits alone are out of reach with 64 callers on two cores. On 0.5.0, a batch costs about
+/// 280 µs of CPU time and each call 8 more, and the callers wait for one batch together. So this
+/// floor also pays for the call, at the price of a `getFileInfo`.
+const EDITS_AND_CALLS: Floor = Floor {
+    then: Some(LOOKUPS_64),
+    ..floor("edits and lookups in turn", EDITS_64, Median, 1.0)
+};
 const EDITS_P50: Floor = floor("p50 of bare edits", EDITS_64, P50, 1.0);
 const ONE_EDIT: Floor = floor("a bare edit", EDITS_1, P50, 1.0);
 const CALLS: Floor = floor("bare QUIC calls", CALLS_64, Median, 1.0);
@@ -233,12 +245,12 @@ const fn full_report(size: &'static [&'static str]) -> Floor {
 /// was designed for, divided by its floor on the machine of that time.
 #[rustfmt::skip]
 const GOALS: [Goal; 34] = [
-    goal("mkdirs, 64 callers", ("namespace", &["mkdirs"], CALLERS_64), Median, (Higher, 0.9, "ops/s")).times(EDITS),
+    goal("mkdirs, 64 callers", ("namespace", &["mkdirs"], CALLERS_64), Median, (Higher, 0.9, "ops/s")).times(EDITS_AND_CALLS),
     goal("- p99", ("namespace", &["mkdirs"], CALLERS_64), P99, (Lower, 6.1, "us")).times(EDITS_P50),
-    goal("create + complete, 64 callers", ("namespace", &["create"], CALLERS_64), Median, (Higher, 0.47, "ops/s")).times(EDITS),
-    goal("rename, 64 callers", ("namespace", &["rename"], CALLERS_64), Median, (Higher, 0.75, "ops/s")).times(EDITS),
-    goal("delete, 64 callers", ("namespace", &["delete"], CALLERS_64), Median, (Higher, 0.93, "ops/s")).times(EDITS),
-    goal("getFileInfo, 64 callers", ("namespace", &["fileStatus"], CALLERS_64), Median, (Higher, 0.64, "ops/s")).times(CALLS),
+    goal("create + complete, 64 callers", ("namespace", &["create"], CALLERS_64), Median, (Higher, 0.47, "ops/s")).times(EDITS_AND_CALLS),
+    goal("rename, 64 callers", ("namespace", &["rename"], CALLERS_64), Median, (Higher, 0.75, "ops/s")).times(EDITS_AND_CALLS),
+    goal("delete, 64 callers", ("namespace", &["delete"], CALLERS_64), Median, (Higher, 0.93, "ops/s")).times(EDITS_AND_CALLS),
+    goal("getFileInfo, 64 callers", LOOKUPS_64, Median, (Higher, 0.64, "ops/s")).times(CALLS),
     goal("mkdirs, one caller: p50", ("namespace", &["mkdirs"], CALLERS_1), P50, (Lower, 1.5, "us")).times(ONE_EDIT),
     // A saturated journal should use half of its disk's write rate. Three JournalNodes share one.
     goal("edits to the quorum, best row", ("edits", &["edits to the quorum"], ANY_LOAD), Best, (Higher, 0.5, "txn/s")).times(DISK_SHARE),
@@ -306,6 +318,16 @@ impl Statistic {
     }
 }
 
+impl Floor {
+    fn value(self, document: &Document) -> Option<f64> {
+        let first = self.scale * self.take.of(self.rows, document)?;
+        Some(match self.then {
+            Some(rows) => 1.0 / (1.0 / first + 1.0 / self.take.of(rows, document)?),
+            None => first,
+        })
+    }
+}
+
 impl Goal {
     const fn times(mut self, floor: Floor) -> Self {
         self.reference = Reference::Floor(floor);
@@ -326,7 +348,7 @@ impl Goal {
         let (name, figures, parts) = self.rows;
         let reference = match self.reference {
             Reference::Unit => 1.0,
-            Reference::Floor(floor) => floor.scale * floor.take.of(floor.rows, document)?,
+            Reference::Floor(floor) => floor.value(document)?,
             Reference::Baseline => self
                 .take
                 .of((baseline_name(name).as_str(), figures, parts), document)?,
@@ -358,31 +380,24 @@ pub fn is_complete(document: &Document, has_baseline: bool) -> bool {
 pub fn table(document: &Document) -> TextTable {
     let mut table = TextTable::new(
         "Goals",
-        &[
-            "workload",
-            "unit",
-            "goal",
-            "in this run",
-            "Hadal",
-            "vs. goal",
-        ],
+        &["workload", "goal", "in this run", "Hadal", "vs. goal"],
     );
     for goal in &GOALS {
         let value = goal.value(document);
+        let show = |value| amount(value, goal.unit);
         let sign = match goal.better {
             Better::Higher => ">=",
             Better::Lower => "<=",
         };
         table.push([
             goal.work.to_owned(),
-            goal.unit.to_owned(),
             match goal.reference {
-                Reference::Unit => format!("{sign} {}", number(goal.goal)),
+                Reference::Unit => format!("{sign} {}", show(goal.goal)),
                 Reference::Floor(floor) => format!("{sign} {} x {}", goal.goal, floor.name),
                 Reference::Baseline => format!("{sign} {} x release {BASELINE}", goal.goal),
             },
-            goal.target(document).map_or(NOT_MEASURED.into(), number),
-            value.map_or(NOT_MEASURED.into(), number),
+            goal.target(document).map_or(NOT_MEASURED.into(), show),
+            value.map_or(NOT_MEASURED.into(), show),
             goal.achieved(document)
                 .map_or("unknown".into(), |achieved| {
                     let met = if achieved >= 1.0 { "met" } else { "missed" };
@@ -390,7 +405,34 @@ pub fn table(document: &Document) -> TextTable {
                 }),
         ]);
     }
+    table.notes = caveats(document);
     table
+}
+
+/// Says where the run's own notes show that it did not measure what the goals are about.
+fn caveats(document: &Document) -> Vec<String> {
+    let benchmarks = || document.benchmarks.iter();
+    // The notes list only the settings that differ from the defaults.
+    let settings = benchmarks()
+        .flat_map(|it| &it.notes)
+        .flat_map(|it| it.split([',', ';']));
+    let shards: BTreeSet<&str> = settings
+        .map(str::trim)
+        .filter(|it| it.contains(".shards = "))
+        .collect();
+    let mut caveats = Vec::new();
+    if !shards.is_empty() {
+        let shards = Vec::from_iter(shards).join("` and `");
+        caveats.push(format!(
+            "**This run's clusters had `{shards}`, not the default number of shards.**"
+        ));
+    }
+    let has_deletions =
+        |it: &BenchmarkResult| !it.notes.iter().any(|it| it == small_files::NO_DELETIONS);
+    if benchmarks().any(|it| it.name == "small-files" && has_deletions(it)) {
+        caveats.push("The rate of small files includes the previous round's deletions.".into());
+    }
+    caveats
 }
 
 /// Writes the data and the full report to `out`.
@@ -406,7 +448,7 @@ pub fn save(document: &Document, out: &Path) -> Result<()> {
          are not met.\n\n{}\n",
         document.command,
         document.environment.line(),
-        table(document).grid()
+        table(document)
     );
     page.push_str("\n## Tables\n");
     for benchmark in &document.benchmarks {
@@ -423,18 +465,19 @@ mod tests {
 
     #[test]
     fn goal_finds_its_row_and_reports_fraction_achieved() {
-        let mut measured = document(vec![row("mkdirs", &[50e3, 55e3, 60e3], Better::Higher)]);
         let mkdirs = &GOALS[0];
+        // Taking turns halves this rate.
+        let floor = [220e3 / mkdirs.goal; 3];
+        let mut measured = document(vec![
+            row("mkdirs", &[50e3, 55e3, 60e3], Higher),
+            row("fileStatus", &floor, Higher),
+        ]);
         assert_eq!(mkdirs.value(&measured), Some(55e3));
         assert_eq!(mkdirs.achieved(&measured), None, "the floor is missing");
         measured.benchmarks.push(BenchmarkResult {
             name: "edits".into(),
             notes: Vec::new(),
-            rows: vec![row(
-                "edits to the quorum",
-                &[110e3 / mkdirs.goal; 3],
-                Higher,
-            )],
+            rows: vec![row("edits to the quorum", &floor, Higher)],
         });
         let at_most = goal("", mkdirs.rows, Median, (Lower, 110e3, ""));
         assert_eq!(at_most.achieved(&measured), Some(2.0));
@@ -457,15 +500,31 @@ mod tests {
             let text = table(measured).grid();
             let line = text.lines().find(|it| it.contains("serving, 5 M")).unwrap();
             let cells: Vec<&str> = line.split('|').map(str::trim).collect();
-            cells[4..7].join("; ")
+            cells[3..6].join("; ")
         };
         let mut measured = document(Vec::new());
         measured.benchmarks.push(restart("restart".into(), 4.0));
-        assert_eq!(cells(&measured), "not measured; 4.00; unknown");
+        assert_eq!(cells(&measured), "not measured; 4.00 s; unknown");
         measured
             .benchmarks
             .push(restart(baseline_name("restart"), 2.0));
-        assert_eq!(cells(&measured), "2.00; 4.00; missed, 0.50");
+        assert_eq!(cells(&measured), "2.00 s; 4.00 s; missed, 0.50");
+    }
+
+    #[test]
+    fn a_run_with_other_settings_says_so() {
+        let caveats = |notes: [&str; 2]| {
+            let mut measured = document(Vec::new());
+            measured.benchmarks[0].name = "small-files".into();
+            measured.benchmarks[0].notes = notes.map(String::from).into();
+            table(&measured).notes.concat()
+        };
+        assert_eq!(
+            caveats([small_files::NO_DELETIONS, "3 DataNodes; a.b = 1"]),
+            ""
+        );
+        let text = caveats(["", "3 DataNodes; datanode.shards = 4, a.b = 1"]);
+        harness::assert_contains(&text, &["`datanode.shards = 4`, not", "deletions"]);
     }
 
     /// A pattern for 1 caller must not match "61 callers", and a pattern for 1,000,000 must not

@@ -1,32 +1,42 @@
-//! `hardware`: measures edits and block reports against real processes, next to the limits of the
-//! disk and the network and next to Apache HDFS, and writes one page.
+//! `hardware`: measures edits, block reports, calls and writes against real processes, next to the
+//! limits of the hardware and to Apache HDFS. It ends with a verdict, and writes one page.
 //!
 //! The systems run one after the other. HDFS uses plain TCP with loopback's large packets, whereas
 //! Hadal encrypts Ethernet-sized datagrams. With JournalNodes on other hosts, block reports still
 //! run on this host, and HDFS's edits are not measured.
 
 mod apache;
+mod interference;
 mod page;
 mod reports;
+mod servers;
+mod verdict;
 
-use crate::disk::AppendLoad;
+use crate::disk::{self, AppendLoad};
 use crate::edits::{self, RECORD_BYTES};
 use crate::environment::Environment;
 use crate::hdfs::java::Java;
 use crate::quic::{Ends, Transfer, with_pair};
-use crate::report::{Document, Row, callers_label, show};
-use crate::scratch_journal::{Hosts, ScratchJournal};
+use crate::report::{BenchmarkResult, Better, Document, Row, Run, callers_label, show};
+use crate::scratch_journal::{Hosts, JOURNALNODES, ScratchJournal};
 use crate::settings::{Settings, values_or_default};
 use anyhow::{Context, Result, ensure};
 use hadal_proto::datanode::ReportEntries;
-use hadal_shard::{ShardOptions, run_on_this_thread};
+use hadal_shard::{Resources, ShardOptions, run_on_this_thread};
+use hadal_types::NamenodeMemory;
+use harness::Reaper;
 use page::{Section, Source};
 use reports::{CONCURRENCY, DATANODES, REPLICATION};
 use std::path::Path;
 use std::time::{Duration, Instant};
+use verdict::{Edits, Findings, Verdict};
 
 const CALLERS: [usize; 6] = [1, 16, 64, 256, 1024, 4096];
 const FILES: usize = 1_000_000;
+const BYTES: u64 = 512 << 20;
+/// The most calls of each kind in a run.
+const CALLS: usize = 20_000;
+const QUICK_BYTES: u64 = 8 << 20;
 const QUICK_CALLERS: [usize; 3] = [1, 64, 1024];
 const QUICK_FILES: usize = 20_000;
 const QUICK_RUN: Duration = Duration::from_millis(100);
@@ -58,19 +68,17 @@ pub fn run(
     command: String,
     out: &Path,
 ) -> Result<(Document, bool)> {
-    ensure!(
-        settings.cluster.is_none(),
-        "hardware does not support --cluster: it never uses existing nodes"
-    );
     let mut settings = settings.clone();
-    let (callers, files) = if options.quick {
+    let (callers, files, bytes) = if options.quick {
         (settings.runs, settings.time) = (1, settings.time.min(QUICK_RUN));
-        (&QUICK_CALLERS[..], QUICK_FILES)
+        (&QUICK_CALLERS[..], QUICK_FILES, QUICK_BYTES)
     } else {
-        (&CALLERS[..], FILES)
+        (&CALLERS[..], FILES, BYTES)
     };
-    let callers = values_or_default(&settings.threads, callers);
+    let callers = &values_or_default(&settings.threads, callers).to_vec();
     let files = settings.files.unwrap_or(files);
+    let bytes = settings.bytes.unwrap_or(bytes);
+    disk::check_size(bytes)?;
     ensure!(
         !callers.contains(&0),
         "--threads 0: at least one caller is needed"
@@ -82,27 +90,147 @@ pub fn run(
     std::fs::create_dir_all(out)
         .with_context(|| format!("cannot create {}; change --out", out.display()))?;
 
+    // The name of this directory tells the run's daemons from all other processes.
+    let scratch =
+        tempfile::TempDir::with_prefix_in("hadal-bench-", std::path::absolute(&settings.dir)?)
+            .with_context(|| format!("cannot create a directory in {}", settings.dir.display()))?;
+    let _reaper = Reaper::start(scratch.path(), Some(scratch.path()))?;
+    settings.dir = scratch.path().into();
+
     let mut session = Session {
         settings: &settings,
         started: Instant::now(),
         steps: 0,
         has_failed: false,
+        warnings: Vec::new(),
     };
     let java = session.prepare_hdfs(options.no_hdfs);
     let edits = session.edits(&java, &options.hosts, callers)?;
-    let [first, repeated] = session.reports(&java, files);
+    let ([first, repeated], bytes_per_file) = session.reports(&java, files);
+    let (servers, disk) = session.servers(files.min(CALLS), bytes);
+    let resources = Resources::available();
+    // A shard takes only a few MiB, so the CPUs are a good enough bound on their number.
+    let memory = NamenodeMemory::new(resources.memory_bytes, u16::try_from(resources.cpus)?);
+    let findings = Findings {
+        namespace_bytes: memory.namespace as f64,
+        bytes_per_file,
+        lookups: servers.as_ref().map(|it| it.lookups.median),
+        mutations: servers.as_ref().map(|it| it.mutations.median),
+        reports: first.at_peak(Source::Hadal),
+        edits: edits_at_peak(&edits, options.hosts.journalnodes.is_empty()),
+        replica_cpu: servers.as_ref().map(|it| it.replicas.median * 1e6),
+        replica_disk: disk.as_ref().map(|it| it.median * 1e9),
+        link: link_bytes_per_second(),
+    };
     let sections = [edits, first, repeated];
 
-    let results = sections.iter().map(Section::result).collect();
-    let document = Document::new(environment, command, results);
+    let mut warnings = session.warnings;
+    warnings.extend(sections.iter().flat_map(Section::warnings));
+    if let (Some(servers), Some(limit)) = (&servers, findings.replica_disk) {
+        let ratio = servers.written.median * 1e6 / limit;
+        warnings.extend(above_limit("Replica writes", ratio, "disk limit"));
+    }
+    if options.quick || !environment.optimized {
+        warnings.push(
+            "A --quick run or a debug build only checks the setup. Do not rely on its figures."
+                .into(),
+        );
+    }
+    let verdict = verdict_result(&findings, &warnings)?;
+    let conclusion = verdict.notes.join("\n");
+    let servers = servers.map(|it| [it.lookups, it.mutations, it.replicas, it.written]);
+    let servers = BenchmarkResult {
+        name: "Calls and writes".into(),
+        notes: vec!["a CPU limit is the work divided by the daemon's own CPU time, as if it had all CPUs to itself".into()],
+        rows: servers.into_iter().flatten().chain(disk).collect(),
+    };
+
+    let results = sections
+        .iter()
+        .map(Section::result)
+        .chain([servers.clone(), verdict]);
+    let document = Document::new(environment, command, results.collect());
     let path = out.join("hardware.html");
-    std::fs::write(&path, page::render(&document, &sections, options.quick))
-        .with_context(|| format!("cannot write {}", path.display()))?;
+    std::fs::write(
+        &path,
+        page::render(&document, &sections, &servers, &conclusion),
+    )
+    .with_context(|| format!("cannot write {}", path.display()))?;
     for section in &sections {
         println!("\n{}\n  {}", section.title, section.summary().join("\n  "));
     }
-    println!("\nCharts and tables: {}", path.display());
+    println!("\nCharts and tables: {}\n\n{conclusion}", path.display());
     Ok((document, !session.has_failed))
+}
+
+fn edits_at_peak(edits: &Section, is_local: bool) -> Option<Edits> {
+    let (disk, network) = (
+        edits.at_peak(Source::Disk)?,
+        edits.at_peak(Source::Network)?,
+    );
+    Some(Edits {
+        rate: edits.at_peak(Source::Hadal)?,
+        disk: if is_local {
+            disk / f64::from(JOURNALNODES)
+        } else {
+            disk
+        },
+        network: (!is_local).then_some(network),
+    })
+}
+
+/// Returns the speed of the fastest physical interface. A link that is down reports none.
+fn link_bytes_per_second() -> Option<f64> {
+    let speed = |interface: std::fs::DirEntry| {
+        let path = Some(interface.path()).filter(|it| it.join("device").exists())?;
+        std::fs::read_to_string(path.join("speed"))
+            .ok()?
+            .trim()
+            .parse::<u32>()
+            .ok()
+    };
+    let interfaces = std::fs::read_dir("/sys/class/net").ok()?.flatten();
+    let megabits = interfaces.filter_map(speed).max().filter(|it| *it > 0)?;
+    Some(f64::from(megabits) * 1e6 / 8.0)
+}
+
+/// Returns a warning if `what` reached more than its `limit`.
+fn above_limit(what: &str, ratio: f64, limit: &str) -> Option<String> {
+    (ratio > 1.0).then(|| format!(
+        "{what} reached {ratio:.2} times the {limit}, so that limit is too low. Either the machine's speed varied, or the load overlapped more work than the limit's test does."
+    ))
+}
+
+/// Returns a row for each role that has a verdict. The notes are the text that ends the output.
+fn verdict_result(findings: &Findings, warnings: &[String]) -> Result<BenchmarkResult> {
+    let verdicts = verdict::conclude(findings);
+    let row = |verdict: &Verdict| {
+        let bound = verdict.bounds.first()?;
+        let (load, unit) = (
+            format!("limited by {}", bound.resource),
+            (verdict.unit, Better::Higher),
+        );
+        Some(Row::new(
+            verdict.role,
+            load,
+            unit,
+            "",
+            &[Run::new(bound.capacity)],
+        ))
+    };
+    let mut notes: Vec<String> = verdicts.iter().flat_map(Verdict::lines).collect();
+    notes.push("Assumptions:".into());
+    notes.extend(
+        verdict::assumptions(findings)
+            .iter()
+            .map(|it| format!("  {it}")),
+    );
+    notes.extend(warnings.iter().map(|it| format!("WARNING: {it}")));
+    Ok(BenchmarkResult {
+        name: "Verdict".into(),
+        notes,
+        rows: verdicts.iter().filter_map(row).collect::<Result<_>>()?,
+    })
 }
 
 /// A step's result, or the reason why it has none.
@@ -113,10 +241,12 @@ struct Session<'a> {
     started: Instant,
     steps: usize,
     has_failed: bool,
+    /// One for each step during which the machine was busy.
+    warnings: Vec<String>,
 }
 
 impl Session<'_> {
-    const STEPS: usize = 8;
+    const STEPS: usize = 10;
 
     fn step<T>(
         &mut self,
@@ -133,7 +263,10 @@ impl Session<'_> {
             eprintln!("  skipped: {reason}");
             return Err(reason);
         }
-        work().map_err(|error| {
+        let (result, interference) = interference::watch(&self.settings.dir, work);
+        self.warnings
+            .extend(interference.and_then(|it| it.warning(title)));
+        result.map_err(|error| {
             self.has_failed = true;
             eprintln!("  failed: {error:#}");
             format!("{error:#}")
@@ -148,8 +281,10 @@ impl Session<'_> {
             apache::missing_prerequisite()
         };
         // The step prints the output of Maven or javac, which is too long to repeat for each chart.
-        self.step("Preparing HDFS", skip_reason.clone(), apache::prepare)
-            .map_err(|_| skip_reason.unwrap_or_else(|| FAILED.into()))
+        let java = self.step("Preparing HDFS", skip_reason.clone(), apache::prepare);
+        // This step measures nothing.
+        self.warnings.clear();
+        java.map_err(|_| skip_reason.unwrap_or_else(|| FAILED.into()))
     }
 
     fn edits(&mut self, java: &Outcome<Java>, hosts: &Hosts, callers: &[usize]) -> Result<Section> {
@@ -211,7 +346,20 @@ impl Session<'_> {
         })
     }
 
-    fn reports(&mut self, java: &Outcome<Java>, files: usize) -> [Section; 2] {
+    /// Returns the daemons' limits, and the disk's rate of writes.
+    fn servers(&mut self, calls: usize, bytes: u64) -> (Option<servers::Servers>, Option<Row>) {
+        let settings = self.settings;
+        let disk = self.step("Writes: disk limit", None, || {
+            Ok(disk::limit_with(settings, bytes)?.remove(0)).inspect(show)
+        });
+        let servers = self.step("Calls and writes: Hadal", None, || {
+            servers::measure(settings, calls, bytes)
+        });
+        (servers.ok(), disk.ok())
+    }
+
+    /// Also returns the NameNode's bytes per file.
+    fn reports(&mut self, java: &Outcome<Java>, files: usize) -> ([Section; 2], Option<f64>) {
         let settings = self.settings;
         let replicas = files * REPLICATION / DATANODES;
         let network = self.step("Block reports: network limit", None, || {
@@ -220,6 +368,8 @@ impl Session<'_> {
         let hadal = self.step("Block reports: Hadal", None, || {
             reports::hadal(settings, files)
         });
+        let bytes_per_file = hadal.as_ref().ok().map(|it| it.1);
+        let hadal = hadal.map(|it| it.0);
         let hdfs = self.step("Block reports: HDFS", java.as_ref().err().cloned(), || {
             apache::reports(
                 java.as_ref().expect("the step was not skipped"),
@@ -243,7 +393,7 @@ impl Session<'_> {
                 ],
             }
         };
-        [
+        let sections = [
             section(
                 0,
                 "First block reports",
@@ -254,7 +404,8 @@ impl Session<'_> {
                 "Repeated block reports",
                 "Nothing has changed since the last report. A real Hadal DataNode would send only a digest.",
             ),
-        ]
+        ];
+        (sections, bytes_per_file)
     }
 }
 

@@ -58,10 +58,6 @@ const DELETE_TIMEOUT: Duration = Duration::from_secs(300);
 /// # Errors
 /// Returns an error if the cluster does not start, a call fails, or a failover occurs.
 pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
-    ensure!(
-        settings.cluster.is_none(),
-        "large-trees does not support --cluster: it starts its own cluster and fills it with directories"
-    );
     let shape = Shape {
         namenodes: 2,
         set: &[NO_CHECKPOINTS],

@@ -1,5 +1,6 @@
 //! Closed-loop load generation: divides operations among callers and runs them.
 
+use crate::pacer::Pacer;
 use crate::stats::Latencies;
 use anyhow::{Context, Result};
 use std::sync::Arc;
@@ -66,10 +67,26 @@ where
     C: Clone + Send + 'static,
     F: Future<Output = Result<()>> + Send,
 {
+    run_paced(inputs, &Pacer::default(), context, operation).await
+}
+
+/// Like [`run_closed_loop`], but each operation first waits for `pacer`, outside its latency.
+pub(crate) async fn run_paced<T, C, F>(
+    inputs: Vec<Vec<T>>,
+    pacer: &Pacer,
+    context: impl Fn(usize) -> C,
+    operation: impl Fn(C, T) -> F + Clone + Send + Sync + 'static,
+) -> Result<Measured>
+where
+    T: Send + 'static,
+    C: Clone + Send + 'static,
+    F: Future<Output = Result<()>> + Send,
+{
     let ready = Arc::new(Barrier::new(inputs.len() + 1));
     let mut callers = JoinSet::new();
     for (caller, inputs) in inputs.into_iter().enumerate() {
         let (ready, context, operation) = (Arc::clone(&ready), context(caller), operation.clone());
+        let pacer = pacer.clone();
         callers.spawn(async move {
             // Collect latencies in a plain vector. A histogram per caller would touch 256 KiB of
             // fresh memory during the measurement.
@@ -77,6 +94,7 @@ where
             ready.wait().await;
             let released = Instant::now();
             for input in inputs {
+                pacer.admit(1).await;
                 let start = Instant::now();
                 operation(context.clone(), input).await?;
                 took.push(start.elapsed());

@@ -10,7 +10,7 @@ use hadal_bench::text_table::{TextReport, TextTable};
 use hadal_bench::{
     backends, background, block_report, compare, cores, curves, disk, edits, failover, fairness,
     flush, goals, hardware, hdfs, idle_peers, image, large_trees, memory, namespace, network,
-    pipeline, quic, ranger, recovery, replicas, restart, s3, scratch_journal, small_files,
+    options, pipeline, quic, ranger, recovery, replicas, restart, s3, scratch_journal, small_files,
     snapshots,
 };
 use std::path::PathBuf;
@@ -90,8 +90,8 @@ enum BenchCommand {
     One(Benchmark),
     /// Run all the benchmarks listed above.
     All,
-    /// Measure edits and block reports on your hardware in about five minutes, next to its limits
-    /// and to HDFS, and write a page of charts to `--out`. Never uses existing nodes.
+    /// Find what limits each role on your hardware, and how large a cluster it can carry. Takes
+    /// about six minutes, writes a page of charts to `--out`, and never uses existing nodes.
     Hardware(hardware::HardwareOptions),
     /// Internal: the program that `hardware` runs on other hosts.
     #[command(hide = true)]
@@ -112,7 +112,7 @@ enum BenchCommand {
     /// Requires root, iproute2, a JDK, Maven, a C compiler and libfuse3.
     Hdfs {
         /// Redraw the page and the chart from the saved results instead of measuring.
-        #[arg(long)]
+        #[arg(long, conflicts_with_all = ["tables", "shrink"])]
         redraw: bool,
         #[command(flatten)]
         plan: hdfs::Plan,
@@ -172,44 +172,25 @@ enum BenchCommand {
 #[derive(Parser)]
 struct Options {
     /// Also write the result as JSON.
-    #[arg(long, global = true, value_name = "FILE")]
+    #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
     /// Output directory for the commands that write a report.
     #[arg(
         long,
-        global = true,
         value_name = "DIR",
         default_value = PUBLISHED
     )]
     out: PathBuf,
     /// Measure only the in-process curves, without starting a cluster.
-    #[arg(long, global = true)]
+    #[arg(long)]
     core_only: bool,
     #[command(flatten)]
     settings: Settings,
 }
 
-/// Adapts the help for a global option to `hardware`, which ignores most of them.
-fn for_hardware(option: clap::Arg) -> clap::Arg {
-    let help = match option.get_long() {
-        Some("dir" | "json" | "port-base" | "seconds") => return option,
-        Some("files") => "Number of blocks in the NameNode that receives the reports",
-        Some("mtu") => "UDP payload bytes per datagram. Defaults to 1452, as on Ethernet",
-        Some("out") => "Output directory for hardware.html",
-        Some("runs") => "Number of measured runs per load. At least 3",
-        Some("threads") => "Numbers of concurrent callers that submit edits, such as 1,64",
-        _ => return option.hide(true),
-    };
-    option.help(help)
-}
-
 impl Arguments {
     fn from_words(words: impl IntoIterator<Item = String>) -> Result<Self, clap::Error> {
-        let root = Self::command();
-        // A subcommand's own copy of a global option replaces the inherited one.
-        let options: Vec<_> = root.get_arguments().cloned().map(for_hardware).collect();
-        let root = root.mut_subcommand("hardware", |it| it.args(options));
-        Self::from_arg_matches(&root.try_get_matches_from(words)?)
+        Self::from_arg_matches(&options::parse(Self::command(), words)?)
     }
 
     /// A median needs three runs. Rounds against HDFS are so slow that a subset may use fewer.
@@ -507,14 +488,10 @@ fn run_goals(
     command: String,
 ) -> Result<ExitCode> {
     let settings = &options.settings;
-    ensure!(
-        settings.mtu.is_none() && settings.cluster.is_none(),
-        "goals does not support --mtu or --cluster: it starts its own clusters and chooses their datagram sizes"
-    );
     baseline.map_or(Ok(()), goals::check_baseline)?;
     let environment = print_environment(options);
     let document = Document::new(environment, command, goals::measure(settings, baseline));
-    println!("{}", goals::table(&document).grid());
+    println!("{}", goals::table(&document));
     goals::save(&document, &options.out)?;
     save_json(&document, options)?;
     Ok(if goals::is_complete(&document, baseline.is_some()) {
@@ -644,13 +621,81 @@ mod tests {
     }
 
     #[test]
-    fn hardware_help_lists_only_the_options_that_apply() {
-        let help = |line: &str| parse(line).err().unwrap().to_string();
-        assert!(help("hardware --help").contains("--threads"));
-        assert!(!help("hardware --help").contains("--keep-results"));
-        assert!(help("namespace --help").contains("--keep-results"));
-        let arguments = parse("--runs 5 hardware --files 100").unwrap();
-        let settings = arguments.options.settings;
+    fn a_command_refuses_exactly_the_options_that_its_help_omits() {
+        let root = Arguments::command();
+        for command in root.get_subcommands().map(clap::Command::get_name) {
+            let help = parse(&format!("{command} --help"))
+                .err()
+                .unwrap()
+                .to_string();
+            let listed: Vec<_> = help
+                .lines()
+                .filter_map(|it| it.split_whitespace().next())
+                .collect();
+            let operands = if command == "compare" { " a b" } else { "" };
+            for option in root.get_arguments() {
+                let name = format!("--{}", option.get_long().unwrap());
+                let value = if option.get_action().takes_values() {
+                    " 3"
+                } else {
+                    ""
+                };
+                let error = parse(&format!("{command}{operands} {name}{value}")).err();
+                let error = error.map(|it| it.to_string()).unwrap_or_default();
+                let is_refused = error.contains(&format!("{command} does not use {name}\n"));
+                assert_ne!(
+                    is_refused,
+                    listed.contains(&&*name),
+                    "{command} {name}: {error}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn a_flag_changes_which_options_apply() {
+        for (line, message) in [
+            ("--threads 4 disk", "disk does not use --threads"),
+            ("hardware --cluster x", "hardware does not use --cluster"),
+            ("all --installed", "all does not use --installed"),
+            (
+                "namespace --installed --keep-results",
+                "--keep-results with --installed",
+            ),
+            (
+                "pipeline --cluster x --installed /tmp",
+                "--cluster with --installed",
+            ),
+            ("pipeline --cluster x --mtu 0", "--mtu with --cluster"),
+            (
+                "small-files --max-seconds 5",
+                "--max-seconds only with --installed",
+            ),
+            ("goals --redraw --runs 5", "--runs with --redraw"),
+        ] {
+            harness::assert_contains(&parse(line).err().unwrap().to_string(), &[message]);
+        }
+    }
+
+    #[test]
+    fn documented_command_lines_are_accepted() {
+        for line in [
+            "all --json a.json",
+            "namespace --op create --keep-results --cluster DIR",
+            "namespace --op open,fileStatus --use-existing --cluster DIR",
+            "pipeline --installed --max-rate 100MiB",
+            "hdfs --shrink 48 --out DIR --table defaults --runs 1",
+            "import --files 10 --datanodes 2 --replicas 10 --runs 1 --out DIR",
+            "large-cluster --hdfs --datanodes 500 --blocks 5000000",
+            "large-cluster --blocks 5 --connections 5 --op scrapes --dir DIR --port-base 1 --inspect true",
+            "curves --core-only --files 100 --out DIR",
+        ] {
+            assert_eq!(parse(line).err().map(|it| it.to_string()), None);
+        }
+        let settings = parse("--runs 5 hardware --files 100")
+            .unwrap()
+            .options
+            .settings;
         assert_eq!((settings.runs, settings.files), (5, Some(100)));
     }
 

@@ -3,10 +3,12 @@
 //!
 //! By default, all callers share one connection. `--connections 16` matches how HDFS was measured.
 
-use crate::cluster::{Cluster, one_worker};
-use crate::load::{Measured, run_closed_loop, split_evenly};
-use crate::report::{BenchmarkResult, Better, Row, Run};
+use crate::cluster::one_worker;
+use crate::load::{Measured, run_paced, split_evenly};
+use crate::pacer::Pacer;
+use crate::report::{BenchmarkResult, Row};
 use crate::settings::{Settings, values_or_default};
+use crate::workspace::{self, Units, Workspace, create_below};
 use anyhow::{Context, Result, bail, ensure};
 use hadal_client_core::{CreateOptions, Dfs};
 use std::time::Duration;
@@ -26,7 +28,12 @@ const FILES: usize = 20_000;
 const FILES_PER_THREAD: usize = 2_000;
 /// The number of files per directory.
 const FILES_PER_DIR: usize = 100;
-const ROOT: &str = "/bench";
+/// The default limit on operations per second for an installed cluster.
+const SAFE_RATE: u64 = 200;
+const UNITS: Units = Units {
+    rate: ("ops/s", 1.0),
+    cpu: ("1000 ops", 1e3),
+};
 /// How often to check whether the NameNode is still removing inodes.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -105,14 +112,17 @@ impl Operation {
 
 /// Generates the paths for one run: the directories, and one name per operation.
 pub(crate) struct Paths {
+    root: String,
     base: String,
     files: usize,
 }
 
 impl Paths {
-    pub(crate) fn new(threads: usize, run: usize, files: usize) -> Self {
+    /// `root` is an existing directory, without a slash at the end.
+    pub(crate) fn new(root: &str, threads: usize, run: usize, files: usize) -> Self {
         Self {
-            base: format!("{ROOT}/namespace/t{threads}/r{run}"),
+            root: root.into(),
+            base: format!("{root}/namespace/t{threads}/r{run}"),
             files,
         }
     }
@@ -135,13 +145,11 @@ impl Paths {
             Operation::Delete if renamed => "moved",
             _ => "file",
         };
-        let destination = |path: &String| path.replace("/file", "/moved");
-        self.names(name_prefix)
-            .map(|path| match operation {
-                Operation::Rename => (path.clone(), destination(&path)),
-                _ => (path, String::new()),
-            })
-            .collect()
+        let paths = self.names(name_prefix);
+        match operation {
+            Operation::Rename => paths.zip(self.names("moved")).collect(),
+            _ => paths.map(|path| (path, String::new())).collect(),
+        }
     }
 }
 
@@ -151,27 +159,43 @@ impl Paths {
 /// Returns an error if the cluster does not start or an operation fails.
 pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     let operations = operations(settings)?;
-    let cluster = Cluster::open(settings)?;
     let threads = values_or_default(&settings.threads, &THREADS);
-    let mut rows = Vec::new();
-    for threads in threads {
-        rows.extend(measure_rows(&cluster, settings, *threads, &operations)?);
-    }
-    let user = if settings.non_super_user {
-        "an unprivileged user, with permission checks"
-    } else {
-        "the superuser"
+    ensure!(
+        !threads.contains(&0),
+        "--threads 0: at least one caller is needed"
+    );
+    ensure!(
+        settings.files != Some(0),
+        "--files 0: there is nothing to measure"
+    );
+    ensure!(
+        settings.connections != Some(0),
+        "--connections 0: at least one connection is needed"
+    );
+    let (rows, cluster_notes) =
+        workspace::run(settings, &one_worker()?, SAFE_RATE, async |workspace| {
+            let mut rows = Vec::new();
+            for threads in threads {
+                rows.extend(measure_rows(workspace, settings, *threads, &operations).await?);
+            }
+            Ok(rows)
+        })?;
+    let user = match (&settings.installed, settings.non_super_user) {
+        (Some(_), _) => "",
+        (None, true) => "running as an unprivileged user, with permission checks; ",
+        (None, false) => "running as the superuser; ",
     };
+    let mut notes = vec![
+        format!(
+            "{user}every mutation is durable on a majority of JournalNodes before it is acknowledged"
+        ),
+        "create is two calls, create + complete, for an empty file; open is getBlockLocations"
+            .into(),
+    ];
+    notes.extend(cluster_notes);
     Ok(BenchmarkResult {
         name: "namespace".into(),
-        notes: vec![
-            format!(
-                "running as {user}; every mutation is durable on a majority of JournalNodes before it is acknowledged"
-            ),
-            "create is two calls, create + complete, for an empty file; open is getBlockLocations"
-                .into(),
-            cluster.values()?,
-        ],
+        notes,
         rows,
     })
 }
@@ -199,75 +223,42 @@ fn operations(settings: &Settings) -> Result<Vec<Operation>> {
         .collect())
 }
 
-fn files_per_run(settings: &Settings, threads: usize) -> usize {
-    settings
-        .files
-        .unwrap_or_else(|| FILES.min(threads * FILES_PER_THREAD))
-}
-
-fn measure_rows(
-    cluster: &Cluster,
+async fn measure_rows(
+    workspace: &Workspace<'_>,
     settings: &Settings,
     threads: usize,
     operations: &[Operation],
 ) -> Result<Vec<Row>> {
-    ensure!(threads > 0, "--threads 0: at least one caller is needed");
-    let files = files_per_run(settings, threads);
-    ensure!(files > 0, "--files 0: there is nothing to measure");
+    let default = workspace.default_size(FILES.min(threads * FILES_PER_THREAD));
+    let files = settings.files.unwrap_or(default);
     let connections = settings.connections.unwrap_or(CONNECTIONS).min(threads);
-    ensure!(
-        connections > 0,
-        "--connections 0: at least one connection is needed"
-    );
-    let mut measured: Vec<Vec<Run>> = vec![Vec::new(); operations.len()];
-    one_worker()?.block_on(async {
-        let admin = cluster.clients(1, true)?.remove(0);
-        let clients = cluster.clients(connections, !settings.non_super_user)?;
-        admin.mkdirs(ROOT, 0o777, true).await?;
-        admin.set_permission(ROOT, 0o777).await?;
-        for round in 0..=settings.runs {
-            // The first round is a warm-up with a quarter of the files.
-            let count = if round == 0 { files.div_ceil(4) } else { files };
-            let paths = Paths::new(threads, round, count);
-            let existing = settings.use_existing;
-            if !existing {
-                remove(&admin, &paths).await?;
-                prepare(&clients, &paths, operations).await?;
-            }
-            let mut renamed = false;
-            for (operation, runs) in operations.iter().zip(&mut measured) {
-                let cpu = cluster.cpu_seconds()?;
-                let inputs = split_evenly(paths.inputs(*operation, renamed), threads);
-                let load = load(*operation, inputs, &clients).await;
-                let load =
-                    load.with_context(|| format!("{} with {threads} callers", operation.name()))?;
-                renamed |= *operation == Operation::Rename;
-                if round > 0 {
-                    runs.push(Run {
-                        value: load.per_second(),
-                        cpu: Some((cluster.cpu_seconds()? - cpu) / load.operations as f64 * 1e3),
-                        latencies: Some(load.latencies),
-                    });
-                }
-            }
-            if !settings.keep_results && !existing {
-                remove(&admin, &paths).await?;
-            }
+    let clients = workspace.clients(connections).await?;
+    let mut measured: Vec<_> = operations.iter().map(|_| Vec::new()).collect();
+    for round in 0..=settings.runs {
+        // The first round is a warm-up with a quarter of the files.
+        let count = if round == 0 { files.div_ceil(4) } else { files };
+        let paths = Paths::new(&workspace.dir, threads, round, count);
+        if !settings.use_existing {
+            remove(&workspace.owner, &paths).await?;
+            prepare(&clients, &paths, operations, &workspace.pacer()).await?;
         }
-        anyhow::Ok(())
-    })?;
+        let mut renamed = false;
+        for (operation, samples) in operations.iter().zip(&mut measured) {
+            let inputs = split_evenly(paths.inputs(*operation, renamed), threads);
+            let sample =
+                workspace.sample(async |pacer| load(*operation, inputs, &clients, pacer).await);
+            let context = || format!("{} with {threads} callers", operation.name());
+            samples.push(sample.await.with_context(context)?);
+            renamed |= *operation == Operation::Rename;
+        }
+        if !settings.keep_results && !settings.use_existing {
+            remove(&workspace.owner, &paths).await?;
+        }
+    }
     let label = format!("{threads} callers, {connections} connections, {files} ops");
     let rows = operations.iter().zip(&measured);
-    rows.map(|(operation, runs)| {
-        Row::new(
-            operation.name(),
-            label.clone(),
-            ("ops/s", Better::Higher),
-            "1000 ops",
-            runs,
-        )
-    })
-    .collect()
+    rows.map(|(operation, samples)| UNITS.row(operation.name(), &label, samples))
+        .collect()
 }
 
 /// Deletes everything that a run created, and waits so that the cleanup does not spill into the
@@ -299,9 +290,10 @@ pub(crate) async fn prepare(
     clients: &[Dfs],
     paths: &Paths,
     operations: &[Operation],
+    pacer: &Pacer,
 ) -> Result<()> {
     const PREPARERS: usize = 64;
-    clients[0].mkdirs(&paths.base, 0o777, true).await?;
+    create_below(&clients[0], &paths.root, &paths.base).await?;
     let directories = paths
         .directories()
         .map(|path| (path, String::new()))
@@ -310,13 +302,24 @@ pub(crate) async fn prepare(
         Operation::Mkdirs,
         split_evenly(directories, PREPARERS),
         clients,
+        pacer,
     )
     .await?;
     if operations.iter().any(|operation| operation.needs_files())
         && !operations.contains(&Operation::Create)
     {
         let inputs = paths.inputs(Operation::Create, false);
-        load(Operation::Create, split_evenly(inputs, PREPARERS), clients).await?;
+        load(
+            Operation::Create,
+            split_evenly(inputs, PREPARERS),
+            clients,
+            pacer,
+        )
+        .await?;
+        // A client that reads from an observer may not see the others' files yet.
+        for client in clients {
+            client.msync().await?;
+        }
     }
     Ok(())
 }
@@ -326,10 +329,12 @@ pub(crate) async fn load(
     operation: Operation,
     inputs: Vec<Vec<(String, String)>>,
     clients: &[Dfs],
+    pacer: &Pacer,
 ) -> Result<Measured> {
     let client = |caller: usize| clients[caller % clients.len()].clone();
-    run_closed_loop(
+    run_paced(
         inputs,
+        pacer,
         client,
         move |dfs: Dfs, (path, destination)| async move {
             match operation {
@@ -366,7 +371,7 @@ mod tests {
     /// number of callers.
     #[test]
     fn inputs_are_distinct_and_inside_prepared_directories() {
-        let paths = Paths::new(64, 1, 1001);
+        let paths = Paths::new("/files", 64, 1, 1001);
         let directories: BTreeSet<String> = paths.directories().collect();
         assert_eq!(directories.len(), 11);
         for operation in Operation::ALL {
@@ -384,7 +389,7 @@ mod tests {
 
     #[test]
     fn delete_uses_renamed_paths() {
-        let paths = Paths::new(1, 1, 5);
+        let paths = Paths::new("/files", 1, 1, 5);
         let moved: Vec<String> = paths
             .inputs(Operation::Rename, false)
             .into_iter()
@@ -430,14 +435,5 @@ mod tests {
             operations(&settings).unwrap(),
             [Operation::Open, Operation::FileStatus]
         );
-    }
-
-    #[test]
-    fn single_caller_runs_fewer_operations_by_default() {
-        let mut settings = Settings::new(std::env::temp_dir());
-        assert_eq!(files_per_run(&settings, 1), 2_000);
-        assert_eq!(files_per_run(&settings, 64), 20_000);
-        settings.files = Some(7);
-        assert_eq!(files_per_run(&settings, 64), 7);
     }
 }

@@ -97,14 +97,15 @@ pub fn page(results: &Path) -> Result<String> {
     let text = format!("{passed} of {} cases passed.", verdicts.len());
     page.fill("fairness", &text, [origin(&fairness)]);
 
-    let columns = ["workload", "goal", "Hadal", "unit", "vs. goal"];
-    let mut table = select(&goals::table(&goals), &columns)?;
+    let columns = ["workload", "goal", "Hadal", "vs. goal"];
+    let all = goals::table(&goals);
+    let mut table = select(&all, &columns)?;
     // Each of these goals also has a row for a larger size.
-    let is_redundant = |row: &[String]| row[0].contains(", 1 M") && row[4].starts_with("met");
+    let is_redundant = |row: &[String]| row[0].contains(", 1 M") && row[3].starts_with("met");
     table.rows.retain(|row| !is_redundant(row));
     page.fill(
         "goals",
-        &table.grid(),
+        format!("{}\n\n{}", table.grid(), all.notes.join(" ")).trim_end(),
         [(&goals.command, &goals.environment)],
     );
     Ok(page.text)

@@ -1,161 +1,164 @@
 //! `pipeline`: writes a large file to three DataNodes and reads it back.
 
-use crate::cluster::{Cluster, runtime};
+use crate::cluster::runtime;
+use crate::disk;
 use crate::fill::write_repeated;
-use crate::report::{BenchmarkResult, Better, Row, Run};
+use crate::load::Measured;
+use crate::pacer::Pacer;
+use crate::report::{BenchmarkResult, Row};
 use crate::settings::Settings;
-use crate::{device, disk};
+use crate::stats::Latencies;
+use crate::workspace::{self, Units, Workspace};
 use anyhow::{Result, ensure};
 use bytes::Bytes;
 use hadal_client_core::{CreateOptions, Dfs, Reader};
 use std::time::Instant;
 
 /// The default file size.
-const FILE_BYTES: u64 = 2 << 30;
+const FILE_BYTES: usize = 2 << 30;
 /// Bytes per write call.
 const CHUNK_BYTES: u64 = 1 << 20;
-const REPLICATION: u16 = 3;
-const PATH: &str = "/bench/pipeline";
-const GIB: f64 = (1u64 << 30) as f64;
+/// The default limit on bytes per second for an installed cluster.
+const SAFE_RATE: u64 = 32 << 20;
+const UNITS: Units = Units {
+    rate: ("MB/s", 1e6),
+    cpu: ("GiB", (1u64 << 30) as f64),
+};
+/// Short-circuit reads of the DataNodes' files, in the order in which they run.
+const LOCAL_READS: [&str; 3] = [
+    "read, same host, cold",
+    "read, same host, second",
+    "read, same host, cached",
+];
 
 /// Runs the benchmark.
 ///
 /// # Errors
 /// Fails if the cluster does not start, or the file cannot be written or read.
 pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
-    let bytes = settings.bytes.unwrap_or(FILE_BYTES);
-    ensure!(bytes > 0, "--bytes 0: there is nothing to measure");
-    let cluster = Cluster::open(settings)?;
-    let runs = runtime()?.block_on(measure_runs(&cluster, settings, bytes))?;
-    let values = cluster.values()?;
-    drop(cluster);
-    let mut size = format!("one file of {} MiB", bytes >> 20);
-    if let Some(mtu) = settings.datagram_bytes().filter(|mtu| *mtu > 0) {
-        size.push_str(&format!(", MTU {mtu}"));
-    }
-    let rate = ("MB/s", Better::Higher);
-    let written = Row::new(
-        "write",
-        format!("{size}, replication {REPLICATION}"),
-        rate,
-        "GiB",
-        &runs.writes,
-    )?;
-    let read = |name: &str, runs: &[Run]| {
-        let load = format!("{size}, one reader");
-        Row::new(name, load, rate, "GiB", runs)
-    };
-    let limits = disk::limit(settings)?;
-    let mut rows = vec![
-        written,
-        read("read, remote", &runs.remote)?,
-        read("read, same host, cold", &runs.local)?,
-        read("read, same host, second", &runs.second)?,
-        read("read, same host, cached", &runs.cached)?,
+    ensure!(
+        settings.bytes != Some(0),
+        "--bytes 0: there is nothing to measure"
+    );
+    let measure = async |workspace: &Workspace<'_>| measure(workspace, settings).await;
+    let (mut rows, cluster_notes) = workspace::run(settings, &runtime()?, SAFE_RATE, measure)?;
+    let mut notes = vec![
+        "encrypted, checksummed end to end, and durable on all replicas on close; CPU time covers all processes".into(),
     ];
-    rows.extend(limits);
-    rows.push(disk::page_cache_limit(settings)?);
+    // The client's disk says nothing about an installed cluster.
+    if settings.installed.is_none() {
+        rows.extend(disk::limit(settings)?);
+        rows.push(disk::page_cache_limit(settings)?);
+        notes.extend([
+            "all replicas share one device, so the write rate cannot exceed the device's limit divided by their number".into(),
+            "same host: each run uses a new file, and both the write and the remote read above bypass the page cache. cold: the first read, which also bypasses the page cache; second: fills the page cache from disk; cached: the third read, served from memory".into(),
+        ]);
+    }
+    notes.extend(cluster_notes);
     Ok(BenchmarkResult {
         name: "pipeline".into(),
-        notes: vec![
-            "encrypted, checksummed end to end, and durable on all replicas on close; CPU time covers all processes".into(),
-            format!("all {REPLICATION} replicas share one device, so the write rate cannot exceed the device's limit divided by {REPLICATION}"),
-            "same host: each run uses a new file, and both the write and the remote read above bypass the page cache. cold: the first read, which also bypasses the page cache; second: fills the page cache from disk; cached: the third read, served from memory".into(),
-            values,
-        ],
+        notes,
         rows,
     })
 }
 
-/// The measured runs for each row.
-#[derive(Default)]
-struct Runs {
-    writes: Vec<Run>,
-    /// Reads over the network.
-    remote: Vec<Run>,
-    /// The first local read, directly from the DataNodes' files. The files are not in the page
-    /// cache, because writes bypass it and no reader has opened them yet.
-    local: Vec<Run>,
-    /// A second local read, which fills the page cache.
-    second: Vec<Run>,
-    /// A third local read, served from the page cache.
-    cached: Vec<Run>,
-}
-
-async fn measure_runs(cluster: &Cluster, settings: &Settings, bytes: u64) -> Result<Runs> {
-    let dfs = cluster.clients(1, true)?.remove(0);
-    let local_reader = cluster.local_reader()?;
-    let mut all = Runs::default();
+async fn measure(workspace: &Workspace<'_>, settings: &Settings) -> Result<Vec<Row>> {
+    let default = workspace.default_size(FILE_BYTES) as u64;
+    let (dfs, bytes) = (&workspace.owner, settings.bytes.unwrap_or(default));
+    let local_reader = workspace
+        .cluster()
+        .map(|it| it.local_reader())
+        .transpose()?;
+    let (mut writes, mut reads, mut layout) = (Vec::new(), Vec::new(), String::new());
+    let mut local_reads = LOCAL_READS.map(|_| Vec::new());
     for round in 0..=settings.runs {
-        device::wait_until_idle(&settings.dir)?;
-        let path = format!("{PATH}/r{round}");
+        workspace.wait_for_disk()?;
+        let path = &format!("{}/r{round}", workspace.dir);
         let count = if round == 0 { bytes.div_ceil(4) } else { bytes };
-        let run = |start: Instant, cpu: f64| -> Result<Run> {
-            let seconds = start.elapsed().as_secs_f64();
-            Ok(Run {
-                value: count as f64 / seconds / 1e6,
-                latencies: None,
-                cpu: Some((cluster.cpu_seconds()? - cpu) / (count as f64 / GIB)),
-            })
+        writes.push(
+            workspace
+                .sample(async |pacer| write(dfs, path, count, pacer).await)
+                .await?,
+        );
+        let status = dfs.file_status(path).await?;
+        layout = match status.ec_policy {
+            Some(_) => "striped".into(),
+            None => format!("replication {}", status.replication),
         };
-        let (cpu, start) = (cluster.cpu_seconds()?, Instant::now());
-        write(&dfs, &path, count).await?;
-        let written = run(start, cpu)?;
-        let (cpu, start) = (cluster.cpu_seconds()?, Instant::now());
-        let found = read(&mut dfs.open(&path).await?).await?;
-        let remote = run(start, cpu)?;
-        ensure!(
-            found == count,
-            "{path}: wrote {count} bytes but read {found}"
+        let mut file = dfs.open(path).await?;
+        reads.push(
+            workspace
+                .sample(async |pacer| read(&mut file, count, pacer).await)
+                .await?,
         );
-        let (cpu, start) = (cluster.cpu_seconds()?, Instant::now());
-        let mut file = local_reader.open(&path).await?;
-        read(&mut file).await?;
-        let local = run(start, cpu)?;
-        // Reuse the reader, because it already has the replicas open.
-        let (cpu, start) = (cluster.cpu_seconds()?, Instant::now());
-        file.seek(0);
-        read(&mut file).await?;
-        let second = run(start, cpu)?;
-        let (cpu, start) = (cluster.cpu_seconds()?, Instant::now());
-        file.seek(0);
-        read(&mut file).await?;
-        let cached = run(start, cpu)?;
-        let local_bytes = file.short_circuit_bytes();
-        ensure!(
-            local_bytes == 3 * count,
-            "{path}: only {local_bytes} of {} bytes came from short-circuit reads",
-            3 * count
-        );
-        dfs.delete(&path, false).await?;
-        if round > 0 {
-            all.writes.push(written);
-            all.remote.push(remote);
-            all.local.push(local);
-            all.second.push(second);
-            all.cached.push(cached);
+        drop(file);
+        if let Some(local_reader) = &local_reader {
+            // One reader makes all passes, because it keeps the replicas open.
+            let mut file = local_reader.open(path).await?;
+            for samples in &mut local_reads {
+                file.seek(0);
+                samples.push(
+                    workspace
+                        .sample(async |pacer| read(&mut file, count, pacer).await)
+                        .await?,
+                );
+            }
+            let (local, all) = (file.short_circuit_bytes(), LOCAL_READS.len() as u64 * count);
+            ensure!(
+                local == all,
+                "{path}: only {local} of {all} bytes came from short-circuit reads"
+            );
         }
+        dfs.delete(path, false).await?;
     }
-    Ok(all)
+
+    let mut size = format!("one file of {} MiB", bytes >> 20);
+    if let Some(mtu) = settings.datagram_bytes().filter(|mtu| *mtu > 0) {
+        size.push_str(&format!(", MTU {mtu}"));
+    }
+    let mut rows = vec![UNITS.row("write", &format!("{size}, {layout}"), &writes)?];
+    let load = format!("{size}, one reader");
+    if local_reader.is_some() {
+        rows.push(UNITS.row("read, remote", &load, &reads)?);
+        for (figure, samples) in LOCAL_READS.into_iter().zip(&local_reads) {
+            rows.push(UNITS.row(figure, &load, samples)?);
+        }
+    } else {
+        // The user's configuration decides whether replicas on this host are read directly.
+        rows.push(UNITS.row("read", &load, &reads)?);
+    }
+    Ok(rows)
 }
 
-async fn write(dfs: &Dfs, path: &str, bytes: u64) -> Result<()> {
+fn transferred(bytes: u64, start: Instant) -> Measured {
+    Measured {
+        operations: bytes,
+        elapsed: start.elapsed(),
+        latencies: Latencies::default(),
+    }
+}
+
+/// Writes a new file with the cluster's default layout. Each byte counts as an operation.
+pub(crate) async fn write(dfs: &Dfs, path: &str, bytes: u64, pacer: &Pacer) -> Result<Measured> {
     let chunk: Bytes = (0..CHUNK_BYTES)
         .map(|at| (at.wrapping_mul(0x9e37_79b9) >> 16) as u8)
         .collect();
     let options = CreateOptions {
-        replication: Some(REPLICATION),
-        overwrite: true,
+        create_parent: false,
         ..CreateOptions::default()
     };
-    write_repeated(dfs.create(path, &options).await?, &chunk, bytes).await
+    let start = Instant::now();
+    write_repeated(dfs.create(path, &options).await?, &chunk, bytes, pacer).await?;
+    Ok(transferred(bytes, start))
 }
 
 /// Reads the file to the end. The client library verifies every checksum.
-async fn read(file: &mut Reader) -> Result<u64> {
-    let mut bytes = 0;
+async fn read(file: &mut Reader, expected: u64, pacer: &Pacer) -> Result<Measured> {
+    let (start, mut bytes) = (Instant::now(), 0);
     while let Some(chunk) = file.read_chunk().await? {
+        pacer.admit(chunk.len()).await;
         bytes += chunk.len() as u64;
     }
-    Ok(bytes)
+    ensure!(bytes == expected, "wrote {expected} bytes but read {bytes}");
+    Ok(transferred(bytes, start))
 }

@@ -29,10 +29,6 @@ const PASSES: usize = 10;
 /// # Errors
 /// Fails if a cluster does not start, a call fails, or the policies are not enforced.
 pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
-    ensure!(
-        settings.cluster.is_none(),
-        "ranger does not support --cluster: it starts its own clusters with and without policies"
-    );
     let file = tempfile::NamedTempFile::new()?;
     let policies: Vec<_> = (0..POLICIES).map(policy).collect();
     std::fs::write(&file, json!({ "policies": policies }).to_string())?;

@@ -43,10 +43,6 @@ const PROMPT_START: &[(&str, &str)] = &[("HADAL_NAMENODE__REPLICATION_INTERVAL",
 /// # Errors
 /// Fails if the cluster does not start or does not restore the missing replicas.
 pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
-    ensure!(
-        settings.cluster.is_none(),
-        "recovery does not support --cluster: it kills DataNodes, so it starts its own clusters"
-    );
     let runtime = runtime()?;
     let small = (settings.files.unwrap_or(SMALL_FILES), SMALL_BYTES);
     let total = settings.bytes.unwrap_or(LARGE_TOTAL);

@@ -46,8 +46,8 @@ const fn shape(set: &'static [(&'static str, &'static str)]) -> Shape {
 /// Fails if the cluster does not start, or a file cannot be written or read.
 pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     ensure!(
-        settings.cluster.is_none() && settings.files != Some(0),
-        "replicas needs its own cluster, and --files of at least 1"
+        settings.files != Some(0),
+        "--files 0: there is nothing to measure"
     );
     let mut rows = Vec::new();
     for (layout, count, shape) in LAYOUTS {

@@ -222,6 +222,31 @@ pub fn number(value: f64) -> String {
     format!("{value:.decimals$}")
 }
 
+/// The units of time, in seconds. Stored results spell microseconds `us`.
+const TIME_UNITS: [(&str, f64); 4] = [("s", 1.0), ("ms", 1e-3), ("µs", 1e-6), ("us", 1e-6)];
+
+/// Formats a value and its unit. A time, such as `ms` or `ms/storage`, gets the unit that shows it
+/// best with three significant digits.
+fn scaled(value: f64, unit: &str) -> (String, String) {
+    let (name, rest) = unit.split_at(unit.find([' ', '/']).unwrap_or(unit.len()));
+    let Some((_, size)) = TIME_UNITS.iter().find(|it| it.0 == name) else {
+        return (number(value), unit.into());
+    };
+    let seconds = value * size;
+    // Each threshold is where rounding would add a fourth digit.
+    let fitting = TIME_UNITS.iter().find(|it| seconds >= 0.9995 * it.1);
+    let (name, size) = fitting.unwrap_or(&TIME_UNITS[2]);
+    let value = seconds / size;
+    let decimals = usize::from(value < 99.95) + usize::from(value < 9.995);
+    (format!("{value:.decimals$}"), format!("{name}{rest}"))
+}
+
+/// Formats a value with its unit, such as `1.32 ms` for 1324 `us`.
+pub(crate) fn amount(value: f64, unit: &str) -> String {
+    let (value, unit) = scaled(value, unit);
+    format!("{value} {unit}")
+}
+
 /// Describes a load of `count` concurrent callers.
 pub(crate) fn callers_label(count: usize) -> String {
     format!("{count} caller{}", if count == 1 { "" } else { "s" })
@@ -230,11 +255,10 @@ pub(crate) fn callers_label(count: usize) -> String {
 /// Prints a finished row as a progress message.
 pub(crate) fn show(row: &Row) {
     eprintln!(
-        "  {}, {}: {} {}",
+        "  {}, {}: {}",
         row.figure,
         row.load,
-        number(row.median),
-        row.unit
+        amount(row.median, &row.unit)
     );
 }
 
@@ -261,9 +285,9 @@ impl BenchmarkResult {
                 "unit",
                 "spread",
                 "runs",
-                "p50 us",
-                "p99 us",
-                "p999 us",
+                "p50",
+                "p99",
+                "p99.9",
                 "CPU-s per",
             ],
         );
@@ -271,13 +295,14 @@ impl BenchmarkResult {
             let quantile = |take: fn(&Quantiles) -> f64| {
                 row.latency
                     .as_ref()
-                    .map_or_else(String::new, |latency| number(take(latency)))
+                    .map_or_else(String::new, |latency| amount(take(latency), "us"))
             };
+            let (median, unit) = scaled(row.median, &row.unit);
             table.push([
                 row.figure.clone(),
                 row.load.clone(),
-                number(row.median),
-                row.unit.clone(),
+                median,
+                unit,
                 spread(&row.runs)
                     .map_or_else(String::new, |share| format!("{:.0} %", share * 100.0)),
                 row.runs.len().to_string(),
@@ -383,6 +408,23 @@ pub(crate) mod tests {
     }
 
     #[test]
+    fn times_get_a_readable_unit() {
+        for (value, unit, text) in [
+            (0.45, "us", "0.45 µs"),
+            (57.919, "us", "57.9 µs"),
+            (99.99, "us (p50)", "100 µs (p50)"),
+            (999.7, "us", "1.00 ms"),
+            (245_628.9, "us", "246 ms"),
+            (0.0029, "ms/storage", "2.90 µs/storage"),
+            (3464.0, "ms", "3.46 s"),
+            (1234.0, "s", "1234 s"),
+            (90_400.0, "ops/s", "90.4 k ops/s"),
+        ] {
+            assert_eq!(amount(value, unit), text);
+        }
+    }
+
+    #[test]
     fn table_includes_every_row_and_note() {
         let result = document(vec![row("mkdirs", &[1.0, 2.0, 3.0], Better::Higher)])
             .benchmarks
@@ -394,6 +436,7 @@ pub(crate) mod tests {
             "64 callers",
             "100 %",
             "a note",
+            "120 µs",
             "2.00 / 1000 ops",
         ] {
             assert!(text.contains(expected), "{expected} is not in\n{text}");

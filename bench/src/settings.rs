@@ -7,80 +7,81 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 /// The options that determine what a benchmark measures. Where an option is absent or empty, each
-/// benchmark uses its own default.
+/// benchmark uses its own default. [`crate::options`] says which command takes which.
 #[derive(Parser, Clone, PartialEq, Debug)]
 pub struct Settings {
-    /// Number of measured runs per row, after one warm-up run. At least 3, except for `hdfs --op`,
-    /// `hdfs --table`, `interfaces --op` and `import`.
-    #[arg(long, global = true, default_value_t = 3, value_parser = RangedU64ValueParser::<usize>::new().range(1..=65_535))]
+    /// Number of measured runs per row, after one warm-up run. At least 3.
+    #[arg(long, default_value_t = 3, value_parser = RangedU64ValueParser::<usize>::new().range(1..=65_535))]
     pub runs: usize,
     /// Duration of each timed run, in seconds.
-    #[arg(long = "seconds", global = true, value_name = "SECONDS", default_value = "2", value_parser = parse_seconds)]
+    #[arg(long = "seconds", value_name = "SECONDS", default_value = "2", value_parser = parse_seconds)]
     pub time: Duration,
     /// Directory for test files and clusters. This selects the device to measure.
-    #[arg(long, global = true, default_value_os_t = std::env::temp_dir())]
+    #[arg(long, default_value_os_t = std::env::temp_dir())]
     pub dir: PathBuf,
-    /// File size, such as 2GiB (disk, pipeline).
-    #[arg(long, global = true, value_parser = parse_bytes)]
+    /// File size, such as 2GiB.
+    #[arg(long, value_parser = parse_bytes)]
     pub bytes: Option<u64>,
-    /// Use the running development cluster in this directory (pipeline, namespace, small-files).
-    #[arg(long, global = true, value_name = "DIR")]
+    /// Use the running development cluster in this directory.
+    #[arg(long, value_name = "DIR")]
     pub cluster: Option<PathBuf>,
+    /// Measure the cluster that `hadal dfs` would use, with the same login. Works in a new directory
+    /// under DIR, or under your home directory there, and removes it afterward.
+    #[arg(long, value_name = "DIR")]
+    pub installed: Option<Option<String>>,
+    /// The most work per second, or 0 for no limit.
+    #[arg(long, value_name = "RATE", value_parser = parse_bytes)]
+    pub max_rate: Option<u64>,
+    /// With `--installed`, stop and clean up after this time.
+    #[arg(long = "max-seconds", value_name = "SECONDS", default_value = "600", value_parser = parse_seconds)]
+    pub max_time: Duration,
     /// Base port for clusters that the benchmark starts.
-    #[arg(long, global = true)]
+    #[arg(long)]
     pub port_base: Option<u16>,
-    /// Caller counts to measure, one per row (namespace, edits, small-files, hardware).
-    #[arg(long, global = true, value_delimiter = ',')]
+    /// Numbers of concurrent callers, one per row, such as 1,64.
+    #[arg(long, value_delimiter = ',')]
     pub threads: Vec<usize>,
-    /// Number of connections that the callers share (namespace, small-files). Defaults to one,
-    /// because callers in the same process share a file system client. For large-cluster, the number
-    /// of Hadoop clients.
-    #[arg(long, global = true)]
+    /// Number of connections that the callers share. Defaults to one, because callers in the same
+    /// process share a file system client.
+    #[arg(long)]
     pub connections: Option<usize>,
-    /// Number of operations or files per run (namespace, small-files, image), or number of existing
-    /// files (failover, snapshots, import, s3, hardware).
-    #[arg(long, global = true)]
+    /// Number of files.
+    #[arg(long)]
     pub files: Option<usize>,
-    /// Calls per second of the clients whose latency is measured (large-trees, snapshots).
-    #[arg(long, global = true)]
+    /// Calls per second of the clients whose latency is measured.
+    #[arg(long)]
     pub rate: Option<f64>,
-    /// What to run. For namespace: mkdirs, create, open, fileStatus, rename or delete. For hdfs:
-    /// workload names. For network: cpu or links. For snapshots: flat (the default) or tree.
-    /// For backends: benchmark names. For large-cluster: event names. For s3: 4KiB, 1MiB, 256MiB or
-    /// list. For fairness: jobs, protocols, 2-shards or 8-shards. For interfaces: library, shell,
-    /// rpc, webhdfs or s3.
-    #[arg(long = "op", global = true, value_name = "OP", value_delimiter = ',')]
+    /// What to run.
+    #[arg(long = "op", value_name = "OP", value_delimiter = ',')]
     pub operations: Vec<String>,
-    /// Blocks per storage to measure, one value per row (block-report), or in total (large-cluster).
-    #[arg(long, global = true, value_delimiter = ',')]
+    /// Blocks per storage, one value per row.
+    #[arg(long, value_delimiter = ',')]
     pub blocks: Vec<usize>,
-    /// Number of DataNodes (block-report, idle-peers, import, large-cluster).
-    #[arg(long, global = true)]
+    /// Number of DataNodes.
+    #[arg(long)]
     pub datanodes: Option<usize>,
-    /// Number of repeated reports per DataNode (block-report).
-    #[arg(long, global = true)]
+    /// Number of repeated reports per DataNode.
+    #[arg(long)]
     pub reports: Option<usize>,
     /// UDP payload bytes per datagram (`cluster.mtu`) for clusters that the benchmark starts.
-    /// Defaults to 1452, as on Ethernet; 0 uses the largest size that loopback allows. For hdfs,
-    /// selects the network with this MTU (1500 or 9000).
-    #[arg(long, global = true)]
+    /// Defaults to 1452, as on Ethernet; 0 uses the largest size that loopback allows.
+    #[arg(long)]
     pub mtu: Option<u16>,
-    /// Keep the files and directories that the namespace benchmark creates, or the image and the
-    /// logs of large-cluster.
-    #[arg(long, global = true)]
+    /// Keep the files and directories that the benchmark creates.
+    #[arg(long)]
     pub keep_results: bool,
     /// Reuse the files left by an earlier run with `--keep-results`.
-    #[arg(long, global = true)]
+    #[arg(long)]
     pub use_existing: bool,
-    /// Generate the image of `large-cluster` in the format of the previous release.
-    #[arg(long, global = true)]
+    /// Generate the image in the format of the previous release.
+    #[arg(long)]
     pub previous_format: bool,
-    /// Run this shell command after the events of `large-cluster`, while the load continues.
-    /// `NAMENODE_URL` is set to the active NameNode's web UI.
-    #[arg(long, global = true, value_name = "COMMAND")]
+    /// Run this shell command after the events, while the load continues. `NAMENODE_URL` is set to
+    /// the active NameNode's web UI.
+    #[arg(long, value_name = "COMMAND")]
     pub inspect: Option<String>,
-    /// Run the namespace benchmark as an unprivileged user, so that permissions are checked.
-    #[arg(long, global = true)]
+    /// Make metadata calls as an unprivileged user, so that permissions are checked.
+    #[arg(long)]
     pub non_super_user: bool,
 }
 
@@ -90,8 +91,7 @@ impl Settings {
     /// transport look faster than it is.
     #[must_use]
     pub fn datagram_bytes(&self) -> Option<u16> {
-        self.cluster
-            .is_none()
+        (self.cluster.is_none() && self.installed.is_none())
             .then(|| self.mtu.unwrap_or(hadal_quic::transport::SAFE_MTU))
     }
 

@@ -54,10 +54,6 @@ const PRODUCTION_TIMERS: &[(&str, &str)] = &[
 /// # Errors
 /// Fails if a call fails or returns a wrong result, or if blocks are freed too early or never.
 pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
-    ensure!(
-        settings.cluster.is_none(),
-        "snapshots does not support --cluster: it replaces the cluster's namespace"
-    );
     let files = settings.files.unwrap_or(FILES);
     ensure!(files > 0, "--files 0: there is nothing to measure");
     let is_tree = settings.operations.iter().any(|it| it == "tree");

@@ -35,7 +35,7 @@ impl TextTable {
     #[must_use]
     pub fn grid(&self) -> String {
         let is_number = |cell: &String| {
-            let digits = cell.trim_end_matches([' ', 'k', 'M', '%']);
+            let digits = cell.trim_end_matches([' ', 'k', 'M', '%', 'µ', 'm', 's']);
             cell.is_empty() || digits.parse::<f64>().is_ok()
         };
         let mut table = Table::new();

@@ -25,7 +25,7 @@ fn hardware_ignores_a_live_clusters_settings_and_cleans_up() {
         .envs(variables.map(|name| (name, &live)))
         .args("hardware --quick --no-hdfs --seconds 0 --threads 2 --files 1000 --out .".split(' '))
         .args(["--ssh", "sh ssh", "--journalnodes", &hosts.join(",")]);
-    harness::run(&mut bench).ok();
+    let output = harness::run(&mut bench).ok().stdout;
 
     assert_eq!(find_files(&live, ""), [live.join("edits")]);
     assert_eq!(fs::read(live.join("edits")).unwrap(), b"acknowledged");
@@ -33,4 +33,13 @@ fn hardware_ignores_a_live_clusters_settings_and_cleans_up() {
     let page = fs::read_to_string(dir.path().join("hardware.html")).unwrap();
     assert_eq!(page.matches("<svg").count(), 3);
     assert_contains(&page, &["The disk on 127.0.0.3: up to"]);
+    for text in [output, page] {
+        let roles = [
+            "NameNode: limited by",
+            "JournalNode: limited by",
+            "DataNode: limited by",
+        ];
+        assert_contains(&text, &roles);
+        assert_contains(&text, &["Assumptions:", "WARNING: A --quick run"]);
+    }
 }

@@ -6,10 +6,10 @@ mod split;
 
 use crate::cluster::{Cluster, runtime};
 use crate::fill;
-use crate::report::{BenchmarkResult, Better, Row, Run};
+use crate::report::{BenchmarkResult, Better, Row, Run, amount};
 use crate::settings::Settings;
 use crate::stats::{Latencies, median};
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use hadal_client_core::Dfs;
 use load::{CALLERS, Load, WORK, first_after, longest_gap};
 use split::Split;
@@ -27,10 +27,6 @@ const STEADY: Duration = Duration::from_millis(1_500);
 /// # Errors
 /// Returns an error if the cluster does not start, a call fails, or an acknowledged write is lost.
 pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
-    ensure!(
-        settings.cluster.is_none(),
-        "failover does not support --cluster: it kills NameNodes, so it starts its own cluster"
-    );
     let cluster = Cluster::open_with(settings, 2)?;
     let runtime = runtime()?;
     let requested = settings.files.unwrap_or(FILES);
@@ -79,10 +75,10 @@ fn describe_load(files: usize) -> String {
 
 fn report_kills(result: &mut BenchmarkResult, timings: &Timings, files: usize) -> Result<()> {
     result.notes.push(format!(
-        "kill with {files} files: SIGKILL sent to the active NameNode, {} times; first write: from the signal to the first acknowledgment of a write requested after it; worst {:.0} ms; longest stall of any call {:.0} ms",
+        "kill with {files} files: SIGKILL sent to the active NameNode, {} times; first write: from the signal to the first acknowledgment of a write requested after it; worst {}; longest stall of any call {}",
         timings.first.len(),
-        worst(&timings.first),
-        worst(&timings.longest)
+        amount(worst(&timings.first), "ms"),
+        amount(worst(&timings.longest), "ms")
     ));
     for (figure, runs) in [
         ("kill: first write", &timings.first),
@@ -99,9 +95,9 @@ fn report_kills(result: &mut BenchmarkResult, timings: &Timings, files: usize) -
 
 fn report_graceful(result: &mut BenchmarkResult, timings: &Timings, files: usize) -> Result<()> {
     result.notes.push(format!(
-        "order: haadmin -failover, {} times; longest gap between two acknowledged writes; worst {:.0} ms",
+        "order: haadmin -failover, {} times; longest gap between two acknowledged writes; worst {}",
         timings.first.len(),
-        worst(&timings.first)
+        amount(worst(&timings.first), "ms")
     ));
     for (figure, runs) in [
         ("planned: gap", &timings.first),

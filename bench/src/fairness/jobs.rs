@@ -4,6 +4,7 @@ use super::session::{Call, Progress, Protocol, Session, Upload, path_of};
 use super::testbed::{CARELESS, DISK_MB_PER_SECOND, INNOCENT, Testbed};
 use crate::fill::write_repeated;
 use crate::namespace::wait_until_removed;
+use crate::pacer::Pacer;
 use crate::stats::median;
 use anyhow::{Context, Result, ensure};
 use futures_util::future::{join_all, try_join_all};
@@ -136,6 +137,7 @@ impl Job {
                 bed.admin.create(&path, &options).await?,
                 &chunk.into(),
                 bytes,
+                &Pacer::default(),
             )
             .await?;
             anyhow::Ok(path)

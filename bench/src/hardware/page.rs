@@ -3,7 +3,7 @@
 use super::Outcome;
 use crate::chart::{BLUE, INK, ORANGE, canvas, text};
 use crate::hdfs::java::NATIVE_RELEASE;
-use crate::report::{BenchmarkResult, Document, Row, number};
+use crate::report::{BenchmarkResult, Document, Row, amount, number};
 use svg::Node;
 use svg::node::element::{Circle, Polyline};
 
@@ -16,7 +16,7 @@ const TOP: f64 = 48.0;
 const BOTTOM: f64 = 410.0;
 const GRID: &str = "#e1e4e8";
 const STYLE: &str = "body{font:16px/1.5 sans-serif;max-width:880px;margin:2em auto;padding:0 1em}\
-    svg{max-width:100%}pre{overflow-x:auto;font-size:11px}small{color:#57606a}";
+    article{white-space:pre-wrap}svg{max-width:100%}pre{overflow-x:auto;font-size:11px}small{color:#57606a}";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Source {
@@ -63,9 +63,9 @@ fn peak(rows: &[Row]) -> Option<&Row> {
 pub(super) fn describe(rows: &[Row]) -> Option<String> {
     let peak = peak(rows)?;
     let medians = rows.iter().filter_map(|row| Some(row.latency?.p50_us));
-    let (rate, ms) = (number(peak.median), number(medians.reduce(f64::min)? / 1e3));
+    let (rate, latency) = (number(peak.median), amount(medians.reduce(f64::min)?, "us"));
     Some(format!(
-        "up to {rate} {}; the lowest median latency at any load is {ms} ms",
+        "up to {rate} {}; the lowest median latency at any load is {latency}",
         peak.unit
     ))
 }
@@ -74,6 +74,35 @@ impl Section {
     fn measured(&self) -> impl Iterator<Item = (Source, &[Row])> {
         let series = self.series.iter();
         series.filter_map(|(source, rows)| Some((*source, rows.as_deref().ok()?)))
+    }
+
+    /// Returns the rate of `source` at the load where Hadal is fastest.
+    pub(super) fn at_peak(&self, source: Source) -> Option<f64> {
+        let rows = |source| Some(self.measured().find(|it| it.0 == source)?.1);
+        let load = &peak(rows(Source::Hadal)?)?.load;
+        Some(rows(source)?.iter().find(|row| row.load == *load)?.median)
+    }
+
+    /// Returns a warning for each system that exceeds a limit under the same load.
+    pub(super) fn warnings(&self) -> Vec<String> {
+        let (limits, systems): (Vec<_>, Vec<_>) =
+            (self.measured()).partition(|it| matches!(it.0, Source::Disk | Source::Network));
+        let mut warnings = Vec::new();
+        for (system, rows) in systems {
+            for (limit, limit_rows) in &limits {
+                let ratios = rows
+                    .iter()
+                    .zip(*limit_rows)
+                    .map(|(row, limit)| (row.median / limit.median, &row.load));
+                warnings.extend(ratios.max_by(|a, b| a.0.total_cmp(&b.0)).and_then(
+                    |(ratio, load)| {
+                        let what = format!("{}, {load}: {}", self.title, system.name());
+                        super::above_limit(&what, ratio, &limit.name().to_lowercase())
+                    },
+                ));
+            }
+        }
+        warnings
     }
 
     /// Returns one line for each series.
@@ -208,16 +237,17 @@ fn element(tag: &str, content: &str) -> String {
     format!("<{tag}>{content}</{tag}>\n")
 }
 
-pub(super) fn render(document: &Document, sections: &[Section], is_quick: bool) -> String {
+pub(super) fn render(
+    document: &Document,
+    sections: &[Section],
+    servers: &BenchmarkResult,
+    conclusion: &str,
+) -> String {
     let title = "Hadal on this hardware";
     let mut page = String::from("<!doctype html>\n<html lang=\"en\">\n<meta charset=\"utf-8\">\n");
     page.extend([("title", title), ("style", STYLE), ("h1", title)].map(|it| element(it.0, it.1)));
-    if is_quick {
-        page += &element(
-            "strong",
-            "This --quick run only checks the setup. Do not rely on its figures.",
-        );
-    }
+    page += &element("h2", "Verdict");
+    page += &element("article", conclusion);
     page += &element(
         "p",
         &format!(
@@ -241,7 +271,7 @@ pub(super) fn render(document: &Document, sections: &[Section], is_quick: bool) 
         let table = element("pre", &section.result().table());
         page += &format!("<details><summary>All figures</summary>{table}</details>\n");
     }
-    page
+    page + &element("h2", &servers.name) + &element("pre", &servers.table())
 }
 
 #[cfg(test)]
@@ -262,10 +292,33 @@ mod tests {
                 (Source::Disk, rows([2000.0, 1000.0])),
             ],
         };
-        let page = render(&document(Vec::new()), &[section], false);
+        let page = render(
+            &document(Vec::new()),
+            &[section],
+            &BenchmarkResult::default(),
+            "",
+        );
         harness::assert_contains(&page, &["<li>HDFS: not measured (no &lt;java>).</li>"]);
         harness::assert_contains(&page, &["Hadal reaches 0.25 times"]);
         assert_eq!(page.matches("<circle").count(), 4);
+    }
+
+    #[test]
+    fn a_result_above_its_limit_at_any_load_is_a_warning() {
+        let rows = |rates: [f64; 2]| Ok(rates.map(|it| row("", &[it], Higher)).into());
+        let section = Section {
+            title: "Edits",
+            notes: Vec::new(),
+            series: vec![
+                (Source::Hadal, rows([180.0, 500.0])),
+                (Source::Disk, rows([180.0, 1000.0])),
+                (Source::Network, rows([100.0, 900.0])),
+            ],
+        };
+        let [warning] = &section.warnings()[..] else {
+            panic!("{:?}", section.warnings());
+        };
+        harness::assert_contains(warning, &["Hadal reached 1.80 times the network limit"]);
     }
 
     #[test]

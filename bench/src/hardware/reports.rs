@@ -31,7 +31,6 @@ const SETTINGS: &[(&str, &str)] = &[
     // These are defaults that a development cluster overrides.
     ("HADAL_CLUSTER__CONNECTION_TIMEOUT", "10s"),
     ("HADAL_NAMENODE__SAFE_MODE_EXTENSION", "30s"),
-    ("HADAL_NAMENODE__SHARDS", "0"),
 ];
 
 /// A NameNode and its fake DataNodes, whose replicas are placed by [`placement`].
@@ -123,7 +122,8 @@ pub(super) fn measure<T: Testbed>(bed: &mut T, files: usize, runs: usize) -> Res
     Ok(rows)
 }
 
-pub(super) fn hadal(settings: &Settings, files: usize) -> Result<[Vec<Row>; 2]> {
+/// Also returns the NameNode's memory per file, in bytes.
+pub(super) fn hadal(settings: &Settings, files: usize) -> Result<([Vec<Row>; 2], f64)> {
     let shape = Shape {
         datanodes: 1,
         set: SETTINGS,
@@ -137,7 +137,14 @@ pub(super) fn hadal(settings: &Settings, files: usize) -> Result<[Vec<Row>; 2]> 
         runtime,
         cluster,
     };
-    measure(&mut bed, files, settings.runs)
+    let rows = measure(&mut bed, files, settings.runs)?;
+    let stats = bed
+        .runtime
+        .block_on(async { anyhow::Ok(bed.cluster.clients(1, true)?[0].fs_stats().await?) })?;
+    Ok((
+        rows,
+        (stats.tree_bytes + stats.map_bytes) as f64 / files as f64,
+    ))
 }
 
 struct Hadal {

@@ -267,10 +267,11 @@ impl Testbed {
     fn figure(&mut self, row: Row, value: f64) {
         let seconds = self.recorder.started.elapsed().as_secs();
         eprintln!(
-            "{:3}:{:02} {}: {value:.1}",
+            "{:3}:{:02} {}: {}",
             seconds / 60,
             seconds % 60,
-            row.title()
+            row.title(),
+            row.format(value)
         );
         self.report.figures.push((row, value));
     }

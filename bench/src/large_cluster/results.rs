@@ -21,7 +21,7 @@
 use super::cpu_shares::CpuShares;
 use super::layout::Layout;
 use crate::environment::Environment;
-use crate::report::number;
+use crate::report::{amount, number};
 use anyhow::Result;
 use comfy_table::{Table, presets};
 use serde::{Deserialize, Serialize};
@@ -214,8 +214,8 @@ impl fmt::Display for Results {
         table.load_style(presets::ASCII_MARKDOWN).set_header([
             "event",
             "seconds",
-            "pause, ms",
-            "wait, ms",
+            "pause",
+            "wait",
             "operations",
             "failed",
             "elections",
@@ -231,8 +231,8 @@ impl fmt::Display for Results {
             table.add_row([
                 it.event.clone(),
                 number(it.seconds),
-                format!("≤ {}", it.pause_ms),
-                number(it.wait_ms),
+                format!("≤ {}", amount(it.pause_ms, "ms")),
+                amount(it.wait_ms, "ms"),
                 it.operations.to_string(),
                 it.failures.to_string(),
                 it.elections.to_string(),

@@ -11,6 +11,7 @@ use super::recorder::Recorder;
 use super::results::Outcome;
 use super::servers::{NAMENODES, Servers, run};
 use crate::memory::resident;
+use crate::report::amount;
 use anyhow::{Result, bail, ensure};
 use hadal_blockpool::ActorConfig;
 use hadal_proto::admin::{DatanodeStatus, NamenodeStats, Request, Response};
@@ -313,7 +314,9 @@ impl Testbed {
             pause_ms, wait_ms, ..
         } = self.recorder.borrow().outcome;
         self.progress(&format!(
-            "done; pauses up to {pause_ms} ms, longest wait {wait_ms:.0} ms"
+            "done; pauses up to {}, longest wait {}",
+            amount(pause_ms, "ms"),
+            amount(wait_ms, "ms")
         ));
         let (fleet, recorder) = (
             &mut *self.fleet.borrow_mut(),

@@ -3,7 +3,7 @@
 use crate::environment::Environment;
 use crate::large_cluster::layout::Layout;
 use crate::large_cluster::results::Results;
-use crate::report::number;
+use crate::report::{amount, number};
 use crate::text_table::TextTable;
 use anyhow::{Context, Result};
 use serde::de::DeserializeOwned;
@@ -35,16 +35,25 @@ impl Row {
     pub(super) fn title(self) -> &'static str {
         match self {
             Self::ColdStart => "cold-start: seconds to the safe mode threshold",
-            Self::FailoverWait => "planned-failover: longest wait, ms",
-            Self::FirstWrite => "kill: ms to the first write",
+            Self::FailoverWait => "planned-failover: longest wait",
+            Self::FirstWrite => "kill: time to the first write",
             Self::Restart => "kill: seconds to restart, up to the safe mode threshold",
-            Self::KillWait => "kill: longest wait, ms",
+            Self::KillWait => "kill: longest wait",
             Self::RepairDelay => "dead-rack: seconds to the first repair",
             Self::RepairRate => "dead-rack: repairs per second, default throttles",
-            Self::RepairWait => "dead-rack: longest wait, ms",
+            Self::RepairWait => "dead-rack: longest wait",
             Self::RaisedRepairRate => "dead-rack: repairs per second, raised throttles",
             Self::Failures => "failed operations",
             Self::Memory => "peak resident memory of a NameNode, MiB",
+        }
+    }
+
+    pub(super) fn format(self, value: f64) -> String {
+        match self {
+            Self::FailoverWait | Self::FirstWrite | Self::KillWait | Self::RepairWait => {
+                amount(value, "ms")
+            }
+            _ => number(value),
         }
     }
 
@@ -56,7 +65,8 @@ impl Row {
             Some(figures.iter().find(|it| it.name == name)?.value)
         };
         Some(match self {
-            Self::ColdStart | Self::FirstWrite | Self::Restart => figure(self.title())?,
+            Self::ColdStart | Self::Restart => figure(self.title())?,
+            Self::FirstWrite => figure("kill: ms to the first write")?,
             Self::FailoverWait => event("planned-failover")?.wait_ms,
             Self::KillWait => event("kill")?.wait_ms,
             Self::RepairDelay => event("dead-rack")?.repair_delay?,
@@ -92,7 +102,7 @@ impl Report {
         for &(row, value) in &self.figures {
             let values = hadal.iter().map(|it| it.and_then(|it| row.of_hadal(it)));
             let cells = (values.chain([Some(value)]))
-                .map(|it| it.map_or_else(|| "not measured".into(), number));
+                .map(|it| it.map_or_else(|| "not measured".into(), |it| row.format(it)));
             table.push([row.title().to_owned()].into_iter().chain(cells));
         }
         table
