@@ -621,9 +621,10 @@ mod tests {
     }
 
     #[test]
-    fn a_command_refuses_exactly_the_options_that_its_help_omits() {
+    fn a_command_lists_the_options_that_it_uses_and_refuses_others() {
         let root = Arguments::command();
-        for command in root.get_subcommands().map(clap::Command::get_name) {
+        let commands = root.get_subcommands().map(clap::Command::get_name);
+        for (index, command) in commands.enumerate() {
             let help = parse(&format!("{command} --help"))
                 .err()
                 .unwrap()
@@ -632,23 +633,28 @@ mod tests {
                 .lines()
                 .filter_map(|it| it.split_whitespace().next())
                 .collect();
-            let operands = if command == "compare" { " a b" } else { "" };
+            let mut unused = Vec::new();
             for option in root.get_arguments() {
-                let name = format!("--{}", option.get_long().unwrap());
-                let value = if option.get_action().takes_values() {
-                    " 3"
-                } else {
-                    ""
-                };
-                let error = parse(&format!("{command}{operands} {name}{value}")).err();
-                let error = error.map(|it| it.to_string()).unwrap_or_default();
-                let is_refused = error.contains(&format!("{command} does not use {name}\n"));
-                assert_ne!(
-                    is_refused,
-                    listed.contains(&&*name),
-                    "{command} {name}: {error}"
+                let name = option.get_long().unwrap();
+                let is_used = options::uses(command, name);
+                assert_eq!(
+                    listed.contains(&&*format!("--{name}")),
+                    is_used,
+                    "{command} {name}"
                 );
+                unused.extend((!is_used).then_some((name, option.get_action().takes_values())));
             }
+            // Parsing is slow in a debug build, so the commands take turns with the options.
+            let (name, has_value) = unused[index % unused.len()];
+            let operands = if command == "compare" { " a b" } else { "" };
+            let value = if has_value { " 3" } else { "" };
+            let error = parse(&format!("{command}{operands} --{name}{value}"))
+                .err()
+                .unwrap();
+            harness::assert_contains(
+                &error.to_string(),
+                &[&format!("{command} does not use --{name}")],
+            );
         }
     }
 

@@ -42,9 +42,8 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     );
     let measure = async |workspace: &Workspace<'_>| measure(workspace, settings).await;
     let (mut rows, cluster_notes) = workspace::run(settings, &runtime()?, SAFE_RATE, measure)?;
-    let mut notes = vec![
-        "encrypted, checksummed end to end, and durable on all replicas on close; CPU time covers all processes".into(),
-    ];
+    let mut notes =
+        vec!["encrypted, checksummed end to end, and durable on all replicas on close".into()];
     // The client's disk says nothing about an installed cluster.
     if settings.installed.is_none() {
         rows.extend(disk::limit(settings)?);

@@ -83,10 +83,7 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
         }
         Ok(rows)
     })?;
-    notes.insert(
-        0,
-        "latency is per file, from create to close; CPU time covers all processes".into(),
-    );
+    notes.insert(0, "latency is per file, from create to close".into());
     notes.insert(1, NO_DELETIONS.into());
     Ok(BenchmarkResult {
         name: "small-files".into(),

@@ -193,18 +193,18 @@ impl Workspace<'_> {
     }
 
     fn notes(&self, rows: &[Row]) -> Result<Vec<String>> {
-        let mut notes = vec![match self.cluster {
-            Some(cluster) => cluster.values()?,
-            None => format!(
+        let mut notes = match self.cluster {
+            Some(cluster) => vec!["CPU time covers all processes".into(), cluster.values()?],
+            None => vec![format!(
                 "an installed cluster, as user {}; the machine described above is the client",
                 self.owner.user()
-            ),
-        }];
+            )],
+        };
         if let Some(rate) = self.max_rate {
             notes.push(if rows.iter().any(|row| row.load.ends_with(LIMITED)) {
                 format!("--max-rate {rate}, not the cluster, set the rate of the rows that are \"{LIMITED}\"; latencies exclude that wait")
             } else {
-                format!("--max-rate {rate} was not reached")
+                format!("--max-rate {rate} held back no row")
             });
         }
         Ok(notes)

@@ -10,7 +10,7 @@ fn cluster_with_files() -> TestCluster {
     let cluster = TestCluster::start(1);
     cluster.write_local("keep", "precious");
     cluster
-        .hadal("dfs -mkdir -p /bench/namespace /files/hadal-bench-0 /user/hdfs")
+        .hadal("dfs -mkdir -p /bench/namespace /files/hadal-bench-0 .")
         .ok();
     for dir in ["/bench/namespace", "/files/hadal-bench-0"] {
         cluster.dfs(&["-put", "keep", dir]).ok();
