@@ -11,14 +11,13 @@ use crate::pacer::Pacer;
 use crate::report::{Better, Row, Run};
 use crate::settings::Settings;
 use anyhow::{Context, Result, anyhow, ensure};
-use futures_util::future::select_all;
+use hadal::Signals;
 use hadal_client::ClientBuilder;
 use hadal_client_core::Dfs;
 use hadal_proto::trash::HOMES;
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 use tokio::runtime::Runtime;
-use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// Where `--keep-results` leaves its files for `--use-existing`.
 const KEPT: &str = "/bench";
@@ -135,8 +134,8 @@ fn and_cleanup<T>(outcome: Result<T>, cleanup: Result<()>) -> Result<T> {
     }
 }
 
-async fn interrupted<T>(signals: &mut [Signal]) -> Result<T> {
-    select_all(signals.iter_mut().map(|it| Box::pin(it.recv()))).await;
+async fn interrupted<T>(signals: &mut Signals) -> Result<T> {
+    signals.next().await;
     Err(anyhow!("interrupted"))
 }
 
@@ -166,13 +165,7 @@ impl Workspace<'_> {
     /// Creates the directory, runs `work` until a signal or the time limit, and removes the
     /// directory. Signal handlers cannot be uninstalled, so the process should exit soon afterward.
     async fn supervise(&self, work: impl Future<Output = Result<Vec<Row>>>) -> Result<Vec<Row>> {
-        let kinds = [
-            SignalKind::interrupt,
-            SignalKind::terminate,
-            SignalKind::hangup,
-        ];
-        let signals: Result<Vec<_>, _> = kinds.into_iter().map(|kind| signal(kind())).collect();
-        let mut signals = signals.context("cannot install signal handlers")?;
+        let mut signals = Signals::listen()?;
         eprintln!("hadal-bench: working in {}", self.dir);
         // This is not interruptible, because the call could otherwise arrive after the cleanup.
         self.create().await?;

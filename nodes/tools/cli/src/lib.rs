@@ -37,6 +37,7 @@ mod setup;
 mod shell;
 mod viewers;
 
+pub use common::signals::Signals;
 pub use dev::kdc::Kdc;
 
 use anstream::eprintln;

@@ -9,11 +9,11 @@ const SIGNAL_EXIT_BASE: i32 = 128;
 
 /// A set of installed signal handlers. While they are installed, these signals do not terminate the
 /// process. SIGHUP remains ignored if the command was started with `nohup`.
-pub(crate) struct Signals(Vec<(i32, Signal)>);
+pub struct Signals(Vec<(i32, Signal)>);
 
 impl Signals {
     /// Installs the handlers. Must be called inside a runtime.
-    pub(crate) fn listen() -> Result<Self> {
+    pub fn listen() -> Result<Self> {
         let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
         let mut kinds = vec![SignalKind::interrupt(), SignalKind::terminate()];
         if !is_ignored(&status, SignalKind::hangup()) {
@@ -27,7 +27,7 @@ impl Signals {
     }
 
     /// Waits for the next signal and returns the corresponding exit code.
-    pub(crate) async fn next(&mut self) -> i32 {
+    pub async fn next(&mut self) -> i32 {
         let next = self.0.iter_mut().map(|(number, signal)| {
             Box::pin(async move {
                 signal.recv().await;
