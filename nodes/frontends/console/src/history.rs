@@ -4,6 +4,7 @@ use crate::process::Threads;
 use hadal_proto::admin::{CALL_TIME_BUCKETS, CallTimes, NamenodeStats, Promotion, ShardRequests};
 use hadal_proto::client::{Kind, Request};
 use hadal_proto::usage::{Capacity, Traffic};
+use hadal_types::{Epoch, HaState, TxId};
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
@@ -79,7 +80,7 @@ pub(crate) struct Sample {
     /// Read calls per second.
     pub(crate) reads: f64,
     pub(crate) writes: f64,
-    /// Edits per second.
+    /// Edits per second that this NameNode wrote while it was active.
     pub(crate) edits: f64,
     /// The median call latency in microseconds, or `None` if there were no calls.
     pub(crate) median_us: Option<f64>,
@@ -123,12 +124,12 @@ struct Counters {
 }
 
 impl Counters {
-    fn new(at_ms: u64, stats: &NamenodeStats, threads: Threads) -> Self {
+    fn new(at_ms: u64, stats: &NamenodeStats, edits: u64, threads: Threads) -> Self {
         let mut counts = Self {
             at_ms,
             threads,
             requests: stats.requests.clone(),
-            edits: stats.last_applied.0,
+            edits,
             traffic: stats.traffic,
             capacity: stats.capacity,
             inodes: stats.inodes,
@@ -146,6 +147,27 @@ impl Counters {
             }
         }
         counts
+    }
+}
+
+/// Counts the edits that this NameNode writes. Its txid cannot serve as the count, because it also
+/// advances when old edits are replayed after a restart.
+#[derive(Default, Debug)]
+struct WrittenEdits {
+    count: u64,
+    /// The position at the last poll, if the NameNode was active then.
+    last: Option<(Epoch, TxId)>,
+}
+
+impl WrittenEdits {
+    fn note(&mut self, stats: &NamenodeStats) {
+        let now = (stats.state == HaState::Active).then_some((stats.epoch, stats.last_applied));
+        if let Some(((last_epoch, last_txid), (epoch, txid))) = self.last.zip(now)
+            && last_epoch == epoch
+        {
+            self.count += txid.0.saturating_sub(last_txid.0);
+        }
+        self.last = now;
     }
 }
 
@@ -180,6 +202,7 @@ impl Series {
 #[derive(Default, Debug)]
 pub(crate) struct History {
     series: [Series; INTERVALS_MS.len()],
+    edits: WrittenEdits,
     work: ThreadActivity,
     changes: VecDeque<Change>,
     /// The last known active NameNode and the last time it was seen to be active.
@@ -250,11 +273,12 @@ impl History {
         stats: &NamenodeStats,
         threads: impl FnOnce() -> Threads,
     ) {
+        self.edits.note(stats);
         let finest = &self.series[0];
         if !finest.is_due(now_ms, INTERVALS_MS[0]) {
             return;
         }
-        let counts = Counters::new(now_ms, stats, threads());
+        let counts = Counters::new(now_ms, stats, self.edits.count, threads());
         if let Some(last) = &finest.last {
             self.work = work(last, &counts);
         }
@@ -378,7 +402,6 @@ pub(crate) fn quantile(buckets: &[u64], fraction: f64) -> Option<f64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use hadal_types::Epoch;
 
     #[test]
     fn failover_records_both_namenodes_and_the_gap() {
@@ -470,6 +493,31 @@ mod tests {
         let median = sample.median_us.unwrap();
         assert!((16.0..=32.0).contains(&median), "{median}");
         assert!(history.samples(Period::Hour, 10_000).is_empty());
+    }
+
+    #[test]
+    fn replayed_edits_are_not_counted() {
+        let polls = [
+            (HaState::Standby, 0, 0),
+            (HaState::Standby, 0, 9_000),
+            (HaState::Active, 2, 10_000),
+            (HaState::Active, 2, 10_050),
+            // Another NameNode was active between two polls.
+            (HaState::Active, 4, 20_000),
+        ];
+        let mut history = History::default();
+        for (at, (state, epoch, txid)) in (0..).zip(polls) {
+            let stats = NamenodeStats {
+                state,
+                epoch: Epoch(epoch),
+                last_applied: TxId(txid),
+                ..NamenodeStats::default()
+            };
+            history.note_calls(at * 10_000, &stats, Threads::default);
+        }
+        let samples = history.samples(Period::Hour, 0);
+        let rates: Vec<f64> = samples.iter().map(|it| it.edits).collect();
+        assert_eq!(rates, [0.0, 0.0, 5.0, 0.0]);
     }
 
     #[test]
