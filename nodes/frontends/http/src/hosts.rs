@@ -195,7 +195,7 @@ mod tests {
         }
     }
 
-    /// Guarantee: websites outside `hadoop.allowed_origins` cannot change anything, even if their
+    /// Guarantee: websites outside [`crate::trusted_origins`] cannot change anything, even if their
     /// domain name points to the node.
     #[test]
     fn cross_origin_changes_are_rejected() {

@@ -54,6 +54,7 @@ pub use access::{Peer, STATIC_USER, admit};
 pub use authentication::{
     Authenticated, Authenticator, Credential, Kerberos, KerberosEnabled, wall_ms,
 };
+pub use cors::trusted_origins;
 pub use grant::GRANT;
 pub use hosts::Hosts;
 pub use memory::{ServerMemory, limit_unsent};

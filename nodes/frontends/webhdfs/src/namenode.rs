@@ -118,9 +118,8 @@ impl Namenode {
         // Operations that later wait for memory or for their client return this first.
         let call = admitted.account.begin_call().await?;
         // Requests with `data=true` are served even if this NameNode is not active, because the web
-        // UI depends on that. Browsers hide cross-origin responses from a page, so the UI can
-        // neither fail over to another NameNode nor follow a redirect to a DataNode. The client
-        // library used below finds the active NameNode on its own.
+        // UI depends on that: its browser may reach only a standby, and cannot follow a redirect to
+        // a DataNode. The client library used below finds the active NameNode on its own.
         let data = if admitted.parameters.flag(DATA, false)? {
             DataPath::Namenode
         } else {

@@ -59,7 +59,7 @@ pub(crate) fn local_names(config: &Config) -> Hosts {
     let read = |file| read_to_string(file).unwrap_or_default();
     let (host_name, hosts) = (read(HOST_NAME_FILE), read("/etc/hosts"));
     let names = names(host_name.trim(), &hosts, &read("/etc/resolv.conf"));
-    Hosts::new(names.into_iter().chain(extra)).with_origins(&config.hadoop.allowed_origins)
+    Hosts::new(names.into_iter().chain(extra)).with_origins(&hadal_http::trusted_origins(config))
 }
 
 /// Returns the host name, its aliases in hosts(5), and the host name qualified with each domain in

@@ -146,7 +146,7 @@ pub fn bind(
         kerberos,
         limits,
     )
-    .map(|server| server.with_origins(&config.hadoop.allowed_origins))
+    .map(|server| server.with_origins(&hadal_http::trusted_origins(config)))
     .with_context(|| cannot_listen(address))
     .context(CANNOT_SERVE)
 }
