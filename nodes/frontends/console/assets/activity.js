@@ -2,15 +2,15 @@
 
 import { bar, el, show, showOptions } from './dom.js';
 import { chart } from './charts.js';
+import { Feed } from './feed.js';
 import { bytes, count, duration, percent, rate } from './format.js';
-import { latestOnly, poll } from './source.js';
 import { usageCard } from './top.js';
 import { topUsers } from './topusers.js';
 
 const HOUR_MS = 3_600_000;
+const INTERVAL_MS = 5000;
 
 export function activity(root, app) {
-  const usage = usageCard(app);
   const users = topUsers(app);
   const period = showOptions(el('select', { 'aria-label': 'Period' }), [['hour', 'Last hour'], ['day', 'Last 24 hours'], ['month', 'Last 30 days']]);
   const coverage = el('p', { class: 'note' });
@@ -18,7 +18,7 @@ export function activity(root, app) {
   const calls = el('tbody');
   const threads = el('tbody');
   root.append(
-    el('h1', null, 'Activity'), usage.element, users.element,
+    el('h1', null, 'Activity'), usageCard(app), users.element,
     el('div', { class: 'toolbar' }, el('h2', null, 'Over time'), coverage, period), charts,
     el('section', { class: 'card wide' },
       el('h2', null, 'Recent thread activity'),
@@ -87,7 +87,7 @@ export function activity(root, app) {
     }),
     chart(charts, {
       title: 'Edits per second',
-      note: 'Edits written to the JournalNodes.',
+      note: 'Edits that this NameNode wrote while it was active.',
       format: rate,
       lines: [{ name: 'edits', style: 'first', value: (sample) => sample.edits }],
     }),
@@ -99,44 +99,54 @@ export function activity(root, app) {
       lines: [{ name: 'load', style: 'first', value: (sample) => sample.load }],
     }),
   ];
-  let samples = [];
-  let lastSeries = null;
-  // Each NameNode keeps its own history, so samples from different NameNodes must not be mixed.
-  const series = () => `${period.value} ${app.source.base}`;
-  const fetchSamples = latestOnly((after) => app.source.get('samples', { period: period.value, after }));
-  async function refreshCharts() {
-    const requested = series();
-    // The longer periods are fetched in full, because their resolution changes as the history grows.
-    const kept = requested === lastSeries && period.value === 'hour' ? samples.filter(({ atMs }) => atMs > samples.at(-1).atMs - HOUR_MS) : [];
-    const next = await fetchSamples(kept.at(-1)?.atMs ?? 0);
-    if (!next || requested !== series()) return;
-    lastSeries = requested;
-    samples = [...kept, ...next];
-    for (const update of chartUpdaters) update(samples);
-  }
-  async function refresh() {
-    try {
-      await Promise.all([usage.refresh(), users.refresh(), refreshCharts()]);
-      const loads = await app.source.get('threads');
-      show(threads, loads.length === 0 ? el('tr', null, el('td', { colspan: 4 }, 'Collecting data. This takes up to 10 seconds.'))
-        : loads.filter((thread) => thread.load >= 0.001 || thread.requests != null).map(threadRow));
-      const callStats = await app.source.get('calls');
-      show(calls, callStats.length === 0 ? el('tr', null, el('td', { colspan: 5 }, 'No calls yet.'))
-        : callStats.map((call) => el('tr', { 'data-key': call.name },
-          el('th', { scope: 'row' }, call.name),
-          el('td', { class: 'number', 'data-name': 'Count' }, count(call.count)),
-          el('td', { class: 'number', 'data-name': 'Average' }, duration(call.averageUs / 1000)),
-          el('td', { class: 'number', 'data-name': 'Median' }, duration(call.medianUs / 1000)),
-          el('td', { class: 'number', 'data-name': '99th percentile' }, duration(call.slowUs / 1000)))));
-    } catch {
-      // The page header already shows the connection status.
-    }
-  }
-  period.addEventListener('change', refresh);
-  return {
-    stop: poll(refresh, () => 5000),
-    update: ({ name }) => show(coverage, `As recorded by ${name}`),
+  let recorded = { series: null, samples: [] };
+  const drawCharts = (samples) => chartUpdaters.forEach((update) => update(samples));
+  const history = new Feed({
+    element: charts,
+    intervalMs: INTERVAL_MS,
+    async load(signal) {
+      // Each NameNode keeps its own history, so samples from different NameNodes must not be mixed.
+      const { name } = app.source.node;
+      const series = `${period.value} ${name}`;
+      const { samples } = recorded;
+      // The longer periods are fetched in full, because their resolution changes as the history grows.
+      const kept = series === recorded.series && period.value === 'hour' ? samples.filter(({ atMs }) => atMs > samples.at(-1).atMs - HOUR_MS) : [];
+      const next = await app.source.get('samples', { period: period.value, after: kept.at(-1)?.atMs ?? 0 }, { signal });
+      return { name, series, samples: [...kept, ...next] };
+    },
+    draw(latest) {
+      recorded = latest;
+      show(coverage, `As recorded by ${latest.name}`);
+      drawCharts(latest.samples);
+    },
+    fail(error) {
+      show(coverage, el('span', { class: 'problem' }, error.message));
+      drawCharts([]);
+    },
+  });
+  const fillTable = (body, path, placeholder, toRows) => {
+    const remark = (text) => el('tr', null, el('td', { colspan: body.previousSibling.firstChild.childElementCount }, text));
+    return new Feed({
+      element: body,
+      intervalMs: INTERVAL_MS,
+      load: (signal) => app.source.get(path, {}, { signal }),
+      draw: (found) => show(body, found.length === 0 ? remark(placeholder) : toRows(found)),
+      fail: (error) => show(body, remark(el('span', { class: 'problem' }, error.message))),
+    });
   };
+  fillTable(threads, 'threads', 'Collecting data. This takes up to 10 seconds.', (found) => found.filter((thread) => thread.load >= 0.001 || thread.requests != null).map(threadRow));
+  fillTable(calls, 'calls', 'No calls yet.', (found) => found.map(callRow));
+  period.addEventListener('change', () => history.reset());
+  return { update: users.update };
+}
+
+function callRow(call) {
+  return el('tr', { 'data-key': call.name },
+    el('th', { scope: 'row' }, call.name),
+    el('td', { class: 'number', 'data-name': 'Count' }, count(call.count)),
+    el('td', { class: 'number', 'data-name': 'Average' }, duration(call.averageUs / 1000)),
+    el('td', { class: 'number', 'data-name': 'Median' }, duration(call.medianUs / 1000)),
+    el('td', { class: 'number', 'data-name': '99th percentile' }, duration(call.slowUs / 1000)));
 }
 
 /** The purpose of each NameNode thread, keyed by name prefix. */

@@ -8,8 +8,12 @@ import { bytes, count, date, plural } from './format.js';
 /** The number of snapshottable directories whose snapshots are listed, and the number listed for each. The links lead to the rest. */
 const EXPANDED_MAX = 50;
 const SNAPSHOTS_MAX = 10;
-/** The number of block groups that are listed for a striped file. */
-const GROUPS_MAX = 10;
+
+/** Shows a refusal in place of a value. Any other failure affects the whole view, so it is passed on. */
+function refusal(error, tag) {
+  if (!error.isFinal) throw error;
+  return el(tag, { class: 'problem' }, error.message);
+}
 
 const lines = (texts) => el('ul', null, texts.map((text) => el('li', null, el('code', null, text))));
 
@@ -37,16 +41,6 @@ async function ecPolicy(get, path, status) {
   return status.ecPolicy;
 }
 
-async function groups(get, path, status) {
-  if (!status.ecPolicy || status.type !== 'FILE' || status.length === 0) return null;
-  const range = { length: GROUPS_MAX * status.blockSize * (status.ecPolicyObj?.numDataUnits ?? 1) };
-  const shown = (await get(path, 'GETFILEBLOCKLOCATIONS', range)).BlockLocations.BlockLocation.slice(0, GROUPS_MAX);
-  const rest = shown.reduce((left, { length }) => left - length, status.length);
-  return el('ul', null,
-    shown.map(({ length, names, corrupt }) => el('li', { class: corrupt && 'problem' }, `${bytes(length)} on ${names.join(', ') || 'no DataNode'}`, corrupt && ' (corrupt)')),
-    rest > 0 && el('li', null, `${bytes(rest)} in further groups`));
-}
-
 async function quotas(get, path, status) {
   if (status.type !== 'DIRECTORY') return null;
   const { QuotaUsage: usage } = await get(path, 'GETQUOTAUSAGE');
@@ -65,9 +59,9 @@ async function quotas(get, path, status) {
 
 /** Describes a file or directory. Each attribute needs different permissions, so each can fail on its own. */
 export async function attributes(get, path, status) {
-  const sections = { 'Storage policy': policy, 'Erasure coding policy': ecPolicy, 'Block groups': groups, 'Quota usage': quotas, ACL: acl, 'Extended attributes': xattrs };
+  const sections = { 'Storage policy': policy, 'Erasure coding policy': ecPolicy, 'Quota usage': quotas, ACL: acl, 'Extended attributes': xattrs };
   return el('dl', { class: 'facts attributes' }, await Promise.all(Object.entries(sections).map(async ([name, read]) => {
-    const value = await read(get, path, status).catch((error) => el('span', { class: 'problem' }, error.message));
+    const value = await read(get, path, status).catch((error) => refusal(error, 'span'));
     return value ? fact(name, value) : null;
   })));
 }
@@ -84,7 +78,7 @@ export async function snapshots(get, link, user) {
   };
   const rows = await Promise.all(directories.map(async ({ parentFullPath, dirStatus, snapshotNumber }, index) => {
     const path = absolute(parentFullPath, dirStatus.pathSuffix);
-    const items = index < EXPANDED_MAX && await newest(path).catch((error) => el('li', { class: 'problem' }, error.message));
+    const items = index < EXPANDED_MAX && await newest(path).catch((error) => refusal(error, 'li'));
     return el('tr', null,
       el('th', { scope: 'row' }, el('a', { href: link(path) }, path)),
       el('td', null, el('a', { href: link(absolute(path, '.snapshot')) }, plural(snapshotNumber, 'snapshot'))),

@@ -1,17 +1,11 @@
 // Leads from one of HDFS's pages to its counterpart. The server cannot redirect, because it never sees the URL's fragment.
 
-/** HDFS escapes paths in some links but not in others, so a `%` may be part of the name. */
-function decode(path) {
-  try {
-    return decodeURIComponent(path);
-  } catch {
-    return path;
-  }
-}
+import { decodeLeniently } from './paths.js';
 
 function counterpart({ pathname, hash }) {
   if (pathname === '/explorer.html') {
-    const names = decode(hash.slice(1)).split('/').filter(Boolean);
+    // HDFS escapes paths in some links but not in others.
+    const names = decodeLeniently(hash.slice(1)).split('/').filter(Boolean);
     return ['/#/files', ...names.map(encodeURIComponent)].join('/');
   }
   if (pathname.startsWith('/logs')) return '/#/log';

@@ -7,7 +7,8 @@ import { banner, nodePage } from './node.js';
 function volumeRow(volume) {
   const fraction = volume.used / (volume.used + volume.remaining || 1);
   return el('tr', { 'data-key': volume.dir },
-    el('th', { scope: 'row' }, el('code', null, volume.dir), ' ', badge('off', volume.type ?? 'DISK')),
+    el('th', { scope: 'row' }, el('code', null, volume.dir), ' ', badge('off', volume.type ?? 'DISK'),
+      volume.id && el('small', { class: 'host' }, el('code', { title: volume.id }, volume.id.slice(0, 12)))),
     el('td', { class: 'number usage', 'data-name': 'DFS used' }, bar(fraction, `${percent(fraction)} used`, fraction > 0.9 ? 'bad' : fraction > 0.8 ? 'warn' : ''), `${bytes(volume.used)} of ${bytes(volume.used + volume.remaining)}`),
     el('td', { class: 'number', 'data-name': 'Remaining' }, bytes(volume.remaining)),
     el('td', { class: 'number', 'data-name': 'Replicas' }, count(volume.blocks)));

@@ -40,6 +40,9 @@ export function duration(ms) {
 
 export const rate = (value) => (value >= 10 || value === 0 ? integer.format(value) : short.format(value));
 
+/** Compares texts so that `dn2` comes before `dn10`. */
+export const naturalOrder = new Intl.Collator('en', { numeric: true }).compare;
+
 const pad = (value) => String(value).padStart(2, '0');
 
 export function time(ms) {

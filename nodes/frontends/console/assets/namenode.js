@@ -1,7 +1,10 @@
 // The entry point of the NameNode UI. Routes between pages and polls the overview data that they share.
 
 import { badge, el, show } from './dom.js';
-import { Source, poll } from './source.js';
+import { Feed, feedEvents, feedsIn } from './feed.js';
+import { currentRoute, resetScroll, restoreScroll } from './route.js';
+import { Source } from './source.js';
+import { watchStaleness } from './staleness.js';
 import { activity } from './activity.js';
 import { datanodes } from './datanodes.js';
 import { files } from './files.js';
@@ -23,17 +26,14 @@ const source = new Source();
 const app = { source, state: null };
 
 /**
- * The current page. Its optional hooks are `update(state)` for each new overview, `navigate(subpath, params)` when the rest of the URL changes,
- * `disconnected()` when no NameNode responds, and `stop()` when the user leaves the page.
+ * The current page. Its optional hooks are `update(state)` for each new overview, `navigate(path, params)` when the rest of the URL changes, and
+ * `disconnected(error)` when no NameNode sends an overview. Its feeds stop when the user leaves it.
  */
 let page = null;
 
 function route() {
-  const [target, query] = location.hash.replace(/^#\/?/, '').split('?');
-  const [name, ...rest] = target.split('/');
-  const params = Object.fromEntries(new URLSearchParams(query));
+  const { name, path, params } = currentRoute();
   const pageName = Object.hasOwn(PAGES, name) ? name : '';
-  const subpath = rest.map(decodeURIComponent).join('/');
   for (const link of document.querySelectorAll('#nav a')) {
     const isCurrent = link.getAttribute('href') === `#/${pageName}`;
     if (isCurrent) {
@@ -44,37 +44,53 @@ function route() {
     }
   }
   if (page?.name === pageName && page.navigate) {
-    page.navigate(subpath, params);
-    return;
+    page.navigate(path, params);
+  } else {
+    for (const feed of page ? feedsIn(page.root) : []) feed.stop();
+    const root = el('div', { class: `page ${pageName || 'overview'}` });
+    main.replaceChildren(root);
+    page = { name: pageName, root, ...PAGES[pageName](root, app, path, params) };
+    if (app.state) page.update?.(app.state);
+    if (connection.error) page.disconnected?.(connection.error);
   }
-  page?.stop?.();
-  const root = el('div', { class: `page ${pageName || 'overview'}` });
-  main.replaceChildren(root);
-  page = { name: pageName, ...PAGES[pageName](root, app, subpath, params) };
-  if (app.state) page.update?.(app.state);
+  resetScroll();
 }
 
-function showConnection(state) {
-  const tooltip = state.name === state.active ? `${state.name} is the active NameNode and has the most complete view.` : 'This NameNode is not active, so its data may be incomplete.';
-  show(live, badge(state.name === state.active ? 'good' : 'warn', `Connected to ${state.name}`, tooltip));
+function showConnection({ name, active }) {
+  show(live, name === active ? badge('good', `Connected to ${name}`, `${name} is the active NameNode and has the most complete view.`)
+    : badge('warn', `Connected to ${name} (not active)`, 'This NameNode is not active, so its data may be incomplete.'));
 }
 
-async function refresh() {
-  try {
-    let state = await source.get('overview');
-    if (source.updateNamenodes(state)) state = await source.get('overview');
+const connection = new Feed({
+  element: main,
+  // Poll faster while no NameNode is active, because the state changes quickly during a failover.
+  intervalMs: () => (app.state?.active && !connection.error ? 1500 : 500),
+  load: (signal) => source.locate(signal).catch((error) => {
+    if (signal.aborted) throw error;
+    show(live, badge('bad', error.status ? 'Not connected' : 'No NameNode responding', error.message));
+    if (!page) route();
+    page.disconnected?.(error);
+    // Even after a refusal, the last overview stays on display, marked as stale.
+    throw Object.assign(error, { isFinal: false, isDenied: false });
+  }),
+  draw(state) {
+    const before = app.state;
     app.state = state;
     showConnection(state);
-    main.classList.remove('stale');
     // The first page waits for this overview, so that its queries go to the active NameNode.
-    if (page) page.update?.(state);
-    else route();
-  } catch {
-    show(live, badge('bad', 'No NameNode responding'));
-    if (!page) route();
-    main.classList.toggle('stale', !page.disconnected);
-    page.disconnected?.();
-  }
+    if (!page) return route();
+    // This also abandons the requests that are waiting for a hung NameNode.
+    const hasChanged = connection.error || ['name', 'active', 'epoch'].some((key) => before[key] !== state[key]);
+    if (hasChanged) for (const feed of feedsIn(page.root)) feed.refresh();
+    page.update?.(state);
+  },
+  fail() {},
+});
+
+/** Links to the same view on the other NameNodes, which answer this page only if they know the name that it was loaded under. */
+function otherPages() {
+  const others = (app.state?.namenodes ?? []).filter((node) => node.page && node.page !== location.origin);
+  return others.length > 0 && [' Open this page on ', others.map((node, index) => [index > 0 && ' or ', el('a', { href: `${node.page}/${location.hash}` }, node.name)]), '.'];
 }
 
 // The URL fragment selects the page, so the skip link must not change it.
@@ -85,8 +101,9 @@ document.querySelector('.skip').addEventListener('click', (event) => {
 window.addEventListener('hashchange', () => {
   route();
   main.focus({ preventScroll: true });
-  window.scrollTo(0, 0);
+});
+feedEvents.addEventListener('change', () => {
+  if (page && feedsIn(page.root).every((feed) => feed.loadedAt !== null || feed.error)) restoreScroll();
 });
 showLoggedInUser();
-// Poll faster while no NameNode is active, because the state changes quickly during a failover.
-poll(refresh, () => (app.state?.active ? 1500 : 500));
+watchStaleness(otherPages);

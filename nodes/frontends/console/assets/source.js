@@ -1,140 +1,96 @@
-// Fetches the UI's data from the active NameNode, which has the most complete view. Falls back to any NameNode that responds.
+// Sends the UI's requests to the active NameNode, which has the most complete view. Falls back to any NameNode that responds.
 
 import { queryString } from './format.js';
 import { loggedInUser } from './user.js';
 
 const TIMEOUT_MS = 4000;
-/** The timeout for a query that may walk a large directory. */
-const WALK_TIMEOUT_MS = 120_000;
-/** How long to skip a NameNode after it fails to respond. If all NameNodes have failed, none is skipped. */
+/** How long to skip a NameNode after it fails to respond, as long as another one does. */
 const BACKOFF_MS = 10_000;
-
-/** Returns the URL prefix for requests to a NameNode. */
-const base = (node) => (node.page === location.origin ? '' : node.page);
+/** WebHDFS reports these with status 403, although they pass. */
+const TRANSIENT_EXCEPTIONS = ['RetriableException', 'StandbyException', 'SafeModeException'];
 
 /** Returns the choices for a dropdown that selects the NameNode to query. */
 export const namenodeOptions = ({ namenodes }) => [['', 'Active NameNode'], ...namenodes.filter(({ page }) => page).map(({ name }) => [name, name])];
 
+/** A failed request. `status` is absent if the node did not respond, and `exception` is the name of WebHDFS's Java class. */
+export class RequestError extends Error {
+  constructor(message, status, exception) {
+    super(message);
+    this.status = status;
+    /** Whether the node refused the request, rather than being unable to answer it. */
+    this.isFinal = status < 500 && status !== 401 && !TRANSIENT_EXCEPTIONS.includes(exception);
+    this.isDenied = exception ? exception === 'AccessControlException' && status === 403 : status === 403;
+  }
+
+  /** Creates the error for a response, whose body can be JSON or plain text. */
+  static from(status, body) {
+    try {
+      const { reason, RemoteException: { message, exception } = {} } = JSON.parse(body);
+      return new RequestError(reason ?? message ?? `HTTP status ${status}`, status, exception);
+    } catch {
+      return new RequestError(body.trim().slice(0, 300) || `HTTP status ${status}`, status);
+    }
+  }
+}
+
 export class Source {
-  constructor() {
-    /** The base URL of the NameNode being queried. Empty means the one that served this page. */
-    this.base = '';
-    this.others = [];
-    /** The time of each NameNode's last failed request, keyed by base URL. */
-    this.failedAt = new Map();
-  }
+  /** The node that requests go to. `page` is its origin. */
+  node = { name: location.host, page: location.origin };
+  /** All nodes that can take its place. */
+  #nodes = [this.node];
+  /** The time of each NameNode's last failure to send an overview, keyed by origin. */
+  #failedAt = new Map();
+  /** Whether the browser must log in to the other NameNodes. */
+  needsLogin = loggedInUser !== null;
 
-  /** Updates the list of NameNodes from an overview. Returns whether requests now go to a different NameNode. */
-  updateNamenodes({ name, active, namenodes }) {
-    const bases = namenodes.filter((node) => node.page).map(base);
-    this.others = bases.filter((other) => other !== '');
-    const best = namenodes.find((node) => node.name === active && node.page);
-    if (!best || active === name || this.isBackingOff(base(best))) return false;
-    const hasChanged = this.base !== base(best);
-    this.base = base(best);
-    return hasChanged;
-  }
-
-  isBackingOff(base) {
-    return Date.now() - (this.failedAt.get(base) ?? -Infinity) < BACKOFF_MS;
-  }
-
-  /** Queries `node` if given. Otherwise tries the NameNodes in order of preference until one responds. */
-  async get(path, query, node) {
-    const url = `/api/${path}${queryString(query)}`;
-    if (node) return fetchJson(base(node) + url);
-    const all = [...new Set([this.base, '', ...this.others])];
-    const candidates = all.filter((base) => !this.isBackingOff(base));
-    let failure;
-    for (const base of candidates.length ? candidates : all) {
+  /** Fetches the overview from the active NameNode, or else from any other, and sends later requests there. */
+  async locate(signal) {
+    const isBackingOff = ({ page }) => Date.now() - (this.#failedAt.get(page) ?? -Infinity) < BACKOFF_MS;
+    const rank = (node) => (isBackingOff(node) ? 2 : node.page === this.node.page ? 0 : 1);
+    let best;
+    let refusal;
+    for (const node of this.#nodes.toSorted((a, b) => rank(a) - rank(b))) {
+      // A hung NameNode would delay every poll.
+      if (best && isBackingOff(node) && best.state.active !== node.name) continue;
       try {
-        const result = await fetchJson(base + url);
-        this.base = base;
-        this.failedAt.delete(base);
-        return result;
+        const state = await this.get('overview', {}, { signal, node });
+        this.#failedAt.delete(node.page);
+        if (!best || state.name === state.active) best = { page: node.page, state };
+        if (state.name === state.active) break;
       } catch (error) {
-        if (error instanceof ResponseError) throw error;
-        failure = error;
-        this.failedAt.set(base, Date.now());
+        signal.throwIfAborted();
+        this.#failedAt.set(node.page, Date.now());
+        if (error.status) refusal = error;
       }
     }
-    throw failure;
+    if (!best) throw refusal ?? new RequestError('No NameNode is responding.');
+    this.#adopt(best);
+    return best.state;
   }
 
-  /** Sends a query that may take long. It is not repeated elsewhere, and a timeout does not count against the NameNode. */
-  walk(path, query) {
-    return fetchJson(`${this.base}/api/${path}${queryString(query)}`, WALK_TIMEOUT_MS);
+  #adopt({ page, state }) {
+    this.node = { name: state.name, page };
+    this.needsLogin ||= Boolean(state.profile?.kerberos);
+    // The browser may be able to reach the NameNode that served this page only under the name that the user typed.
+    const own = page === location.origin ? this.node : this.#nodes.find((node) => node.page === location.origin);
+    this.#nodes = [own, ...state.namenodes.filter((node) => node.page && node.page !== own.page && node.name !== own.name)];
   }
-}
 
-/** The node responded with an error status. */
-export class ResponseError extends Error {
-  constructor(message, status) {
-    super(message);
-    this.isFinal = status < 500;
-    this.isDenied = status === 403;
-  }
-}
-
-/** Describes why a query failed. */
-export const explain = (error) => (error instanceof ResponseError ? error.message : 'The NameNode is not responding.');
-
-async function fetchJson(url, timeoutMs = TIMEOUT_MS) {
-  const response = await fetch(url, { credentials: loggedInUser ? 'include' : 'same-origin', signal: AbortSignal.timeout(timeoutMs) });
-  if (response.ok) return response.json();
-  const result = await response.json().catch(() => ({}));
-  throw new ResponseError(result.reason ?? result.RemoteException?.message ?? `${response.status} ${response.statusText}`, response.status);
-}
-
-/** Wraps `request` so that a call resolves to `null` if a newer call has superseded it. */
-export function latestOnly(request) {
-  let latestId = 0;
-  return async (...args) => {
-    latestId += 1;
-    const id = latestId;
+  /** Sends a request and returns `read(response)`. It goes to the current node, unless `node` names another. */
+  async request(path, { node = this.node, method, signal, timeoutMs = TIMEOUT_MS, read = (response) => response.json() } = {}) {
+    const { page } = this.#nodes.find(({ name }) => name === node.name) ?? node;
+    const timeout = AbortSignal.timeout(timeoutMs);
     try {
-      const result = await request(...args);
-      return id === latestId ? result : null;
+      const response = await fetch(page + path, { method, credentials: this.needsLogin ? 'include' : 'same-origin', signal: signal ? AbortSignal.any([signal, timeout]) : timeout });
+      if (!response.ok) throw RequestError.from(response.status, await response.text());
+      return await read(response);
     } catch (error) {
-      if (id === latestId) throw error;
-      return null;
+      throw error instanceof RequestError ? error : new RequestError(`${node.name} is not responding.`);
     }
-  };
-}
+  }
 
-/**
- * For pages that do not poll. Call `failed(error)` when a query fails, and pass each overview to `update`. Unless the error is final, `load`
- * runs again once the active NameNode responds.
- */
-export function retryOnActive(load) {
-  let isDue = false;
-  return {
-    failed(error) {
-      isDue = !error.isFinal;
-    },
-    update({ name, active }) {
-      if (!isDue || name !== active) return;
-      isDue = false;
-      load();
-    },
-  };
-}
-
-/** Runs `step` every `interval()` milliseconds while the page is visible. Returns a function that stops polling. */
-export function poll(step, interval) {
-  let timer;
-  let isStopped = false;
-  const run = async () => {
-    clearTimeout(timer);
-    if (!document.hidden) await step();
-    if (!isStopped) timer = setTimeout(run, interval());
-  };
-  const wake = () => !document.hidden && run();
-  document.addEventListener('visibilitychange', wake);
-  run();
-  return () => {
-    isStopped = true;
-    clearTimeout(timer);
-    document.removeEventListener('visibilitychange', wake);
-  };
+  /** Queries the UI's API. `options` are those of `request`. */
+  get(path, query, options) {
+    return this.request(`/api/${path}${queryString(query)}`, options);
+  }
 }

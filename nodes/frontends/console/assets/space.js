@@ -1,9 +1,13 @@
 // The Space page, which ranks a directory's entries by space or by small files. It does not poll, because a query can walk a large directory.
 
 import { badge, bar, breadcrumbs, el, fact, onClick, show, showOptions, sortHeader } from './dom.js';
-import { bytes, count, join, pageLink, percent, plural } from './format.js';
-import { explain, latestOnly, retryOnActive } from './source.js';
+import { Feed } from './feed.js';
+import { bytes, count, join, pageLink, percent, plural, timestamp } from './format.js';
+import { pathField } from './pathfield.js';
 import { userField } from './user.js';
+
+/** A query may walk a large directory. */
+const TIMEOUT_MS = 120_000;
 
 /** The label and the format of each figure that entries can be ranked by. */
 const COLUMNS = {
@@ -60,42 +64,46 @@ function table(usage, path, sort) {
 
 export function space(root, app, initialPath, initialParams) {
   let path;
-  const retry = retryOnActive(load);
-  const user = userField(root, app, () => load());
+  const user = userField(root, app, () => feed.reset());
   const sort = showOptions(el('select', { class: 'narrow', 'aria-label': 'Sort by' }), Object.entries(COLUMNS).map(([key, [label]]) => [key, `Sort: ${label}`]));
   const crumbs = el('nav', { class: 'crumbs', 'aria-label': 'Directory' });
-  const result = el('div', { class: 'page' }, el('p', { class: 'pager' }, 'Counting…'));
+  const result = el('div', { class: 'page' });
   root.append(
-    el('div', { class: 'toolbar' }, el('h1', null, 'Space'), user.element, el('button', { 'data-action': 'refresh' }, 'Refresh'), sort), crumbs, result,
+    el('div', { class: 'toolbar' }, el('h1', null, 'Space'), user.element, el('button', { 'data-action': 'refresh' }, 'Refresh'), sort),
+    el('div', { class: 'toolbar' }, pathField(app, () => path, (target) => { location.hash = pageLink('space', target, { sort: sort.value }); })), crumbs, result,
     el('footer', null, 'Space includes replicas and parity. As in ', el('code', null, 'hadal dfs -du'), ', an open block counts as full, and a file that moved after a snapshot (to the trash, for example) counts in both places.'));
 
-  const fetchUsage = latestOnly(() => app.source.walk('space', { path, sort: sort.value, ...user.query() }));
-  async function load() {
-    result.setAttribute('aria-busy', 'true');
-    try {
-      const usage = await fetchUsage();
-      if (!usage) return;
+  const showCrumbs = (countedAt) => show(crumbs, breadcrumbs(path, (directory) => pageLink('space', directory, { sort: sort.value })),
+    el('small', { class: 'extra' }, el('a', { href: pageLink('files', path) }, 'Browse files')),
+    countedAt && el('small', { class: 'extra' }, `Counted at ${timestamp(countedAt)}`));
+  const feed = new Feed({
+    element: result,
+    intervalMs: Infinity,
+    isCostly: true,
+    load: (signal) => app.source.get('space', { path, sort: sort.value, ...user.query() }, { signal, timeoutMs: TIMEOUT_MS }),
+    draw(usage) {
+      showCrumbs(Date.now());
       show(result, summary(usage),
         usage.totals.denied > 0 && el('p', { class: 'notice' }, `These figures leave out ${plural(usage.totals.denied, 'directory', 'directories')} that you may not list, so no shares are shown.`, user.hint()),
         usage.unvisited > 0 && el('p', { class: 'notice' }, `This directory is too large to rank completely. ${plural(usage.unvisited, 'entry is', 'entries are')} missing from the table and the trash total, or counted only in part.`),
         table(usage, path, sort.value));
-    } catch (error) {
-      retry.failed(error);
-      show(result, el('p', { class: 'problem' }, explain(error)), error.isDenied && el('p', { class: 'notice' }, user.hint()));
-    }
-    result.removeAttribute('aria-busy');
-  }
+    },
+    fail(error) {
+      showCrumbs();
+      show(result, el('p', { class: 'problem' }, error.message), error.isDenied && el('p', { class: 'notice' }, user.hint()));
+    },
+  });
 
-  function navigate(subpath, params) {
-    path = `/${subpath}`;
+  function navigate(target, params) {
+    if (target !== path) show(result, el('p', { class: 'pager' }, 'Counting…'));
+    path = target;
     sort.value = Object.hasOwn(COLUMNS, params.sort) ? params.sort : 'space';
-    show(crumbs, breadcrumbs(path, (directory) => pageLink('space', directory, { sort: sort.value })),
-      el('small', { class: 'extra' }, el('a', { href: pageLink('files', path) }, 'Browse files')));
-    load();
+    showCrumbs();
+    feed.reset();
   }
   const sortBy = (key) => location.replace(pageLink('space', path, { sort: key }));
-  onClick(root, { refresh: load, sort: ({ key }) => sortBy(key) });
+  onClick(root, { refresh: () => feed.reset(), sort: ({ key }) => sortBy(key) });
   sort.addEventListener('change', () => sortBy(sort.value));
   navigate(initialPath, initialParams);
-  return { navigate, update: retry.update };
+  return { navigate };
 }

@@ -1,8 +1,8 @@
 // The card that shows calls, bytes, streams and open files by user, host or caller context.
 
 import { el, onClick, show, showOptions, sortHeader } from './dom.js';
+import { Feed } from './feed.js';
 import { bytes, count, duration, plural } from './format.js';
-import { explain, latestOnly } from './source.js';
 
 const ROWS_MAX = 10;
 const COLUMNS = [
@@ -15,14 +15,12 @@ const COLUMNS = [
 ];
 const HEADINGS = { users: 'User', hosts: 'Host', contexts: 'Caller context' };
 
-/** Returns the card's `element`, and a function to `refresh` it. */
+/** Creates the card, which keeps itself up to date. */
 export function usageCard(app) {
   const grouping = showOptions(el('select', { 'aria-label': 'Group by' }), Object.entries(HEADINGS).map(([key, name]) => [key, `By ${name.toLowerCase()}`]));
   const result = el('div');
-  const fetchReport = latestOnly(() => app.source.get('top'));
   let report = null;
   let sort = null;
-  let isForbidden = false;
 
   const row = ({ user, name, usage }) => el('tr', { 'data-key': `${user} ${name}` },
     el('th', { scope: 'row' }, name || user, name ? el('small', null, ` ${user}`) : null),
@@ -38,17 +36,19 @@ export function usageCard(app) {
         el('tbody', null, [...rows.slice(0, ROWS_MAX), { user: 'Total', name: '', usage: report.total }].map(row))),
       el('p', { class: 'note' }, `Calls and bytes cover the last minute. Writes count every replica.${missing}`));
   }
-  async function refresh() {
-    if (isForbidden) return;
-    try {
-      report = await fetchReport() ?? report;
+  new Feed({
+    element: result,
+    intervalMs: 5000,
+    load: (signal) => app.source.get('top', {}, { signal }),
+    draw(latest) {
+      report = latest;
       draw();
-    } catch (error) {
+    },
+    fail(error) {
       report = null;
-      isForbidden = error.isDenied;
-      show(result, el('p', { class: isForbidden ? 'note' : 'problem' }, explain(error)));
-    }
-  }
+      show(result, el('p', { class: error.isDenied ? 'note' : 'problem' }, error.message));
+    },
+  });
   const element = el('section', { class: 'card wide current-usage' }, el('div', { class: 'toolbar' }, el('h2', null, 'Current usage'), grouping), result);
   grouping.addEventListener('change', draw);
   onClick(element, {
@@ -57,5 +57,5 @@ export function usageCard(app) {
       draw();
     },
   });
-  return { element, refresh };
+  return element;
 }

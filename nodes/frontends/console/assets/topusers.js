@@ -1,8 +1,9 @@
 // The card that shows who makes the most calls.
 
 import { bar, el, show, showOptions } from './dom.js';
+import { Feed } from './feed.js';
 import { count, duration, percent, plural } from './format.js';
-import { explain, latestOnly, namenodeOptions } from './source.js';
+import { namenodeOptions } from './source.js';
 
 const OPERATIONS_MAX = 3;
 
@@ -18,26 +19,24 @@ function table({ users, calls }) {
       el('td', { class: 'operations' }, user.operations.slice(0, OPERATIONS_MAX).map((operation) => el('span', null, `${operation.name} `, el('small', null, count(operation.calls)))))))));
 }
 
-/** Returns the card's `element`, and a function to `refresh` it. */
+/** Returns the card's `element`, and a function to `update` it with each overview. */
 export function topUsers(app) {
   // Each NameNode counts its own calls, and standbys and observers can serve reads.
   const node = el('select', { 'aria-label': 'NameNode' });
   const length = el('select', { 'aria-label': 'Window' });
   const result = el('div');
-  const fetchWindows = latestOnly(() => app.source.get('top-users', {}, app.state?.namenodes.find(({ name }) => name === node.value)));
-  async function refresh() {
-    if (app.state) showOptions(node, namenodeOptions(app.state));
-    try {
-      const windows = await fetchWindows();
-      if (!windows) return;
+  const feed = new Feed({
+    element: result,
+    intervalMs: 5000,
+    load: (signal) => app.source.get('top-users', {}, { signal, node: app.state?.namenodes.find(({ name }) => name === node.value) }),
+    draw(windows) {
       showOptions(length, windows.map(({ lengthMs }, index) => [index, `Last ${plural(lengthMs / 60_000, 'minute')}`]), length.value || '1');
       const chosen = windows[length.value];
       show(result, chosen.calls === 0 ? el('p', { class: 'note' }, 'No user has made a call in this window.') : table(chosen));
-    } catch (error) {
-      show(result, el('p', { class: 'problem' }, explain(error)));
-    }
-  }
+    },
+    fail: (error) => show(result, el('p', { class: 'problem' }, error.message)),
+  });
   const element = el('section', { class: 'card wide top-users' }, el('div', { class: 'toolbar' }, el('h2', null, 'Busiest users'), node, length), result);
-  element.addEventListener('change', refresh);
-  return { element, refresh };
+  element.addEventListener('change', () => feed.reset());
+  return { element, update: (state) => showOptions(node, namenodeOptions(state)) };
 }

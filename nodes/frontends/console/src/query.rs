@@ -4,6 +4,7 @@ use hadal_proto::admin::{DatanodeState, DatanodeStatus};
 use hadal_proto::nodes::Health;
 use serde::Deserialize;
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
 /// The maximum number of DataNodes in one response.
 const ROWS_MAX: usize = 200;
@@ -19,6 +20,8 @@ pub(crate) struct Query {
     state: Option<String>,
     rack: Option<String>,
     version: Option<String>,
+    /// Comma-separated data addresses, as in the locations of a file's blocks.
+    addresses: Option<String>,
     sort: Column,
     descending: bool,
     from: usize,
@@ -85,9 +88,15 @@ impl Query {
     ) -> (Vec<&'n DatanodeStatus>, usize) {
         let search = self.search.to_lowercase();
         let words: Vec<&str> = search.split_whitespace().collect();
+        let addresses: Option<BTreeSet<&str>> =
+            self.addresses.as_ref().map(|it| it.split(',').collect());
+        let has_address = |node: &DatanodeStatus| {
+            let wanted = addresses.as_ref();
+            wanted.is_none_or(|it| it.contains(&*node.address.to_string()))
+        };
         let found = nodes
             .into_iter()
-            .filter(|it| self.passes_filters(it) && contains_all(it, &words));
+            .filter(|it| self.passes_filters(it) && has_address(it) && contains_all(it, &words));
         let mut found: Vec<&DatanodeStatus> = found.collect();
         if self.descending {
             found.sort_by_cached_key(|it| (Reverse(self.key(it)), natural_key(&it.name)));
