@@ -1,5 +1,6 @@
 // Drives Chromium for the web UI tests. Requires playwright-core in the working directory. Set CHROMIUM to the browser's path if it is not
 // installed as `chromium`. Set HADAL_ASSETS to a directory to test its scripts and styles instead of those in the binary.
+// CONSOLE_TIMEOUT_MS limits each wait. With Kerberos, CONSOLE_TICKETS is a directory with a ticket cache for each user, named after the user.
 
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
@@ -13,24 +14,49 @@ export const browser = await chromium.launch({ executablePath: program, args: ['
 /** Errors from all pages. A step that expects errors clears them. */
 export const errors = [];
 
-/** Opens a page as if the user had entered `name` in the User field. */
-export async function open(url, name, options = {}) {
-  const context = await browser.newContext({ viewport: { width: 1280, height: 900 }, ...options });
-  if (name) await context.addInitScript((user) => location.protocol === 'http:' && localStorage.setItem('hadal.user', user), name);
-  context.setDefaultTimeout(90_000);
-  const assets = process.env.HADAL_ASSETS;
-  if (assets) await context.route('**/assets/*', (route) => route.fulfill({ path: `${assets}/${basename(route.request().url())}` }));
-  const page = await context.newPage();
+const contexts = new Set();
+
+function newContext(name, options) {
+  const tickets = process.env.CONSOLE_TICKETS;
+  if (!tickets) return browser.newContext(options);
+  // Chromium uses tickets only in a regular profile. It does not know the cluster's CA.
+  return chromium.launchPersistentContext('', {
+    ...options,
+    executablePath: program,
+    args: ['--no-sandbox', '--auth-server-allowlist=localhost,127.0.0.1,127.0.0.11,127.0.0.12', '--disable-auth-negotiate-cname-lookup'],
+    env: { ...process.env, KRB5CCNAME: `FILE:${tickets}/${name}` },
+    ignoreHTTPSErrors: true,
+  });
+}
+
+function recordErrors(page) {
   const record = (text) => errors.push(`${page.url()}: ${text}`);
   page.on('pageerror', (error) => record(error.message));
   page.on('console', (message) => message.type() === 'error' && record(`${message.text()} ${message.location().url}`));
   page.on('dialog', (dialog) => {
-    record(`a script ran: ${dialog.message()}`);
+    // A test that expects the dialog has its own listener.
+    if (page.listenerCount('dialog') > 1) return;
+    record(`an unexpected dialog opened: ${dialog.message()}`);
     dialog.dismiss();
   });
+}
+
+/** Opens a page as if the user had entered `name` in the User field or, with Kerberos, had logged in as `name`. */
+export async function open(url, name, options = {}) {
+  const context = await newContext(name, { viewport: { width: 1280, height: 900 }, ...options });
+  contexts.add(context);
+  context.on('close', () => contexts.delete(context));
+  context.on('page', recordErrors);
+  if (name) await context.addInitScript((user) => location.protocol === 'http:' && localStorage.setItem('hadal.user', user), name);
+  context.setDefaultTimeout(Number(process.env.CONSOLE_TIMEOUT_MS ?? 90_000));
+  const assets = process.env.HADAL_ASSETS;
+  if (assets) await context.route('**/assets/*', (route) => route.fulfill({ path: `${assets}/${basename(route.request().url())}` }));
+  const page = await context.newPage();
   await page.goto(url);
   return page;
 }
+
+export const closePages = () => Promise.all([...contexts].map((context) => context.close()));
 
 export const assertNoErrors = () => assert.deepEqual(errors.splice(0), []);
 
@@ -42,7 +68,7 @@ export const step = (text) => console.log(text);
 /** Prints what the open pages show, to explain a failure. */
 export async function describePages() {
   console.log(errors);
-  for (const page of browser.contexts().flatMap((context) => context.pages())) console.log(page.url(), JSON.stringify(await page.innerText('body')));
+  for (const page of [...contexts].flatMap((context) => context.pages())) console.log(page.url(), JSON.stringify(await page.innerText('body')));
 }
 
 const LAYOUTS = {

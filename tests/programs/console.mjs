@@ -186,12 +186,13 @@ try {
 
   step('safe mode and a dead DataNode show up without a reload');
   dfsadmin('-safemode', 'enter');
-  await overview.getByText('Safe mode is on').waitFor();
+  const safeMode = overview.locator('.issues [data-kind=safe_mode]');
+  await safeMode.waitFor();
   await overview.screenshot({ path: `${screenshots}/safe-mode.png`, fullPage: true });
   dfsadmin('-safemode', 'leave');
-  await overview.getByText('Safe mode is on').waitFor({ state: 'detached' });
+  await safeMode.waitFor({ state: 'detached' });
   dev('kill', 'dn1');
-  await overview.getByText('1 DataNode is dead: dn1').waitFor();
+  await overview.locator('.fact', { hasText: 'Dead nodes1' }).waitFor();
   await datanode.locator('.banner.bad', { hasText: 'Not responding' }).waitFor();
   await datanode.close();
   assertOnlyErrors('net::ERR_');
@@ -199,13 +200,13 @@ try {
   await overview.getByRole('link', { name: 'Show DataNodes' }).first().click();
   await overview.locator('td[data-name=State]', { hasText: 'dead' }).waitFor();
   await overview.screenshot({ path: `${screenshots}/dead-datanode-list.png`, fullPage: true });
-  assert.equal(await overview.locator('tbody tr').count(), 1);
+  await firstRow(overview, 'dn1');
   assertNoErrors();
 
   step('"Show affected files" leads to the files with missing blocks');
   for (const id of ['dn2', 'dn3']) dev('kill', id);
   const missing = await open(page(active));
-  await missing.getByText('3 DataNodes are dead: dn1, dn2, dn3').waitFor();
+  await missing.locator('.fact', { hasText: 'Dead nodes3' }).waitFor();
   await missing.getByRole('link', { name: 'Show affected files' }).click();
   await missing.getByText('Only superusers can list these files').waitFor();
   await missing.getByRole('button', { name: `act as ${user}` }).click();
