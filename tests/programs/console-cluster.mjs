@@ -20,7 +20,9 @@ export const superuser = /^superuser = "(.*)"/m.exec(configuration)[1];
  * @param {Buffer | string} [input]
  */
 export async function hadal(args, input) {
-  const running = promisify(execFile)(process.env.HADAL_BIN, args);
+  // With Kerberos, only the browser has a ticket. Commands use the superuser's certificate.
+  const login = process.env.CONSOLE_TICKETS && args[0] !== 'dev' ? ['-D', `tls.name=${superuser}`] : [];
+  const running = promisify(execFile)(process.env.HADAL_BIN, [...login, ...args]);
   running.child.stdin.end(input);
   return (await running).stdout;
 }

@@ -315,7 +315,9 @@ test('a link to a file opens its details', async () => {
 
 test('a large directory can be filtered and sorted, and keeps its position', async () => {
   await dfs('-mkdir', '/large');
-  await dfs('-mkdir', ...Array.from({ length: 5000 }, (_, index) => `/large/part-${index + 1}`));
+  const paths = Array.from({ length: 5000 }, (_, index) => `/large/part-${index + 1}`);
+  // Concurrent clients share the journal's syncs.
+  await Promise.all(Array.from({ length: 20 }, (_, client) => dfs('-mkdir', ...paths.slice(250 * client, 250 * (client + 1)))));
   const page = await visit('#/files/large');
   const firstRow = (key) => page.locator(`tbody tr:first-child[data-key="${key}"]`).waitFor();
   await page.getByLabel('Filter by name').fill('PART 5000');
@@ -419,16 +421,17 @@ test('permanent deletion is offered only to a user who may delete', async () => 
   await dfs('-touchz', '/closed/file', '/sticky/file', '/open/file');
   await dfs('-chmod', '1777', '/sticky');
   await dfs('-chmod', '777', '/open');
-  // An unexpected confirmation is recorded as an error.
-  const page = await visit('#/files/open', 'alice');
-  await press(page, 'file');
-  // alice has no home directory, and so no trash.
-  assert.match(await answer(page, 'Delete'), /Permanently delete/);
-  await sees(page, 'Deleted /open/file');
+  const page = await visit('', 'alice');
   for (const directory of ['closed', 'sticky']) {
     await page.goto(`${pageOf(active)}#/files/${directory}`);
     await press(page, 'file');
     await press(page, 'Delete');
+    // A confirmation would be dismissed, and recorded as an error.
     await page.locator('.problem', { hasText: new RegExp(`Permission denied.*/${directory}`) }).waitFor();
   }
+  await page.goto(`${pageOf(active)}#/files/open`);
+  await press(page, 'file');
+  // alice has no home directory, and so no trash.
+  assert.match(await answer(page, 'Delete'), /Permanently delete/);
+  await sees(page, 'Deleted /open/file');
 });
