@@ -23,10 +23,22 @@ function newContext(name, options) {
   return chromium.launchPersistentContext('', {
     ...options,
     executablePath: program,
-    args: ['--no-sandbox', '--auth-server-allowlist=localhost,127.0.0.1,127.0.0.11,127.0.0.12', '--disable-auth-negotiate-cname-lookup'],
+    args: [
+      '--no-sandbox', '--auth-server-allowlist=localhost,127.0.0.1,*.hadal.localhost', '--disable-auth-negotiate-cname-lookup',
+      '--host-resolver-rules=MAP nn1.hadal.localhost 127.0.0.11, MAP nn2.hadal.localhost 127.0.0.12',
+    ],
     env: { ...process.env, KRB5CCNAME: `FILE:${tickets}/${name}` },
     ignoreHTTPSErrors: true,
   });
+}
+
+/** A new profile loads the Kerberos library only after it has failed a first challenge. */
+async function logIn(page, url) {
+  for (let attempt = 0; attempt < 20; attempt += 1) {
+    const response = await page.goto(new URL('/api/session', url).href).catch(() => null);
+    if (response?.ok()) return;
+  }
+  assert.fail(`cannot log in to ${url}`);
 }
 
 function recordErrors(page) {
@@ -52,6 +64,7 @@ export async function open(url, name, options = {}) {
   const assets = process.env.HADAL_ASSETS;
   if (assets) await context.route('**/assets/*', (route) => route.fulfill({ path: `${assets}/${basename(route.request().url())}` }));
   const page = await context.newPage();
+  if (process.env.CONSOLE_TICKETS) await logIn(page, url);
   await page.goto(url);
   return page;
 }

@@ -162,6 +162,18 @@ test('files can be browsed and changed after the NameNode that served the page d
   assert.ok(page.url().startsWith(pageOf(active)), 'the browser left the page');
 });
 
+test('the page moves to the other NameNode if the browser will not log in across sites', async () => {
+  await dfs('-mkdir', '-p', '/moved/inner');
+  const page = await visit('#/files/moved');
+  const { origin } = new URL(pageOf(active));
+  // This is what Chromium gets with Kerberos if it blocks third-party cookies.
+  const challenge = { status: 401, headers: { 'Access-Control-Allow-Origin': origin, 'Access-Control-Allow-Credentials': 'true' } };
+  await page.route(`${pageOf(standby)}api/overview`, (route) => (page.url().startsWith(origin) ? route.fulfill(challenge) : route.continue()));
+  await kill(active.id);
+  await page.waitForURL(`${pageOf(standby)}#/files/moved`);
+  await row(page, 'inner').waitFor();
+});
+
 test('a hung NameNode never leaves the old listing under a new address', async () => {
   await dfs('-mkdir', '-p', '/hung/inner/deep', '/hung/sibling');
   const page = await visit('#/files/hung');
@@ -305,7 +317,7 @@ test('details and listings show a file as it is now', async () => {
 test('a link to a file opens its details', async () => {
   await dfs('-mkdir', '/linked');
   await put('/linked/file', 'linked content');
-  const page = await open('about:blank', superuser);
+  const page = await visit('');
   await page.goto(`${pageOf(active)}explorer.html#/linked/file`, { waitUntil: 'commit' });
   await page.locator('dialog pre', { hasText: 'linked content' }).waitFor();
   await page.keyboard.press('Escape');

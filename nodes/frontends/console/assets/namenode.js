@@ -56,9 +56,13 @@ function route() {
   resetScroll();
 }
 
-function showConnection({ name, active }) {
-  show(live, name === active ? badge('good', `Connected to ${name}`, `${name} is the active NameNode and has the most complete view.`)
-    : badge('warn', `Connected to ${name} (not active)`, 'This NameNode is not active, so its data may be incomplete.'));
+const sameViewOn = (origin) => `${origin}/${location.hash}`;
+
+function showConnection({ name, active, namenodes }) {
+  if (name === active) return show(live, badge('good', `Connected to ${name}`, `${name} is the active NameNode and has the most complete view.`));
+  const activePage = namenodes.find((node) => node.name === active)?.page;
+  show(live, badge('warn', `Connected to ${name} (not active)`, 'This NameNode is not active, so its data may be incomplete.'),
+    activePage && [' ', el('a', { href: sameViewOn(activePage) }, `Open ${active}`)]);
 }
 
 const connection = new Feed({
@@ -67,6 +71,8 @@ const connection = new Feed({
   intervalMs: () => (app.state?.active && !connection.error ? 1500 : 500),
   load: (signal) => source.locate(signal).catch((error) => {
     if (signal.aborted) throw error;
+    // A browser that blocks third-party cookies does not send Kerberos tickets to another site either, unless the page itself is there.
+    if (error.loginPage) location.replace(sameViewOn(error.loginPage));
     show(live, badge('bad', error.status ? 'Not connected' : 'No NameNode responding', error.message));
     if (!page) route();
     page.disconnected?.(error);
@@ -90,7 +96,7 @@ const connection = new Feed({
 /** Links to the same view on the other NameNodes, which answer this page only if they know the name that it was loaded under. */
 function otherPages() {
   const others = (app.state?.namenodes ?? []).filter((node) => node.page && node.page !== location.origin);
-  return others.length > 0 && [' Open this page on ', others.map((node, index) => [index > 0 && ' or ', el('a', { href: `${node.page}/${location.hash}` }, node.name)]), '.'];
+  return others.length > 0 && [' Open this page on ', others.map((node, index) => [index > 0 && ' or ', el('a', { href: sameViewOn(node.page) }, node.name)]), '.'];
 }
 
 // The URL fragment selects the page, so the skip link must not change it.

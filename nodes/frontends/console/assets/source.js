@@ -43,7 +43,10 @@ export class Source {
   /** Whether the browser must log in to the other NameNodes. */
   needsLogin = loggedInUser !== null;
 
-  /** Fetches the overview from the active NameNode, or else from any other, and sends later requests there. */
+  /**
+   * Fetches the overview from the active NameNode, or else from any other, and sends later requests there. If none sends it, the error's
+   * `loginPage` is the origin of another NameNode that is up, but wants a login.
+   */
   async locate(signal) {
     const isBackingOff = ({ page }) => Date.now() - (this.#failedAt.get(page) ?? -Infinity) < BACKOFF_MS;
     const rank = (node) => (isBackingOff(node) ? 2 : node.page === this.node.page ? 0 : 1);
@@ -60,7 +63,8 @@ export class Source {
       } catch (error) {
         signal.throwIfAborted();
         this.#failedAt.set(node.page, Date.now());
-        if (error.status) refusal = error;
+        if (node.page === location.origin) refusal = error.status ? error : refusal;
+        else if (error.status) refusal ??= Object.assign(error, { loginPage: error.status === 401 ? node.page : null });
       }
     }
     if (!best) throw refusal ?? new RequestError('No NameNode is responding.');
