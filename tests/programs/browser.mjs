@@ -24,7 +24,7 @@ function newContext(name, options) {
     ...options,
     executablePath: program,
     args: [
-      '--no-sandbox', '--auth-server-allowlist=localhost,127.0.0.1,*.hadal.localhost', '--disable-auth-negotiate-cname-lookup',
+      '--no-sandbox', '--auth-server-allowlist=localhost,127.0.0.1,*.hadal.localhost',
       '--host-resolver-rules=MAP nn1.hadal.localhost 127.0.0.11, MAP nn2.hadal.localhost 127.0.0.12',
     ],
     env: { ...process.env, KRB5CCNAME: `FILE:${tickets}/${name}` },
