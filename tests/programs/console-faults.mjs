@@ -345,7 +345,7 @@ test('a large directory can be filtered and sorted, and keeps its position', asy
   await page.goBack();
   await sees(page, '4,901 to 5,000 of 5,000 entries');
   await page.waitForFunction((expected) => scrollY === expected, position);
-  await press(page, 'Name');
+  await page.locator('button.sort', { hasText: 'Name' }).click();
   await firstRow('part-5000');
   await put('/large/big', 'x');
   await page.reload();

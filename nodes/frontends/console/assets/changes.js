@@ -22,12 +22,26 @@ export async function createDirectory(fs, parent, name) {
 }
 
 /**
+ * Throws if the parent's sticky bit protects a path from a user who is no superuser. CHECKACCESS does not cover that.
+ * @param {WebHdfs} fs
+ * @param {string} path
+ * @param {string} user
+ */
+async function checkStickyBit(fs, path, user) {
+  const [parent, entry] = await Promise.all([parentOf(path), path].map(async (file) => (await fs.get(file, 'GETFILESTATUS')).FileStatus));
+  if (parseInt(parent.permission, 8) & 0o1000 && parent.owner !== user && entry.owner !== user) {
+    throw new Error(`Permission denied: ${parentOf(path)} has the sticky bit, so only its owner or ${entry.owner} can delete ${path}.`);
+  }
+}
+
+/**
  * Moves a path to the trash. If the user may delete it but the trash cannot take it, offers to delete it permanently.
  * @param {WebHdfs} fs
  * @param {string} path
+ * @param {string} user
  * @returns {Promise<{trashed?: string} | null>} Where the path is in the trash, if it is. `null` if the user declined.
  */
-export async function remove(fs, path) {
+export async function remove(fs, path, user) {
   // A denied move does not say whether the source or the trash is the obstacle.
   await fs.get(parentOf(path), 'CHECKACCESS', { fsaction: '-wx' }, { read: (response) => response.text() });
   let reason = '';
@@ -36,7 +50,8 @@ export async function remove(fs, path) {
       const { Path: trashed } = await fs.change('PUT', path, 'MOVETOTRASH');
       if (trashed) return { trashed };
     } catch (error) {
-      if (!error.isFinal || error.status === 404 || error.message.includes('denied by sticky bit')) throw error;
+      if (!error.isFinal || error.status === 404) throw error;
+      if (error.isDenied) await checkStickyBit(fs, path, user);
       reason = `Moving to the trash failed: ${error.message}\n\n`;
     }
   }

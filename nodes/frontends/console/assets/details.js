@@ -7,6 +7,7 @@ import { Feed } from './feed.js';
 import { bytes, count, date, plural } from './format.js';
 import { nameOf } from './paths.js';
 
+const INTERVAL_MS = 10_000;
 const PREVIEW_BYTES = 64 * 1024;
 const IMAGE_BYTES_MAX = 20 * 1024 * 1024;
 const IMAGES = new Map(Object.entries({ png: 'image/png', jpg: 'image/jpeg', jpeg: 'image/jpeg', gif: 'image/gif', webp: 'image/webp' }));
@@ -65,7 +66,8 @@ export function details(fs, path) {
     show(sample, status && 'Loading…');
     previewFeed = status && new Feed({
       element: sample,
-      intervalMs: Infinity,
+      // A missing block can return.
+      intervalMs: () => (previewFeed.error ? INTERVAL_MS : Infinity),
       load: (signal) => preview(fs, path, status, signal),
       draw: (result) => sample.replaceChildren(el('div', null, result)),
       fail: (error) => show(sample, problem(error)),
@@ -74,7 +76,7 @@ export function details(fs, path) {
 
   const feed = new Feed({
     element: summary,
-    intervalMs: 10_000,
+    intervalMs: INTERVAL_MS,
     async load(signal) {
       const get = (file, op, params) => fs.get(file, op, params, { signal });
       const { FileStatus: status } = await get(path, 'GETFILESTATUS');

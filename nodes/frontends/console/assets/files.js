@@ -205,7 +205,7 @@ export function files(root, app, initialPath, initialParams) {
     },
     delete: (data) => change(async () => {
       showDetails('');
-      const removed = await remove(fs, data.path);
+      const removed = await remove(fs, data.path, user.name());
       return removed && (removed.trashed ? [`Moved ${data.path} to the trash.`, action('restore', removed.trashed, 'Restore')] : `Deleted ${data.path}.`);
     }),
     restore: (data) => change(async () => `Restored ${(await fs.change('PUT', data.path, 'RESTOREFROMTRASH')).Path}.`),

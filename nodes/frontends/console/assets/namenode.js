@@ -86,7 +86,7 @@ const connection = new Feed({
     // The first page waits for this overview, so that its queries go to the active NameNode.
     if (!page) return route();
     // This also abandons the requests that are waiting for a hung NameNode.
-    const hasChanged = connection.error || ['name', 'active', 'epoch'].some((key) => before[key] !== state[key]);
+    const hasChanged = connection.error || ['name', 'active', 'epoch'].some((key) => before?.[key] !== state[key]);
     if (hasChanged) for (const feed of feedsIn(page.root)) feed.refresh();
     page.update?.(state);
   },
