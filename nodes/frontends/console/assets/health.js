@@ -42,8 +42,11 @@ function item({ level, kind, check, detail, remedy }, { safeMode }) {
  */
 const banner = (style, title, ...content) => el('section', { class: `banner ${style}`, 'aria-label': 'Cluster status' }, el('h1', null, title), content);
 
-/** @param {...unknown} reason */
-export const unknownHealth = (...reason) => banner('warn', 'Health unknown', el('p', { class: 'lead' }, reason, ' Run ', el('code', null, 'hadal status'), ' for a verdict.'));
+/**
+ * @param {string} style
+ * @param {string} reason
+ */
+export const unknownHealth = (style, reason) => banner(style, 'Health unknown', el('p', { class: 'lead' }, reason, ' Run ', el('code', null, 'hadal status'), ' for a verdict.'));
 
 /** @param {Overview} state */
 export function healthBanner(state) {
@@ -52,7 +55,7 @@ export function healthBanner(state) {
   const standby = standbys.length ? `${standbys.join(' and ')} ${standbys.length === 1 ? 'is' : 'are'} on standby` : 'there is no standby';
   const roles = active ? `${active} is active, and ${standby}.` : 'No NameNode is active.';
   // During a rolling upgrade, the overview can come from a version that sends no verdict.
-  if (!health) return unknownHealth(absent ? `${name} is not ready: ${absent}.` : `${roles} ${name} has not assessed the cluster.`);
+  if (!health) return unknownHealth('warn', absent ? `${name} is not ready: ${absent}.` : `${roles} ${name} has not assessed the cluster.`);
   return banner(health.healthy ? 'good' : 'bad', health.healthy ? 'Healthy' : 'Unhealthy',
     el('p', { class: 'lead' }, roles),
     health.findings.length > 0 && el('ul', { class: 'issues' }, health.findings.map((finding) => item(finding, state))));

@@ -70,7 +70,8 @@ export async function loadListing(fs, path, after, signal, onProgress) {
 export function select(entries, { filter, sort, descending }) {
   const words = filter.toLowerCase().split(/\s+/);
   const { compare } = SORTS[sort];
-  return entries.filter(({ pathSuffix }) => words.every((word) => pathSuffix.toLowerCase().includes(word))).sort(descending ? (a, b) => compare(b, a) : compare);
+  const found = entries.filter(({ pathSuffix }) => words.every((word) => pathSuffix.toLowerCase().includes(word)));
+  return found.sort((a, b) => (descending ? compare(b, a) : compare(a, b)) || SORTS.name.compare(a, b));
 }
 
 /** @param {Status} entry */

@@ -162,6 +162,6 @@ export function overview(root, { source }) {
         el('div', { class: 'cards' }, namenodes(state), storage(state), namespace(state), erasureCoding(state), availabilityZones(state), journal(state), failovers(state)),
         el('footer', null, state.cluster ? `Cluster ${state.cluster}. This node uses ${state.diskIo}. ` : '', el('a', { href: `${source.node.page}/metrics` }, 'Metrics'), ' · ', el('a', { href: `${source.node.page}/jmx` }, 'JMX')));
     },
-    disconnected: (error) => show(verdict, unknownHealth(error.message)),
+    disconnected: (error) => show(verdict, unknownHealth('bad outage', error.message)),
   };
 }
