@@ -11,7 +11,7 @@ use crate::pacer::Pacer;
 use crate::report::{Better, Row, Run};
 use crate::settings::Settings;
 use anyhow::{Context, Result, anyhow, ensure};
-use hadal::Signals;
+use hadal_cli::Signals;
 use hadal_client::ClientBuilder;
 use hadal_client_core::Dfs;
 use hadal_proto::trash::HOMES;

@@ -610,7 +610,8 @@ section! {
         pub host_names: Vec<String> = Vec::new(),
         /// Websites whose pages can use WebHDFS and the web UI's API with their visitor's login,
         /// such as `https://knox.example.org:8443` or `https://*.example.org`
-        /// (`hadoop.http.cross-origin.allowed-origins`). All other sites are refused.
+        /// (`hadoop.http.cross-origin.allowed-origins`). The NameNodes' own pages can too. All
+        /// other sites are refused.
         pub allowed_origins: Vec<WebOrigin> = Vec::new(),
         /// Users that clients can act as. If empty, all users are allowed.
         pub users: Vec<String> = Vec::new(),

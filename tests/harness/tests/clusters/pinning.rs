@@ -1,7 +1,7 @@
 //! Tests the CPUs that shards are pinned to.
 
 use hadal_config::CpuList;
-use harness::{Roles, TestClient, TestCluster, report_skipped, take_turn};
+use harness::{TestCluster, report_skipped, take_turn};
 
 /// Returns the CPUs of a process or thread, given its directory in `/proc`.
 fn affinity(dir: &str) -> Vec<usize> {
@@ -20,9 +20,7 @@ fn shards_take_their_listed_cpus_or_those_that_no_other_node_has() {
         return report_skipped("pinning: this needs two CPUs");
     };
     let cluster = TestCluster::start_with(2, 2);
-    let client = TestClient::new(&cluster);
-    let roles = Roles::new(&cluster, &client);
-    let first_shard = |id| affinity(&format!("/proc/{}", roles.pid(id)));
+    let first_shard = |id| affinity(&format!("/proc/{}", cluster.pid(id)));
     for id in ["dn1", "dn2"] {
         cluster.reconfigure(id, &[("pin_shards", "true")]);
     }
@@ -40,7 +38,7 @@ fn shards_take_their_listed_cpus_or_those_that_no_other_node_has() {
         assert_eq!(first_shard(id), [last]);
     }
     // The lease must be renewed even while the namespace's CPU is busy.
-    let threads = std::fs::read_dir(format!("/proc/{}/task", roles.pid("nn1"))).unwrap();
+    let threads = std::fs::read_dir(format!("/proc/{}/task", cluster.pid("nn1"))).unwrap();
     let mut threads = threads.map(|it| it.unwrap().path().display().to_string());
     let is_lease = |dir: &String| {
         std::fs::read_to_string(format!("{dir}/comm")).is_ok_and(|it| it == "nn1 lease\n")
