@@ -1,7 +1,7 @@
 //! Tests the CPUs that shards are pinned to.
 
 use hadal_config::CpuList;
-use harness::{TestCluster, report_skipped, take_turn};
+use harness::{TestCluster, eventually, report_skipped, take_turn};
 
 /// Returns the CPUs of a process or thread, given its directory in `/proc`.
 fn affinity(dir: &str) -> Vec<usize> {
@@ -20,22 +20,26 @@ fn shards_take_their_listed_cpus_or_those_that_no_other_node_has() {
         return report_skipped("pinning: this needs two CPUs");
     };
     let cluster = TestCluster::start_with(2, 2);
-    let first_shard = |id| affinity(&format!("/proc/{}", cluster.pid(id)));
-    for id in ["dn1", "dn2"] {
+    let first_shard = |id| {
+        eventually("the shard is pinned", || {
+            match affinity(&format!("/proc/{}", cluster.pid(id)))[..] {
+                [cpu] => Ok(cpu),
+                ref cpus => Err(format!("{id} runs on {cpus:?}")),
+            }
+        })
+    };
+    let [one, other] = ["dn1", "dn2"].map(|id| {
         cluster.reconfigure(id, &[("pin_shards", "true")]);
-    }
-    let [one, other] = ["dn1", "dn2"].map(first_shard);
-    assert!(
-        one.len() == 1 && other.len() == 1 && one != other,
-        "{one:?}, {other:?}"
-    );
+        first_shard(id)
+    });
+    assert_ne!(one, other);
 
     for (id, section) in [("dn1", "[datanode]"), ("nn1", "[namenode]")] {
         let config = cluster.config(id).replace("cpus = \"\"\n", "");
         let config = config.replace(section, &format!("{section}\ncpus = \"{last},{first}\""));
         std::fs::write(cluster.config_file(id), config).unwrap();
         cluster.reconfigure(id, &[]);
-        assert_eq!(first_shard(id), [last]);
+        assert_eq!(first_shard(id), last);
     }
     // The lease must be renewed even while the namespace's CPU is busy.
     let threads = std::fs::read_dir(format!("/proc/{}/task", cluster.pid("nn1"))).unwrap();

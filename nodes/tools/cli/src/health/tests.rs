@@ -502,7 +502,7 @@ fn queued_calls_are_blamed_on_a_user_only_if_calls_keep_the_namenode_busy() {
         .join("\n");
     for part in [
         "100/s in the last minute; user etl\\n takes 90%",
-        "10 MiB/s read, 0 B/s written in the last minute; user ann moves 90%",
+        "10 MB/s read, 0 B/s written in the last minute; user ann moves 90%",
     ] {
         assert!(screen.contains(part), "{screen}");
     }
