@@ -75,7 +75,7 @@ mod tests {
 
     #[test]
     fn the_handbook_names_every_metric() {
-        let page = include_str!("../../../docs/handbook/s3-gateways.md");
+        let page = include_str!("../../../docs/handbook/reference/metrics.md");
         let (metrics, operation) = (Metrics::new(), "GetObject");
         metrics
             .requests

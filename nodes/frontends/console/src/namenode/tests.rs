@@ -73,6 +73,7 @@ fn stats() -> NamenodeStats {
     buckets[5] = 1;
     NamenodeStats {
         call_queue: Some(Default::default()),
+        memory: Some(Default::default()),
         ranger_policy_version: Some(12),
         state: HaState::Active,
         epoch: Epoch(4),
@@ -495,6 +496,25 @@ Each node serves its metrics at `/metrics` on its HTTP port. In that output, cou
 `_bucket`, `_sum` and `_count`.
 ";
 
+/// The gateway is another program. Its own test checks this list.
+const GATEWAY_METRICS: &str = "
+## S3 gateways
+
+A gateway serves only these, on `s3.admin_listen`.
+
+| Name | Type | Meaning |
+|---|---|---|
+| `hadal_s3_connections` | gauge | Authenticated connections |
+| `hadal_s3_dropped_log_lines` | gauge | Lines lost because standard error was blocked |
+| `hadal_s3_interrupted_responses` | counter | Responses that were cut off |
+| `hadal_s3_ready` | gauge | 1 if `/readyz` succeeds |
+| `hadal_s3_received_bytes` | counter | Bytes in request bodies |
+| `hadal_s3_request_seconds` | histogram | Time until the response ended, by `operation` |
+| `hadal_s3_requests` | counter | Requests, by `operation` and `status` |
+| `hadal_s3_reserved_bytes` | gauge | Use of `s3.buffer_memory` |
+| `hadal_s3_sent_bytes` | counter | Bytes in response bodies |
+";
+
 /// Parses the `# WORD NAME TEXT` comments in OpenMetrics text into a map from name to text.
 fn comments(text: &str, word: &str) -> BTreeMap<String, String> {
     let start = format!("# {word} ");
@@ -552,6 +572,23 @@ async fn the_handbook_lists_every_metric() {
             page += &format!("| `{name}` | {} | {meaning} |\n", kinds[&name]);
         }
     }
+    // Some metrics appear only under conditions that the samples above must meet.
+    for source in [
+        include_str!("../metrics.rs"),
+        include_str!("../metrics/datanode.rs"),
+        include_str!("../metrics/namenode.rs"),
+        include_str!("../metrics/transport.rs"),
+    ] {
+        for kind in ["Gauge \"", "Counter \""] {
+            for rest in source.split(kind).skip(1) {
+                let name = rest.split('"').next().unwrap();
+                let is_listed = ["`", "_bytes`", "_seconds`"]
+                    .map(|end| page.contains(&format!("_{name}{end}")));
+                assert!(is_listed.contains(&true), "no sample has {name}");
+            }
+        }
+    }
+    page += GATEWAY_METRICS;
     expect_file!["../../../../docs/handbook/reference/metrics.md"].assert_eq(&page);
 }
 
