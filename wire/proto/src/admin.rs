@@ -726,7 +726,7 @@ wire_struct! {
         pub writes: CallTimes,
         /// The typical such time of late, in microseconds.
         pub write_us: Option<u64>,
-        /// The network's smoothed round trip. `None` for a directory, or without a connection.
+        /// How long it has recently taken to renew the lease there. `None` without a lease.
         pub round_trip_us: Option<u64>,
     }
 }

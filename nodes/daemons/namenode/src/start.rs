@@ -239,7 +239,12 @@ pub(crate) fn assemble<E: Env>(
     let writer = Writer::new(journal, info.clone(), env.random_u64());
     let node = Rc::new(Node::new(env.clone(), config, writer, controller));
     let keepers = Keepers {
-        lease: LeaseKeeper::new(node.role.controller.clone(), &node.config, info),
+        lease: LeaseKeeper::new(
+            node.role.controller.clone(),
+            &node.config,
+            info,
+            node.edit_log.writer.latency.clone(),
+        ),
         journal: JournalKeeper {
             journal: node.edit_log.writer.clone(),
             controller: Some(node.role.controller.clone()),

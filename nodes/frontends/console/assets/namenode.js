@@ -96,7 +96,7 @@ const connection = new Feed({
 /** Links to the same view on the other NameNodes, which answer this page only if they know the name that it was loaded under. */
 function otherPages() {
   const others = (app.state?.namenodes ?? []).filter((node) => node.page && node.page !== location.origin);
-  return others.length > 0 && [' Open this page on ', others.map((node, index) => [index > 0 && ' or ', el('a', { href: sameViewOn(node.page) }, node.name)]), '.'];
+  return others.length > 0 && [' You can also try this page on ', others.map((node, index) => [index > 0 && ' or ', el('a', { href: sameViewOn(node.page) }, node.name)]), '.'];
 }
 
 // The URL fragment selects the page, so the skip link must not change it.

@@ -190,7 +190,9 @@ fn node(node: &Node, is_up: bool, supervisor: Supervisor<'_>) -> Vec<Finding> {
         }
         _ => (
             Degraded,
-            format!("run `hadal status --wait'; if this lasts, read its log ({log})"),
+            format!(
+                "run `hadal status --wait'; if this lasts, look for a notice about its disk or link, and read its log ({log})"
+            ),
         ),
     };
     vec![Finding::new(check, verdict, reason, remedy)]

@@ -24,7 +24,7 @@ pub(crate) fn all(nameservice: &Nameservice) -> Vec<Finding> {
     if let Some(active) = nameservice.active()
         && let Some(stats) = active.stats()
     {
-        findings.extend(journal_links(active, stats));
+        findings.extend(journal_links(nameservice, active, stats));
         findings.extend(shared_directory(nameservice, stats));
         findings.extend(nameservice.report().and_then(|it| calls(active, stats, it)));
     }
@@ -70,9 +70,21 @@ fn journal_disks(nameservice: &Nameservice) -> Vec<Finding> {
         .collect()
 }
 
-fn journal_links(active: &Node, stats: &NamenodeStats) -> Vec<Finding> {
-    let members = stats.journal_latency.iter();
-    let times = members.filter_map(|it| Some((&*it.writes.name, it.round_trip_us?)));
+fn journal_links(nameservice: &Nameservice, active: &Node, stats: &NamenodeStats) -> Vec<Finding> {
+    let times = nameservice.journalnodes.iter().filter_map(|node| {
+        let append_us = node.reply.as_ref().ok()?.diagnosis.append_us;
+        let times = stats
+            .journal_latency
+            .iter()
+            .find(|it| it.writes.name == node.id)?;
+        // Without a lease, only writes cross the link. Behind a slow disk, they also queue.
+        let from_writes = || {
+            times
+                .write_us?
+                .checked_sub(append_us.filter(|it| *it < SLOW_FLOOR_US.into())?)
+        };
+        Some((&*node.id, times.round_trip_us.or_else(from_writes)?))
+    });
     let finding = |(id, time)| {
         let remedy = "check the network between the two hosts (`ping'), and whether their CPUs are overloaded; edits wait once a majority is slow or down";
         let check = format!("slow link from {} to {id}", active.id);
@@ -129,7 +141,7 @@ fn datanodes(report: &Report) -> Vec<Finding> {
     }
     let describe = |node: &DatanodeStatus| {
         let remedy = format!(
-            "it gets fewer new replicas; check its network (`ping') or its disk (`iostat -x 1'), whose directory `hadal dfsadmin -getVolumeReport {}' shows",
+            "check a disk with `iostat -x 1' (`hadal dfsadmin -getVolumeReport {}' shows its directory), or a network with `ping'; meanwhile, the node gets fewer new replicas",
             shell_word(&node.name)
         );
         finding(

@@ -441,6 +441,16 @@ fn slow_journal_disk_is_told_apart_from_a_slow_link() {
     let members = stats.journal_latency.iter();
     let writes = Vec::from_iter(members.map(|it| is_slow(it.write_us)));
     assert_eq!(writes, [true, true, false]);
+    let links = || {
+        Vec::from_iter(
+            cluster
+                .stats(active)
+                .journal_latency
+                .iter()
+                .map(|it| is_slow(it.round_trip_us)),
+        )
+    };
+    assert_eq!(links(), [false, true, false]);
     let total_us = |all: &[CallTimes]| all.iter().map(|it| it.total_us).sum::<u64>();
     let [.., commit] = &stats.call_phases[..] else {
         panic!("no phases");
@@ -448,6 +458,11 @@ fn slow_journal_disk_is_told_apart_from_a_slow_link() {
     assert!(commit.name == "commit" && commit.total_us >= 30 * SLOW_JOURNAL_US);
     // Each phase of each call is rounded down.
     assert!(total_us(&stats.calls).abs_diff(total_us(&stats.call_phases)) <= 3 * commit.count());
+
+    // A delay that has ended is soon forgotten, even without edits.
+    set_round_trip(&cluster, 0);
+    cluster.world.run_for(Duration::from_secs(3));
+    assert_eq!(links(), [false; 3]);
 }
 
 #[cfg(planted_faults)]

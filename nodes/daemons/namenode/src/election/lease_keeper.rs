@@ -9,6 +9,7 @@ use super::controller::SharedController;
 use super::peers::{self, Peer, PortCheck};
 use crate::config::{JournalnodePeer, NamenodeConfig};
 use crate::connection::{self, Change};
+use crate::journal::latency::MemberLatency;
 use hadal_env::{Env, next_turn, pause, until, within};
 use hadal_failover::Output;
 use hadal_failover::controller::{CallTag, Jn};
@@ -40,6 +41,7 @@ pub struct LeaseKeeper {
     peers: Vec<Peer>,
     info: NamespaceInfo,
     is_http_crowded: fn() -> bool,
+    latency: MemberLatency,
 }
 
 /// State shared by the tasks of a running lease keeper.
@@ -53,6 +55,7 @@ struct Keeper<E> {
     peers: Vec<Peer>,
     info: NamespaceInfo,
     is_http_crowded: fn() -> bool,
+    latency: MemberLatency,
     call_timeout_ms: u64,
     is_closed: PortCheck,
     log_limit: LogLimit,
@@ -63,6 +66,7 @@ impl LeaseKeeper {
         controller: SharedController,
         config: &NamenodeConfig,
         info: NamespaceInfo,
+        latency: MemberLatency,
     ) -> Self {
         Self {
             controller,
@@ -74,6 +78,7 @@ impl LeaseKeeper {
             peers: config.peers.iter().cloned().map(Peer::new).collect(),
             info,
             is_http_crowded: config.is_http_crowded,
+            latency,
         }
     }
 
@@ -88,6 +93,7 @@ impl LeaseKeeper {
             peers: self.peers,
             info: self.info,
             is_http_crowded: self.is_http_crowded,
+            latency: self.latency,
             call_timeout_ms,
             is_closed,
             log_limit: LogLimit::default(),
@@ -179,11 +185,15 @@ async fn execute<E: Env>(keeper: Rc<Keeper<E>>, output: Output) {
 }
 
 async fn call_journalnode<E: Env>(keeper: &Keeper<E>, jn: Jn, id: CallTag, mut request: Request) {
+    let sent = keeper.env.now();
     if let Call::Lease { lease } = &mut request.call {
-        lease.notice = keeper.controller.issue_notice(keeper.env.now());
+        lease.notice = keeper.controller.issue_notice(sent);
     }
     let outcome = ask(keeper, jn, &request).await;
     let now = keeper.env.now();
+    if outcome.is_ok() && matches!(request.call, Call::Lease { .. }) {
+        keeper.latency.handle_round_trip(now, jn, sent);
+    }
     let mut controller = keeper.controller.update();
     match outcome {
         Ok(outcome) => controller.handle_reply(now, jn, id, outcome),

@@ -73,22 +73,12 @@ impl JournalKeeper {
             links: links.collect(),
         });
         let journal = &keeper.journal;
-        journal
-            .latency
-            .start(keeper.links.iter().map(|it| it.name.clone()));
         for jn in 0..keeper.links.len() {
             env.spawn("namenode journal link", connect(Rc::clone(&keeper), jn));
         }
-        let mut next_sample = env.now();
         loop {
             let mark = journal.keeper.mark();
             let now = env.now();
-            if now >= next_sample {
-                next_sample = now.after_ms(SLEEP_MS / 2);
-                for (jn, link) in keeper.links.iter().enumerate() {
-                    journal.latency.set_round_trip(jn, link.member.round_trip());
-                }
-            }
             let due = advance(journal, now);
             while let Some(output) = journal.next_output() {
                 execute(&keeper, output);

@@ -1,5 +1,5 @@
-//! Measures how quickly each member of the journal responds. The keeper records, and the namespace
-//! thread reports.
+//! Measures how quickly each member of the journal responds. The journal and lease keepers
+//! record, and the namespace thread reports.
 
 use hadal_proto::admin::JournalLatency;
 use hadal_proto::latency::{Histogram, RecentLatency};
@@ -8,7 +8,6 @@ use hadal_types::{Tick, TxId};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::Duration;
 
 #[derive(Default)]
 struct MemberTimes {
@@ -18,21 +17,21 @@ struct MemberTimes {
     in_flight: VecDeque<(TxId, Tick)>,
     writes: Histogram,
     recent: RecentLatency,
-    round_trip: Option<Duration>,
+    round_trips: RecentLatency,
 }
 
 /// The times of all members. Clones share them.
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub(crate) struct MemberLatency(Arc<Mutex<Vec<MemberTimes>>>);
 
 impl MemberLatency {
-    /// Sets the members, which the other methods refer to by index.
-    pub(super) fn start(&self, names: impl Iterator<Item = String>) {
+    /// The other methods refer to the members by their index in `names`.
+    pub(super) fn new(names: impl Iterator<Item = String>) -> Self {
         let member = |name| MemberTimes {
             name,
             ..MemberTimes::default()
         };
-        *self.0.lock() = names.map(member).collect();
+        Self(Arc::new(Mutex::new(names.map(member).collect())))
     }
 
     /// Forgets the batches of the previous stream, which will never be acknowledged.
@@ -52,8 +51,12 @@ impl MemberLatency {
         }
     }
 
-    pub(super) fn set_round_trip(&self, jn: Jn, round_trip: Option<Duration>) {
-        self.0.lock()[jn].round_trip = round_trip;
+    /// Records a call that the JournalNode answers from memory. QUIC's own estimate would not do,
+    /// because one pause keeps it high for a long time on an idle connection.
+    pub(crate) fn handle_round_trip(&self, now: Tick, jn: Jn, sent: Tick) {
+        self.0.lock()[jn]
+            .round_trips
+            .record(now, now.us_since(sent));
     }
 
     pub(crate) fn report(&self, now: Tick) -> Vec<JournalLatency> {
@@ -61,7 +64,7 @@ impl MemberLatency {
         let reports = members.iter().map(|it| JournalLatency {
             writes: it.writes.named(&it.name),
             write_us: it.recent.median_us(now),
-            round_trip_us: it.round_trip.map(|it| it.as_micros() as u64),
+            round_trip_us: it.round_trips.median_us(now),
         });
         reports.collect()
     }

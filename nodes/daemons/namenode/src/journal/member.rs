@@ -17,7 +17,6 @@ use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::pin::pin;
 use std::rc::Rc;
-use std::time::Duration;
 
 /// The maximum number of batches and commit marks queued for one append stream. This covers the
 /// writer's in-flight batches and a mark after each.
@@ -80,14 +79,6 @@ impl<E: Env> Member<E> {
                 let connected = node.connected.borrow();
                 connected.as_ref().map(|(conn, _)| conn.version())
             }
-            Self::Directory(_) => None,
-        }
-    }
-
-    /// Returns the network's round trip, if the member is a connected JournalNode.
-    pub(crate) fn round_trip(&self) -> Option<Duration> {
-        match self {
-            Self::Journalnode(node) => node.connected.borrow().as_ref()?.0.round_trip(),
             Self::Directory(_) => None,
         }
     }

@@ -3,7 +3,7 @@
 pub(crate) mod edit_log;
 pub(crate) mod format;
 pub(crate) mod keeper;
-mod latency;
+pub(crate) mod latency;
 pub(crate) mod member;
 pub(crate) mod shared_dir;
 pub(crate) mod writer;

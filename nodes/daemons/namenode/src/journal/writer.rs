@@ -98,6 +98,7 @@ pub(crate) struct SharedWriter {
 
 impl SharedWriter {
     pub(crate) fn new(writer: Writer, batches_max: usize, server: Notify) -> Self {
+        let latency = MemberLatency::new(writer.lags().into_iter().map(|it| it.journalnode));
         Self {
             state: Arc::new(Mutex::new(WriterState {
                 writer,
@@ -115,7 +116,7 @@ impl SharedWriter {
             keeper: Notify::new(),
             server,
             outboxes: Outboxes::default(),
-            latency: MemberLatency::default(),
+            latency,
         }
     }
 

@@ -456,6 +456,23 @@ fn journal_disks_and_links_are_slow_above_a_limit_or_far_behind_a_peer() {
 }
 
 #[test]
+fn without_a_lease_a_link_gets_the_time_that_the_disk_does_not_explain() {
+    let found = notices(|it| {
+        let times = [("jn1", 2, 1), ("jn2", 101, 1), ("jn3", 900, 200)];
+        for (node, (.., append_ms)) in it.journalnodes.iter_mut().zip(times) {
+            node.reply.as_mut().unwrap().diagnosis.append_us = Some(append_ms * 1_000);
+        }
+        let members = times.map(|(id, write_ms, _)| journal_latency(id, write_ms * 1_000, None));
+        nn1(it).stats.as_mut().unwrap().journal_latency = members.into();
+    });
+    let checks = Vec::from_iter(found.iter().map(|it| it.split(':').next().unwrap()));
+    assert_eq!(
+        checks,
+        ["slow journal disk on jn3", "slow link from nn1 to jn2"]
+    );
+}
+
+#[test]
 fn slow_edits_directory_and_datanodes_are_named() {
     let found = notices(|it| {
         it.journalnodes.clear();
