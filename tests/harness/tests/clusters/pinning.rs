@@ -42,10 +42,13 @@ fn shards_take_their_listed_cpus_or_those_that_no_other_node_has() {
         assert_eq!(first_shard(id), last);
     }
     // The lease must be renewed even while the namespace's CPU is busy.
-    let threads = std::fs::read_dir(format!("/proc/{}/task", cluster.pid("nn1"))).unwrap();
-    let mut threads = threads.map(|it| it.unwrap().path().display().to_string());
-    let is_lease = |dir: &String| {
-        std::fs::read_to_string(format!("{dir}/comm")).is_ok_and(|it| it == "nn1 lease\n")
-    };
-    assert_eq!(affinity(&threads.find(is_lease).unwrap()), all);
+    eventually("the lease thread is not pinned", || {
+        let threads = std::fs::read_dir(format!("/proc/{}/task", cluster.pid("nn1"))).unwrap();
+        let mut threads = threads.map(|it| it.unwrap().path().display().to_string());
+        let is_lease = |dir: &String| {
+            std::fs::read_to_string(format!("{dir}/comm")).is_ok_and(|it| it == "nn1 lease\n")
+        };
+        let cpus = affinity(&threads.find(is_lease).ok_or("it has not started")?);
+        (cpus == all).then_some(()).ok_or(format!("{cpus:?}"))
+    });
 }
