@@ -20,6 +20,7 @@
 //! * `node`: the first shard's state, health checks, call dispatch, and event loop.
 //! * `journal`: writes the edit log to JournalNodes or to a shared directory.
 //! * `election`: the failover controller and the thread that renews the lease.
+//! * `journal_latency`: how quickly each JournalNode responds.
 //! * `calls`: tracks outstanding calls, and logs and sends their responses.
 //! * `images`: stores, encodes, decodes, and transfers image files.
 //! * `identity`: the namespace identity in the `VERSION` file.
@@ -41,6 +42,7 @@ mod frontends;
 mod identity;
 mod images;
 mod journal;
+mod journal_latency;
 mod node;
 mod role;
 mod setup;

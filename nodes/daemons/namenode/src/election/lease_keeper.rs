@@ -9,7 +9,7 @@ use super::controller::SharedController;
 use super::peers::{self, Peer, PortCheck};
 use crate::config::{JournalnodePeer, NamenodeConfig};
 use crate::connection::{self, Change};
-use crate::journal::latency::MemberLatency;
+use crate::journal_latency::MemberLatency;
 use hadal_env::{Env, next_turn, pause, until, within};
 use hadal_failover::Output;
 use hadal_failover::controller::{CallTag, Jn};

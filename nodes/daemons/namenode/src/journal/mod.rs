@@ -3,7 +3,6 @@
 pub(crate) mod edit_log;
 pub(crate) mod format;
 pub(crate) mod keeper;
-pub(crate) mod latency;
 pub(crate) mod member;
 pub(crate) mod shared_dir;
 pub(crate) mod writer;

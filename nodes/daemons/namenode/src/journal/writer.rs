@@ -5,9 +5,9 @@
 //! namespace submits edits without waiting, and the [`crate::JournalKeeper`] handles framing,
 //! sending, and acks.
 
-use super::latency::MemberLatency;
 use crate::calls::outbox::Outboxes;
 use crate::calls::responses::CompletedCall;
+use crate::journal_latency::MemberLatency;
 use bytes::Bytes;
 use hadal_env::Notify;
 use hadal_proto::activity::Timing;

@@ -26,7 +26,7 @@ pub(crate) struct MemberLatency(Arc<Mutex<Vec<MemberTimes>>>);
 
 impl MemberLatency {
     /// The other methods refer to the members by their index in `names`.
-    pub(super) fn new(names: impl Iterator<Item = String>) -> Self {
+    pub(crate) fn new(names: impl Iterator<Item = String>) -> Self {
         let member = |name| MemberTimes {
             name,
             ..MemberTimes::default()
@@ -35,15 +35,15 @@ impl MemberLatency {
     }
 
     /// Forgets the batches of the previous stream, which will never be acknowledged.
-    pub(super) fn handle_new_stream(&self, jn: Jn) {
+    pub(crate) fn handle_new_stream(&self, jn: Jn) {
         self.0.lock()[jn].in_flight.clear();
     }
 
-    pub(super) fn handle_sent(&self, now: Tick, jn: Jn, last: TxId) {
+    pub(crate) fn handle_sent(&self, now: Tick, jn: Jn, last: TxId) {
         self.0.lock()[jn].in_flight.push_back((last, now));
     }
 
-    pub(super) fn handle_ack(&self, now: Tick, jn: Jn, acked: TxId) {
+    pub(crate) fn handle_ack(&self, now: Tick, jn: Jn, acked: TxId) {
         let member = &mut self.0.lock()[jn];
         while let Some((_, sent)) = member.in_flight.pop_front_if(|(last, _)| *last <= acked) {
             member.writes.record(now.us_since(sent));
