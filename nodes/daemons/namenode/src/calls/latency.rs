@@ -1,9 +1,12 @@
 //! Client latency histograms for each kind of call, and for the phases of all calls.
 
+use hadal_proto::activity::Timing;
 use hadal_proto::admin;
 use hadal_proto::client::Request;
 use hadal_proto::latency::{Histogram, RecentLatency, SharedHistogram};
 use hadal_types::Tick;
+
+const SLICE_MS: u64 = 250;
 
 /// The latencies of all calls answered since startup. Threads can record calls without blocking
 /// each other.
@@ -43,7 +46,11 @@ impl CallTimes {
 #[derive(Default)]
 pub(crate) struct EvaluationTimes {
     pub(crate) queue: Histogram,
+    /// The mean wait in each recent slice of time. Single calls would not do, because under load
+    /// the last few all come from the same moment of one burst.
     pub(crate) recent_queue: RecentLatency,
+    /// When the current slice ends, and its waits so far.
+    slice: (Tick, Timing),
     pub(crate) evaluation: Histogram,
 }
 
@@ -51,7 +58,15 @@ impl EvaluationTimes {
     pub(crate) fn record(&mut self, arrived: Tick, started: Tick, done: Tick) {
         let queue_us = started.us_since(arrived);
         self.queue.record(queue_us);
-        self.recent_queue.record(started, queue_us);
+        let (end, waits) = &mut self.slice;
+        if started >= *end {
+            if let Some(mean_us) = waits.total_us.checked_div(waits.count) {
+                self.recent_queue.record(*end, mean_us);
+            }
+            (*end, *waits) = (started.after_ms(SLICE_MS), Timing::default());
+        }
+        waits.count += 1;
+        waits.total_us += queue_us;
         self.evaluation.record(done.us_since(started));
     }
 }
@@ -74,6 +89,21 @@ mod tests {
         assert_eq!(
             (msync.total_us, times.commit.get().total_us),
             (3_000, 2_000)
+        );
+    }
+
+    #[test]
+    fn quick_calls_at_the_end_of_each_burst_do_not_hide_the_queue() {
+        let mut times = EvaluationTimes::default();
+        for burst in 1..=50 {
+            let now = Tick::from_ms(100 * burst);
+            for waited_ms in [[80; 20], [0; 20]].concat() {
+                times.record(Tick::from_ms(now.as_ms() - waited_ms), now, now);
+            }
+        }
+        assert_eq!(
+            times.recent_queue.median_us(Tick::from_ms(5_000)),
+            Some(40_000)
         );
     }
 }
