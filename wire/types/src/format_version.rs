@@ -14,7 +14,7 @@ impl FormatVersion {
     pub const V7: Self = Self(7);
     /// The version of Hadal 0.5.0.
     pub const V8: Self = Self(8);
-    /// The version of Hadal 0.6.0. It can change until that release.
+    /// The version of Hadal 0.6.0.
     pub const V9: Self = Self(9);
 
     /// The oldest version that this software speaks, and that a cluster can run on.
