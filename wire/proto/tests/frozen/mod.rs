@@ -96,6 +96,8 @@ fn released_encodings_are_stable() {
         usage::SpaceOrder,
         nodes::Health,
         sharing::Resource,
+        admin::Absence,
+        datanode::LengthKind,
     ];
     let decoded = samples::decode_all(include_str!("messages.txt"), &types);
     expect_test::expect_file!["messages.txt"].assert_eq(&decoded);

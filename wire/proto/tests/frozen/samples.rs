@@ -19,7 +19,7 @@ use hadal_proto::{DecodeError, Input, Wire, encode};
 use hadal_types::FormatVersion;
 
 /// The newest frozen version. Each of its variants must have a sample.
-const NEWEST: u16 = 8;
+const NEWEST: u16 = 9;
 
 pub(crate) type RoundTrip = fn(&mut Input) -> Result<(String, Bytes), DecodeError>;
 

@@ -7,6 +7,7 @@ use crate::datanode::{
     BLOCK, add, append, expect_block, locate, register_nodes, with_length, written,
 };
 use crate::ec_policies::{set_policy, set_state};
+use crate::lengths::write_surveyed_log;
 use crate::locations::{Chunks, image, load};
 use crate::metadata::{digests, head, metadata, set};
 use crate::quotas::{name_quota, space_quota};
@@ -20,7 +21,7 @@ use crate::zones::make_zone;
 use bytes::Bytes;
 use hadal_blocks::BlockConfig;
 use hadal_namesystem::{Caller, ImageSource, Namesystem, NamesystemConfig, Section};
-use hadal_proto::access_key::{AccessKeyId, KeyRestrictions};
+use hadal_proto::access_key::{AccessKeyId, AccessKeyInfo, KeyRestrictions};
 use hadal_proto::client::{ClientCall, Request, Response};
 use hadal_proto::datanode::ChangeKind;
 use hadal_proto::edit::{Edit, EditOp};
@@ -247,6 +248,17 @@ fn restrictions() -> KeyRestrictions {
     }
 }
 
+fn access_keys(world: &mut World, user: &str) -> Vec<AccessKeyInfo> {
+    let list = Request::ListAccessKeys {
+        user: Some(user.into()),
+        from: AccessKeyId::default(),
+    };
+    match world.ok(list) {
+        Response::AccessKeys { keys, .. } => keys,
+        other => panic!("expected the access keys, got {other:?}"),
+    }
+}
+
 /// A retry from Hadoop's client, whose outcome is pinned.
 fn pinned_call() -> ClientCall {
     ClientCall {
@@ -410,14 +422,7 @@ fn version_8_journal_and_image_encodings_are_stable() {
         ["ann", "bob"].map(|it| shares.find(it)),
         [Some(SHARE), None]
     );
-    let list = Request::ListAccessKeys {
-        user: Some("bob".into()),
-        from: AccessKeyId::default(),
-    };
-    let Response::AccessKeys { keys: found, .. } = world.ok(list) else {
-        panic!("expected the access keys");
-    };
-    assert_eq!(found[0].restrictions, restrictions());
+    assert_eq!(access_keys(world, "bob")[0].restrictions, restrictions());
     assert_eq!(world.names("/e"), ["retained"]);
     assert_eq!(keys(world, "/e", "", "").unwrap(), "");
 
@@ -470,4 +475,58 @@ fn version_8_eviction_mark_encodings_are_stable() {
     let newcomer = client_call(10, 1, mkdirs("/10"));
     assert!(is_forgotten(world, "ann", &newcomer));
     attempt(world, "bob", &newcomer).unwrap();
+}
+
+/// Uses the features of version 9, except for a conversion. Call [`use_version_8`] first.
+fn use_version_9(world: &mut World) {
+    write_surveyed_log(world, "/log", 20);
+    world.ns.supply_access_key(|| 9);
+    world.ok(Request::CreateAccessKey {
+        user: "eve".into(),
+        comment: "c".into(),
+    });
+    let id = access_keys(world, "eve")[0].id;
+    world.ok(Request::RevokeAccessKey { id });
+}
+
+#[test]
+fn version_9_journal_and_image_encodings_are_stable() {
+    Recording::freeze("frozen_9", FormatVersion::V9, || {
+        let mut world = with_history(FormatVersion::V9);
+        use_version_7(&mut world);
+        use_version_8(&mut world);
+        use_version_9(&mut world);
+        world
+    });
+    let recording = Recording::read("frozen_9", FormatVersion::V9);
+    recording.assert_edits_lead_to_image();
+    let has_survey = |it: &Edit| matches!(it.op, EditOp::UpdateLengths { .. });
+    assert!(recording.edits.iter().any(has_survey));
+
+    let world = &mut activate_version_7(recording.load());
+    assert_eq!(world.stat("/log").unwrap().length, 20);
+    assert_eq!(access_keys(world, "eve"), []);
+    assert_eq!(access_keys(world, "bob")[0].restrictions, restrictions());
+}
+
+/// The image of a converted cluster records the version that a rollback returns to.
+#[test]
+fn version_9_conversion_encodings_are_stable() {
+    Recording::freeze("frozen_9_conversion", FormatVersion::V9, || {
+        let mut world = World::with(config_for(FormatVersion::V7));
+        world.ok(mkdirs("/old"));
+        world.ns.start_upgrade(world.wall_ms);
+        world.ns.convert_format(world.wall_ms);
+        world.pump();
+        // The earlier edits have the old version.
+        world.journal.drain(..world.journal.len() - 1);
+        world
+    });
+    let recording = Recording::read("frozen_9_conversion", FormatVersion::V9);
+    let version = FormatVersion::V9;
+    assert_eq!(recording.edits[0].op, EditOp::ConvertFormat { version });
+    let loaded = recording.load();
+    let upgrade = loaded.upgrade_status().upgrade.unwrap();
+    assert_eq!(upgrade.converted_from, Some(FormatVersion::V7));
+    assert_eq!(World::active(loaded, 2).names("/"), ["old"]);
 }

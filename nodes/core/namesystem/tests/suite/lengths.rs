@@ -115,6 +115,12 @@ fn open_log(world: &mut World, path: &str) -> (InodeId, Block) {
     (inode, expect_block(world.ok(add(path, inode, None))).block)
 }
 
+/// Leaves an open file whose length the NameNode has learned from the DataNodes.
+pub(crate) fn write_surveyed_log(world: &mut World, path: &str, length: u64) {
+    open_log(world, path);
+    survey_for_five_seconds(world, |_, block| acknowledged(block, length));
+}
+
 fn length_of(world: &mut World, path: &str) -> u64 {
     world.stat(path).unwrap().length
 }
