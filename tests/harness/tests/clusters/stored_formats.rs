@@ -78,3 +78,8 @@ fn cluster_of_format_7_opens() {
 fn cluster_of_format_8_opens() {
     open(FormatVersion::V8);
 }
+
+#[test]
+fn cluster_of_format_9_opens() {
+    open(FormatVersion::V9);
+}
