@@ -121,6 +121,10 @@ public class Comparison {
     String spelled = (isRead && random.nextInt(5) == 0 ? "/.reserved/raw" : "") + (inSnapshot ? path.replace(top, top + SNAPSHOT) : path);
     boolean byInode = spelled.equals(path) && live.containsKey(path) && random.nextInt(5) == 0;
     Outcome expected = attempt(HDFS, call, spelled, byInode), actual = attempt(HADAL, call, spelled, byInode);
+    if (byInode && actual.message.contains("use its full path")) {
+      TALLY.merge("repeated by path: inode ID below an unlistable directory", 1, Integer::sum);
+      actual = attempt(HADAL, call, path, false);
+    }
     // With or without Ranger, HDFS checks quota usage with the code for a recursive delete.
     boolean isStickyRead = call.name.equals("quota") && expected.message.contains("by sticky bit");
     String result = isStickyRead ? "not compared: sticky bit on quota usage" : classify(call, expected.verdict, actual);
@@ -149,9 +153,6 @@ public class Comparison {
     }
     if (call.stricter != null) {
       return "stricter: " + call.stricter;
-    }
-    if (actual.message.contains("use its full path")) {
-      return "stricter: inode ID below an unlistable directory";
     }
     if (call.name.equals("summary") && actual.message.matches(".*(access=EXECUTE, inode=\"[^\"]*\":|details are withheld).*")) {
       return "stricter: summary below a closed directory";
