@@ -33,6 +33,7 @@ import org.apache.hadoop.security.UserGroupInformation;
  */
 public final class Differential {
   private static final String UNKNOWN_POLICY = "Cannot find a block policy";
+  private static final String NO_STORAGE = "could only be written to";
 
   private static final int CALLS_PER_SEED = 200;
 
@@ -180,7 +181,7 @@ public final class Differential {
     if (difference != null) {
       report(call, before, difference, expected.contrast(actual), actual.contrast(expected));
     }
-    if (rejectsBlockSizeFirst(call, expected, actual) || refusesWholeUpload(call, actual)) {
+    if (rejectsBlockSizeFirst(call, expected, actual) || refusesWholeUpload(call, expected, actual)) {
       return resynchronize(refreshTrees());
     }
     // Reading the trees is slow. If a denied call changed a tree, the next comparison will catch it.
@@ -233,13 +234,16 @@ public final class Differential {
   /** Recognizes the differences from HDFS that nodes/docs/handbook/differences.md lists. */
   private boolean isDeliberate(Call call, Outcome expected, Outcome actual) throws Exception {
     if (hidesName(call, expected, actual) || rejectsBlockSizeFirst(call, expected, actual)
-        || refusesWholeUpload(call, actual) || treatsRootAsSnapshottable(expected, actual)
+        || refusesWholeUpload(call, expected, actual) || treatsRootAsSnapshottable(expected, actual)
         || countsLiveChildren(call, expected, actual) || rejectsRelativeRawPath(expected, actual)) {
       return true;
     }
     return switch (call.method()) {
       // Hadal waits briefly for the recovery. The files must still be equal once both are closed.
       case "recoverLease" -> expected.kind().equals("false") && actual.kind().equals("true");
+      // For a path in a snapshot, HDFS answers for the live file.
+      case "isFileClosed" ->
+          call.involvesSnapshot() && expected.kind().equals("false") && actual.kind().equals("true");
       // HDFS hands out block tokens to a user who may not read the file.
       case "getLocatedFileInfo" ->
           call.arguments().contains("token=true") && !expected.failed() && actual.denied();
@@ -288,9 +292,10 @@ public final class Differential {
    * Hadal's WebHDFS keeps the old file until the new one is complete, which takes quota for both and
    * permission to delete it. If an upload fails, HDFS keeps its parents and the bytes that fit.
    */
-  private static boolean refusesWholeUpload(Call call, Outcome actual) {
+  private static boolean refusesWholeUpload(Call call, Outcome expected, Outcome actual) {
     return call.name().matches("web.(create|append)")
-        && (actual.says("is exceeded") || actual.says("sticky bit"))
+        && (actual.says("is exceeded") || actual.says("sticky bit")
+            || expected.says(NO_STORAGE) && actual.says(NO_STORAGE))
         || call.name().equals("web.create")
             && (actual.says("path component name limit") || actual.says("is a reserved name"));
   }
@@ -427,7 +432,7 @@ public final class Differential {
 
   /**
    * HDFS refuses a diff if any directory in the subtree is unreadable. Hadal checks only those that
-   * it compares, so its answer must not mention the directory that HDFS objects to.
+   * it compares, so its answer may only say that the directory that HDFS objects to came or went.
    */
   private static boolean revealsNothingUnreadable(Call call, Outcome expected, Outcome actual) {
     Matcher denial = Pattern.compile("access=READ, inode=\"([^\"]*)\"").matcher(String.valueOf(expected.message()));
@@ -438,8 +443,12 @@ public final class Differential {
       return true;
     }
     String top = Tree.child(call.paths().get(0), "");
-    return denial.group(1).startsWith(top) && !denial.group(1).equals(top)
-        && !actual.fields().mentions("./" + denial.group(1).substring(top.length()));
+    if (!denial.group(1).startsWith(top) || denial.group(1).equals(top)) {
+      return false;
+    }
+    String directory = "./" + denial.group(1).substring(top.length());
+    return actual.fields().items().stream()
+        .allMatch(line -> !line.contains(directory) || line.matches("[-+]\t" + Pattern.quote(directory)));
   }
 
   /** HDFS creates a file's missing parents before it looks up the storage policy. */

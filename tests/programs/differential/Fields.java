@@ -90,10 +90,6 @@ final class Fields {
     values.keySet().removeIf(name -> name.endsWith("mtime") && "directory".equals(get(name.replace("mtime", "type"))));
   }
 
-  boolean mentions(String text) {
-    return values.values().stream().anyMatch(value -> value.contains(text));
-  }
-
   String get(String name) {
     return values.get(name);
   }
