@@ -79,6 +79,8 @@ pub struct DfsOutputStream<R: Runtime> {
     avoided: AvoidedNodes,
     /// Whether hsync has been called. If so, later blocks are also synced when they end.
     syncing: bool,
+    /// Whether the stream failed because it got no next block. All earlier ones are then finished.
+    lacks_next_block: bool,
     lease: Lease,
 }
 
@@ -184,7 +186,10 @@ impl<R: Runtime> DfsOutputStream<R> {
                 self.cursor = BlockCursor::Between { last };
                 match self.allocate(last).await {
                     Ok(pipeline) => pipeline,
-                    Err(error) => return Err(self.allocation_failed(error).await),
+                    Err(error) => {
+                        self.lacks_next_block = true;
+                        return Err(self.allocation_failed(error).await);
+                    }
                 }
             }
         };
@@ -350,14 +355,15 @@ impl<R: Runtime> DfsOutputStream<R> {
     pub async fn undo_append(&mut self, length: u64) -> Result<(), ClientError> {
         let path = inode_path(self.file.inode);
         let finished = self.finish_blocks().await;
-        // A stream that has run out of quota has closed its file.
-        if finished.is_err() && !self.dfs.is_file_closed(&path).await? {
+        let can_close = finished.is_ok() || self.lacks_next_block;
+        // A close that seemed to fail may have succeeded.
+        if !can_close && !self.dfs.is_file_closed(&path).await? {
             return finished;
         }
         let last = self.last_block();
         let request = Request::UndoAppend { path, last, length };
         let outcome = self.call_closing(request).await.map(drop);
-        if finished.is_ok() && matches!(outcome, Err(ClientError::Fault(_))) {
+        if can_close && matches!(outcome, Err(ClientError::Fault(_))) {
             // The NameNode may be too old for this call, and the file must not stay locked.
             drop(self.complete().await);
         }

@@ -1,6 +1,7 @@
 //! Tests taking back an append, as WebHDFS does if an upload fails.
 
 use super::*;
+use hadal_proto::storage::StoragePolicy::Cold;
 
 async fn await_closed(scene: &Scene, path: &str) {
     for _ in 0..600 {
@@ -28,6 +29,31 @@ fn undone_append_leaves_the_old_contents() {
                 assert!(scene.read(&path).await == old, "{path}");
                 scene.append(&path, b"more").await.unwrap();
                 assert!(scene.read(&path).await == [&old[..], b"more"].concat());
+            }
+        }
+    });
+}
+
+/// The cluster has no `ARCHIVE` storage, so it is as good as full for these files.
+#[test]
+fn append_is_undone_if_no_datanode_can_take_its_next_block() {
+    Cluster::start(92, 3).run(|scene| async move {
+        for length in [0, 100, BLOCK, BLOCK + 5_000] {
+            for added in [BLOCK + 7, 2 * BLOCK] {
+                let (path, old) = (format!("/f-{length}-{added}"), content(length, 1));
+                scene.make(&path, &old).await;
+                scene.dfs.set_storage_policy(&path, Cold).await.unwrap();
+                let options = AppendOptions::default();
+                let mut file = scene.dfs.append(&path, &options).await.unwrap();
+                let written = async {
+                    file.write_all(&content(added, 2)).await?;
+                    file.close().await
+                };
+                let error = written.await.unwrap_err().to_string();
+                assert!(error.contains("could only be written to 0"), "{error}");
+                file.undo_append(length).await.unwrap();
+                await_closed(&scene, &path).await;
+                assert!(scene.read(&path).await == old, "{path}");
             }
         }
     });

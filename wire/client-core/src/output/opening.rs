@@ -213,6 +213,7 @@ impl<R: Runtime> DfsOutputStream<R> {
             finished,
             avoided: AvoidedNodes::default(),
             syncing: false,
+            lacks_next_block: false,
             lease: Lease::Held(writer),
         }
     }
