@@ -61,6 +61,7 @@ enum Command {
 }
 
 fn main() -> ExitCode {
+    hadal_shard::skip_library_destructors();
     let arguments = Arguments::parse();
     let _logging = hadal_trace::init_logging(LogMode::Daemon, "hadal-s3");
     match run(arguments) {

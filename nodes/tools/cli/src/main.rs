@@ -12,5 +12,6 @@ use hadal_features as _;
 static ALLOCATOR: hadal_shard::Allocator = hadal_shard::Allocator;
 
 fn main() {
+    hadal_shard::skip_library_destructors();
     std::process::exit(hadal_cli::run());
 }

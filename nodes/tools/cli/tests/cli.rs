@@ -880,3 +880,16 @@ fn update_replaces_only_the_files_that_differ() {
         assert_eq!(inode(name) == *old_inode, new == old, "{name}");
     }
 }
+
+/// A thread that is inside libkrb5 would abort the process after that library's destructor.
+#[test]
+fn exit_runs_no_destructors_of_libraries() {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_hadal"));
+    let output = command.env("LD_DEBUG", "files").arg("-V").output().unwrap();
+    let trace = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success() && output.stdout.starts_with(b"hadal"));
+    assert!(
+        trace.contains("calling init") && !trace.contains("calling fini"),
+        "{trace}"
+    );
+}
