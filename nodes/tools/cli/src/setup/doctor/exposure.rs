@@ -35,6 +35,12 @@ pub(super) fn check(security: &Security) -> Vec<Finding> {
             "list at least one level",
         ),
         (
+            data.iter().any(|it| *it != Protection::Privacy) && !security.encrypt_data_transfer,
+            "security.data_transfer_protection",
+            "Hadoop's clients may send and receive block data unencrypted",
+            "set it to [\"privacy\"] unless you trust the network",
+        ),
+        (
             encrypts_data && !security.require_aes,
             "security.require_aes",
             "clients may encrypt block data with 3DES or RC4, which are weak and slow",
@@ -65,5 +71,27 @@ mod tests {
         security.allow_unwrapped_rpc = true;
         let keys: Vec<_> = check(&security).into_iter().map(|it| it.check).collect();
         assert_eq!(keys, ["security.https", "security.allow_unwrapped_rpc"]);
+    }
+
+    #[test]
+    fn unencrypted_block_data_is_reported() {
+        use Protection::{Authentication, Integrity, Privacy};
+        for (levels, is_forced, expected) in [
+            (vec![Authentication], false, 1),
+            (vec![Integrity], false, 1),
+            (vec![Privacy, Authentication], false, 1),
+            (vec![], false, 1),
+            (vec![Privacy], false, 0),
+            (vec![Authentication], true, 0),
+        ] {
+            let security = Security {
+                data_transfer_protection: levels,
+                encrypt_data_transfer: is_forced,
+                ..Security::default()
+            };
+            let mut findings = check(&security);
+            findings.retain(|it| it.check == "security.data_transfer_protection");
+            assert_eq!(findings.len(), expected, "{findings:?}");
+        }
     }
 }
