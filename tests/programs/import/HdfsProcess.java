@@ -25,7 +25,7 @@ final class HdfsProcess extends Case implements AutoCloseable {
     web = words[2];
   }
 
-  /** HDFS exits if it finds a dangling reference while saving. */
+  /** Fails if HDFS finds a dangling reference while saving. */
   void save() throws IOException {
     fs.setSafeMode(SafeModeAction.ENTER);
     fs.saveNamespace();

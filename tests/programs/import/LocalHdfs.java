@@ -10,6 +10,7 @@ import org.apache.hadoop.hdfs.server.datanode.DataNode;
 import org.apache.hadoop.hdfs.server.namenode.EditLogFileOutputStream;
 import org.apache.hadoop.hdfs.server.namenode.NameNode;
 import org.apache.hadoop.metrics2.lib.DefaultMetricsSystem;
+import org.apache.hadoop.util.ExitUtil;
 
 /**
  * Runs Apache HDFS in this JVM. This class also runs with the jars of Hadoop 2.10.
@@ -104,6 +105,8 @@ final class LocalHdfs extends Case {
   }
 
   private static NameNode start(Configuration conf, List<Configuration> datanodes) throws Exception {
+    // The NameNode would exit if a history has corrupted its image. This makes the call fail instead.
+    ExitUtil.disableSystemExit();
     NameNode namenode = NameNode.createNameNode(new String[0], conf);
     pointAt(namenode, conf);
     for (Configuration own : datanodes) {
