@@ -5,8 +5,9 @@ _hadal_is_admin: "{{ inventory_hostname == _hadal_cluster.admin }}"
 _hadal_local_binary: "{{ hadal_local_binary or _hadal_unpacked.results[0].stdout_lines[0] }}"
 # Naming the certificate keeps a Kerberos ticket of root's from taking precedence.
 _hadal_cli: "/usr/bin/hadal --config /etc/hadal/hadal.toml -D tls.name={{ _hadal_caller | default(_hadal.superuser) }}"
+_hadal_binary: "{{ _hadal_candidate | default('/usr/bin/hadal') }}"
 _hadal_as_node: >-
-  runuser -u {{ _hadal_info.user }} {% for group in hadal_groups %}-G {{ group | quote }} {% endfor %}-- /usr/bin/hadal
+  runuser -u {{ _hadal_info.user }} {% for group in hadal_groups %}-G {{ group | quote }} {% endfor %}-- {{ _hadal_binary }}
 _hadal_how_to_choose: >-
   Add the settings to hadal_settings, or to the host's file if you wrote that yourself. Correct any
   other files on the hosts. Then run upgrade.yml again.

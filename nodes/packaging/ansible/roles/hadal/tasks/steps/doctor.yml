@@ -20,6 +20,6 @@
   vars:
     # The nodes' user cannot read the superuser's key, by design.
     _hadal_ignored: "{{ hadal_ignored_checks + ['certificate .*/' ~ _hadal.superuser ~ '.pem'] }}"
-    # A changed default stops only an upgrade's restarts, and must not prevent a repair.
-    _hadal_deferred: "{{ [] if _hadal_checks_changes | default(false) else ['changed '] }}"
+    # A changed default stops only an upgrade, and must not prevent a repair.
+    _hadal_deferred: "{{ _hadal_ignored_changes | default(['changed ']) }}"
     _hadal_failed: "{{ _hadal_doctor.stdout | hadal_failed_checks(_hadal_ignored + _hadal_deferred, _hadal_host_nodes) }}"
