@@ -251,7 +251,7 @@ fn publish(
             slot.name
         )));
     }
-    let spec = staged(inode).spec;
+    let mut spec = staged(inode).spec;
     let mut ownership = slot.ownership(tx.reader(), context, spec);
     let (mut modified_ms, mut accessed_ms) = (tx.wall_ms, tx.wall_ms);
     if let Some(it) = overrides {
@@ -276,6 +276,13 @@ fn publish(
     let blocks: Vec<Block> = final_blocks(tree, first).chain(rest).collect();
     let length = blocks.iter().map(|it| it.length).sum();
     metadata.check(length)?;
+    if !appended.is_empty() && spec.ec_policy.is_none() {
+        // Each part ends a block, and Hadoop's default checksum depends on where blocks end. DistCp
+        // keeps the block size, so this lets it verify its copy.
+        let size =
+            uniform_block_size(&blocks).filter(|it| *it >= tx.reader().config.min_block_size);
+        spec.block_size = size.unwrap_or(spec.block_size);
+    }
     let version = FileVersion::new(inode, modified_ms, blocks.last().copied());
     let digest = metadata.digests.as_ref().map(|it| it.etag);
     let etag = digest.unwrap_or_else(|| ETag::of_version(inode, version));
@@ -308,6 +315,14 @@ fn publish(
     check_publish_quota(tx, &publication, bytes)?;
     edit_and_reclaim(tx, context, EditOp::Publish { publication });
     Ok(Response::Published { receipt })
+}
+
+/// Returns the block size with which a writer would produce `blocks`, if they imply one.
+fn uniform_block_size(blocks: &[Block]) -> Option<u64> {
+    let (last, full) = blocks.split_last()?;
+    let size = full.first()?.length;
+    let is_uniform = full.iter().all(|it| it.length == size) && last.length <= size;
+    (is_uniform && size.is_multiple_of(BLOCK_UNIT)).then_some(size)
 }
 
 /// Iterates over the blocks that a file will have once it is closed.

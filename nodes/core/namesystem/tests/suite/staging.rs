@@ -477,6 +477,32 @@ fn announced_length_reserves_less_than_a_block() {
 }
 
 #[test]
+fn equal_parts_set_the_block_size_that_copies_need() {
+    const MIB: u64 = 1 << 20;
+    let cases: [(&[&[u64]], u64); 7] = [
+        (&[&[8 * MIB], &[5]], 8 * MIB),
+        (&[&[5 * MIB], &[5 * MIB], &[5 * MIB]], 5 * MIB),
+        (&[&[8 * MIB]], 128 * MIB),
+        (&[&[5 * MIB], &[8 * MIB]], 128 * MIB),
+        (&[&[8 * MIB], &[5 * MIB], &[5]], 128 * MIB),
+        (&[&[8 * MIB + 1], &[5]], 128 * MIB),
+        (&[&[128 * MIB, 72 * MIB], &[5]], 128 * MIB),
+    ];
+    for (parts, block_size) in cases {
+        let (mut world, mut nodes) = cluster();
+        let upload = Upload::start(&mut world, "/f", 128 * MIB);
+        let numbers = Vec::from_iter(1..=parts.len() as u16);
+        for (&number, lengths) in numbers.iter().zip(parts) {
+            upload.add(&mut world, &mut nodes, number, lengths);
+        }
+        world.ok(upload.complete(&numbers, |_| {}));
+        let status = world.stat("/f").unwrap();
+        assert_eq!(status.block_size, block_size, "{parts:?}");
+        assert_replays(&world);
+    }
+}
+
+#[test]
 fn dead_writers_and_idle_uploads_leave_nothing_behind() {
     let (mut world, mut nodes) = cluster();
     let dead = write(&mut world, &mut nodes, stage("/dead"), &[5]);
