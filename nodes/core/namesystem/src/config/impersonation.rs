@@ -77,11 +77,13 @@ impl NamesystemConfig {
         // Reject the superuser outright. Dropping its privilege would not be enough, because the
         // superuser and the supergroup own most of the tree.
         if caller.user == self.superuser {
-            let action = match proxied.is_some_and(ProxiedUser::is_key_holder) {
-                true => "use a gateway; use another user's access key",
-                false => {
-                    "connect from this account or host without a login; use a certificate, run as root on the node's host, or see hadoop.remote_superuser"
-                }
+            let client = proxied.and_then(|user| user.client.as_ref());
+            let action = if proxied.is_some_and(ProxiedUser::is_key_holder) {
+                "use a gateway; use another user's access key"
+            } else if client.is_some_and(|it| it.router.is_some()) {
+                "use a Router without a login; connect to the NameNode, or see hadoop.remote_superuser"
+            } else {
+                "connect from this account or host without a login; use a certificate, run as root on the node's host, or see hadoop.remote_superuser"
             };
             let message = format!("superuser {} is not allowed to {action}", caller.user);
             return Err(Fault::new(FaultClass::AccessDenied, message));

@@ -669,6 +669,35 @@ fn router_that_impersonates_no_one_is_still_limited_to_its_hosts() {
     assert!(!admits("ann", [10, 1, 0, 1]));
 }
 
+#[test]
+fn superuser_behind_a_router_is_told_that_the_router_is_the_obstacle() {
+    let (config, address) = (config(), [127, 0, 0, 1].into());
+    let rules = [ProxyUser {
+        name: config.superuser.clone(),
+        hosts: Allowed::Any,
+        users: Allowed::Any,
+        groups: Allowed::Any,
+    }];
+    let caller = Caller::user(&config.superuser, &[]);
+    for (router, hint) in [(Some(address), "use a Router"), (None, "run as root")] {
+        let proxied = ProxiedUser {
+            name: config.superuser.clone(),
+            may_be_superuser: false,
+            client: Some(ProxiedClient {
+                address,
+                protocol: HadoopProtocol::Rpc,
+                real_user: None,
+                login: Login::Simple,
+                is_redirected: false,
+                router,
+            }),
+        };
+        let refusal = config.effective_caller(&rules, &caller, Some(&proxied));
+        let message = refusal.unwrap_err().to_string();
+        assert!(message.contains(hint), "{message}");
+    }
+}
+
 #[cfg(planted_faults)]
 #[test]
 #[should_panic(expected = "an address was forged")]
