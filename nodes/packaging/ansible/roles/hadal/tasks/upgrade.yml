@@ -26,7 +26,8 @@
       vars:
         # 0.5.0 refuses this key.
         _hadal_postponed: [namenode.min_write_replicas]
-  always:
+
+    # Not in `always`, with which the other hosts would continue after a failure.
     - name: Remove the new binary
       ansible.builtin.file:
         path: "{{ _hadal_candidate }}"
