@@ -22,7 +22,7 @@
       changed_when: false
 
     - name: Settle the changed defaults
-      ansible.builtin.import_tasks: steps/changed-defaults.yml
+      ansible.builtin.include_tasks: steps/changed-defaults.yml
       vars:
         # 0.5.0 refuses this key.
         _hadal_postponed: [namenode.min_write_replicas]
