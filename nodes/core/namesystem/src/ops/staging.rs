@@ -278,7 +278,7 @@ fn publish(
     metadata.check(length)?;
     if !appended.is_empty() && spec.ec_policy.is_none() {
         // Each part ends a block, and Hadoop's default checksum depends on where blocks end. DistCp
-        // keeps the block size, so this lets it verify its copy.
+        // with `-pb` keeps the block size, so this lets it verify its copy.
         let size =
             uniform_block_size(&blocks).filter(|it| *it >= tx.reader().config.min_block_size);
         spec.block_size = size.unwrap_or(spec.block_size);
