@@ -1,4 +1,4 @@
-"""Writes and queries files with ClickHouse's engine and its libhdfs3. The argument is the file system URI."""
+"""Writes and queries files with ClickHouse's engine. The arguments are the file system URI and hdfs-site.xml."""
 
 import signal
 import subprocess
@@ -6,10 +6,10 @@ import sys
 
 import chdb
 
-# The large file is read through short-circuit descriptors, which libhdfs3 caches and maps.
+# The large file is read through short-circuit descriptors.
 FILES = [("small", "TSV", 1000), ("large", "TSV", 400_000), ("columns", "Parquet", 100_000)]
 
-session = chdb.connect(":memory:")
+session = chdb.connect(f":memory:?hdfs.libhdfs3_conf={sys.argv[2]}")
 # After a crash, ClickHouse's own handler would wait for five minutes.
 for fatal in (signal.SIGSEGV, signal.SIGBUS):
     signal.signal(fatal, signal.SIG_DFL)
