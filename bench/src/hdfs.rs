@@ -98,9 +98,10 @@ pub fn run(
     for section in &sections {
         java.build(section.id.client().0)?;
     }
-    for sections in sections.chunk_by(|a, b| a.id.mtu() == b.id.mtu()) {
+    let setup = |it: &Section| (it.id.mtu(), it.id.hdfs_release());
+    for sections in sections.chunk_by(|a, b| setup(a) == setup(b)) {
         in_scratch_dir(settings, |dir| {
-            run_on_one_network(sections, plan, &java, dir, settings, &mut keep)
+            run_on_same_clusters(sections, plan, &java, dir, settings, &mut keep)
         })?;
     }
     Ok(())
@@ -117,7 +118,7 @@ pub(crate) fn in_scratch_dir<T>(
 }
 
 /// Runs all `sections` on the same two clusters, so that HDFS has to warm up only once.
-fn run_on_one_network(
+fn run_on_same_clusters(
     sections: &[Section],
     plan: &Plan,
     java: &Java,
@@ -135,18 +136,25 @@ fn run_on_one_network(
         .has_privacy
         .then(|| Realm::start(&mut hosts, &dir.join("realm")))
         .transpose()?;
-    let (hadal_settings, hdfs_settings) = realm
+    let (hadal_settings, mut hdfs_settings) = realm
         .as_ref()
         .map(|realm| (realm.hadal_settings(), realm.hdfs_settings()))
         .unwrap_or_default();
     let hadal_dir = dir.join("hadal");
     let mut hadal =
         HostedCluster::start_with(&hosts, harness::hadal(), &hadal_dir, &hadal_settings)?;
-    let apache = Apache::configure(&hosts, java, &dir.join("hdfs"), &hdfs_settings)?;
+    let is_latest = sections[0].id == TableId::Latest;
+    if is_latest {
+        hdfs_settings.push((apache::SYNC_ON_CLOSE, "false"));
+    }
+    let mut apache = Apache::configure(&hosts, java, &dir.join("hdfs"), &hdfs_settings)?;
+    if !is_latest {
+        apache = apache.switchable(spindles.as_ref())?;
+    }
     let mut clusters = Clusters {
         systems: [
             System::of_hadal(&mut hadal, &hadal_dir)?,
-            apache::start(apache.switchable(spindles.as_ref())?)?,
+            apache::start(apache)?,
         ],
         hadal,
         hadal_syncs: None,
@@ -159,8 +167,15 @@ fn run_on_one_network(
     };
 
     // A table's own workloads may leave HDFS's JVMs cold, which can triple their CPU time.
-    let all_calls = plan.section(TableId::Synced, &[]);
-    clusters.set_syncs(all_calls.id.syncs())?;
+    let all_calls = plan.section(
+        if is_latest {
+            TableId::Latest
+        } else {
+            TableId::Defaults
+        },
+        &[],
+    );
+    clusters.set_syncs(all_calls.id)?;
     let mut warm_clients = connect(all_calls.id, &clusters.systems)?;
     for round in 0..WARM_UP_ROUNDS.div_ceil(plan.shrink.into()) {
         clusters.run_round(&all_calls, &mut warm_clients, round)?;
@@ -177,7 +192,7 @@ fn run_on_one_network(
             continue;
         }
         // A client such as HBase starts writing at once, and must not lose its DataNodes.
-        clusters.set_syncs(id.syncs())?;
+        clusters.set_syncs(id)?;
         let mut new_clients;
         let (clients, warm_up) = if id.client() == all_calls.id.client() {
             (&mut warm_clients, &section.shrunk(SHORT_WARM_UP))
@@ -222,10 +237,14 @@ struct Clusters<'a> {
 }
 
 impl Clusters<'_> {
-    /// Sets whether each system syncs blocks on close.
-    fn set_syncs(&mut self, [hadal_syncs, hdfs_syncs]: [bool; 2]) -> Result<()> {
+    /// Sets whether each system syncs blocks on close, as the table requires.
+    fn set_syncs(&mut self, id: TableId) -> Result<()> {
+        let [hadal_syncs, hdfs_syncs] = id.syncs();
         let [hadal, hdfs] = &mut self.systems;
-        apache::set_sync_on_close(&mut hdfs.servers[FIRST_DATANODE..], hdfs_syncs)?;
+        // The latest release runs only one table, and was started with its setting.
+        if id != TableId::Latest {
+            apache::set_sync_on_close(&mut hdfs.servers[FIRST_DATANODE..], hdfs_syncs)?;
+        }
         if self.hadal_syncs.replace(hadal_syncs) == Some(hadal_syncs) {
             return Ok(());
         }

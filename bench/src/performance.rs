@@ -199,6 +199,7 @@ fn add_group(table: &mut TextTable, id: TableId, rows: Vec<Vec<String>>) {
         TableId::Local => "Client on a DataNode",
         TableId::Reports => "Full block reports",
         TableId::Jumbo => "MTU 9000",
+        TableId::Latest => "HDFS 3.5.0",
     };
     if !rows.is_empty() {
         table.push([format!("**{caption}**")]);

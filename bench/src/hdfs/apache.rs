@@ -12,6 +12,7 @@ use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+pub(super) const SYNC_ON_CLOSE: &str = "dfs.datanode.synconclose";
 const DATANODE_CLASS: &str = "server.datanode.DataNode";
 
 /// Formats and starts a cluster, and waits for its DataNodes.
@@ -101,6 +102,7 @@ impl<'a> Apache<'a> {
             } else {
                 &mut site
             };
+            file.retain(|it| it.0 != name);
             file.push((name, value.to_owned()));
         }
         fs::write(conf.join("core-site.xml"), xml(&core))?;
@@ -276,7 +278,7 @@ fn hdfs_site(hosts: &Hosts) -> Vec<(&'static str, String)> {
         ("dfs.datanode.address", "0.0.0.0:19866".into()),
         ("dfs.datanode.ipc.address", "0.0.0.0:19867".into()),
         ("dfs.datanode.http.address", "0.0.0.0:19864".into()),
-        ("dfs.datanode.synconclose", "true".into()),
+        (SYNC_ON_CLOSE, "true".into()),
         ("dfs.block.access.token.enable", "true".into()),
         ("dfs.client.read.shortcircuit", "true".into()),
         ("dfs.domain.socket.path", hosts.socket("hdfs", Host::FIRST)),

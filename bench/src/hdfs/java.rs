@@ -40,6 +40,8 @@ pub(crate) struct Source {
 /// [`NATIVE_JAR`]. Without that, DataNodes do not read ahead, and clients crash the JVM if a
 /// DataNode offers shared memory.
 pub(crate) const NATIVE_RELEASE: &str = "3.3.6";
+/// The release of [`LATEST`].
+pub(super) const LATEST_RELEASE: &str = "3.5.0";
 
 /// The program that issues file system calls. Its libraries also include the HDFS servers.
 pub(super) const CALLS: Source = Source {

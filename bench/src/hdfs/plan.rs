@@ -1,6 +1,6 @@
 //! Defines the workloads to compare and the conditions they run under.
 
-use super::java::{BLOCK_REPORTS, CALLS, HBASE, SPARK, Source};
+use super::java::{BLOCK_REPORTS, CALLS, HBASE, LATEST_RELEASE, NATIVE_RELEASE, SPARK, Source};
 use crate::hosts::Host;
 use anyhow::{Result, bail, ensure};
 use clap::ValueEnum;
@@ -147,10 +147,10 @@ const SPINNING_WORKLOADS: [Workload; 5] = [
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum TableId {
-    /// All file system calls, with both systems syncing on close.
-    Synced,
-    /// Writes, with both systems at their defaults.
+    /// All file system calls, with both systems at their defaults.
     Defaults,
+    /// Writes, with both systems syncing on close.
+    Synced,
     /// Writes, with neither system syncing on close.
     Unsynced,
     /// Writes and cold reads on modeled spinning disks, with both systems at their defaults.
@@ -166,6 +166,8 @@ pub enum TableId {
     Reports,
     /// An MTU of 9000.
     Jumbo,
+    /// The calls of `defaults`, against the servers of the latest HDFS release.
+    Latest,
 }
 
 impl TableId {
@@ -173,10 +175,18 @@ impl TableId {
         if self == Self::Jumbo { 9000 } else { 1500 }
     }
 
+    pub(super) fn hdfs_release(self) -> &'static str {
+        if self == Self::Latest {
+            LATEST_RELEASE
+        } else {
+            NATIVE_RELEASE
+        }
+    }
+
     /// Returns whether Hadal and HDFS sync blocks on close.
     pub(super) fn syncs(self) -> [bool; 2] {
         match self {
-            Self::Defaults | Self::Spinning => [true, false],
+            Self::Defaults | Self::Spinning | Self::Latest => [true, false],
             Self::Unsynced => [false, false],
             _ => [true, true],
         }
@@ -184,7 +194,7 @@ impl TableId {
 
     pub(super) fn conditions(self) -> &'static str {
         match self {
-            Self::Defaults => "Both at their defaults",
+            Self::Defaults | Self::Latest => "Both at their defaults",
             Self::Spinning => "Spinning disks, both at their defaults",
             Self::Unsynced => "Neither syncs on close",
             _ => "Both sync on close",
@@ -206,8 +216,9 @@ impl TableId {
     pub(super) fn workloads(self, has_privacy: bool) -> Vec<Workload> {
         let calls = CALL_WORKLOADS.into_iter();
         match (self, has_privacy) {
-            (Self::Synced, false) => calls.collect(),
-            (Self::Synced, true) => calls.filter(|it| it.name != OWN_READ.name).collect(),
+            // The sustained write is last, because `pread` reads the largest file so far.
+            (Self::Defaults | Self::Latest, false) => calls.chain([SUSTAINED_WRITE]).collect(),
+            (Self::Defaults, true) => calls.filter(|it| it.name != OWN_READ.name).collect(),
             (Self::Local, _) | (Self::Jumbo, false) => calls
                 .filter(|it| DATA_WORKLOAD_NAMES.contains(&it.name))
                 .map(|it| Workload {
@@ -217,7 +228,7 @@ impl TableId {
                 .collect(),
             (Self::Reports, _) => vec![REPORTS],
             (_, true) => Vec::new(),
-            (Self::Defaults, _) => vec![WRITE, WRITE_8, SUSTAINED_WRITE, SMALL_WRITE],
+            (Self::Synced, _) => vec![WRITE, WRITE_8, SMALL_WRITE],
             (Self::Unsynced, _) => vec![WRITE, WRITE_8, SUSTAINED_WRITE],
             (Self::Spinning, _) => SPINNING_WORKLOADS.into(),
             (Self::Hbase, _) => HBASE_WORKLOADS.into(),
@@ -315,7 +326,7 @@ impl Plan {
         ensure!(
             !sections.is_empty() && self.tables.iter().all(is_planned),
             "a table would be empty: check --op against --table. Only {DATA_WORKLOAD_NAMES:?} support \
-             --mtu 9000, and --privacy supports only the tables synced, local and reports"
+             --mtu 9000, and --privacy supports only the tables defaults, local and reports"
         );
         Ok(sections)
     }
@@ -332,14 +343,16 @@ mod tests {
             has_privacy: false,
             shrink: 1,
         };
-        let [section] = &plan.sections(&["list-1000".into()], None).unwrap()[..] else {
-            panic!("expected exactly one table with listings")
-        };
-        let names: Vec<_> = section.workloads.iter().map(|it| it.name).collect();
-        assert_eq!(names, ["mkdirs", "list-1000"]);
+        let sections = plan.sections(&["list-1000".into()], None).unwrap();
+        let ids: Vec<_> = sections.iter().map(|it| it.id).collect();
+        assert_eq!(ids, [TableId::Defaults, TableId::Latest]);
+        for section in sections {
+            let names: Vec<_> = section.workloads.iter().map(|it| it.name).collect();
+            assert_eq!(names, ["mkdirs", "list-1000"]);
+        }
         assert!(plan.sections(&["lsit".into()], None).is_err());
         assert!(plan.sections(&["stat".into()], Some(9000)).is_err());
-        plan.tables = vec![TableId::Synced, TableId::Spinning];
+        plan.tables = vec![TableId::Defaults, TableId::Spinning];
         assert!(plan.sections(&["stat".into()], None).is_err());
     }
 }

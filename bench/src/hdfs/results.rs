@@ -1,8 +1,7 @@
 //! Renders the results of the comparison as Markdown, a chart and JSON.
 
 use super::disks::DiskWork;
-use super::java::NATIVE_RELEASE;
-use super::plan::{OWN_READ, TableId, Workload};
+use super::plan::{TableId, Workload};
 use super::targets;
 use crate::chart::{BLUE, INK, ORANGE, canvas, text};
 use crate::environment::Environment;
@@ -97,11 +96,13 @@ impl Comparison {
             "write" | "write-8" => "Sequential write",
             "write-sustained" => "Write beyond the page cache",
             "read" | "read-8" => "Sequential read",
+            "read-own-client" => "Sequential read, with Hadal's own client",
             "pread-4k" => "Random read, 4 KiB",
             "pread-64k-16" => "Random read, 64 KiB",
             "hflush-16" => "hflush",
             "small-write" => "Write 64 KiB files",
             "small-read" => "Read 64 KiB files",
+            "medium-write" => "Write 2 MiB files",
             "stat" => "getFileStatus",
             "list-1000" => "List 1,000 entries",
             name => name,
@@ -250,7 +251,7 @@ impl Results {
         let record = Record {
             command: command.into(),
             environment: environment.clone(),
-            hdfs_release: NATIVE_RELEASE.into(),
+            hdfs_release: id.hdfs_release().into(),
             table: table.clone(),
         };
         self.tables.insert(id, record);
@@ -339,8 +340,8 @@ CPU time of Hadal's busiest server.
         )
     }
 
-    /// Draws the tables that have a remote client and ordinary disks. Each bar runs from 1 to its
-    /// ratio on a logarithmic scale.
+    /// Draws every row of the tables in which both systems are at their defaults and HDFS has its
+    /// native I/O. Each bar runs from 1 to its ratio on a logarithmic scale.
     fn chart(&self) -> svg::Document {
         const WIDTH: f64 = 860.0;
         const TOP: f64 = 52.0;
@@ -361,8 +362,7 @@ CPU time of Hadal's busiest server.
                 TableId::Defaults,
                 "Both at their defaults: only Hadal syncs on close",
             ),
-            (TableId::Unsynced, "Like for like: neither syncs on close"),
-            (TableId::Synced, "Like for like: both sync on close"),
+            (TableId::Spinning, "The same, on a model of spinning disks"),
         ] {
             let Some(record) = self.tables.get(&id) else {
                 continue;
@@ -385,12 +385,7 @@ CPU time of Hadal's busiest server.
                 .add(text(16.0, y + 34.0, 10.0, &source).set("fill", INK));
             y += 40.0;
             let top = y;
-            for row in record
-                .table
-                .rows
-                .iter()
-                .filter(|it| it.name != OWN_READ.name)
-            {
+            for row in &record.table.rows {
                 body = body.add(text(16.0, y + 14.0, 12.0, &row.label()));
                 for (axis, _, ratio) in columns {
                     let ratio = ratio(row);

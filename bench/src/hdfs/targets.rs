@@ -1,7 +1,7 @@
 //! The figures that Hadal aims for in the comparison.
 
 use super::disks::BYTES_PER_SECOND;
-use super::plan::TableId::{self, Hbase, Spinning, Synced, Unsynced};
+use super::plan::TableId::{self, Defaults, Hbase, Spinning, Synced, Unsynced};
 use super::results::{Comparison, Measurement};
 use crate::text_table::TextTable;
 use Figure::{CpuRatio, Seeks, SpeedRatio, TransferShare};
@@ -27,14 +27,14 @@ const TARGETS: [(TableId, &str, Figure, f64); 23] = [
     (Synced, "write-8", CpuRatio, 1.2),
     // Parity is out of reach on two cores. An `hflush` takes 16 system calls where a chain of three
     // nodes needs 15, and HDFS does not encrypt. 0.5.0 reaches 0.76 to 0.86, and must stay there.
-    (Synced, "hflush", SpeedRatio, 0.76),
-    (Synced, "hflush", CpuRatio, 1.0),
-    (Synced, "hflush-16", SpeedRatio, 1.4),
-    (Synced, "hflush-16", CpuRatio, 1.8),
-    (Synced, "create", CpuRatio, 2.5),
-    (Synced, "mkdirs", CpuRatio, 2.5),
-    (Synced, "read-own-client", SpeedRatio, 0.8),
-    (Synced, "read-own-client", CpuRatio, 0.9),
+    (Defaults, "hflush", SpeedRatio, 0.76),
+    (Defaults, "hflush", CpuRatio, 1.0),
+    (Defaults, "hflush-16", SpeedRatio, 1.4),
+    (Defaults, "hflush-16", CpuRatio, 1.8),
+    (Defaults, "create", CpuRatio, 2.5),
+    (Defaults, "mkdirs", CpuRatio, 2.5),
+    (Defaults, "read-own-client", SpeedRatio, 0.8),
+    (Defaults, "read-own-client", CpuRatio, 0.9),
     (Unsynced, "write", SpeedRatio, 1.0),
     (Unsynced, "write", CpuRatio, 1.0),
     (Unsynced, "write-8", SpeedRatio, 1.0),
@@ -137,7 +137,9 @@ mod tests {
                 .map(|it| it.join(" | ") + "\n")
                 .collect::<String>()
         };
-        let text = [Synced, Unsynced, Spinning, Hbase].map(table).concat();
+        let text = [Defaults, Synced, Unsynced, Spinning, Hbase]
+            .map(table)
+            .concat();
         assert_eq!(text.matches("| at ").count(), TARGETS.len(), "{text}");
         for expected in [
             "1.00 | at least 0.9 | met",
