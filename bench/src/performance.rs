@@ -28,6 +28,9 @@ pub fn page(results: &Path) -> Result<String> {
     };
     page.compare_with_hdfs(results)?;
 
+    let interfaces = TextReport::load(results, "interfaces")?;
+    page.show("interfaces", table_of(&interfaces, 0)?, &interfaces);
+
     let (table, runs) = large_cluster::hdfs::page::summary(results)?;
     page.fill(
         "large-cluster",
@@ -145,15 +148,18 @@ impl Page {
     }
 
     fn compare_with_hdfs(&mut self, results: &Path) -> Result<()> {
-        use TableId::{Defaults, Hbase, Jumbo, Local, Reports, Spark, Spinning, Synced, Unsynced};
+        use TableId::{
+            Defaults, Hbase, Jumbo, Latest, Local, Reports, Spark, Spinning, Synced, Unsynced,
+        };
         let plain = hdfs::Results::load(results, false)?;
-        let main = [Defaults, Unsynced, Synced];
+        let main = [Defaults, Synced, Unsynced];
         self.combine("hdfs", &plain, &main, &RATES)?;
+        self.combine("latest", &plain, &[Latest], &RATES)?;
         self.combine("spinning", &plain, &[Spinning], &RATES)?;
         let others = [Spark, Hbase, Local, Jumbo, Reports];
         self.combine("setups", &plain, &others, &RATES)?;
         let private = hdfs::Results::load(results, true)?;
-        self.combine("privacy", &private, &[Synced], &RATIOS)?;
+        self.combine("privacy", &private, &[Defaults], &RATIOS)?;
 
         let columns = ["Workload", "Figure", "Hadal", "Target", "Result"];
         let mut missed = TextTable::new("", &columns[..4]);

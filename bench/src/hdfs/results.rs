@@ -423,10 +423,10 @@ mod tests {
         for has_privacy in [false, true] {
             let mut results = Results::load(published, has_privacy).unwrap();
             let (kept, dir) = (
-                results.section(TableId::Synced),
+                results.section(TableId::Defaults),
                 tempfile::tempdir().unwrap(),
             );
-            let table = results.tables[&TableId::Synced].table.clone();
+            let table = results.tables[&TableId::Defaults].table.clone();
             let added = results.insert(TableId::Local, &table, "again", &Environment::default());
             results.save(dir.path()).unwrap();
             let page = std::fs::read_to_string(
