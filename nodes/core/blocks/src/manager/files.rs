@@ -197,6 +197,14 @@ impl BlockManager {
         members
     }
 
+    /// Returns a pipeline member for each replica of an open block that has been reported with at
+    /// least its generation stamp.
+    pub fn reported_members(&self, block: Block) -> impl Iterator<Item = PipelineMember> {
+        let open = self.map.open(block.id).into_iter();
+        open.flat_map(move |open| open.replicas(block.generation_stamp.0))
+            .map(|replica| self.nodes.member(replica.storage))
+    }
+
     /// Returns the currently usable members of an open block's pipeline, in order.
     #[must_use]
     pub fn usable_pipeline(&self, block: BlockId) -> Vec<ReplicaTarget> {

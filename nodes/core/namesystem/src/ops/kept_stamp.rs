@@ -17,10 +17,13 @@ use super::write::redundancy::check_pipeline;
 use crate::transaction::Transaction;
 use crate::transaction::context::Context;
 use crate::transaction::reader::Reader;
+use alloc::collections::BTreeSet;
 use alloc::format;
+use alloc::vec::Vec;
+use hadal_blocks::PIPELINE_MAX;
 use hadal_proto::client::BlockToken;
 use hadal_proto::datanode::Response;
-use hadal_proto::edit::EditOp;
+use hadal_proto::edit::{EditOp, PipelineMember};
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{Block, DatanodeUuid, GenerationStamp, InodeId};
 
@@ -68,11 +71,12 @@ pub(super) fn confirm_append(
     if tx.state().leases().kept_stamp(inode) != Some(block.generation_stamp) {
         return Err(invalid(format!("no append to {block} is in progress")));
     }
-    // The Go client does not forward storage IDs, so use the pipeline members that the append
-    // edit recorded.
-    let mut members = tx.state().leases().pipeline(inode).to_vec();
-    members.retain(|member| pipeline.contains(&member.datanode));
+    let members = find_members(tx.reader(), inode, block, pipeline);
     let class = FaultClass::NoDatanodes;
+    if members.is_empty() {
+        let message = format!("no DataNode in the pipeline is known to have {block}");
+        return Err(Fault::new(class, message));
+    }
     check_pipeline(tx.reader(), inode, restamped, &members, class)?;
     let edit = EditOp::UpdatePipeline {
         inode,
@@ -81,6 +85,26 @@ pub(super) fn confirm_append(
     };
     tx.internal_edit(edit);
     Ok(Response::Done)
+}
+
+/// Looks up the storages of a pipeline's DataNodes, because the Go client does not forward them.
+///
+/// The append edit usually names them. But while none of its members is available, as after a
+/// NameNode's restart, a writer is sent to other DataNodes that have reported the block.
+fn find_members(
+    ns: Reader<'_>,
+    inode: InodeId,
+    block: Block,
+    pipeline: &[DatanodeUuid],
+) -> Vec<PipelineMember> {
+    let recorded = ns.state.leases().pipeline(inode).to_vec();
+    let mut seen = BTreeSet::new();
+    recorded
+        .into_iter()
+        .chain(ns.blocks.reported_members(block))
+        .filter(|member| pipeline.contains(&member.datanode) && seen.insert(member.datanode))
+        .take(PIPELINE_MAX)
+        .collect()
 }
 
 /// Returns the file whose last block matches `block` exactly, provided a client may still write

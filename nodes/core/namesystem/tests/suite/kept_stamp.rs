@@ -9,9 +9,10 @@ use crate::datanode::{
 };
 use crate::support::{World, reload, root};
 use hadal_proto::Fault;
-use hadal_proto::FaultClass::{InvalidArgument, LeaseExpired};
+use hadal_proto::FaultClass::{InvalidArgument, LeaseExpired, NoDatanodes};
 use hadal_proto::datanode::{ChangeKind, Request as FromNode, Response as ToNode};
 use hadal_types::{Block, DatanodeUuid, GenerationStamp, InodeId};
+use std::collections::BTreeSet;
 
 /// Creates `/f` with one partial block and reopens it for append.
 fn reopened() -> (World, Vec<Node>, InodeId, Block) {
@@ -38,6 +39,13 @@ fn confirm(world: &mut World, pipeline: &[Node], block: Block, new: Block) -> Re
         pipeline: pipeline.iter().map(|node| DatanodeUuid(node.id)).collect(),
     };
     pipeline[0].ask(world, request).map(drop)
+}
+
+/// Registers DataNodes that report a finalized replica of `block`.
+fn holders(world: &mut World, ids: &[u128], block: Block) -> Vec<Node> {
+    let mut nodes: Vec<Node> = ids.iter().map(|id| Node::register(*id, world)).collect();
+    report_received(world, &mut nodes, block);
+    nodes
 }
 
 /// Guarantee: a writer may commit an appended block using the stamp it kept, even after a failover.
@@ -97,6 +105,45 @@ fn append_is_not_confirmed_on_one_datanode() {
     let new = begin(&mut world, &nodes[0], old_block).unwrap();
     let fault = confirm(&mut world, &nodes[..1], old_block, new).unwrap_err();
     assert!(fault.message.contains(crate::copies::REMEDY), "{fault}");
+}
+
+/// Guarantee: the NameNode records the pipeline that the writer really uses.
+///
+/// While no recorded member is available, a writer is sent to other DataNodes that have the block.
+#[test]
+fn append_is_confirmed_on_datanodes_outside_the_recorded_pipeline() {
+    for ids in [&[4, 5][..], &[1, 4], &[4, 2, 5]] {
+        let (mut world, _, inode, old_block) = reopened();
+        let mut pipeline = holders(&mut world, ids, old_block);
+        let new = begin(&mut world, &pipeline[0], old_block).unwrap();
+        confirm(&mut world, &pipeline, old_block, new).unwrap();
+        assert_replays(&world);
+        let open = locate(&mut world, "/f", 0, u64::MAX).blocks.remove(0);
+        let located: BTreeSet<u128> = open.locations.iter().map(|it| it.datanode.0).collect();
+        assert_eq!(located, ids.iter().copied().collect());
+
+        report_received(&mut world, &mut pipeline, with_length(new, 300));
+        let close = complete("/f", inode, Some(with_length(old_block, 300)));
+        assert_eq!(world.ok(close), YES);
+    }
+}
+
+#[test]
+fn append_is_not_confirmed_on_one_datanode_outside_the_recorded_pipeline() {
+    let (mut world, _, _, old_block) = reopened();
+    let pipeline = holders(&mut world, &[4], old_block);
+    let new = begin(&mut world, &pipeline[0], old_block).unwrap();
+    let fault = confirm(&mut world, &pipeline, old_block, new).unwrap_err();
+    assert!(fault.message.contains(crate::copies::REMEDY), "{fault}");
+}
+
+#[test]
+fn append_is_not_confirmed_on_datanodes_that_never_reported_the_block() {
+    let (mut world, _, _, old_block) = reopened();
+    let pipeline = [4, 5].map(|id| Node::register(id, &mut world));
+    let new = begin(&mut world, &pipeline[0], old_block).unwrap();
+    let fault = confirm(&mut world, &pipeline, old_block, new).unwrap_err();
+    assert_eq!(fault.class, NoDatanodes, "{fault}");
 }
 
 #[test]
