@@ -115,6 +115,26 @@ impl Claim {
         promises.filter_map(|promise| promise.last_segment).max()
     }
 
+    /// Describes a JournalNode's response to the current step, if it has sent one.
+    pub(super) fn describe_response(&self, jn: Jn) -> Option<String> {
+        let has_responded = match self.step {
+            Step::States => self.states[jn].is_some(),
+            Step::Promises => self.promises[jn].is_some(),
+            Step::Prepare => {
+                let segment = self.prepared[jn].as_ref()?.segment;
+                if let Some(txid) = segment.and_then(|it| it.doubtful_from) {
+                    return Some(format!(
+                        "edit {txid} is torn or corrupt, so recovery needs the other JournalNodes"
+                    ));
+                }
+                true
+            }
+            Step::Accept => self.accepted[jn],
+            Step::Finalize => self.finalized[jn],
+        };
+        has_responded.then(|| "responded".to_string())
+    }
+
     /// Switches to a newer segment if a late promise has revealed one.
     fn follow_newest_segment(&mut self) {
         if let Some(newest) = self.newest_segment()

@@ -533,17 +533,18 @@ impl Writer {
         self.links[jn].trouble = Some(LinkError::from_fault(fault));
     }
 
-    /// Lists each JournalNode with its problem, for error messages. Nodes with no known problem are
-    /// described with the text in `silent`.
+    /// Lists each JournalNode with its problem or its response to a claim, for error messages. Nodes
+    /// with neither are described with the text in `silent`.
     fn reasons(&self, silent: &str) -> Vec<(String, String)> {
-        let names = self.config.journalnodes.iter();
+        let response = |jn| match &self.phase {
+            Phase::Claiming(claim) => claim.describe_response(jn),
+            _ => None,
+        };
+        let names = self.config.journalnodes.iter().enumerate();
         names
-            .zip(&self.links)
-            .map(|(name, link)| {
-                (
-                    name.clone(),
-                    link.describe().unwrap_or_else(|| silent.to_string()),
-                )
+            .map(|(jn, name)| {
+                let reason = self.links[jn].describe().or_else(|| response(jn));
+                (name.clone(), reason.unwrap_or_else(|| silent.to_string()))
             })
             .collect()
     }

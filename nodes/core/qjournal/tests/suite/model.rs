@@ -205,6 +205,17 @@ fn doubt_bound_never_drops_an_acknowledged_edit() {
     }
 }
 
+/// A majority has responded, so the error must say why that is not enough.
+#[test]
+fn failed_claim_names_the_unreadable_edit() {
+    let mut world = world_with_torn_edit([3, 3, 3], 2);
+    world.only(&[0, 2]);
+    let w = world.writer();
+    let error = world.claim(w).unwrap_err().to_string();
+    let reasons = "jn0: responded; jn1: not connected; jn2: edit 2 is torn or corrupt";
+    assert!(error.contains(reasons), "{error}");
+}
+
 /// An unreadable edit counts as possibly acknowledged until its replacement is on disk.
 #[test]
 fn edit_stays_doubtful_after_an_interrupted_repair() {

@@ -662,7 +662,8 @@ fn failed_claim_names_the_unavailable_nodes() {
     let w = world.writer();
     let error = world.claim(w).unwrap_err();
     assert!(matches!(error, ClaimError::TimedOut { .. }));
-    assert!(error.to_string().contains("jn1: not connected"), "{error}");
+    let reasons = "jn0: responded; jn1: not connected; jn2: not connected";
+    assert!(error.to_string().ends_with(reasons), "{error}");
 }
 
 /// Guarantee: after a graceful failover, the next writer has nothing to recover.

@@ -8,6 +8,7 @@ use hadal_journalnode::{EXIT_DISK_FAILED, JournalnodeConfig, RunError};
 use hadal_proto::FaultClass;
 use hadal_proto::qjournal::{Call, Response, Standing};
 use hadal_qjournal::reader::Until;
+use hadal_qjournal::writer::ClaimError;
 use hadal_types::{Role, TxId};
 use namenode::{Namenode, info};
 use sim::{Crash, DiskFault, NodeId, NodeSpec, SimEnv, Status, TaskFuture, World};
@@ -96,28 +97,34 @@ impl Cluster {
 }
 
 async fn claim_and_verify(nn: &mut Namenode) -> u64 {
+    try_claim_and_verify(nn).await.expect("no claim succeeded")
+}
+
+async fn try_claim_and_verify(nn: &mut Namenode) -> Result<u64, ClaimError> {
     // Retry, because the first claim can fail. A node that has just started must hear from its
     // peers before it votes. Also, a node that promised an epoch to a dead writer only accepts a
     // higher epoch.
-    for _ in 0..3 {
-        if let Ok(end) = nn.claim().await {
-            let (ops, _) = nn
-                .read(Until::End(end))
-                .await
-                .expect("the log should be readable");
-            for (n, op) in ops.iter().enumerate() {
-                let expected = format!("edit {} ", n + 1);
-                assert!(
-                    op.starts_with(expected.as_bytes()),
-                    "edit {} has the wrong content",
-                    n + 1
-                );
-            }
-            assert_eq!(ops.len() as u64, end.txid.0);
-            return end.txid.0;
+    let mut claimed = nn.claim().await;
+    for _ in 0..2 {
+        if claimed.is_err() {
+            claimed = nn.claim().await;
         }
     }
-    panic!("no claim succeeded: {:?}", nn.claim().await);
+    let end = claimed?;
+    let (ops, _) = nn
+        .read(Until::End(end))
+        .await
+        .expect("the log should be readable");
+    for (n, op) in ops.iter().enumerate() {
+        let expected = format!("edit {} ", n + 1);
+        assert!(
+            op.starts_with(expected.as_bytes()),
+            "edit {} has the wrong content",
+            n + 1
+        );
+    }
+    assert_eq!(ops.len() as u64, end.txid.0);
+    Ok(end.txid.0)
 }
 
 /// Writes two segments, drops the writer, and cuts power to every JournalNode.
@@ -306,10 +313,14 @@ fn acked_edits_survive_a_failure_of_any_disk_operation() {
             cluster.world.restart(jn1);
             // Crash another node, so that the quorum has to include the node whose disk failed.
             cluster.world.crash(cluster.journalnodes[2], Crash::Power);
-            cluster.run(12, |mut nn| async move {
-                assert_eq!(claim_and_verify(&mut nn).await, 6);
-                assert!(nn.begin().await && nn.write(1).await);
-            });
+            if let Err(error) = cluster.run(12, recover_workload) {
+                // Only a torn record may make the recovery wait for the third node.
+                let error = error.to_string();
+                let is_torn = error.contains("jn1: edit ") && error.contains("is torn or corrupt");
+                assert!(is_torn && fault != DiskFault::Eio, "{fault:?} {k}: {error}");
+                cluster.world.restart(cluster.journalnodes[2]);
+                cluster.run(13, recover_workload).unwrap();
+            }
         }
     }
     assert!(
@@ -321,6 +332,12 @@ fn acked_edits_survive_a_failure_of_any_disk_operation() {
 async fn workload(mut nn: Namenode) {
     claim_and_verify(&mut nn).await;
     assert!(nn.begin().await && nn.write(3).await && nn.roll().await && nn.write(3).await);
+}
+
+async fn recover_workload(mut nn: Namenode) -> Result<(), ClaimError> {
+    assert_eq!(try_claim_and_verify(&mut nn).await?, 6);
+    assert!(nn.begin().await && nn.write(1).await);
+    Ok(())
 }
 
 /// A node restored from an old disk image comes back as a learner.
