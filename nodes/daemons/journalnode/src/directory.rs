@@ -179,6 +179,11 @@ impl<D: Disk> Directory<D> {
                 let installed = self.formatted()?.install(copy, install_as).await;
                 installed.map_err(error_message).map(|_| ())
             }
+            StoreOp::Cut { first, last } => {
+                tracing::warn!("discarding the unreadable records after txid {last}");
+                let cut = self.formatted()?.cut(first, last).await;
+                cut.map_err(error_message).map(|_| ())
+            }
             StoreOp::Purge { below } => {
                 let purged = self
                     .formatted()?

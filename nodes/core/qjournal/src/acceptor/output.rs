@@ -78,6 +78,13 @@ pub enum StoreOp {
         /// A description of the copy's contents.
         segment: SegmentState,
     },
+    /// Discard the unreadable records after `last` in an in-progress segment.
+    Cut {
+        /// The segment's first txid.
+        first: TxId,
+        /// The last txid to keep.
+        last: TxId,
+    },
     /// Remove segments that lie entirely below a txid limit. Start with the oldest, and stop at the
     /// first segment that must be kept. A finalized segment can be removed if it ends below the
     /// limit. An in-progress segment can be removed if the next segment starts at or below the

@@ -69,6 +69,12 @@ impl Acceptor {
                 self.accepted(epoch, target);
                 self.reply_to_writer(ticket, epoch, Ok(Response::Done));
             }
+            Ok(Comparison::TornTail) => {
+                // Copying is no alternative, because every source may have such a tail.
+                self.cut_tail(target.first);
+                self.accepted(epoch, target);
+                self.reply_to_writer(ticket, epoch, Ok(Response::Done));
+            }
             Ok(Comparison::Differs) if source == self.config.name => {
                 let fault = out_of_sync(
                     TxId(0),
@@ -123,9 +129,9 @@ impl Acceptor {
             return Ok(Comparison::Differs);
         };
         let state = &segment.state;
-        let equal = state.last == target.last
-            && (state.digest_end == target.digest_end || Planted::CompareLengths.is_on())
-            && state.doubtful_from.is_none();
+        let has_same_edits = state.last == target.last
+            && (state.digest_end == target.digest_end || Planted::CompareLengths.is_on());
+        let equal = has_same_edits && state.doubtful_from.is_none();
         match (state.finalized && state.doubtful_from.is_none(), equal) {
             (true, true) => Ok(Comparison::Finalized),
             (true, false) => Err(Fault::new(
@@ -136,8 +142,24 @@ impl Acceptor {
                 ),
             )),
             (false, true) => Ok(Comparison::Equal),
+            (false, false) if has_same_edits && !state.finalized => Ok(Comparison::TornTail),
             (false, false) => Ok(Comparison::Differs),
         }
+    }
+
+    /// Discards the unreadable records at the end of an in-progress segment. Like an installed
+    /// copy, the cut must be stored before the acceptance.
+    fn cut_tail(&mut self, first: TxId) {
+        let torn = self.segments.get(first);
+        let state = SegmentState {
+            doubtful_from: None,
+            doubtful_bytes: None,
+            ..torn.expect("the segment was just compared").state
+        };
+        let last = state.last;
+        self.store(StoreOp::Cut { first, last });
+        self.segments.put(Segment::new(state, false));
+        self.segments.verify_marks();
     }
 
     fn accepted(&mut self, epoch: Epoch, target: &SegmentState) {
@@ -191,7 +213,7 @@ impl Acceptor {
         match compared {
             Err(fault) => self.reply_to_writer(ticket, epoch, Err(fault)),
             Ok(Comparison::Finalized) => self.reply_to_writer(ticket, epoch, Ok(Response::Done)),
-            Ok(Comparison::Equal | Comparison::Differs) => {
+            Ok(Comparison::Equal | Comparison::TornTail | Comparison::Differs) => {
                 // A corrupt finalized segment stays finalized after the repair.
                 let local = self.segments.get(target.first);
                 let segment = SegmentState {
@@ -224,6 +246,8 @@ enum Comparison {
     Finalized,
     /// The segment matches but is still in progress.
     Equal,
+    /// The segment is in progress and matches, except that unreadable records follow.
+    TornTail,
     /// The segment is missing, shorter, longer, different or unreadable, and must be copied.
     Differs,
 }

@@ -139,6 +139,30 @@ fn torn_tails_do_not_block_recovery() {
     );
 }
 
+/// Guarantee: a power failure that tears the last write on any set of nodes does not block the
+/// journal, even if no intact node has the longest log.
+#[test]
+fn recovery_cuts_off_torn_tails_behind_readable_edits() {
+    for case in 0..64_u64 {
+        let lengths = [0, 1, 2].map(|jn| 1 + (case >> jn & 1));
+        let torn = [3, 4, 5].map(|bit| case >> bit & 1 == 1);
+        let mut world = world_with_corrupt_edits(lengths, [None; 3]);
+        for jn in (0..3).filter(|jn| torn[*jn]) {
+            world.crash(jn);
+            let segment = world.nodes[jn].disk.segments.get_mut(&TxId(1)).unwrap();
+            segment.records.push(segment.records[0].clone());
+            segment.bad = Some(segment.last());
+            world.start(jn);
+        }
+        let w = world.writer();
+        let end = world.recover(w);
+        let end = end.unwrap_or_else(|error| panic!("{lengths:?} {torn:?}: {error}"));
+        assert!(world.begin(w) && world.write(w, 1) && world.roll(w));
+        world.quiesce();
+        assert_eq!(world.ends(), [end.txid.0 + 1; 3], "{lengths:?} {torn:?}");
+    }
+}
+
 /// Guarantee: an unreadable edit and everything after it are treated as possibly acknowledged.
 ///
 /// If a node cannot read edit 1, recovery must assume that the node may also have acknowledged edit 2.

@@ -340,6 +340,38 @@ async fn recover_workload(mut nn: Namenode) -> Result<(), ClaimError> {
     Ok(())
 }
 
+/// Guarantee: the journal recovers if a power failure tears the same write on every node.
+#[test]
+fn torn_tails_on_every_node_are_cut_off() {
+    let cluster = Cluster::formatted(14);
+    cluster.run(14, |mut nn| async move {
+        claim_and_verify(&mut nn).await;
+        assert!(nn.begin().await && nn.write(6).await);
+        // Let the third node catch up.
+        nn.pause(5_000).await;
+    });
+    let path = std::path::Path::new("/data/edits/edits_inprogress_00000000000000000001");
+    for &node in &cluster.journalnodes {
+        cluster.world.crash(node, Crash::Power);
+        let disk = cluster.world.disk_of(node);
+        let bytes = disk.peek(path).expect("the node should have the segment");
+        let last_byte = bytes.iter().rposition(|it| *it != 0).unwrap() as u64;
+        assert!(disk.flip_bit(path, 8 * (last_byte + 8)));
+    }
+    cluster.world.restart(cluster.journalnodes[0]);
+    cluster.world.restart(cluster.journalnodes[1]);
+    let error = cluster.run(15, recover_workload).unwrap_err().to_string();
+    assert_eq!(error.matches("edit 7 is torn").count(), 2, "{error}");
+
+    cluster.world.restart(cluster.journalnodes[2]);
+    cluster.run(16, recover_workload).unwrap();
+    for jn in 0..3 {
+        cluster.restart(jn, Crash::Power);
+    }
+    let end = cluster.run(17, |mut nn| async move { claim_and_verify(&mut nn).await });
+    assert_eq!(end, 7);
+}
+
 /// A node restored from an old disk image comes back as a learner.
 #[test]
 fn node_restored_from_old_disk_image_is_a_learner() {

@@ -159,6 +159,15 @@ impl Disk {
                     );
                 }
             }
+            StoreOp::Cut { first, last } => {
+                let segment = self
+                    .segments
+                    .get_mut(&first)
+                    .expect("the segment should exist");
+                assert!(!segment.finalized);
+                assert_eq!(segment.bad.take(), Some(last.next()));
+                segment.records.truncate((last.0 + 1 - first.0) as usize);
+            }
             StoreOp::Purge { below } => {
                 while let Some((&first, segment)) = self.segments.first_key_value() {
                     let next = self.segments.range(first.next()..).next();
