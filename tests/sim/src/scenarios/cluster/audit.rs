@@ -20,6 +20,7 @@ use crate::node::NodeId;
 use crate::report::Invariant;
 use crate::rng::Rng;
 use crate::world::Handle;
+use hadal_proto::qjournal::Incarnation;
 use hadal_qjournal::acceptor::AcceptorRecord;
 use hadal_types::FormatRange;
 use std::cell::{Cell, RefCell};
@@ -334,6 +335,23 @@ impl Audit {
     /// Returns a JournalNode's promises as of the last check.
     fn record(&self, index: usize) -> &AcceptorRecord {
         &self.journals[index].record.1
+    }
+
+    /// Returns the incarnation on a JournalNode's disk.
+    pub(super) fn incarnation(&mut self, index: usize) -> Incarnation {
+        self.refresh(index);
+        self.record(index).incarnation()
+    }
+
+    /// Returns whether every peer of a JournalNode has stored a later incarnation of it.
+    pub(super) fn peers_know_later(&mut self, index: usize, incarnation: Incarnation) -> bool {
+        let name = self.name(index);
+        let mut peers = (0..self.nodes.len()).filter(|peer| *peer != index);
+        peers.all(|peer| {
+            self.refresh(peer);
+            let mut known = self.record(peer).known.iter();
+            known.any(|known| known.name == name && known.incarnation.count > incarnation.count)
+        })
     }
 
     /// Checks that a promise reported by a JournalNode is durable on its disk.

@@ -264,10 +264,16 @@ async fn forget(
     let node = journalnodes[index];
     let disk = handle.disk_of(node);
     let image = disk.image();
+    let incarnation = audit.borrow_mut().incarnation(index);
     let kind = rng.below(3);
     if kind == 1 {
         let wait = rng.range(IMAGE_WAIT_MS.0, IMAGE_WAIT_MS.1);
         handle.sleep(Duration::from_millis(wait)).await;
+        // Any one peer may be the only one that responds. If it has heard nothing since the
+        // snapshot, no protocol can tell the rollback from a restart.
+        while handle.now() < end && !audit.borrow_mut().peers_know_later(index, incarnation) {
+            handle.sleep(Duration::from_millis(100)).await;
+        }
     }
     if handle.now() >= end {
         return;
