@@ -3,7 +3,7 @@
 use super::*;
 use futures_util::future::{join, join_all};
 use hadal_env::{Conn, Expect, within};
-use hadal_quic::{ConnectionPool, PEER_EVICTION_PERIOD_MS};
+use hadal_quic::{ConnectionPool, Liveness, PEER_EVICTION_PERIOD_MS};
 
 fn pool_and_peer(scene: &Scene) -> (ConnectionPool<SimEnv>, SocketAddr, Expect) {
     let pool = ConnectionPool::new(scene.env.clone(), 8);
@@ -43,6 +43,26 @@ fn dials_to_dead_node_do_not_queue_up() {
             waits.iter().all(|ms| *ms <= 2 * single_dial_ms),
             "{waits:?}"
         );
+    });
+}
+
+/// Guarantee: one missed probe releases all calls to a silent node, whenever they began.
+#[test]
+fn calls_to_silent_node_wait_for_only_one_probe() {
+    Cluster::start(94, 1).run(|scene| async move {
+        scene.env.world().crash(scene.datanodes[0], Crash::Power);
+        let liveness = Liveness::new(scene.env.clone());
+        let (scene, liveness, started) = (&scene, &liveness, scene.env.now());
+        let callers = (0..80).rev().map(|number| async move {
+            scene.wait(number * 50).await;
+            liveness.first_miss(&datanode_address(0).into()).await;
+            (number * 50, scene.env.now().ms_since(started))
+        });
+        let calls = join_all(callers).await;
+        let first_miss = calls.iter().map(|(_, end)| *end).min().unwrap();
+        let is_late = |(start, end): &&(u64, u64)| *end > first_miss.max(*start) + 500;
+        let late = Vec::from_iter(calls.iter().filter(is_late));
+        assert!(late.is_empty(), "first miss at {first_miss} ms: {late:?}");
     });
 }
 

@@ -64,19 +64,27 @@ impl Probes {
             *self = Self::NONE;
         }
         // Earlier misses alone are not enough, because the node may be back.
-        if self.misses >= misses_max && self.last_miss > since {
+        if self.misses >= misses_max && self.last_miss >= since {
             return Step::GiveUp;
         }
         if now < self.next_at {
             return Step::Wait;
         }
-        self.next_at = now.after_ms(PROBE_MS);
+        // Others take over only if this probe is canceled. One that started just before the result
+        // is recorded would wait for a whole probe of its own.
+        self.next_at = now.after_ms(PROBE_MS + POLL_MS);
         Step::Probe
     }
 
-    fn handle_miss(&mut self, now: Tick) {
-        self.misses += 1;
-        self.last_miss = now;
+    fn handle_result(&mut self, now: Tick, has_responded: bool) {
+        // After a pause of this process, another stream may have taken over already.
+        if self.next_at <= now.after_ms(POLL_MS) {
+            self.next_at = now;
+        }
+        if !has_responded {
+            self.misses += 1;
+            self.last_miss = now;
+        }
     }
 }
 
@@ -146,21 +154,21 @@ impl<R: Runtime> Liveness<R> {
         else {
             return pending().await;
         };
-        let misses_max = MISSES_MIN.max(timeout_ms / PROBE_MS);
+        let (since, misses_max) = (self.runtime.now(), MISSES_MIN.max(timeout_ms / PROBE_MS));
         // The other nodes are never blamed from here. But they often share a rack with the first,
         // and probing them now saves time when they come first in the rebuilt pipeline.
         let mut others = Vec::new();
         for address in rest {
-            others.push(self.watch(address, misses_max));
+            others.push(self.watch(address, since, misses_max));
         }
         let others = pin!(join(join_all(others), pending::<()>()));
-        select(others, pin!(self.watch(first, misses_max))).await;
+        select(others, pin!(self.watch(first, since, misses_max))).await;
     }
 
     /// Resolves once the node misses a single probe. This is for calls where giving up by mistake
     /// costs little, and where a backlog of them may be waiting for the same node.
     pub async fn first_miss(&self, address: &Address) {
-        let after_ms = |ms| self.runtime.now().after_ms(ms);
+        let (since, after_ms) = (self.runtime.now(), |ms| self.runtime.now().after_ms(ms));
         // A short probe is not recorded as a miss, or a distant node would stay a suspect forever.
         if self.is_suspect(address) && !self.probe(address, after_ms(REPROBE_MS)).await {
             return;
@@ -168,7 +176,7 @@ impl<R: Runtime> Liveness<R> {
         self.runtime
             .sleep_until(after_ms(FIRST_PROBE_DELAY_MS))
             .await;
-        self.watch(address, 1).await;
+        self.watch(address, since, 1).await;
     }
 
     /// Returns whether the node misses one short probe, which always takes its full time. This only
@@ -178,15 +186,14 @@ impl<R: Runtime> Liveness<R> {
         !self.probe(address, deadline).await
     }
 
-    async fn watch(&self, address: &Address, misses_max: u64) {
-        let since = self.runtime.now();
+    async fn watch(&self, address: &Address, since: Tick, misses_max: u64) {
         loop {
             let now = self.runtime.now();
             match self.with_probes(address, |it| it.poll(now, since, misses_max)) {
                 Step::Probe => {
-                    if !self.probe(address, now.after_ms(PROBE_MS)).await {
-                        self.with_probes(address, |it| it.handle_miss(self.runtime.now()));
-                    }
+                    let has_responded = self.probe(address, now.after_ms(PROBE_MS)).await;
+                    let now = self.runtime.now();
+                    self.with_probes(address, |it| it.handle_result(now, has_responded));
                 }
                 Step::Wait => self.runtime.sleep_until(now.after_ms(POLL_MS)).await,
                 Step::GiveUp => return,
@@ -230,14 +237,20 @@ mod tests {
         for start in [0, PROBE_MS] {
             assert_eq!(probes.poll(at(start), at(0), 2), Step::Probe);
             assert_eq!(probes.poll(at(start + 1), at(0), 2), Step::Wait);
-            probes.handle_miss(at(start + PROBE_MS));
+            assert_eq!(probes.poll(at(start + PROBE_MS), at(0), 2), Step::Wait);
+            probes.handle_result(at(start + PROBE_MS), false);
         }
         assert_eq!(probes.poll(at(5_000), at(0), 2), Step::GiveUp);
         assert_eq!(probes.poll(at(6_000), at(6_000), 2), Step::Probe);
-        probes.handle_miss(at(8_500));
+        probes.handle_result(at(8_500), false);
         assert_eq!(probes.poll(at(8_500), at(6_000), 2), Step::GiveUp);
 
         assert_eq!(probes.poll(at(60_000), at(60_000), 2), Step::Probe);
         assert_eq!(probes.misses, 0, "old misses are forgotten");
+
+        assert_eq!(probes.poll(at(65_000), at(60_000), 2), Step::Probe);
+        probes.handle_result(at(65_000), false);
+        let step = probes.poll(at(65_000), at(60_000), 2);
+        assert_eq!(step, Step::Wait, "a late result starts no second probe");
     }
 }
