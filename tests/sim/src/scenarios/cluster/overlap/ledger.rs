@@ -98,8 +98,8 @@ impl File {
         }
     }
 
-    /// Excuses unsynced bytes that survive only after a torn page that has a tail record. The store
-    /// ends such a replica in that record, which may be the only copy of synced bytes.
+    /// Excuses unsynced bytes that survive only after a torn page that has an earlier version. The
+    /// store ends such a replica in that version, which may be the only copy of synced bytes.
     fn excuse_shadowed(&mut self, index: usize, mut replicas: Vec<Replica>, crash: Option<Crash>) {
         let end = self.intact_end(index, &replicas);
         for replica in &mut replicas {
@@ -242,6 +242,11 @@ impl Ledger {
     /// Excuses what a fault has just destroyed. `crash` is `None` if the fault damaged a medium.
     pub(super) fn record_losses(&mut self, before: &Survey, crash: Option<Crash>) {
         for ((id, index), replicas) in self.survey() {
+            for replica in &replicas {
+                let pages = Vec::from_iter(replica.pages.iter().map(|it| u8::from(it.is_intact)));
+                let (name, shadowed) = (self.world.name(replica.node), replica.shadowed_page);
+                tracing::debug!(?pages, ?shadowed, "intact in {} on {name}", replica.id);
+            }
             let (file, old) = (&mut self.files[id], &before[&(id, index)]);
             let old_end = file.intact_end(index, old);
             let mut gap = file.intact_end(index, &replicas)..file.range_of(index).end;

@@ -67,7 +67,8 @@ pub(super) struct Replica {
     pub(super) headers: Vec<Span>,
     /// What is on the disk.
     pub(super) pages: Vec<Page>,
-    /// The first page that is not intact, and of which a tail record has an earlier, shorter version.
+    /// The first page that is not intact, and of which a tail record or the replica's former slot has
+    /// an earlier version.
     pub(super) shadowed_page: Option<usize>,
     /// The published write buffers that continue or replace those pages, with their offsets.
     buffers: Vec<(usize, Bytes)>,
@@ -199,7 +200,9 @@ fn parse_files(node: NodeId, data: &Span, meta: &Span) -> Option<Replica> {
         let page = replica.next_page(data, meta, offset + TAIL_HEADER_BYTES)?;
         Some((sequence, record, page))
     });
-    if let Some((_, record, page)) = tails.max_by_key(|(sequence, ..)| *sequence) {
+    // The store cannot decode a record with damaged checksums, and may use its sequence number again.
+    let newest = tails.max_by_key(|(sequence, _, page)| (*sequence, page.is_intact));
+    if let Some((_, record, page)) = newest {
         replica.headers.push(record);
         replica.pages.push(page);
     }
@@ -278,7 +281,13 @@ pub(super) fn scan(world: &Handle, node: NodeId, ignored: Option<&str>) -> Vec<R
         }
     }
     replicas.sort_by_key(|it| std::cmp::Reverse((it.id, it.stamp, it.is_finalized, it.length())));
-    replicas.dedup_by_key(|it| it.id);
+    replicas.dedup_by(|other, kept| {
+        let intact = kept.intact_length();
+        if (other.id, other.stamp) == (kept.id, kept.stamp) && other.intact_length() > intact {
+            kept.shadowed_page = Some(intact as usize / PAGE);
+        }
+        other.id == kept.id
+    });
     add_buffers(world, node, &files, &mut replicas);
     replicas
 }
